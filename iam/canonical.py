@@ -54,11 +54,14 @@ def encode_query(value: bytes) -> str:
     return quote_from_bytes(value, safe="-_.~")
 
 
-def canonical_query(raw_query: bytes, leave_out: bytes = b"") -> str:
-    """Returns the canonical query string, without the parameter whose decoded name is ``leave_out``."""
+def canonical_query(raw_query: bytes, leave_out: bytes = b"", *, sort_values: bool = True) -> str:
+    """Returns the canonical query string, without the parameter whose decoded name is ``leave_out``.
+
+    Without ``sort_values``, the values of a repeated parameter keep their order, as MinIO's clients sign them.
+    """
     if not raw_query:
         return ""
-    if _CANONICAL.fullmatch(raw_query):
+    if sort_values and _CANONICAL.fullmatch(raw_query):
         sent = sorted([pair.split(b"=") for pair in raw_query.split(b"&")])
         return b"&".join([b"=".join(pair) for pair in sent if pair[0] != leave_out]).decode("ascii")
     pairs: list[tuple[str, str]] = []
@@ -70,7 +73,7 @@ def canonical_query(raw_query: bytes, leave_out: bytes = b"") -> str:
         if leave_out and name == leave_out:
             continue
         pairs.append((encode_query(name), encode_query(decode_query(raw_value))))
-    pairs.sort()
+    pairs.sort(key=None if sort_values else lambda pair: pair[0])
     return "&".join([f"{name}={value}" for name, value in pairs])
 
 
@@ -101,8 +104,8 @@ def string_to_sign(amz_date: str, scope: str, canonical: bytes) -> str:
     return f"{ALGORITHM}\n{amz_date}\n{scope}\n{hashlib.sha256(canonical).hexdigest()}"
 
 
-# Cached by the secret rather than its id, so a key derived from a replaced secret is never returned. Callers derive
-# keys only for the current date and their own region, so an attacker cannot evict entries.
+# Cached by the secret rather than its id, so a key derived from a replaced secret is never returned. Callers limit
+# the length of the region. A client that signs for many regions only makes others repeat four HMACs.
 @lru_cache(maxsize=SIGNING_KEYS_KEPT)
 def signing_key(secret_key: str, date: str, region: str, service: str) -> bytes:
     key = hmac.digest(b"AWS4" + secret_key.encode(), date.encode(), "sha256")

@@ -18,6 +18,8 @@ V2_MESSAGE = (
     "is refused. Please use AWS4-HMAC-SHA256."
 )
 
+MAX_REGION_CHARACTERS = 64  # of a region that is accepted although it is not the server's
+
 
 class AuthKind(StrEnum):
     HEADER = "header"
@@ -97,7 +99,7 @@ class Authentication(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_sigv2(self) -> bool:
-        return self.kind is AuthKind.PRESIGNED and not self.date
+        return not self.date and self.signed
 
     by_version_2 = is_sigv2  # former name
 

@@ -38,8 +38,11 @@ _QUERY_INCOMPLETE = (
 )
 
 
-def parse(parts: RequestParts) -> Authentication:
-    """Parses the authentication fields. Raises AuthError with S3's error code if they are malformed."""
+def parse(parts: RequestParts, *, sigv2_header: bool = False) -> Authentication:
+    """Parses the authentication fields. Raises AuthError with S3's error code if they are malformed.
+
+    ``sigv2_header`` also accepts Signature Version 2 in the Authorization header.
+    """
     authorization: bytes | None = None
     content_sha256 = amz_date = date = token = content_type = b""
     for name, value in parts.headers:
@@ -65,6 +68,8 @@ def parse(parts: RequestParts) -> Authentication:
                 "Only one auth mechanism allowed; only the X-Amz-Algorithm query parameter, "
                 "Signature query string parameter or the Authorization header should be specified",
             )
+        if sigv2_header and authorization.startswith(b"AWS "):
+            return _parse_sigv2_header(authorization, content_sha256, amz_date or date, token)
         return _parse_header_auth(authorization, content_sha256, amz_date, date, token)
     if query:
         return _parse_sigv4_query(query, _decode_header(content_sha256))
@@ -157,7 +162,8 @@ def _split_authorization_header(value: str) -> dict[str, str]:
     algorithm, _, rest = value.partition(" ")
     if algorithm != ALGORITHM:
         if algorithm == "AWS":
-            raise AuthError("InvalidRequest", V2_MESSAGE)
+            hint = "S3 requests may use it if the server has HOLDFAST_COMPATIBILITY=minio."
+            raise AuthError("InvalidRequest", f"{V2_MESSAGE} {hint}")
         if algorithm.startswith("AWS4-"):
             raise AuthError(
                 "InvalidRequest",
@@ -263,6 +269,34 @@ def _extract_auth_parameters(raw_query: bytes) -> dict[str, str]:
     return {}
 
 
+def _parse_sigv2_payload_hash(header_sha256: str) -> tuple[PayloadKind, str]:
+    payload, digest = _parse_payload_hash(header_sha256 or UNSIGNED_PAYLOAD)
+    if payload.streaming and payload is not PayloadKind.STREAMING_UNSIGNED_TRAILER:
+        raise AuthError("InvalidRequest", V2_MESSAGE)
+    return payload, digest
+
+
+def _parse_sigv2_header(
+    authorization: bytes, content_sha256: bytes, date: bytes, token: bytes
+) -> Authentication:
+    access_key, _, signature = _decode_header(authorization[4:]).rpartition(":")
+    if not access_key or not signature or len(authorization) > MAX_AUTHORIZATION_BYTES:
+        raise AuthError(
+            "InvalidArgument",
+            "AWS authorization header is invalid. Expected AwsAccessKeyId:signature",
+        )
+    payload, digest = _parse_sigv2_payload_hash(_decode_header(content_sha256))
+    return Authentication(
+        kind=AuthKind.HEADER,
+        access_key=access_key,
+        signature=signature,
+        amz_date=_parse_date_header(_decode_header(date)),
+        payload=payload,
+        payload_sha256=digest,
+        session_token=_decode_header(token),
+    )
+
+
 def _parse_sigv2_query(query: dict[str, str], header_sha256: str) -> Authentication:
     expires = query.get("Expires", "")
     if not (query.get("AWSAccessKeyId") and query.get("Signature") and expires):
@@ -272,9 +306,7 @@ def _parse_sigv2_query(query: dict[str, str], header_sha256: str) -> Authenticat
         )
     if len(expires) > 12 or not (expires.isascii() and expires.isdigit()):
         raise AuthError("AccessDenied", "Invalid date (should be seconds since epoch): " + expires)
-    payload, digest = _parse_payload_hash(header_sha256 or UNSIGNED_PAYLOAD)
-    if payload.streaming and payload is not PayloadKind.STREAMING_UNSIGNED_TRAILER:
-        raise AuthError("InvalidRequest", V2_MESSAGE)
+    payload, digest = _parse_sigv2_payload_hash(header_sha256)
     return Authentication(
         kind=AuthKind.PRESIGNED,
         access_key=query["AWSAccessKeyId"],

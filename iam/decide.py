@@ -6,6 +6,7 @@
     a permissions boundary or session policy   must each allow too, unless a resource policy in the same
                                                account names that exact user or session
     an access key's own policy                 must always allow too
+    the policy of a session without a role     likewise, even for root
 
 Temporary credentials from GetSessionToken need MFA for IAM actions, even root's, because they could otherwise
 create keys that outlive them.
@@ -104,14 +105,16 @@ def authorize(
     """
     if lacks_second_factor(principal, request.action):
         return Decision.EXPLICIT_DENY
-    if principal.kind is PrincipalKind.ROOT:
+    session_policy = _policy_of_own_session(principal)
+    if principal.kind is PrincipalKind.ROOT and not session_policy:
         return Decision.ALLOW
     found = _get_cached_policies(directory, principal)
     if found is None:
         return Decision.IMPLICIT_DENY
     account = directory.get_account_id(owner) if owner else principal.account
     same_account = account == principal.account
-    if principal.kind is PrincipalKind.OWNER and request.action in POLICY_ACTIONS and same_account:
+    is_owner = principal.kind is PrincipalKind.OWNER and not session_policy
+    if is_owner and request.action in POLICY_ACTIONS and same_account:
         return Decision.ALLOW
     resolved = _add_principal_condition_keys(principal, request, found.keys, account)
     resource = [] if resource_policy is None else [resource_policy]
@@ -138,8 +141,7 @@ def has_minio_policy(directory: Directory, principal: Principal) -> bool:
 
 
 def _any_policy_is_minio(principal: Principal, own: PrincipalPolicies) -> bool:
-    of_key = bool(principal.key_policy) and load_policy(principal.key_policy).minio
-    return of_key or any(policy.minio for policy in own.policies)
+    return any(policy.minio for policy in (*_load_credential_policies(principal), *own.policies))
 
 
 def _evaluate_policies(
@@ -194,7 +196,7 @@ def may_assume_role(
     Within one account, a trust policy that names the principal is sufficient. One that names the account delegates
     the decision to that account's policies.
     """
-    if principal.kind is PrincipalKind.ROOT:
+    if principal.kind is PrincipalKind.ROOT and not _policy_of_own_session(principal):
         return True
     found = _get_cached_policies(directory, principal)
     if found is None:
@@ -309,7 +311,7 @@ def _collect_policies(directory: Directory, principal: Principal) -> PrincipalPo
         keys |= _tag_condition_keys(user.tags)
         boundary = _load_permissions_boundary(identities, user)
         return PrincipalPolicies(identities.compiled_policies(user), keys, boundary)
-    if kind is PrincipalKind.OWNER:
+    if kind in (PrincipalKind.OWNER, PrincipalKind.ROOT):
         keys |= {"aws:PrincipalType": "Account", "aws:userid": principal.account}
         return PrincipalPolicies(_ALL, keys)
     session = principal.session
@@ -349,8 +351,19 @@ def _names_principal_directly(resource: Sequence[AnyPolicy], resolved: Request) 
 
 
 def _access_key_policy_allows(principal: Principal, resolved: Request) -> bool:
-    text = principal.key_policy
-    return not text or evaluate([load_policy(text)], resolved) is Decision.ALLOW
+    policies = _load_credential_policies(principal)
+    return all(evaluate([policy], resolved) is Decision.ALLOW for policy in policies)
+
+
+def _load_credential_policies(principal: Principal) -> list[CompiledPolicy]:
+    """Returns the policies of the access key and of a session that was derived from it."""
+    texts = (principal.key_policy, _policy_of_own_session(principal))
+    return [load_policy(text) for text in texts if text]
+
+
+def _policy_of_own_session(principal: Principal) -> str:
+    session = principal.session
+    return session.policy if session is not None and session.parent else ""
 
 
 def _collect_restricting_policies(

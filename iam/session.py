@@ -27,7 +27,7 @@ class Session(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     secret: str
     issued_s: float
     expires_s: float
-    # For GetSessionToken: the session ends with this access key.
+    # For GetSessionToken and for AssumeRole without a role: the session ends with this access key.
     parent: str = ""
     proof: bytes = b""
     # For an assumed role.
@@ -52,8 +52,10 @@ class Session(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         return f"Session({self.access_key_id!r}, role={self.role!r}, name={self.name!r})"
 
 
-def compute_parent_key_mac(parent_secret: str, access_key_id: str) -> bytes:
-    return hmac.digest(parent_secret.encode(), b"session " + access_key_id.encode(), "sha256")[:16]
+def compute_parent_key_mac(parent_secret: str, access_key_id: str, policy: str = "") -> bytes:
+    """The policy is covered so that older versions, which would not apply it to root, reject the session."""
+    text = f"session {access_key_id}{policy}"
+    return hmac.digest(parent_secret.encode(), text.encode(), "sha256")[:16]
 
 
 def seal_session(session: Session, key: bytes, nonce: bytes) -> str:

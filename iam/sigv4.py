@@ -90,6 +90,8 @@ def verify(
     result.
     """
     if auth.is_sigv2:
+        if auth.kind is AuthKind.HEADER:
+            _check_request_time(auth, now_s, skew_s, presigned=False)
         sigv2.verify(auth, parts, secret_key, now_s)
         return Verified(b"", "")  # version 2 does not sign chunks
     presigned = auth.kind is AuthKind.PRESIGNED
@@ -108,12 +110,20 @@ def verify(
     else:
         payload = auth.payload.value
     path = canonical_path(parts.raw_path)
-    query = canonical_query(parts.raw_query, b"X-Amz-Signature" if presigned else b"")
+    unsigned = b"X-Amz-Signature" if presigned else b""
+    query = canonical_query(parts.raw_query, unsigned)
     canonical = canonical_request(parts.method, path, query, headers, auth.signed_headers, payload)
     text = string_to_sign(auth.amz_date, auth.scope, canonical)
     key = signing_key(secret_key, auth.date, auth.region, auth.service)
     expected = sign_string(key, text)
-    if not hmac.compare_digest(expected.encode(), auth.signature.encode("utf-8", "replace")):
+    provided = auth.signature.encode("utf-8", "replace")
+    if not hmac.compare_digest(expected.encode(), provided):
+        # `mc watch` repeats a parameter, and signs its values in the order in which it sends them.
+        query = canonical_query(parts.raw_query, unsigned, sort_values=False)
+        other = canonical_request(parts.method, path, query, headers, auth.signed_headers, payload)
+        expected = sign_string(key, string_to_sign(auth.amz_date, auth.scope, other))
+        if hmac.compare_digest(expected.encode(), provided):
+            return Verified(key, expected)
         request = canonical.decode("utf-8", "replace")
         raise signature_mismatch_error(
             auth, text, SignatureProvided=auth.signature, CanonicalRequest=request
@@ -204,3 +214,6 @@ def _check_signed_headers(auth: Authentication, headers: dict[bytes, bytes]) -> 
     # A proxy that handles 100-continue itself removes the header after it was signed.
     if "expect" in signed and b"expect" not in headers:
         headers[b"expect"] = b"100-continue"
+    # Some proxies remove the length of an empty body.
+    if b"content-length" not in headers and b"transfer-encoding" not in headers:
+        headers[b"content-length"] = b"0"

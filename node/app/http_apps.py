@@ -29,6 +29,7 @@ class HttpAppDependencies(NodeComponents, Protocol):
     """The parts of a node that its HTTP applications use."""
 
     issuers: IdTokenVerifier
+    s3: S3App
 
     @property
     def memory(self) -> MemoryBudget: ...
@@ -84,6 +85,8 @@ def build_minio_admin_app(node: HttpAppDependencies) -> App:
         restarts=RollingRestart(view, node.clock, log),
         clock=node.clock,
         region=node.settings.region,
+        s3=node.s3.local_client,
+        is_stopping=lambda: node.shutdown.is_requested,
     )
     return MinioAdminApi(
         services,
@@ -130,6 +133,8 @@ def build_iam_api(node: HttpAppDependencies) -> IamApi:
         node.clock,
         node.rng,
         trusted_proxies=node.settings.trusted_proxies,
+        minio_compatible=node.settings.minio_compatible,
+        cors_origins=node.settings.cors_origins,
         log=get_logger("holdfast.query"),
     )
 

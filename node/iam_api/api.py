@@ -26,6 +26,7 @@ from node.http.asgi import Scope as Connection
 from node.iam_api import authorization, errors, parameters, responses
 from node.iam_api.actions import ACTIONS, VERSIONS
 from node.iam_api.errors import IamApiError
+from node.iam_api.handlers import own_sessions
 from node.iam_api.types import ActionSpec, IamRequest
 from node.identity.callers import ANONYMOUS_CALLER, Caller, SigningScope
 from node.identity.openid import IdTokenVerifier
@@ -35,6 +36,7 @@ from node.observe.log import Log, get_logger
 from node.observe.log import request_id as request_ids
 from node.observe.metrics.requests import RequestMetrics
 from node.runtime.interfaces import Clock, Rng
+from node.s3 import cors
 from node.s3.errors import ErrorResponse, retry_after_headers
 
 # IAM is a global service: clients always sign for this region.
@@ -66,8 +68,11 @@ class IamApi:
         rng: Rng,
         *,
         trusted_proxies: tuple[str, ...] = (),
+        minio_compatible: bool = False,
+        cors_origins: tuple[str, ...] = (),
         log: Log | None = None,
     ) -> None:
+        """`cors_origins` are the origins whose scripts may read responses, if `minio_compatible`."""
         self._identity = identity
         self._issuers = issuers
         self._guard = guard
@@ -75,6 +80,8 @@ class IamApi:
         self._clock = clock
         self._rng = rng
         self._trusted_proxies = trusted_proxies
+        self._minio_compatible = minio_compatible
+        self._cors_origins = cors_origins if minio_compatible else ()
         self._log = log if log is not None else get_logger("query")
 
     @staticmethod
@@ -91,6 +98,8 @@ class IamApi:
         request_ids.set(request_id)
         action, code = _RequestedAction(), ""
         headers = [(b"x-amzn-RequestId", request_id.encode()), *_HEADERS]
+        if origin := dict(scope["headers"]).get(b"origin"):
+            headers += cors.default_headers(self._cors_origins, origin.decode("latin-1"))
         try:
             result = await self._guard.run_with_retries(
                 "query",
@@ -150,8 +159,11 @@ class IamApi:
         caller = ANONYMOUS_CALLER
         if spec.signed:
             caller = await self._authenticate(scope, spec, body, deadline)
+        if spec.name == "AssumeRole" and await self._asks_for_own_permissions(form, deadline):
+            spec, given = own_sessions.ACTION, own_sessions.parse_parameters(form)
+        else:
+            given = parameters.parse_parameters(form, spec.parameters, spec.unsupported)
         directory = await self._identity().get_directory(deadline=deadline)
-        given = parameters.parse_parameters(form, spec.parameters, spec.unsupported)
         audit.record_action(f"{spec.service}:{spec.name}", given)
         identities = directory.directories_by_account.get(caller.principal.account)
         now_s = self._clock.now()
@@ -168,6 +180,23 @@ class IamApi:
         if not spec.skips_authorization:
             self._authorize(call, spec)
         return await spec.handler(call)
+
+    async def _asks_for_own_permissions(self, form: Mapping[str, Any], deadline: float) -> bool:
+        """Returns whether an AssumeRole request has MinIO's form and that form is enabled."""
+        if "RoleArn" not in form and not self._minio_compatible:
+            raise IamApiError(
+                "ValidationError",
+                "The request must contain the parameter RoleArn, unless the server has "
+                "HOLDFAST_COMPATIBILITY=minio.",
+            )
+        if "RoleArn" not in form or not self._minio_compatible:
+            return self._minio_compatible
+        replica = self._identity().replica
+        # Another node may have just created the role, whose permissions may be fewer than the caller's.
+        for read in (replica.get_current_snapshot, replica.read_fresh_snapshot):
+            if not own_sessions.names_no_role(form, (await read(deadline=deadline)).directory):
+                return False
+        return True
 
     async def _authenticate(
         self, scope: Connection, spec: ActionSpec, body: bytes, deadline: float

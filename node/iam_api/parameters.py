@@ -75,7 +75,7 @@ def _string_parser(low: int, high: int, pattern: str = "") -> Parser:
     return read
 
 
-def _integer_parser(low: int, high: int) -> Parser:
+def integer_parser(low: int, high: int) -> Parser:
     def read(name: str, value: Any) -> int:
         text = _string_parser(1, 12, "-?[0-9]+")(name, value)
         if not low <= int(text) <= high:
@@ -157,7 +157,7 @@ PARSERS: Mapping[str, Parser] = {
     "NewPath": _string_parser(1, 512, "/|/[!-~]+/"),
     "PathPrefix": _string_parser(1, 512, "/[!-\x7f]*"),
     "Marker": _string_parser(1, 320),
-    "MaxItems": _integer_parser(1, 1000),
+    "MaxItems": integer_parser(1, 1000),
     "AccessKeyId": _string_parser(1, 128),
     "Status": _enum_parser("Active", "Inactive"),
     "PolicyArn": _arn,
@@ -172,7 +172,7 @@ PARSERS: Mapping[str, Parser] = {
     "SetAsDefault": _parse_boolean,
     "VersionId": _string_parser(2, 12, "v[1-9][0-9]*"),
     "AssumeRolePolicyDocument": _document,
-    "MaxSessionDuration": _integer_parser(3600, 43200),
+    "MaxSessionDuration": integer_parser(3600, 43200),
     "Url": _string_parser(1, 255),
     "ClientIDList": _list_parser(_string_parser(1, 255), 100),
     "ClientID": _string_parser(1, 255),
@@ -208,7 +208,7 @@ PARSERS: Mapping[str, Parser] = {
     "RoleSessionName": _string_parser(2, 64, _NAME),
     "Policy": _string_parser(1, 2048),
     "PolicyArns": _list_parser(_structure_parser({"arn": _arn}), 10),
-    "DurationSeconds": _integer_parser(900, 129600),
+    "DurationSeconds": integer_parser(900, 129600),
     "TransitiveTagKeys": _list_parser(_string_parser(1, 128), 50),
     "ExternalId": _string_parser(2, 1224, r"[\w+=,.@:\/-]*"),
     "WebIdentityToken": _string_parser(4, 20000),

@@ -56,6 +56,7 @@ class SigningScope:
 
     services: tuple[str, ...]
     regions: frozenset[str] = frozenset()
+    sigv2_header: bool = False  # Signature Version 2 is accepted in the Authorization header
 
 
 S3 = SigningScope(services=("s3",))

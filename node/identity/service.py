@@ -11,6 +11,7 @@ import hmac
 from collections.abc import Callable, Mapping
 
 from iam import decide, ids, sigv4
+from iam.claim import MAX_REGION_CHARACTERS
 from iam.document import Document as PolicyDocument
 from iam.errors import AuthError
 from iam.evaluate import CompiledPolicy, Decision, Request
@@ -58,10 +59,14 @@ class IdentityService:
         clock: Clock,
         rng: Rng,
         uses: KeyUsageTracker,
+        *,
+        any_region: bool = False,
     ) -> None:
+        """With `any_region`, a client may sign for any region. Policies and records still see only `region`."""
         caller = Caller(access_key=root_user, name=root_user, is_root=True, principal=ROOT)
         self._root = Credential(caller, root_password)
         self._region = region
+        self._any_region = any_region
         self.replica = replica
         self._keks = keks
         self._clock = clock
@@ -101,7 +106,7 @@ class IdentityService:
 
         `payload_sha256` is for services whose requests do not state it (PayloadKind.UNSTATED).
         """
-        auth = sigv4.parse(parts)
+        auth = sigv4.parse(parts, sigv2_header=scope.sigv2_header)
         if not auth.signed:
             # A POST form also counts as anonymous until its handler has read the policy in the body.
             return AuthenticatedRequest(caller=ANONYMOUS_CALLER, verification=None, auth=auth)
@@ -113,7 +118,7 @@ class IdentityService:
             parts,
             credential.secret,
             now_s=self._clock.now(),
-            region=region,
+            region=region if auth.region == region else self._region_to_verify(auth),
             service=service,
             payload_sha256=payload_sha256,
         )
@@ -129,10 +134,14 @@ class IdentityService:
             return AuthenticatedRequest(caller=ANONYMOUS_CALLER, verification=None, auth=auth), None
         credential = await self._get_signer_credential(auth, deadline)
         policy = sigv4.verify_post_policy(
-            fields, credential.secret, self._clock.now(), region=self._region
+            fields, credential.secret, self._clock.now(), region=self._region_to_verify(auth)
         )
         self._record_key_use(credential, S3.services[0], self._region)
         return AuthenticatedRequest(caller=credential.caller, verification=None, auth=auth), policy
+
+    def _region_to_verify(self, auth: Authentication) -> str:
+        is_accepted = self._any_region and len(auth.region) <= MAX_REGION_CHARACTERS
+        return auth.region if is_accepted else self._region
 
     async def get_secret_key(self, auth: Authentication, *, deadline: float) -> str:
         """Returns the signer's secret key, for protocols that also encrypt with it. Raises like `authenticate`."""
@@ -356,4 +365,14 @@ def create_identity_service(
     )
     uses = KeyUsageTracker(documents, clock, lambda: replica.uses_log)
     user, password = settings.root_user, settings.root_password.value
-    return IdentityService(user, password, settings.region, replica, keks, clock, rng, uses)
+    return IdentityService(
+        user,
+        password,
+        settings.region,
+        replica,
+        keks,
+        clock,
+        rng,
+        uses,
+        any_region=settings.any_region,
+    )

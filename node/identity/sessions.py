@@ -54,13 +54,21 @@ class SessionTokenService:
         self._opened: dict[str, Session] = {}
 
     async def issue_for_caller(
-        self, caller: Caller, duration_s: int, *, mfa_s: float = 0.0, deadline: float
+        self,
+        caller: Caller,
+        duration_s: int,
+        *,
+        mfa_s: float = 0.0,
+        policy: str = "",
+        deadline: float,
     ) -> tuple[Session, str]:
-        """Issues a session with the caller's own permissions, and returns it with its token."""
+        """Issues a session with the caller's own permissions, limited by `policy`, and returns it with its token."""
         parent = await self._find(caller.access_key, deadline=deadline)
         session = self._new_session(duration_s)
-        proof = compute_parent_key_mac(parent.secret, session.access_key_id)
-        return self._issue_token(session, mfa_s=mfa_s, parent=caller.access_key, proof=proof)
+        proof = compute_parent_key_mac(parent.secret, session.access_key_id, policy)
+        return self._issue_token(
+            session, mfa_s=mfa_s, parent=caller.access_key, proof=proof, policy=policy
+        )
 
     def issue_for_role(
         self,
@@ -138,13 +146,16 @@ class SessionTokenService:
             parent = await self._find(session.parent, deadline=deadline)
         except AuthError:
             raise _invalid_token_error() from None
-        expected = compute_parent_key_mac(parent.secret, session.access_key_id)
+        expected = compute_parent_key_mac(parent.secret, session.access_key_id, session.policy)
         if not hmac.compare_digest(session.proof, expected):
             raise _invalid_token_error()
         principal = msgspec.structs.replace(
             parent.caller.principal, session=session, mfa_s=session.mfa_s
         )
-        caller = replace(parent.caller, access_key=session.access_key_id, principal=principal)
+        is_root = parent.caller.is_root and not session.policy  # root bypasses every policy
+        caller = replace(
+            parent.caller, access_key=session.access_key_id, principal=principal, is_root=is_root
+        )
         return Credential(caller, session.secret)
 
 

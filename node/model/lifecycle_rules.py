@@ -43,7 +43,7 @@ class LifecycleRule:
     days: int | None = None
     date_ns: int | None = None
     expired_markers: bool = False  # ExpiredObjectDeleteMarker
-    noncurrent_days: int | None = None
+    noncurrent_days: int | None = None  # 0: as soon as `newest_kept` newer ones exist
     newest_kept: int = 0  # NewerNoncurrentVersions
     upload_days: int | None = None
     transitions: tuple[Transition, ...] = ()
@@ -61,6 +61,15 @@ class LifecycleRule:
         if self.date_ns is not None:
             return self.date_ns
         return None if self.days is None else action_due_ns(since_ns, self.days, day_ns)
+
+    def is_noncurrent_version_due(
+        self, since_ns: int, newer: int, now_ns: int, day_ns: int
+    ) -> bool:
+        """Returns whether a version expires that became noncurrent at `since_ns`, before `newer` others did."""
+        days = self.noncurrent_days
+        if days is None or newer < self.newest_kept:
+            return False
+        return days == 0 or action_due_ns(since_ns, days, day_ns) <= now_ns
 
     @property
     def filters_by_prefix_only(self) -> bool:
@@ -179,6 +188,7 @@ def _parse_rule(element: Element) -> LifecycleRule:
     prefix, tags, above, below = _parse_filter(element)
     days, date_ns, expired_markers = _parse_expiration(element)
     old = element.find("{*}NoncurrentVersionExpiration")
+    noncurrent_days, newest_kept = _parse_noncurrent_expiration(old)
     uploads = element.find("{*}AbortIncompleteMultipartUpload")
     rule = LifecycleRule(
         rule_id=rule_id,
@@ -189,8 +199,8 @@ def _parse_rule(element: Element) -> LifecycleRule:
         days=days,
         date_ns=date_ns,
         expired_markers=expired_markers,
-        noncurrent_days=None if old is None else _parse_number(old, "NoncurrentDays"),
-        newest_kept=_parse_newer_noncurrent_versions(old),
+        noncurrent_days=noncurrent_days,
+        newest_kept=newest_kept,
         upload_days=None if uploads is None else _parse_number(uploads, "DaysAfterInitiation"),
         transitions=_parse_transitions(element),
     )
@@ -248,6 +258,15 @@ def _parse_expiration(element: Element) -> tuple[int | None, int | None, bool]:
     return None, _parse_date_ns(found), False
 
 
+def _parse_noncurrent_expiration(element: Element | None) -> tuple[int | None, int]:
+    """Returns (days, the number of versions kept). MinIO's form has only the number, without AWS's limit on it."""
+    if element is None:
+        return None, 0
+    if len(element) and element.find("{*}NoncurrentDays") is None:
+        return 0, _parse_number(element, "NewerNoncurrentVersions")
+    return _parse_number(element, "NoncurrentDays"), _parse_newer_noncurrent_versions(element)
+
+
 def _parse_transitions(element: Element) -> tuple[Transition, ...]:
     found = []
     for each in element.findall("{*}Transition"):
@@ -273,8 +292,8 @@ def _parse_transitions(element: Element) -> tuple[Transition, ...]:
     return tuple(found)
 
 
-def _parse_newer_noncurrent_versions(element: Element | None) -> int:
-    if element is None or element.find("{*}NewerNoncurrentVersions") is None:
+def _parse_newer_noncurrent_versions(element: Element) -> int:
+    if element.find("{*}NewerNoncurrentVersions") is None:
         return 0
     return _parse_number(element, "NewerNoncurrentVersions", MAX_NEWER_VERSIONS)
 

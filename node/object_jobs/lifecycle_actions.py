@@ -318,9 +318,7 @@ class LifecycleActions:
 
             def fits(size: int, tags: Mapping[str, str]) -> bool:
                 return any(
-                    rule.noncurrent_days is not None
-                    and newer >= rule.newest_kept
-                    and action_due_ns(previous.written_ns, rule.noncurrent_days, day_ns) <= now_ns
+                    rule.is_noncurrent_version_due(previous.written_ns, newer, now_ns, day_ns)
                     and rule.matches(key, size, tags)
                     for rule in rules
                 )

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from fnmatch import fnmatchcase
 from xml.etree.ElementTree import Element
 
 from node.errors import CodedError
@@ -57,6 +58,24 @@ class CorsRule:
 PRESIGNED_RULE = CorsRule(
     origins=(), methods=("GET", "PUT"), headers=("*",), exposed=("ETag",), max_age_s="600"
 )
+
+
+# Browsers do not expand "*" for a request with credentials, so the common headers are also named.
+_EXPOSED_BY_DEFAULT = (
+    b"Accept-Ranges, Content-Disposition, Content-Encoding, Content-Range, Date, ETag, Location, Retry-After, "
+    b"x-amz-bucket-region, x-amz-delete-marker, x-amz-request-id, x-amz-version-id, *"
+)
+
+
+def default_headers(allowed: Iterable[str], origin: str) -> Headers:
+    """Returns the headers that MinIO mode adds where no rules apply, or none if `origin` is not allowed."""
+    if not any(fnmatchcase(origin.lower(), each.lower().replace("[", "[[]")) for each in allowed):
+        return []
+    return [
+        encode_header(b"Access-Control-Allow-Origin", origin),
+        (b"Access-Control-Allow-Credentials", b"true"),
+        (b"Access-Control-Expose-Headers", _EXPOSED_BY_DEFAULT),
+    ]
 
 
 def presigned_url_allows_origin(query: Mapping[str, str], origin: str | None) -> bool:

@@ -33,6 +33,7 @@ from node.http.asgi import (
     with_receive_timeout,
 )
 from node.http.proxies import resolve_client_origin
+from node.identity.callers import SigningScope
 from node.model.objects import ObjectReader
 from node.observe import audit
 from node.observe.log import Log, get_logger
@@ -43,11 +44,14 @@ from node.s3 import errors
 from node.s3.access_log import format_log_line
 from node.s3.admission import AdmissionController, AdmissionPermit, TrafficClass, classify_request
 from node.s3.errors import SERVER_HEADER, XML_HEADER, ErrorResponse
+from node.s3.handlers.cors_preflight import build_cors_headers
 from node.s3.handlers.steps.run_handler import authorize_operation, run_handler
 from node.s3.messages import codec
 from node.s3.messages.body import open_body
 from node.s3.messages.codec import encode_header
 from node.s3.messages.headers import CHECKSUM_HEADERS, parse_checksum_algorithm
+from node.s3.request_trace import describe_request
+from node.s3.response_stream import send_stream
 from node.s3.response_writer import ResponseWriter
 from node.s3.routing import Router, is_s3_control_request
 from node.s3.types import BodyKind, Operation, Reply, Request, S3Services
@@ -88,7 +92,10 @@ class S3Pipeline:
         self.admission = AdmissionController(
             services.clock, metrics, memory_bytes, backpressure=guard.backpressure
         )
-        self._host_header = (b"x-amz-id-2", services.host_id.encode("ascii"))
+        self._node_headers = [(b"x-amz-id-2", services.host_id.encode("ascii"))]
+        if services.minio_compatible:  # a cache must not reuse a response that lacks CORS headers
+            self._node_headers.append((b"Vary", b"Origin"))
+        self._signing_scope = SigningScope(services=("s3",), sigv2_header=services.minio_compatible)
 
     def would_reject_upload(self, scope: Scope) -> bool:
         """Returns whether the request is a PUT of over 1 MiB that admission control would reject right now."""
@@ -121,7 +128,7 @@ class S3Pipeline:
             SERVER_HEADER,
             (b"Date", codec.format_http_date(int(services.clock.now())).encode("ascii")),
             (b"x-amz-request-id", request.request_id.encode("ascii")),
-            self._host_header,
+            *self._node_headers,
         ]
         responder = ResponseWriter(
             send, request.common_headers, request.method == "HEAD", self._metrics
@@ -134,7 +141,14 @@ class S3Pipeline:
             name = operation.name if operation.implemented else "NotImplemented"
             if REJECTED_EARLY in extensions:
                 raise self.admission.record_rejection(TrafficClass.UPLOAD)
-            await self._admit_and_serve(request, operation, responder, began)
+            reply = await self._admit_and_serve(request, operation, responder, began)
+            if reply.stream is not None:
+                try:
+                    await send_stream(reply, responder, receive, send)
+                finally:  # the time for which a client listens is not latency
+                    waited_s = responder.first_byte_at - began
+                    responder.first_byte_at = services.clock.monotonic()
+                    began = responder.first_byte_at - waited_s
         except asyncio.CancelledError:
             # The shutdown grace period has expired.
             if responder.status:
@@ -160,7 +174,7 @@ class S3Pipeline:
     # ---- request ---------------------------------------------------------------------------------
     async def _admit_and_serve(
         self, request: Request, operation: Operation, responder: ResponseWriter, began: float
-    ) -> None:
+    ) -> Reply:
         admission = self.admission
         size_bytes = _declared_body_size(request)
         client = await admission.admit(*classify_request(operation, size_bytes), size_bytes)
@@ -178,6 +192,7 @@ class S3Pipeline:
             work = self._guard.run_request("s3", operation.name, serving, deadline=time_limit)
             reply = await (responder.run_with_keepalive(work) if operation.slow else work)
             await self._send_reply(responder, reply)
+            return reply
         except asyncio.CancelledError:
             if not client.evicted:
                 raise
@@ -224,9 +239,9 @@ class S3Pipeline:
         request.store = self._services.store
         if operation.method == "OPTIONS":
             return await operation.handler(request)
-        if "origin" in request.headers and request.bucket:
+        if "origin" in request.headers:
             with suppress(HoldfastError):  # the operation itself reports the error
-                request.common_headers += await self._services.authorizer.cors_headers(request)
+                request.common_headers += await build_cors_headers(request)
         request.auth = await self._services.identity.authenticate(
             RequestParts(
                 request.method,
@@ -236,6 +251,7 @@ class S3Pipeline:
                 request.bucket if request.virtual_host else "",
             ),
             deadline=request.deadline,
+            scope=self._signing_scope,
         )
         request.caller = request.auth.caller
         if operation.conditions is not None:  # policy conditions may refer to the body
@@ -285,7 +301,8 @@ class S3Pipeline:
         reading = reply.reading
         if reading is None:
             responder.first_byte_at = self._services.clock.monotonic()
-            await responder.send_response(reply.status, reply.headers, reply.body)
+            if reply.stream is None:  # a stream follows after the permit is released
+                await responder.send_response(reply.status, reply.headers, reply.body)
             return
         size = reading.end - reading.start
         if max(size, reading.min_memory_bytes) > limits.SMALL_BODY_BYTES:
@@ -419,6 +436,9 @@ class S3Pipeline:
                 seconds,
                 request.client_ip,
                 slow,
+                describe_request(request, responder, first_byte_s)
+                if began + seconds < self._trace.detailed_until
+                else None,
             )
         )
         if fault is not None and fault.status not in _QUIET:

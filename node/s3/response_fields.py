@@ -121,7 +121,7 @@ def _parse_header_overrides(request: Request) -> dict[str, str]:
         for name in _SPELLED
         if f"response-{name}" in request.query
     }
-    if found and request.caller.anonymous:
+    if found and request.caller.anonymous and not request.services.minio_compatible:
         raise CodedError(
             "InvalidRequest",
             "Request specific response headers cannot be used for anonymous GET requests.",

@@ -12,7 +12,7 @@ from botocore import UNSIGNED
 from iam import directory, policies
 from iam.model import Directory
 from tests.fakes.in_process_cluster import InProcessCluster
-from tests.fakes.s3_server import S3TestServer, error_of, make_s3_client, serve_s3
+from tests.fakes.s3_server import FakeSettings, S3TestServer, error_of, make_s3_client, serve_s3
 
 MASTER_KEY = "main"  # the master key for SSE-KMS
 
@@ -80,8 +80,10 @@ def expect_error(call: Callable[..., Any], **arguments: Any) -> tuple[int, str]:
 
 
 @contextmanager
-def run_one_node(kind: type[InProcessCluster] = InProcessCluster) -> Iterator[OneNode]:
-    with serve_s3(S3TestServer(cluster=kind, drives=4)) as server:
+def run_one_node(
+    kind: type[InProcessCluster] = InProcessCluster, **settings: Any
+) -> Iterator[OneNode]:
+    with serve_s3(S3TestServer(FakeSettings(**settings), cluster=kind, drives=4)) as server:
         server.in_loop(
             server.identity.directory_writer.create_master_key(
                 MASTER_KEY, deadline=server.deadline()

@@ -71,7 +71,6 @@ EVERYWHERE = [
         ({"content_md5": ""}, (400, "InvalidDigest")),
         ({"content_type": "text/plain"}, OK),
         ({"content_type": ""}, OK),
-        ({"content_length": None}, (411, "MissingContentLength")),
         ({"content_length": "4"}, (400, "IncompleteBody")),
     ],
 )

@@ -105,8 +105,9 @@ class FakeHealth:
 class FakeSettings:
     node: str = "node1:9002"
     region: str = "us-east-1"
-    any_region: bool = True
+    any_region: bool = False  # as if the region were configured
     minio_compatible: bool = False
+    cors_origins: tuple[str, ...] = ("*",)
     domain: str | None = None
     website_domain: str | None = None
     webhooks: Mapping[str, object] = field(default_factory=dict)
@@ -140,7 +141,9 @@ class S3TestServer:
         self.settings = settings or FakeSettings()
         self.identities = identity_cluster.IdentityCluster(nodes=1, clock=self.iam_clock)
         self.identities.store.delay_s = 0.0
-        self.identity = root_identity(self.identities, self.settings.region)
+        self.identity = root_identity(
+            self.identities, self.settings.region, self.settings.any_region
+        )
         self.store = LocalStore(self.clock, self.identity, cluster, drives)
         self.metrics = FakeMetrics()
         self.health = FakeHealth()
@@ -167,6 +170,8 @@ class S3TestServer:
             self.metrics,
             self.iam_clock,
             self.rng,
+            minio_compatible=self.settings.minio_compatible,
+            cors_origins=self.settings.cors_origins,
             log=self.log,
         )
         self.port = 0
@@ -236,13 +241,23 @@ class S3TestServer:
 
 
 def root_identity(
-    identities: identity_cluster.IdentityCluster, region: str = "us-east-1"
+    identities: identity_cluster.IdentityCluster,
+    region: str = "us-east-1",
+    any_region: bool = False,
 ) -> IdentityService:
     """Returns an IAM service whose root credentials are ROOT and ROOT_SECRET."""
     clock, replica = identities.clock, identities.node(1).replica
     uses = KeyUsageTracker(identities.store, clock)
     return IdentityService(
-        ROOT, ROOT_SECRET, region, replica, identity_cluster.KEKS, clock, SystemRng(), uses
+        ROOT,
+        ROOT_SECRET,
+        region,
+        replica,
+        identity_cluster.KEKS,
+        clock,
+        SystemRng(),
+        uses,
+        any_region=any_region,
     )
 
 

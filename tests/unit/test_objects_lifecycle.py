@@ -89,6 +89,19 @@ def test_objects_expire_by_age_size_and_tags() -> None:
     run(scenario)
 
 
+def test_a_rule_without_days_keeps_only_the_newest_noncurrent_versions() -> None:
+    async def scenario(world: InProcessCluster) -> None:
+        keep = "<NewerNoncurrentVersions>2</NewerNoncurrentVersions>"
+        action = f"<NoncurrentVersionExpiration>{keep}</NoncurrentVersionExpiration>"
+        await bucket(world, rule(action), versioning="Enabled")
+        await midnight(world)
+        ids = [await put(world, "k", b"%d" % n) for n in range(5)]
+        await work(world)  # on the same day
+        assert [v.version_id for v in await versions(world)] == ids[:1:-1]
+
+    run(scenario)
+
+
 def test_noncurrent_versions_markers_and_uploads_expire() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await bucket(

@@ -173,7 +173,7 @@ def test_a_body_without_length_is_refused(wire: Wire) -> None:
         ),
         ({"x-amz-sdk-checksum-algorithm": "MD4"}, "InvalidRequest"),
         ({"x-amz-content-sha256": "0" * 64}, "XAmzContentSHA256Mismatch"),
-        ({"x-amz-storage-class": "GLACIER"}, "InvalidStorageClass"),
+        ({"x-amz-storage-class": "UNKNOWN"}, "InvalidStorageClass"),
         ({"x-amz-acl": "public-read"}, "AccessControlListNotSupported"),
         ({"x-amz-object-lock-mode": "GOVERNANCE"}, "InvalidRequest"),
         ({"x-amz-meta-big": "x" * 2048}, "MetadataTooLarge"),

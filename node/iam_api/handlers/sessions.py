@@ -46,11 +46,11 @@ async def get_session_token(call: IamRequest) -> Element:
     session, token = await call.identity.token_service.issue_for_caller(
         call.caller, duration_s, mfa_s=await mfa.verify_code(call), deadline=call.deadline
     )
-    return {"Credentials": _render_credentials(session, token)}
+    return {"Credentials": render_credentials(session, token)}
 
 
 async def assume_role(call: IamRequest) -> Element:
-    account, role = _find_requested_role(call)
+    account, role = find_role(call.directory, call["RoleArn"])
     context = {**call.context, "sts:RoleSessionName": call["RoleSessionName"]}
     if call.get("ExternalId"):
         context["sts:ExternalId"] = call["ExternalId"]
@@ -75,7 +75,7 @@ async def assume_role(call: IamRequest) -> Element:
 
 
 async def assume_role_with_web_identity(call: IamRequest) -> Element:
-    account, role = _find_requested_role(call)
+    account, role = find_role(call.directory, call["RoleArn"])
     identities = call.directory.directories_by_account.get(account)
     token = await call.issuers.verify(
         call["WebIdentityToken"],
@@ -109,10 +109,9 @@ async def assume_role_with_web_identity(call: IamRequest) -> Element:
 # ---- helpers -------------------------------------------------------------------------------------
 
 
-def _find_requested_role(call: IamRequest) -> tuple[str, Role | None]:
-    arn: str = call["RoleArn"]
+def find_role(directory: Directory, arn: str) -> tuple[str, Role | None]:
     account = arn.split(":")[4] if arn.count(":") >= 5 else ""
-    identities = call.directory.directories_by_account.get(account)
+    identities = directory.directories_by_account.get(account)
     role = identities.role_index.get(arn.rpartition("/")[2]) if identities is not None else None
     if role is not None and iam_arn(account, "role", role.name, role.path) != arn:
         role = None
@@ -199,14 +198,9 @@ def _issue_role_session(
         mfa_s=mfa_s,
         transitive=transitive,
     )
-    if len(token) > MAX_TOKEN_BYTES:
-        raise IamApiError(
-            "PackedPolicyTooLarge",
-            f"The session's policies, tags and claims (such as groups) need a session token of "
-            f"{len(token)} bytes, and the limit is {MAX_TOKEN_BYTES}.",
-        )
+    check_token_size(token)
     return {
-        "Credentials": _render_credentials(session, token),
+        "Credentials": render_credentials(session, token),
         "AssumedRoleUser": {
             "AssumedRoleId": _assumed_role_id(identities, role, name),
             "Arn": assumed_role_arn(account, role.name, name),
@@ -214,7 +208,16 @@ def _issue_role_session(
     }
 
 
-def _render_credentials(session: Session, token: str) -> Element:
+def check_token_size(token: str) -> None:
+    if len(token) > MAX_TOKEN_BYTES:
+        raise IamApiError(
+            "PackedPolicyTooLarge",
+            f"The session's policies, tags and claims (such as groups) need a session token of "
+            f"{len(token)} bytes, and the limit is {MAX_TOKEN_BYTES}.",
+        )
+
+
+def render_credentials(session: Session, token: str) -> Element:
     return {
         "AccessKeyId": session.access_key_id,
         "SecretAccessKey": session.secret,

@@ -75,6 +75,7 @@ class TargetResource:
     bucket: str
     key: str | None = None
     version: str = ""
+    record: Record | None = None  # of the version, if it has already been read
 
     @property
     def arn(self) -> str:
@@ -196,11 +197,33 @@ class S3Authorizer:
         raise AuthError("AccessDenied", "Access Denied")
 
     async def authorize_during_bucket_creation(self, request: Request, action: str) -> None:
+        await self.authorize_without_bucket(request, action, request.bucket)
+
+    async def authorize_without_bucket(self, request: Request, action: str, bucket: str) -> None:
+        """Evaluates only the caller's own policies, for a bucket that does not exist or for all buckets ("")."""
         caller = request.caller
         assert caller is not None, "authentication comes first"
-        target = TargetResource(request.bucket)
+        target = TargetResource(bucket)
         if not caller.is_root and not await self._is_allowed(request, NO_RULES, action, target):
             raise AuthError("AccessDenied", "Access Denied")
+
+    async def may_read_object(
+        self,
+        request: Request,
+        action: str,
+        bucket: str,
+        key: str,
+        version: str,
+        record: Record | None,
+    ) -> bool:
+        """Returns whether a read is allowed. `record` saves a lookup if tags or the ACL matter."""
+        assert request.caller is not None
+        if request.caller.is_root:
+            return True
+        info = await self._store.get_cached_bucket(bucket, deadline=request.deadline)
+        rules = await self.access_rules_from_info(info, deadline=request.deadline)
+        target = TargetResource(bucket, key, version, record)
+        return await self._is_allowed(request, rules, action, target)
 
     async def may_list_objects(self, request: Request, info: BucketInfo) -> bool:
         assert request.caller is not None
@@ -311,7 +334,7 @@ class S3Authorizer:
 
     async def _find_object_record(self, target: TargetResource, deadline: float) -> Record | None:
         try:
-            return await self._head_object(target, deadline)
+            return target.record or await self._head_object(target, deadline)
         except (NoSuchKey, NoSuchVersion, IsDeleteMarker):
             return None
 

@@ -97,6 +97,9 @@ async def _parse_requested_acl(
         raise CodedError("UnexpectedContent", "This request does not support content")
     if text is None:
         text = acl.parse_acl_document(request.document, owner_id)
+    if text and request.services.minio_compatible and not rules.acls_enabled:
+        # Success would be a lie, since granting is all that this request does. Applications expect MinIO's code.
+        raise CodedError("NotImplemented", "The bucket does not allow ACLs other than private")
     await _validate_acl(request, rules, text, owner)
     return text
 
@@ -104,7 +107,10 @@ async def _parse_requested_acl(
 async def _validate_acl(request: Request, rules: BucketAccessRules, text: str, owner: str) -> None:
     """Validates an ACL for a resource of `owner`. Grantees must exist, except for the resource and bucket owners."""
     if rules.ownership == ENFORCED or (text and not rules.acls_enabled):
-        raise CodedError("AccessControlListNotSupported", "The bucket does not allow ACLs")
+        raise CodedError(
+            "AccessControlListNotSupported",
+            "The bucket does not allow ACLs. HOLDFAST_COMPATIBILITY=minio ignores the ACL of an upload instead.",
+        )
     if "BlockPublicAcls" in rules.blocked and acl.is_public_acl(text):
         raise AuthError("AccessDenied", "Public ACLs are blocked by the BlockPublicAcls setting")
     owners = (canonical_id(owner), canonical_id(rules.owner))
@@ -119,7 +125,8 @@ async def _validate_acl(request: Request, rules: BucketAccessRules, text: str, o
 async def resolve_owner_and_acl(request: Request) -> tuple[str, dict[str, str]]:
     """Returns the owner and system metadata of a new object.
 
-    The bucket owner owns it if ACLs are disabled or the writer is anonymous.
+    The bucket owner owns it if ACLs are disabled or the writer is anonymous. MinIO mode ignores the ACL headers
+    while ACLs are disabled, and stores nothing that enabling them would bring into force.
     """
     info = await request.load_bucket_info()
     owner = request.owner or info.owner
@@ -131,7 +138,7 @@ async def resolve_owner_and_acl(request: Request) -> tuple[str, dict[str, str]]:
     owners_alone = canned in harmless and not any(
         name.startswith("x-amz-grant-") for name in request.headers
     )
-    if owners_alone and not rules.acls_enabled:
+    if not rules.acls_enabled and (owners_alone or request.services.minio_compatible):
         return info.owner, {}
     text = acl.parse_acl_headers(request.headers, canonical_id(owner), canonical_id(info.owner))
     if text is None:
@@ -150,8 +157,10 @@ def parse_bucket_acl_headers(request: Request) -> dict[str, str]:
         raise CodedError(
             "InvalidArgument", f"Invalid x-amz-object-ownership header: {ownership[:100]}"
         )
-    text = acl.parse_acl_headers(headers, owner_id, owner_id)
-    if text and ownership in ("", ENFORCED):
+    acls_disabled = ownership in ("", ENFORCED)
+    is_ignored = acls_disabled and request.services.minio_compatible
+    text = None if is_ignored else acl.parse_acl_headers(headers, owner_id, owner_id)
+    if text and acls_disabled:
         raise bucket_configuration.acls_disabled_error()
     settings = {}
     if ownership:

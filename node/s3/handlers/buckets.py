@@ -7,12 +7,13 @@ from node.errors import BucketAlreadyExists, CodedError
 from node.model.grants import ACL
 from node.model.object_lock_rules import OBJECT_LOCK
 from node.model.replication import REPLICATION
+from node.model.storage_classes import parse_storage_class
 from node.model.versions import ENABLED, SUSPENDED, VERSIONING
 from node.s3.authorization.authorizer import OWNERSHIP
 from node.s3.handlers import object_lock
 from node.s3.handlers.acl import parse_bucket_acl_headers, replace_recreated_bucket_acl
 from node.s3.handlers.bucket_configuration import TAGGING, parse_tags, render_tagging_document
-from node.s3.messages import headers as wire
+from node.s3.handlers.steps.events import publishing_bucket_event
 from node.s3.messages import xml_bodies, xml_schema
 from node.s3.types import Reply, Request, xml_reply
 from node.xml_writer import elements
@@ -27,9 +28,11 @@ _SETTING_NEEDS = {
 
 
 async def create_bucket(request: Request) -> Reply:
-    wire.require_standard_storage_class(request.headers)
+    services = request.services
+    parse_storage_class(request.headers, services.storage_classes)
     constraint = xml_bodies.parse_location_constraint(request.document)
-    _check_location_constraint(constraint, request.services.region)
+    if not services.any_region:
+        _check_location_constraint(constraint, services.region)
     store, bucket, owner = request.store, request.bucket, request.owner
     settings = parse_bucket_acl_headers(request)
     settings |= object_lock.parse_bucket_lock_header(request.headers)
@@ -38,7 +41,8 @@ async def create_bucket(request: Request) -> Reply:
         if name in settings:
             await request.services.authorizer.authorize_during_bucket_creation(request, action)
     try:
-        await store.create_bucket(bucket, owner, settings=settings, deadline=request.deadline)
+        async with publishing_bucket_event(request, "BucketCreated:*"):
+            await store.create_bucket(bucket, owner, settings=settings, deadline=request.deadline)
     except BucketAlreadyExists:
         info = await store.head_bucket(bucket, deadline=request.deadline)
         if info.owner != owner:
@@ -49,7 +53,8 @@ async def create_bucket(request: Request) -> Reply:
                 BucketName=bucket,
             ) from None
         lock_is_missing = OBJECT_LOCK in settings and OBJECT_LOCK not in info.settings
-        if request.services.region != _DEFAULT_REGION or lock_is_missing:
+        elsewhere = services.region != _DEFAULT_REGION or constraint not in ("", _DEFAULT_REGION)
+        if elsewhere or lock_is_missing or services.minio_compatible:
             raise CodedError(
                 "BucketAlreadyOwnedByYou",
                 "Your previous request to create the named bucket succeeded and you already own it.",
@@ -95,7 +100,8 @@ async def head_bucket(request: Request) -> Reply:
 
 
 async def delete_bucket(request: Request) -> Reply:
-    await request.store.delete_bucket(request.bucket, deadline=request.deadline)
+    async with publishing_bucket_event(request, "BucketRemoved:*"):
+        await request.store.delete_bucket(request.bucket, deadline=request.deadline)
     return Reply(status=204)
 
 

@@ -10,7 +10,7 @@ from node.http.asgi import Headers
 from node.model import names
 from node.model.objects import NewObjectMetadata
 from node.model.versions import client_visible_id
-from node.protocol.record import Record
+from node.protocol.record import CLASS_HEADER, Record
 from node.s3.handlers.object_status_headers import build_object_status_headers
 from node.s3.handlers.objects import parse_new_object_attributes
 from node.s3.handlers.steps.events import queue_event_notification
@@ -18,6 +18,7 @@ from node.s3.handlers.steps.object_records import require_list_permission
 from node.s3.messages import codec, encryption
 from node.s3.messages import headers as wire
 from node.s3.response_fields import (
+    etag_header,
     parse_version_id,
     render_checksum_values,
     version_and_encryption_headers,
@@ -26,6 +27,7 @@ from node.s3.types import Reply, Request, xml_reply
 from node.xml_writer import elements
 
 _SOURCE = "x-amz-copy-source-"
+_NEVER_COPIED = (wire.REDIRECT_LOCATION, CLASS_HEADER)  # the request sets them, not the source
 # Headers that justify copying an object onto itself without replacing its metadata or tags.
 _STORAGE_HEADERS = frozenset(
     {
@@ -93,10 +95,8 @@ async def copy_object(request: Request) -> Reply:
         version = client_visible_id(source) if source.version_id else version
         new = given
         if not replace_metadata:
-            redirect = given.headers.get(wire.REDIRECT_LOCATION)  # never taken from the source
-            headers = {n: v for n, v in source.headers.items() if n != wire.REDIRECT_LOCATION}
-            if redirect:
-                headers[wire.REDIRECT_LOCATION] = redirect
+            headers = {n: v for n, v in source.headers.items() if n not in _NEVER_COPIED}
+            headers |= {n: v for n, v in given.headers.items() if n in _NEVER_COPIED}
             new = replace(new, headers=headers, metadata=dict(source.metadata))
         if not replace_tags:
             if source.tags:
@@ -130,6 +130,8 @@ async def copy_object(request: Request) -> Reply:
     reply = xml_reply("CopyObjectResult", content, render_checksum_values(record.checksums))
     reply.headers += [*version_and_encryption_headers(record), *_source_version_header(version)]
     reply.headers += await build_object_status_headers(request, record)
+    if request.services.minio_compatible:
+        reply.headers.append(etag_header(record.etag))
     return reply
 
 

@@ -6,8 +6,9 @@ from dataclasses import replace
 from functools import lru_cache
 
 from node import limits
-from node.errors import CodedError
+from node.errors import CodedError, NoSuchUpload
 from node.model.listings import UploadListing
+from node.model.storage_classes import parse_storage_class
 from node.s3.handlers.listing import parse_list_query
 from node.s3.handlers.object_status_headers import build_object_status_headers
 from node.s3.handlers.objects import parse_new_object_attributes
@@ -47,7 +48,7 @@ async def upload_part(request: Request) -> Reply:
     assert request.auth is not None
     headers, query = request.headers, request.query
     number = codec.parse_integer(query["partNumber"], "partNumber", 1, limits.MAX_PARTS)
-    wire.require_standard_storage_class(headers)
+    parse_storage_class(headers, request.services.storage_classes)
     wanted = wire.parse_checksum_algorithm(headers, "x-amz-sdk-checksum-algorithm")
     body = open_body(
         request.receive,
@@ -95,6 +96,8 @@ async def complete_upload(request: Request) -> Reply:
         render_checksum_values(record.checksums),
     )
     reply.headers += version_and_encryption_headers(record)
+    if request.services.minio_compatible:
+        reply.headers.append(etag_header(record.etag))
     reply.headers += await build_object_status_headers(request, record)
     return reply
 
@@ -120,9 +123,13 @@ def _parse_expected_object_size(headers: dict[str, str]) -> int | None:
 
 
 async def abort_upload(request: Request) -> Reply:
-    await request.store.abort_upload(
-        request.bucket, request.key, request.query["uploadId"], deadline=request.deadline
-    )
+    try:
+        await request.store.abort_upload(
+            request.bucket, request.key, request.query["uploadId"], deadline=request.deadline
+        )
+    except NoSuchUpload:
+        if not request.services.minio_compatible:  # clean-up code for MinIO expects no error
+            raise
     return Reply(status=204)
 
 

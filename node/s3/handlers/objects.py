@@ -9,11 +9,12 @@ from node.http.asgi import Headers
 from node.model.notifications import removal_event_name
 from node.model.objects import NO_CONDITIONS, ByteRange, Conditions, NewObjectMetadata
 from node.model.replication import REPLICA_HEADER
+from node.model.storage_classes import parse_storage_class
 from node.model.versions import client_visible_id
 from node.protocol.record import Record, RecordKind
-from node.s3.handlers import acl, object_lock
+from node.s3.handlers import acl, object_lock, sosapi
 from node.s3.handlers.object_status_headers import build_object_status_headers
-from node.s3.handlers.steps.events import queue_event_notification
+from node.s3.handlers.steps.events import publish_read_event, queue_event_notification
 from node.s3.handlers.steps.incoming_replicas import authorize_replica
 from node.s3.messages import codec, encryption
 from node.s3.messages import headers as wire
@@ -29,13 +30,18 @@ from node.s3.response_fields import (
 )
 from node.s3.types import Reply, Request
 
+_AUTO_EXTRACT = "x-amz-meta-snowball-auto-extract"
+
 
 async def parse_new_object_attributes(request: Request) -> NewObjectMetadata:
     """Returns the attributes of a new object from the request headers, and authorizes those that need it."""
     headers = request.headers
     if are_all_basic(headers) and not (info := await request.load_bucket_info()).settings:
         return NewObjectMetadata(headers=wire.select_headers_to_store(headers), owner=info.owner)
-    wire.require_standard_storage_class(headers)
+    storage_class = parse_storage_class(headers, request.services.storage_classes)
+    if request.services.minio_compatible and headers.get(_AUTO_EXTRACT) == "true":
+        # MinIO unpacks such an archive. Storing it as one object would look like success.
+        raise CodedError("NotImplemented", "Archives are not extracted.", Header=_AUTO_EXTRACT)
     tagging = headers.get("x-amz-tagging")
     tags = wire.parse_tagging_header(tagging) if tagging else {}
     if tags:
@@ -46,7 +52,7 @@ async def parse_new_object_attributes(request: Request) -> NewObjectMetadata:
     if REPLICA_HEADER in headers:
         system |= await authorize_replica(request, "s3:ReplicateObject")
     return NewObjectMetadata(
-        headers=wire.select_headers_to_store(headers),
+        headers=wire.select_headers_to_store(headers) | storage_class,
         metadata=wire.parse_user_metadata(headers),
         tags=tags,
         owner=owner,
@@ -87,7 +93,7 @@ async def put_object(request: Request) -> Reply:
     info = request.cached_bucket
     # Events, replication, versions and expiration all depend on the bucket's settings at the time of the write.
     may_have_settings = info is None or info.settings or info.generation != record.bucket_generation
-    if may_have_settings or record.system:
+    if may_have_settings or record.system or request.store.listeners.filters:
         await queue_event_notification(request, "ObjectCreated:Put", record)
         reply.headers += version_and_encryption_headers(record)
         reply.headers += await build_object_status_headers(request, record)
@@ -104,6 +110,8 @@ async def get_object(request: Request) -> Reply:
         version = parse_version_id(request.query["versionId"])
     if "range" in request.headers or "partNumber" in request.query:
         byte_range, part_number = _parse_range_or_part(request)
+    if request.key in sosapi.KEYS and request.services.minio_compatible:
+        return await sosapi.serve_virtual_object(request, byte_range)
     if byte_range is not None and "if-range" in request.headers:
         byte_range = await _evaluate_if_range_header(request, byte_range)
     reading = await request.store.get(
@@ -126,6 +134,9 @@ async def get_object(request: Request) -> Reply:
         if partial:
             headers.append(_content_range_header(reading.start, reading.end, record.size))
         headers.extend(_part_and_checksum_headers(request, record, part_number, partial))
+        info = request.cached_bucket
+        if request.store.listeners.filters or (info is not None and info.settings):
+            publish_read_event(request, "ObjectAccessed:Get", record)
     except BaseException:
         await reading.close()
         raise
@@ -183,6 +194,8 @@ async def head_object(request: Request) -> Reply:
     encryption.reject_sse_header_on_read(request.headers)
     version = parse_version_id(request.query.get("versionId"))
     byte_range, part_number = _parse_range_or_part(request)
+    if request.key in sosapi.KEYS and request.services.minio_compatible:
+        return await sosapi.serve_virtual_object(request, byte_range)
     record = await request.store.head(
         request.bucket,
         request.key,
@@ -203,6 +216,7 @@ async def head_object(request: Request) -> Reply:
     if partial:
         headers.append(_content_range_header(start, end, record.size))
     headers.extend(_part_and_checksum_headers(request, record, part_number, partial))
+    publish_read_event(request, "ObjectAccessed:Head", record)
     return Reply(status=206 if partial else 200, headers=headers)
 
 

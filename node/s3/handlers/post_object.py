@@ -46,7 +46,8 @@ _PART_BYTES = limits.MIN_PART_BYTES
 
 async def post_object(request: Request) -> Reply:
     assert request.auth is not None
-    length = {name: value for name, value in request.headers.items() if name == "content-length"}
+    framing = ("content-length", "transfer-encoding")
+    length = {name: value for name, value in request.headers.items() if name in framing}
     body = open_body(
         request.receive,
         length,

@@ -298,6 +298,8 @@ def open_body(
 def _parse_declared_size(headers: Mapping[str, str], streaming: bool) -> int:
     name = "x-amz-decoded-content-length" if streaming else "content-length"
     text = headers.get(name)
+    if text is None and not streaming and "transfer-encoding" not in headers:
+        return 0  # such a request has no body (RFC 9112, 6.3)
     if text is None:
         shown = name if streaming else "Content-Length"
         raise CodedError("MissingContentLength", f"You must provide the {shown} HTTP header.")

@@ -239,11 +239,6 @@ def parse_multipart_checksum(headers: Mapping[str, str]) -> tuple[str, str]:
     return algorithm, kind
 
 
-def require_standard_storage_class(headers: Mapping[str, str]) -> None:
-    if headers.get("x-amz-storage-class", "STANDARD") != "STANDARD":
-        raise CodedError("InvalidStorageClass", "The storage class you specified is not valid")
-
-
 def parse_copy_source(text: str) -> tuple[str, str, str]:
     """Returns the bucket, key and version id (or "") in x-amz-copy-source. '+' is not decoded."""
     path, question, query = text.partition("?")
