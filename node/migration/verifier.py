@@ -52,14 +52,26 @@ class CopyVerifier:
                 report("was overwritten at the source", different=1)
             elif record is not None and is_migrated_copy(version, state, record):
                 order += [record.version_id] if record.version_id else []
+                compared = KeyTaskResult(diff.key)
                 try:
-                    await self._compare_version(job, source, version, record, outcome)
+                    await self._compare_version(job, source, version, record, compared)
                 except ClientError as error:
-                    report(f"cannot be compared: {error}", failed=1)
+                    compared.report_problem(
+                        version.version, f"cannot be compared: {error}", failed=1
+                    )
+                if not compared.problems or not await self._is_superseded_now(job, diff, version):
+                    outcome.counters += compared.counters
+                    outcome.problems += compared.problems
         for gone in diff.find_deleted_at_source():
             outcome.report_problem(gone.version_id, "was deleted at the source", different=1)
         if order != sorted(order):
             outcome.report_problem("", "its versions are in a different order", different=1)
+
+    async def _is_superseded_now(self, job: Job, diff: KeyDiff, version: SourceVersion) -> bool:
+        """Returns whether a client has deleted or overwritten the copy while it was being compared."""
+        reloaded = await self._reload_local_versions(job, replace(diff, source=(version,)))
+        ((_, state, record),) = reloaded.classify_versions()
+        return state is VersionCopyState.SUPERSEDED and (record is None or version.is_null_version)
 
     async def _reload_local_versions(self, job: Job, diff: KeyDiff) -> KeyDiff:
         """Reads this side again: a client may have fetched or deleted a version since the range was listed.

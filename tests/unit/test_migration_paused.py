@@ -1,4 +1,4 @@
-"""Tests that a migration that was started paused serves reads from the source and copies nothing until it resumes."""
+"""Tests a migration that was started paused, and clients that change keys while it copies or compares them."""
 
 from __future__ import annotations
 
@@ -80,5 +80,31 @@ def test_version_deleted_during_its_copy_stays_deleted(monkeypatch: pytest.Monke
         await world.task(TaskKind.SWITCH)
         assert [each[1] for each in await world.versions(HERE)] == [oldest[1]]
         assert await world.read("k") == b"one"
+
+    simulate_with(MigratingCluster, scenario)
+
+
+@pytest.mark.parametrize("settings", [{}, {"versioning": "Enabled"}], ids=["plain", "versioned"])
+def test_client_change_during_a_comparison_is_no_difference(
+    settings: dict[str, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def scenario(world: MigratingCluster) -> None:
+        await begin_paused(world, **settings)
+        await world.write("k", b"one", to=SOURCE)
+        await world.task(TaskKind.SWITCH)
+        ((_, copy, *_),) = await world.versions(HERE)
+        original = SourceBucket.open
+
+        async def change_and_open(source: SourceBucket, version: Any) -> Any:
+            monkeypatch.undo()
+            if settings:
+                await world.client(lambda s, d: s.delete(HERE, "k", version=copy, deadline=d))
+            else:
+                await world.write("k", b"two", to=HERE)
+            return await original(source, version)
+
+        monkeypatch.setattr(SourceBucket, "open", change_and_open)
+        job = await world.task(TaskKind.CONTENT)
+        assert reason_not_verified(job) == "", job.reports
 
     simulate_with(MigratingCluster, scenario)
