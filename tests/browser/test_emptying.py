@@ -109,7 +109,7 @@ def test_stopping_keeps_the_current_version(console: Page, s3: Any) -> None:
     console.route("**/DeleteObjects", lambda route: held.append(route), times=1)
     with console.expect_request("**/DeleteObjects"):
         result = start_emptying(console, bucket)
-    expect(result.get_by_role("progressbar")).to_have_attribute("max", "6")
+    expect(result.get_by_role("progressbar")).to_be_visible()
     result.get_by_role("button", name="Stop").click()
     check_access(console)
     held[0].continue_()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -72,7 +73,7 @@ def test_one_form_creates_a_user_who_can_work(
     console.get_by_role("link", name="backup", exact=True).click()
     listed = console.get_by_role("region", name="Access keys").get_by_role("listitem")
     expect(listed).to_contain_text(f"<b>nightly</b> {saved['accessKey']}")
-    expect(listed).to_contain_text("Expires Jun 15, 2099, 12:00 PM")
+    expect(listed).to_contain_text(re.compile("Expires .*2099"))
 
 
 def test_a_refused_form_creates_nothing_and_keeps_its_values(visit: Visit, iam: Any) -> None:

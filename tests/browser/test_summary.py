@@ -16,6 +16,7 @@ from tests.browser.conftest import (
     policy,
     set_versioning,
 )
+from tests.servers.process import until
 
 UNCONFIGURED = {
     "Objects": "0",
@@ -65,6 +66,19 @@ def expect_values(page: Page, expected: dict[str, str]) -> None:
         expect(value(page, name)).to_have_text(re.compile(f"^{re.escape(text)}"))
 
 
+def wait_for_usage(page: Page) -> None:
+    """Repeats the page's request until the usage is known, because busy drives can miss its short timeout."""
+
+    def fetch_usage(route: Any) -> None:
+        def read() -> Any:
+            found = route.fetch().json()
+            return found.get("objects") is not None and found
+
+        route.fulfill(json=until("the bucket's usage", read))
+
+    page.route("**/*?usage=true", fetch_usage)
+
+
 def configure_everything(s3: Any, bucket: str) -> None:
     at = {"Bucket": bucket}
     set_versioning(s3, bucket, "Enabled")
@@ -107,6 +121,7 @@ def configure_everything(s3: Any, bucket: str) -> None:
 
 def test_the_summary_follows_the_stored_settings(console: Page, visit: Visit, s3: Any) -> None:
     bucket = new_bucket(s3, "summarized")
+    wait_for_usage(console)
     console.goto("/buckets")
     console.get_by_role("link", name=f"Summary of {bucket}", exact=True).click()
     expect_values(console, UNCONFIGURED)
@@ -122,7 +137,9 @@ def test_the_summary_follows_the_stored_settings(console: Page, visit: Visit, s3
     console.get_by_role("link", name="Summary").click()
     expect_values(console, CONFIGURED)
     check_access(console)
-    narrow = visit(f"/buckets/{bucket}/summary", width=360, dark_mode=True)
+    narrow = visit(width=360, dark_mode=True)
+    wait_for_usage(narrow)
+    narrow.goto(f"/buckets/{bucket}/summary")
     expect_values(narrow, CONFIGURED)
     check_access(narrow)
 
@@ -156,6 +173,7 @@ def test_unknown_usage_is_not_shown_as_zero(console: Page, s3: Any) -> None:
     def hide_usage(route: Any) -> None:
         route.fulfill(json=route.fetch().json() | {"objects": None, "public": None})
 
+    wait_for_usage(console)
     console.route("**/*?usage=true", hide_usage, times=1)
     console.goto(f"/buckets/{new_bucket(s3, 'uncounted')}/summary")
     expect_values(console, dict.fromkeys(("Objects", "Size", "Public access"), "Could not be read"))

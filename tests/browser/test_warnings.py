@@ -67,10 +67,8 @@ def test_warnings_say_what_is_lost(console: Page, s3: Any, case: str) -> None:
     question = console.get_by_role("dialog", name="Delete" if kept else "Permanently delete")
     expect(question).to_contain_text(warning)
     question.get_by_role("button", name="Delete").click()
-    expect(console.get_by_text("1 deleted")).to_be_visible()
-    assert console.get_by_role("button", name="Undo").count() == (
-        kept == [b"1"]
-    )  # nothing was lost
+    nothing_lost = kept == [b"1"]
+    expect(console.locator(".toast")).to_have_text("1 deletedUndo" if nothing_lost else "1 deleted")
     assert contents(s3, bucket, "deleted") == kept
 
     question = upload(console, text_file("replaced"))
