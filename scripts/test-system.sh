@@ -4,7 +4,7 @@
 # The `exclusive` tests assert response times, so they run first and without competition. Tests in virtual time do not
 # depend on the speed of the machine, so they use the idle CPU time at the lowest priority from start to end.
 set -uo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/.." || exit
 export PATH="$PWD/.venv/bin:$PATH"
 unset PYTHONDONTWRITEBYTECODE # otherwise every worker compiles every test module
 

@@ -4,7 +4,7 @@
 #   scripts/test.sh                  all of these
 #   scripts/test.sh ARGUMENT ...     one plain run of pytest with these arguments
 set -uo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/.." || exit
 export PATH="$PWD/.venv/bin:$PATH"
 unset PYTHONDONTWRITEBYTECODE # otherwise every worker compiles every test module
 
