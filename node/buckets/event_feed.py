@@ -23,7 +23,8 @@ MAX_LISTENERS = 256  # in the cluster, because each one subscribes at every node
 # How many bytes of events a node may publish after the oldest one that a listener has not confirmed. Subscriptions
 # share the events, so this also limits the memory for all of them.
 MAX_BACKLOG_BYTES = 16 * MIB
-POLL_WAIT_S = 5.0
+# Well below the time from which a call counts as slow, or idle polls would open the control lane's circuit breaker.
+POLL_WAIT_S = 0.75
 LEASE_S = 60.0  # a subscription ends if it is not polled for this long
 _BATCH_BYTES = 128 * KIB
 

@@ -23,7 +23,7 @@ from node.rpc.methods import RpcMethod
 from node.runtime.interfaces import Clock
 
 RETRY_S = 0.25
-_CALL_S = 2 * event_feed.POLL_WAIT_S
+_CALL_S = 10.0
 _THIS_NODE = ""
 
 Deliver = Callable[[list[LiveEvent]], Awaitable[None]]

@@ -70,7 +70,7 @@ PEER_METHODS: dict[str, CallPolicy] = {
     "ADMIN": CallPolicy(attempt_s=2.0, max_running=128),
     "BUCKET": CallPolicy(attempt_s=2.0, max_running=512),
     "JOB": CallPolicy(attempt_s=10.0, max_running=4096),
-    "EVENTS": CallPolicy(attempt_s=10.0, max_running=1024),  # a poll waits for the next event
+    "EVENTS": CallPolicy(attempt_s=3.0, max_running=1024),  # a poll waits for the next event
     # For byte streams, the timeout applies to time without progress.
     "upload": CallPolicy(attempt_s=3.0, max_running=2048),
     "download": CallPolicy(attempt_s=3.0, max_running=4096),

@@ -6,6 +6,7 @@ import asyncio
 
 from node.buckets import event_feed
 from node.buckets.event_feed import EventFeed, EventFilter, LiveEvent, Poll, Subscribe, Unsubscribe
+from node.guard.guard import RULES
 
 WANTED = EventFilter("data", ("s3:ObjectCreated:*",))
 
@@ -57,6 +58,10 @@ async def test_only_the_slow_listener_is_dropped():
     assert await node.poll("slow", 0) is None
     node.publish("late", bucket="other")
     assert await node.poll("idle", 0) == ["late"]
+
+
+def test_idle_polls_do_not_make_a_peer_look_slow():
+    assert RULES["control"].slow_s >= 2 * event_feed.POLL_WAIT_S
 
 
 async def test_abandoned_subscription_ends(monkeypatch):
