@@ -1,8 +1,8 @@
 """Builds and runs the Docker image as processes, without a container engine. Needs root.
 
-`Image.build` executes every instruction of the Dockerfile in an overlay of this machine's root file system, which stands
-in for the base image. A `Container` is the image's entry point as process 1 of new mount, network, PID and host name
-namespaces, so it has port 9000 to itself:
+`Image.build` executes every instruction of the Dockerfile in an overlay of this machine's root file system, which
+stands in for the base image. A `Container` is the image's entry point as process 1 of new mount, network, PID and host
+name namespaces, so it has port 9000 to itself:
 
     def test_example(image, tmp_path):      # import the `image` fixture from this module
         with Container(image, ["serve", "/data"], volumes={"/data": NAMED}, env={...}) as container:

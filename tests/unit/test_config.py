@@ -201,14 +201,14 @@ def test_unrelated_variables_are_ignored() -> None:
     assert load_settings({}, {**ENVIRONMENT, "HOLD": "x", "AWS_REGION": "y"}).warnings == ()
 
 
-def test_minio_variables_get_a_hint_with_the_holdfast_name() -> None:
-    """A user who migrates from MinIO starts with MinIO's variables."""
-    theirs = {"MINIO_ROOT_USER": "them", "MINIO_ROOT_PASSWORD": "their-secret", "MINIO_REGION": "x"}
+def test_variables_of_other_servers_get_a_hint_with_the_holdfast_name() -> None:
+    """A user who migrates starts with the variables of the old server."""
+    theirs = {"RUSTFS_ACCESS_KEY": "them", "RUSTFS_SECRET_KEY": "their-secret", "MINIO_REGION": "x"}
     with pytest.raises(InvalidConfig) as caught:
         load_settings({}, theirs)
     message = str(caught.value)
-    for name in ("ROOT_USER", "ROOT_PASSWORD"):
-        assert f"HOLDFAST_{name} is not set: Holdfast does not read MINIO_{name}" in message
+    for name, other in (("ROOT_USER", "ACCESS_KEY"), ("ROOT_PASSWORD", "SECRET_KEY")):
+        assert f"HOLDFAST_{name} is not set: Holdfast does not read RUSTFS_{other}" in message
         assert message.count(f"HOLDFAST_{name} is not set") == 1
     assert "their-secret" not in message
     warnings = load_settings({}, {**ENVIRONMENT, **theirs}).warnings
@@ -228,7 +228,7 @@ def test_single_node_needs_no_node_setting() -> None:
     settings = load_with(VOLUMES="/data/disk{1...4}", NODE=None)
     assert len(settings.node_names) == 1
     assert settings.local_drive_paths == tuple(f"/data/disk{number}" for number in range(1, 5))
-    assert settings.peer_listen == ("0.0.0.0", 9002)
+    assert settings.peer_listen == ("127.0.0.1", 0), "it has no peers, so it needs no fixed port"
 
 
 def test_peer_port_defaults_to_the_port_in_the_node_name() -> None:

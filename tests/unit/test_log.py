@@ -172,3 +172,12 @@ def test_broken_stream_does_not_raise() -> None:
             log.get_logger("x").error("lost")
     finally:
         structlog.reset_defaults()
+
+
+def test_text_format_keeps_a_clients_text_on_one_inert_line(stream: io.StringIO) -> None:
+    log.configure("info", stream, node="node1", log_format="text")
+    key = "a b\n12:00:00 error forged \x1b[2J\u202e"
+    log.get_logger("test").warning("bad \x1b[1m", key=key, count=3, password="hunter22")
+    (line,) = stream.getvalue().splitlines()
+    assert line.isprintable()
+    assert line.endswith(f"warning bad \\x1b[1m key={key!r} count=3 password='[hidden]'")
