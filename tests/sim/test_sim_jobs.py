@@ -158,8 +158,8 @@ def test_status_shows_the_runs_of_other_nodes_and_the_raised_share():
         await world.start()
         progress = world.engine(2).scheduler.job("scan").track("photos", total=1000)
         for _ in range(10):
-            await asyncio.sleep(1)
             progress.add(25)
+            await asyncio.sleep(1)  # another node's report may be this old
         (shown,) = (await list_jobs(world, 1))["scan"]["runs"]
         assert (shown["subject"], shown["done"]) == ("photos", 250)
         assert shown["eta_s"] == pytest.approx(30, rel=0.1)

@@ -26,7 +26,10 @@ def test_a_request_leaves_nothing_to_the_garbage_collector() -> None:
             assert connection.getresponse().read() == b"data"
 
         get()
-        gc.collect()
+        # Finalizing what earlier tests left, such as the tasks of a simulation, can create more garbage.
+        for _ in range(10):
+            if not gc.collect():
+                break
         gc.disable()
         gc.set_debug(gc.DEBUG_SAVEALL)
         try:
