@@ -112,8 +112,8 @@ def translate_minio_variables(
 ) -> Translation:
     """Translates the variables. `configured` names the settings that Holdfast's own sources provide."""
     result, unread = Translation(), dict(variables)
-    for setting, names in _CREDENTIALS.items():
-        for name in reversed(names):
+    for setting, pair in _CREDENTIALS.items():
+        for name in reversed(pair):
             _take_credential(setting, name, unread, result)
     for setting, names in _RENAMED.items():
         for name in reversed(names):

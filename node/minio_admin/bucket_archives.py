@@ -52,8 +52,9 @@ async def _list_buckets(call: MinioAdminRequest) -> list[str]:
             call.scope, call.caller, after, deadline=call.deadline
         )
         names += (info.name for info, _ in page.buckets)
-        if not (after := page.next_after):
+        if not page.next_after:
             return names
+        after = page.next_after
 
 
 async def _read_bucket_files(call: MinioAdminRequest, bucket: str) -> dict[str, str]:

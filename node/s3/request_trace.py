@@ -50,7 +50,7 @@ def _describe_query(raw: bytes) -> str:
 
 
 def _describe_headers(headers: Headers) -> tuple[tuple[str, str], ...]:
-    described = []
+    described: list[tuple[str, str]] = []
     left = limits.TRACE_HEADERS_CHARACTERS
     for raw_name, raw_value in headers:
         name = raw_name.decode("latin-1").lower()
