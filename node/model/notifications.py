@@ -153,6 +153,19 @@ def parse_rules(document: Element) -> tuple[NotificationRule, ...]:
     return rules
 
 
+def remove_repeated_rules(document: Element) -> None:
+    """Removes each rule without an id that repeats an earlier one.
+
+    `mc event add --ignore-existing` leaves that to the server, so a set-up script would add a rule at every start.
+    """
+    seen = set()
+    for element, rule in zip(list(document), parse_rules(document), strict=True):
+        meaning = rule.target, frozenset(rule.events), rule.prefix, rule.suffix
+        if meaning in seen and not rule.rule_id:
+            document.remove(element)
+        seen.add(meaning)
+
+
 def _parse_rule(element: Element) -> NotificationRule:
     arn = child_text(element, "Queue")
     queue = _QUEUE_OF_MINIO.fullmatch(arn) or _QUEUE.fullmatch(arn)

@@ -143,6 +143,16 @@ def test_invalid_configurations_are_rejected(world: S3TestServer) -> None:
         assert error_of(put, **AT, NotificationConfiguration=document) == response, wrong
 
 
+def test_a_repeated_rule_without_an_id_is_stored_once(world: S3TestServer) -> None:
+    rule = {"QueueArn": "arn:minio:sqs::hook:webhook", "Events": ["s3:ObjectCreated:*"]}
+    named, other = {**rule, "Id": "named"}, {**rule, "Events": ["s3:ObjectRemoved:*"]}
+    s3 = make_s3_client(world)
+    document = {"QueueConfigurations": [rule, other, rule, named, rule]}
+    s3.put_bucket_notification_configuration(**AT, NotificationConfiguration=document)
+    stored = s3.get_bucket_notification_configuration(**AT)["QueueConfigurations"]
+    assert stored == [rule, other, named]
+
+
 def test_each_read_has_its_event(world: S3TestServer) -> None:
     s3 = make_s3_client(world)
     configure(world, queue("hook", "ObjectAccessed:Get"))

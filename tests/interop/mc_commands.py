@@ -204,6 +204,7 @@ KNOWN_DIFFERENCES: dict[str, tuple[str, int, int]] = {
     "admin config get s region": ("admin config", 0, 1),
     "admin config set s api requests_max=1000": ("admin config", 0, 1),
     "admin kms key status s": ("admin kms", 0, 1),
+    "replicate status s/history": ("replicate status", 1, 1),
     "admin replicate info s": ("admin replicate", 0, 1),
     "idp openid list s": ("idp openid", 0, 1),
     "idp ldap list s": ("idp ldap", 0, 1),

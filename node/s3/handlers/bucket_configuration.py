@@ -393,6 +393,8 @@ async def put_notification(request: Request) -> Reply:
             )
         if rule.reports_reads:  # an older node would fail every write to the bucket
             await request.store.require_feature_level(SCALE, deadline=request.deadline)
+    notifications.remove_repeated_rules(document)
+    request.document = xml_schema.serialize_document(document).encode()
     return await NOTIFICATION.put(request)
 
 

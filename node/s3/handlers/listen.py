@@ -33,10 +33,10 @@ _HEADERS = (
 
 
 async def listen(request: Request) -> Reply:
+    await _authorize(request)
     wanted = _parse_filter(request)
     ping = request.query.get("ping")
     ping_s = codec.parse_integer(ping, "ping", 1, 2**31 - 1) if ping else 0
-    await _authorize(request)
     if request.bucket:
         await request.store.head_bucket(request.bucket, deadline=request.deadline)
     listeners, name = request.store.listeners, request.request_id
