@@ -133,3 +133,11 @@ def describe_bucket(s3: Any, bucket: str) -> dict[str, Any]:
                 getattr(s3, f"get_{read}"), **at, VersionId=each["VersionId"]
             )
     return found
+
+
+def with_default_encryption(described: dict[str, Any]) -> dict[str, Any]:
+    """Returns what `describe_bucket` finds after a copy, which encrypts objects that are older than that setting."""
+    return {
+        name: {"ServerSideEncryption": "AES256", **found} if "ContentLength" in found else found
+        for name, found in described.items()
+    }

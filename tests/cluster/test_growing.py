@@ -131,7 +131,7 @@ def test_documented_steps_lose_nothing_and_fail_no_request() -> None:
         assert read_or_none(independent, PLAIN, "slow") == b"during"
         assert read_or_none(independent, PLAIN, "late") is None
         assert data.describe_identities(iam) == identities
-        assert data.describe_bucket(app, "archive") == archive
+        assert data.describe_bucket(app, "archive") == data.with_default_encryption(archive)
         assert "1 GiB" in cluster.command("bucket", "list")
         assert read_or_none(tenant, "rented", "k") == b"tenant"
         assert [each["Name"] for each in tenant.list_buckets()["Buckets"]] == ["rented"]

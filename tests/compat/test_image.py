@@ -24,6 +24,8 @@ def test_the_image_has_the_manual_and_everything_else_that_the_packages_link_to(
     for line in re.findall(r"^COPY (?!--)(.*)$", (ROOT / "Dockerfile").read_text(), re.M):
         *names, target = line.split()
         assert set(names) <= sent
+        if target.startswith("/"):  # not a source of the wheel
+            continue
         for name in names:
             if (ROOT / name).is_dir():
                 ignore = shutil.ignore_patterns("__pycache__")

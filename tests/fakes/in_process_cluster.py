@@ -19,6 +19,8 @@ from typing import Any, TypeVar
 
 from erasure.geometry import Geometry, default_parity, group_drives
 from node.app.engine import NodeEngine
+from node.buckets.event_feed import EventFeed, EventFilter
+from node.buckets.event_listeners import EventListeners
 from node.cluster.membership import PeerStatus
 from node.cluster.pools import LEVEL
 from node.cluster.topology import DriveSlot, ErasureSet, Topology
@@ -197,6 +199,8 @@ class FakeMembership:
 
 class FakePeers:
     """Replaces `node.rpc.client.PeerClient` with guarded calls of the peer's handlers."""
+
+    peers = ()  # at which event listeners subscribe
 
     def __init__(self, world: InProcessCluster, node: FakeNode) -> None:
         self._world = world
@@ -429,12 +433,15 @@ class FakeNode:
             finish_rebalance=world.finish_rebalance, is_format_stored=True
         )
         self.status_exchange: Any = NullMetrics()
-        self.listeners: Any = SimpleNamespace(filters=(), is_wanted=lambda *_: False)
         self.guard = Guard(self.clock, self.rng, self.metrics)
         self.count_requests = self.guard.requests.get_counts
         self.arena = Arena(world.arena_bytes)
         self.membership: Any = FakeMembership(world, name)
         self.peers: Any = FakePeers(world, self)
+        feed = EventFeed(self._announce_event_filters)  # listeners see only this node's events
+        self.listeners = EventListeners(
+            self.peers, self.membership, self.clock, feed.publish, feed.handle_call
+        )
         self.drives = [
             world.drive_type(disk, self.arena.memory, self.clock.now) for disk in world.disks[name]
         ]
@@ -447,6 +454,12 @@ class FakeNode:
         self.engine = NodeEngine(self, world.topology(name), _KEKS)  # type: ignore[arg-type]
         self.engine.replicator.may_copy = _allow_replication  # this cluster has no IAM roles
         self.handlers = self.engine.rpc_handlers
+
+    def _announce_event_filters(self, filters: tuple[EventFilter, ...]) -> Awaitable[bool]:
+        self.listeners.filters = filters
+        applied = asyncio.get_running_loop().create_future()
+        applied.set_result(True)
+        return applied
 
     def start(self) -> None:
         self.gate.start()

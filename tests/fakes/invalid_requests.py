@@ -80,7 +80,7 @@ WRONG_FRAMING: tuple[tuple[bytes, ...], ...] = (
     (b": no name",), (b"Content-Length: 500",), (b"Content-Length: 2",), (b"Content-Length: 6000000000000",),
 )  # fmt: skip
 # Values that some operations need for a valid request.
-_GOOD_QUERY = {"partNumber": "1", "uploadId": "{upload}"}
+_GOOD_QUERY = {"partNumber": "1", "uploadId": "{upload}", "events": "s3:ObjectCreated:*"}
 _GOOD_HEADERS = {"x-amz-copy-source": f"/{BUCKET}/another-key"}
 _NEEDED_QUERY = dict.fromkeys(
     (f"{op}BucketInventoryConfiguration" for op in ("Get", "Put", "Delete")), (("id", "i"),)
@@ -88,9 +88,14 @@ _NEEDED_QUERY = dict.fromkeys(
 _PREFLIGHT = (("origin", "https://a.example"), ("access-control-request-method", "PUT"))
 _NEEDED_HEADERS = {
     "GetObjectAttributes": (("x-amz-object-attributes", "ETag,ObjectSize"),),
+    "OptionsService": _PREFLIGHT,
     "OptionsBucket": _PREFLIGHT,
     "OptionsObject": _PREFLIGHT,
     "PostObject": (("content-type", "multipart/form-data; boundary=b"),),
+}
+_EXPECTED_ERRORS = {
+    "RestoreObject": "InvalidObjectState",  # the object is not in cold storage
+    "OptionsService": "AccessForbidden",  # the server is not in MinIO mode
 }
 _TARGETS = {"DeleteBucket": f"/{EMPTY_BUCKET}"}
 GOOD_DOCUMENTS = {
@@ -614,9 +619,9 @@ class RawClient:
 
     def _check_valid(self, row: Operation, response: Response | None) -> None:
         status = response.status if response is not None else 0
-        if row.name == "RestoreObject":  # the object is not in cold storage
-            if response is None or response.code != "InvalidObjectState":
-                self.problems.append(f"{row.name}: {status} instead of InvalidObjectState")
+        if code := _EXPECTED_ERRORS.get(row.name):
+            if response is None or response.code != code:
+                self.problems.append(f"{row.name}: {status} instead of {code}")
             return
         # A 404 is correct for a configuration, retention or legal hold that was never set.
         absent = (

@@ -5,6 +5,7 @@ from __future__ import annotations
 import http.client
 import json
 import threading
+import time
 from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from itertools import count
@@ -14,7 +15,7 @@ from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
-from tests.servers.process import find_program, stop, until
+from tests.servers.process import START_S, find_program, stop
 
 CHANGES = ("s3:ObjectCreated:*", "s3:ObjectRemoved:*")
 _numbers = count()
@@ -76,28 +77,19 @@ class Listener:
         return json.loads(line)
 
     def read(self, wanted):
-        found = []
-
-        def has_enough():
-            while len(found) < wanted and (records := self.read_line()["Records"]):
-                found.extend(records)
-            return len(found) >= wanted
-
-        until(f"{wanted} events", has_enough)
+        found, deadline = [], time.monotonic() + START_S
+        while len(found) < wanted:
+            assert time.monotonic() < deadline, f"only {len(found)} of {wanted} events arrived"
+            found += self.read_line()["Records"] or ()
         return found
 
     def wait_for_abort(self):
         """Returns the records that arrive before the server aborts the connection."""
-        found = []
-
-        def is_aborted():
-            with suppress(http.client.IncompleteRead, ConnectionError):
-                while records := self.read_line()["Records"]:
-                    found.extend(records)
-                return False
-            return True
-
-        until("the end of the stream", is_aborted)
+        found, deadline = [], time.monotonic() + START_S
+        with suppress(http.client.IncompleteRead, ConnectionError):
+            while True:
+                assert time.monotonic() < deadline, "the stream did not end"
+                found += self.read_line()["Records"] or ()
         return found
 
 

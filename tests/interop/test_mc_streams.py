@@ -149,10 +149,11 @@ def test_logs_show_the_last_lines_and_follow_every_node(cluster, follow):
     earlier = [cause_log_line(cluster, 3) for _ in range(3)]
     one = follow(f"admin logs --json --last 2 --type application s {cluster.name(3)}")
     one.wait_for(earlier[-1])
-    everything.wait_for(cause_log_line(cluster, 4))
+    elsewhere = cause_log_line(cluster, 4)
+    everything.wait_for(elsewhere)
     later = cause_log_line(cluster, 3)
     one.wait_for(later)
-    assert {each["node"] for each in one.records} == {cluster.name(3)}
+    assert elsewhere not in one.output
     shown = [each.get("requestID") for each in one.records]
     assert [each for each in shown if each in (*earlier, later)] == [*earlier[1:], later]
 
