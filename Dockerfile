@@ -32,7 +32,7 @@ RUN apt-get update \
  && apt-get install --yes --no-install-recommends curl \
  && rm -rf /var/lib/apt/lists/*
 COPY deploy/image /usr/bin
-RUN ln -s minio /usr/bin/docker-entrypoint.sh
+RUN ln -s minio /usr/bin/docker-entrypoint.sh && mkdir -p /opt/bin && ln -s /usr/bin/minio /opt/bin/minio
 # They also mount certificates at /root/.minio/certs, which every user must be able to find.
 RUN chmod a+rx /root
 # /dev/shm is writable even if the root file system is not.

@@ -6,6 +6,7 @@ import sys
 
 from node.cli.app import app
 from node.cli.client import RequestFailed
+from node.cli.serve import normalize_minio_command_line
 from node.cli.terminal_output import enable_output_escaping
 from node.config.settings import InvalidConfig
 from node.errors import ConfigError
@@ -18,7 +19,7 @@ def main() -> None:
     """Runs the command. Exits with code 2 on a configuration error and code 1 on a failed request."""
     enable_output_escaping()
     try:
-        app()
+        app(normalize_minio_command_line(sys.argv[1:]))
     except InvalidConfig as error:
         print("holdfast: invalid configuration:", file=sys.stderr)
         for problem in error.problems:

@@ -9,13 +9,15 @@ import ssl
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache
+from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
 from iam.signer import encode_pairs, sign_headers
-from node.config.options import Secret
+from node.config.options import Secret, build_local_url, parse_listen_address
 from node.config.settings import InvalidConfig, parse_setting_values
 from node.config.sources import resolve_settings
+from node.errors import ConfigError
 from node.limits import MAX_ADMIN_RESPONSE_BYTES
 from node.runtime.system_resources import SystemClock
 from node.runtime.tls import read_pem, temporary_pem_file
@@ -62,6 +64,8 @@ def load_client_config(
     wanted = ("ENDPOINT", "ROOT_USER", "ROOT_PASSWORD", "REGION")
     problems = [p for p in problems if p.startswith(tuple(f"HOLDFAST_{name}" for name in wanted))]
     s3 = parsed["endpoint"] or "http://127.0.0.1:9000"
+    if not parsed["endpoint"] and (urls := _read_url_file(parsed["url_file"])):
+        s3, console = urls[0], console or urls[1]
     for name, what in (("root_user", "access key"), ("root_password", "secret")):
         variable = f"HOLDFAST_{name.upper()}"
         if parsed[name] is None and not any(p.startswith(variable) for p in problems):
@@ -76,6 +80,29 @@ def load_client_config(
         region=parsed["region"],
         ca=parsed["tls_ca"] or "",
     )
+
+
+def find_local_endpoint(environ: Mapping[str, str]) -> str:
+    """Returns the S3 URL of the node on this machine. Only the URL file knows about the node's flags."""
+    values = resolve_settings({}, environ).values
+    if urls := _read_url_file(values["url_file"].text):
+        return urls[0]
+    try:
+        address = parse_listen_address(values["s3_listen"].text or "")
+    except ValueError as error:
+        raise ConfigError(f"HOLDFAST_S3_LISTEN: {error}") from error
+    return build_local_url(address, tls=values["tls_certificate"].text is not None)
+
+
+def _read_url_file(path: str | None) -> tuple[str, str] | None:
+    """Returns the S3 and console URLs, or None if the node has not started or cannot write the file."""
+    if not path:
+        return None
+    try:
+        s3, console = Path(path).read_text().split()
+    except (OSError, ValueError):
+        return None
+    return s3, console
 
 
 def default_console_endpoint(s3: str) -> str:

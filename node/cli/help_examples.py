@@ -8,7 +8,6 @@ import typer
 
 EXAMPLES: dict[str, tuple[str, ...]] = {
     "server": ("holdfast server /data --console-address :9001",),
-    "minio server": ("holdfast minio server /data",),
     "serve": (
         "holdfast serve /data",
         "holdfast serve '/data/disk{1...4}'",

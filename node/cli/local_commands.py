@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import enum
 from importlib.metadata import version as distribution_version
 from pathlib import Path
@@ -15,11 +14,10 @@ from erasure.geometry import Tolerance, compute_tolerance
 from erasure.sites import SiteLoss, compute_site_losses, default_pool_parity
 from node.cli import serve
 from node.cli.admin_requests import add_commands
-from node.cli.client import probe_http_status
+from node.cli.client import find_local_endpoint, probe_http_status
 from node.cli.declare import commands
 from node.cli.status_output import format_bytes
 from node.cli.terminal_output import make_plain_console, make_table
-from node.config.options import build_local_url, parse_listen_address
 from node.config.settings import InvalidConfig, build_settings, check_pool_geometry
 from node.config.sizes import parse_decimal_or_binary_size
 from node.config.sources import get_os_environ, resolve_settings
@@ -172,24 +170,10 @@ def healthcheck(
     path: Annotated[str, typer.Option(help="Path to request.")] = "/health/live",
 ) -> None:
     """Check the health of the node on this machine, for use in containers. Exits with code 0 if it is healthy."""
-    endpoint = _find_local_endpoint()
+    endpoint = find_local_endpoint(get_os_environ())
     status = probe_http_status(endpoint, path)
     typer.echo(f"{endpoint}{path}: {status or 'no response'}")
     raise typer.Exit(0 if status == 200 else 1)
-
-
-def _find_local_endpoint() -> str:
-    """Returns the S3 URL of the node on this machine. Only the URL file knows about the node's flags."""
-    values = resolve_settings({}, get_os_environ()).values
-    if url_file := values["url_file"].text:
-        with contextlib.suppress(OSError):  # the node has not started, or cannot write the file
-            if url := Path(url_file).read_text():
-                return url
-    try:
-        address = parse_listen_address(values["s3_listen"].text or "")
-    except ValueError as error:
-        raise ConfigError(f"HOLDFAST_S3_LISTEN: {error}") from error
-    return build_local_url(address, tls=values["tls_certificate"].text is not None)
 
 
 def print_bundled_file(

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import gc
+import re
+from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Annotated
@@ -13,14 +15,29 @@ from node.config.minio_arguments import MinioArguments
 from node.config.sources import ResolvedSettings, get_os_environ, resolve_settings
 from node.errors import ConfigError
 
+_GO_FLAG = re.compile(r"^-[a-z]{2}")
+_GLOBAL_FLAGS_WITH_VALUE = ("--certs-dir", "-S", "--config-dir", "-C")
+
 
 def register_commands(app: typer.Typer) -> None:
     app.command("serve")(serve)
     app.command("server")(serve_like_minio)
-    # MinIO's image also accepts the command `minio server`.
-    minio = typer.Typer(no_args_is_help=True, help="Accept MinIO's command line.")
-    minio.command("server")(serve_like_minio)
-    app.add_typer(minio, name="minio", hidden=True)
+
+
+def normalize_minio_command_line(words: Sequence[str]) -> list[str]:
+    """Rewrites MinIO's other spellings of `server`: after `minio` or global flags, and long flags with one hyphen.
+
+    Returns any other command line unchanged.
+    """
+    rest = [_GO_FLAG.sub(r"-\g<0>", word) for word in words]
+    if rest[:1] == ["minio"]:
+        del rest[0]
+    position = 0
+    while position < len(rest) and rest[position].startswith("-"):
+        position += 2 if rest[position] in _GLOBAL_FLAGS_WITH_VALUE else 1
+    if rest[position : position + 1] != ["server"]:
+        return list(words)
+    return ["server", *rest[:position], *rest[position + 1 :]]
 
 
 def serve(
@@ -98,6 +115,8 @@ def serve_like_minio(
     quiet: Annotated[bool, typer.Option("--quiet", help="Log only warnings and errors.")] = False,
     json: Annotated[bool, typer.Option("--json", help="Log JSON, even on a terminal.")] = False,
     anonymous: Annotated[bool, typer.Option("--anonymous", hidden=True)] = False,
+    # This flag chose whether an ETag is the MD5 of the object, which it is here in either case.
+    compat: Annotated[bool, typer.Option("--compat/--no-compat", hidden=True)] = True,
     config_dir: Annotated[str | None, typer.Option("--config-dir", "-C", hidden=True)] = None,
 ) -> None:
     """Run one node with MinIO's command line, MINIO_ variables and behaviour."""

@@ -69,7 +69,7 @@ def _read_address(
     variable = f"MINIO_{flag.upper().replace('-', '_')}"
     origin = f"flag --{flag}" if text else f"environment {variable}"
     text = text or variables.get(variable)
-    if not text:
+    if not text or (flag, text) == ("console-address", ":0"):  # MinIO would choose a port
         return None
     try:
         # A compose file's string form can pass the quotes of --console-address ":9001" on.

@@ -5,6 +5,7 @@ No variable is dropped silently. One that is not supported gives a warning, or a
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
@@ -13,11 +14,21 @@ from urllib.parse import quote
 
 from node.config import text_files
 from node.config.env_files import read_env_file
+from node.config.options import is_domain_name
 
 PREFIX = "MINIO_"
 USER_VARIABLES = ("MINIO_ROOT_USER", "MINIO_ACCESS_KEY")
 PASSWORD_VARIABLES = ("MINIO_ROOT_PASSWORD", "MINIO_SECRET_KEY")
 _SECRETS_DIRECTORY = Path("/run/secrets")  # where Docker mounts secrets; the base of relative names
+# MinIO's image sets these variables, so a compose file can provide the files without naming them.
+_IMAGE_FILES = {
+    "MINIO_ROOT_USER_FILE": "access_key",
+    "MINIO_ACCESS_KEY_FILE": "access_key",
+    "MINIO_ROOT_PASSWORD_FILE": "secret_key",
+    "MINIO_SECRET_KEY_FILE": "secret_key",
+    "MINIO_KMS_SECRET_KEY_FILE": "kms_master_key",
+    "MINIO_CONFIG_ENV_FILE": "config.env",
+}
 
 # The variables for each setting, in order of precedence.
 _CREDENTIALS = {"root_user": USER_VARIABLES, "root_password": PASSWORD_VARIABLES}
@@ -33,7 +44,7 @@ _WITHOUT_EFFECT = re.compile(
     r"MINIO_(CONFIG_ENV_FILE|OPTS|CI_CD|SERVICE_\w+|PORT|PORT_\d+_\w+|\w+_SERVICE_(HOST|PORT\w*))=.*"
     r"|MINIO_(UPDATE|WORM|KMS_AUTO_ENCRYPTION|\w+_ENABLE(_\w+)?)=(off|false|0|disabled)"
     r"|MINIO_API_ROOT_ACCESS=(on|true|1|enabled)"
-    r"|MINIO_PROMETHEUS_AUTH_TYPE=public"
+    r"|MINIO_PROMETHEUS_AUTH_TYPE=public|MINIO_UPDATE_MINISIGN_PUBKEY=.*"
     r"|MINIO_NOTIFY_WEBHOOK_(QUEUE_DIR|COMMENT)(_\w+)?=.*",
     re.IGNORECASE | re.DOTALL,
 )
@@ -85,15 +96,27 @@ class Translation:
     warnings: list[str] = field(default_factory=list)
 
 
-def collect_minio_variables(environ: Mapping[str, str], problems: list[str]) -> dict[str, str]:
+def collect_minio_variables(
+    environ: Mapping[str, str], problems: list[str], *, with_image_defaults: bool
+) -> dict[str, str]:
     """Returns the MINIO_ variables that have a value. Those in MINIO_CONFIG_ENV_FILE take precedence."""
-    variables = dict(environ)
-    if path := environ.get("MINIO_CONFIG_ENV_FILE"):
+    variables = {**_IMAGE_FILES, **environ} if with_image_defaults else dict(environ)
+    # These files are optional even if they are named: tools that recreate a container copy the old image's variables.
+    for name, default in _IMAGE_FILES.items():
+        if variables.get(name) == default and not os.path.exists(_locate_file(default)):
+            del variables[name]
+    if path := variables.get("MINIO_CONFIG_ENV_FILE"):
         try:
-            variables |= read_env_file(Path(path))
+            variables |= read_env_file(_locate_file(path))
         except (OSError, ValueError) as error:
             problems.append(f"MINIO_CONFIG_ENV_FILE: {path} cannot be read: {_describe(error)}")
     return {name: value for name, value in variables.items() if name.startswith(PREFIX) and value}
+
+
+def _locate_file(name: str) -> Path:
+    """Resolves a relative name. The working directory of MinIO's image is the root folder."""
+    candidates = (Path(name), Path("/", name))
+    return next(filter(os.path.exists, candidates), _SECRETS_DIRECTORY / name)
 
 
 def has_minio_credentials(variables: Mapping[str, str]) -> bool:
@@ -119,7 +142,7 @@ def translate_minio_variables(
         for name in reversed(names):
             if name in unread:
                 result.values[setting] = (unread.pop(name), f"environment {name}")
-    _take_domain(unread, result)
+    _take_domains(unread, result)
     _take_parity(unread, result)
     _take_webhooks(unread, result)
     if origins := unread.pop("MINIO_API_CORS_ALLOW_ORIGIN", None):
@@ -137,7 +160,7 @@ def _take_credential(setting: str, name: str, unread: dict[str, str], result: Tr
         result.values[setting] = (text, f"environment {name}")
     if file_name is None:
         return
-    path = Path(file_name) if Path(file_name).exists() else _SECRETS_DIRECTORY / file_name
+    path = _locate_file(file_name)
     try:
         content = text_files.read(path).strip()
         if not content:
@@ -150,15 +173,16 @@ def _take_credential(setting: str, name: str, unread: dict[str, str], result: Tr
     result.values[setting] = (content, f"file {path} ({name}_FILE)")
 
 
-def _take_domain(unread: dict[str, str], result: Translation) -> None:
-    if "MINIO_DOMAIN" not in unread:
-        return
-    first, *others = (part.strip() for part in unread.pop("MINIO_DOMAIN").split(","))
-    result.values["domain"] = (first, "environment MINIO_DOMAIN")
-    if any(others):
-        result.warnings.append(
-            f"MINIO_DOMAIN: only the first domain, {first}, is used for virtual-hosted-style requests"
-        )
+def _take_domains(unread: dict[str, str], result: Translation) -> None:
+    """MinIO also starts with a URL or a port in the list, although no request can match such an entry."""
+    entries = unread.pop("MINIO_DOMAIN", "").replace(",", " ").split()
+    if domains := list(filter(is_domain_name, entries)):
+        result.values["domain"] = (",".join(domains), "environment MINIO_DOMAIN")
+    result.warnings += [
+        f"MINIO_DOMAIN: {entry!r} has no effect, because it is not a domain name such as s3.example.com"
+        for entry in entries
+        if entry not in domains
+    ]
 
 
 def _take_parity(unread: dict[str, str], result: Translation) -> None:

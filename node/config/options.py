@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
+import itertools
 import re
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -98,9 +99,9 @@ def _parse_memory_limit(text: str) -> int:
 def _parse_root_user(text: str) -> str:
     if len(text) < MIN_USER_CHARACTERS:
         raise ValueError(f"the root user needs at least {MIN_USER_CHARACTERS} characters")
-    if not re.fullmatch(r"[A-Za-z0-9._@+-]{1,128}", text):
+    if not re.fullmatch(r"[A-Za-z0-9._@+!#$%^&*~/-]{1,128}", text):
         raise ValueError(
-            "the root user may contain only letters, digits and . _ @ + - (at most 128 characters)"
+            "the root user may contain only letters, digits and . _ @ + - ! # $ % ^ & * ~ / (at most 128 characters)"
         )
     return text
 
@@ -144,16 +145,28 @@ def _parse_lifecycle_day_seconds(text: str) -> float:
 
 
 def _parse_region(text: str) -> str:
-    if not re.fullmatch(r"[a-z0-9][a-z0-9-]{0,62}", text):
-        raise ValueError(f"{text!r} is not a region name; use lower-case letters, digits and -")
+    if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_-]{0,62}", text):
+        raise ValueError(f"{text!r} is not a region name; use letters, digits, - and _")
     return text
 
 
+def is_domain_name(text: str) -> bool:
+    label = r"[a-z0-9]([a-z0-9_-]{0,61}[a-z0-9])?"  # the names of containers can have underscores
+    return len(text) <= 253 and bool(re.fullmatch(rf"{label}(\.{label})*", text.lower()))
+
+
 def _parse_domain(text: str) -> str:
-    label = r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?"
-    if not re.fullmatch(rf"{label}(\.{label})*", text.lower()) or len(text) > 253:
+    if not is_domain_name(text):
         raise ValueError(f"{text!r} is not a domain name, such as s3.example.com")
     return text.lower()
+
+
+def _parse_domains(text: str) -> tuple[str, ...]:
+    domains = tuple(map(_parse_domain, text.replace(",", " ").split()))
+    for inner, outer in itertools.permutations(domains, 2):
+        if inner.endswith(f".{outer}"):
+            raise ValueError(f"{inner} would also be a bucket of {outer}; remove one of them")
+    return domains
 
 
 def _parse_endpoint(text: str) -> str:
@@ -203,7 +216,7 @@ def _parse_remote_targets(text: str) -> dict[str, RemoteTargetConfig]:
     found = {}
     for item in _split_named_urls(text):
         match = re.fullmatch(
-            r"([A-Za-z0-9_-]{1,80})=(https?://)([^\s:@/]+):(\S+)@([^\s@/?#]+)/?(?:\?([^\s@]+))?",
+            r"([A-Za-z0-9_-]{1,80})=(https?://)([^\s:]+):(\S+)@([^\s@/?#]+)/?(?:\?([^\s@]+))?",
             item,
         )
         if match is None:
@@ -230,11 +243,11 @@ def _parse_remote_target_url_query(name: str, query: str | None) -> tuple[str, S
     found: dict[str, str] = {}
     for pair in query.split("&") if query else ():
         key, _, value = pair.partition("=")
-        pattern = {"region": r"[a-z0-9-]+", "session_token": r"[!-~]+"}.get(key)
+        pattern = {"region": r"[A-Za-z0-9_-]+", "session_token": r"[!-~]+"}.get(key)
         if pattern is None or key in found or not re.fullmatch(pattern, unquote(value)):
             raise ValueError(
                 f"the replication target {name} accepts ?region=REGION&session_token=TOKEN after its host, "
-                "each at most once; a region has lower-case letters, digits and hyphens"
+                "each at most once; a region has letters, digits, hyphens and underscores"
             )
         found[key] = unquote(value)
     token = found.get("session_token")
@@ -349,7 +362,7 @@ OPTIONS: tuple[Option, ...] = (
            help="aws or minio: whose behaviour applies where the two differ"),
     Option(name="cors_origins", parse=_parse_cors_origins, default="*",
            help="with minio compatibility: the origins that may use buckets without CORS rules; * is a wildcard"),
-    Option(name="domain", parse=_parse_domain, help="domain for virtual-hosted-style bucket addresses"),
+    Option(name="domain", parse=_parse_domains, help="domains for virtual-hosted-style bucket addresses"),
     Option(name="website_domain", parse=_parse_domain,
            help="domain for static website hosting, which is disabled if not set"),
     Option(name="s3_url", parse=_parse_endpoint,
@@ -372,7 +385,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(name="log_format", parse=_make_choice_parser("auto", "json", "text"), default="auto",
            help="json or text; auto is text on a terminal, and json otherwise"),
     Option(name="url_file", parse=_parse_path,
-           help="file in which a node records its S3 URL, for `holdfast healthcheck`; the image sets it"),
+           help="file in which a node records its URLs, for `holdfast` commands on its machine; the image sets it"),
     Option(name="feature_level", parse=_parse_feature_level, default=str(NEWEST),
            help="set to an older version's level to keep a downgrade to that version possible"),
     Option(name="lifecycle_day_s", parse=_parse_lifecycle_day_seconds, default="86400",

@@ -85,7 +85,7 @@ class Settings:
     any_region: bool = True  # no region is configured, so signatures for any region are accepted
     minio_compatible: bool = False  # behave like MinIO where it differs from AWS
     cors_origins: tuple[str, ...] = ("*",)  # for buckets without rules, if `minio_compatible`
-    domain: str | None = None
+    domains: tuple[str, ...] = ()
     website_domain: str | None = None
     s3_url: str | None = None
     webhooks: Mapping[str, Secret] = field(default_factory=dict)  # URL by name
@@ -179,7 +179,8 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
             check_pool_geometry(tuple(members), None if pool else parsed["parity"], problems)
     _set_default_peer_listen_address(volumes, node, resolved, parsed)
     _check_port_conflicts(parsed, problems)
-    _check_domains_do_not_overlap(parsed["domain"], parsed["website_domain"], problems)
+    for domain in parsed["domain"] or ():
+        _check_domains_do_not_overlap(domain, parsed["website_domain"], problems)
     tls = _parse_tls_files(parsed, problems)
     _reject_placeholder_secrets(parsed, problems)
     if parsed["audit"] and parsed["audit"].value[0] != "/" and not parsed["audit_outbox"]:
@@ -215,7 +216,7 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
         any_region=resolved.values["region"].origin == "default",
         minio_compatible=parsed["compatibility"] == "minio",
         cors_origins=parsed["cors_origins"] or (),
-        domain=parsed["domain"],
+        domains=parsed["domain"] or (),
         website_domain=parsed["website_domain"],
         s3_url=parsed["s3_url"],
         webhooks=parsed["webhooks"] or {},
@@ -402,10 +403,8 @@ def _reject_placeholder_secrets(parsed: dict[str, Any], problems: list[str]) -> 
             )
 
 
-def _check_domains_do_not_overlap(
-    domain: str | None, website: str | None, problems: list[str]
-) -> None:
-    if domain and website and f".{domain}".endswith(f".{website}"):
+def _check_domains_do_not_overlap(domain: str, website: str | None, problems: list[str]) -> None:
+    if website and f".{domain}".endswith(f".{website}"):
         problems.append(
             f"HOLDFAST_WEBSITE_DOMAIN {website} overlaps the host names of HOLDFAST_DOMAIN: "
             f"use a separate domain, such as web.{domain}"

@@ -154,7 +154,9 @@ def _apply_minio_start(
     if arguments is None and not configured.keys().isdisjoint(("root_user", "root_password")):
         return False
     unreadable: list[str] = []
-    variables = collect_minio_variables(environ, unreadable)
+    variables = collect_minio_variables(
+        environ, unreadable, with_image_defaults=arguments is not None
+    )
     problems += unreadable
     if arguments is None and not has_minio_credentials(variables):
         return False

@@ -119,8 +119,7 @@ class S3App(FastAPI):
 
     def _is_virtual_hosted(self, scope: Scope) -> bool:
         host = next((value for name, value in scope["headers"] if name == b"host"), b"")
-        name = host.decode("latin-1")
-        return any(bucket_from_host(name, domain) for domain in self._domains)
+        return bool(bucket_from_host(host.decode("latin-1"), *self._domains))
 
 
 def _has_aws_signature(scope: Scope) -> bool:
@@ -156,7 +155,7 @@ def create_app(
     missing = timeout_policy_names() - S3_OPERATIONS.keys()
     unknown = S3_OPERATIONS.keys() - timeout_policy_names()
     assert not missing and not unknown, f"S3_OPERATIONS: missing {missing}, unknown {unknown}"
-    domain, website_domain = settings.domain or "", settings.website_domain or ""
+    website_domain = settings.website_domain or ""
     services = S3Services(
         get_store=store,
         get_identity=identity,
@@ -176,12 +175,12 @@ def create_app(
         host_id=make_host_id(settings.node),
         trusted_proxies=settings.trusted_proxies,
     )
-    router = Router((*OPERATIONS, *PAGES, *CONTROL), domain, website_domain)
+    router = Router((*OPERATIONS, *PAGES, *CONTROL), settings.domains, website_domain)
     request_bytes = request_bytes or split_memory_limit(settings.memory_limit_bytes).request_bytes
     pipeline = S3Pipeline(
         services, router, guard, S3_OPERATIONS, metrics, request_bytes, log, trace
     )
-    domains = (domain, website_domain)
+    domains = (*settings.domains, website_domain)
     return S3App(services, pipeline, health, metrics, domains, query, madmin, relay)
 
 

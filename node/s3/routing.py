@@ -49,13 +49,14 @@ def is_s3_control_request(request: Request) -> bool:
     return request.raw_path.startswith(_CONTROL) and "x-amz-account-id" in request.headers
 
 
-def bucket_from_host(host: str, domain: str) -> str:
+def bucket_from_host(host: str, *domains: str) -> str:
     """Returns the bucket in a virtual-hosted Host header, or "" for a path-style request."""
-    if not domain:
-        return ""
     name = host.rpartition(":")[0] if host[-1:].isdigit() and ":" in host else host
     name = name.lower()
-    return name[: -len(domain) - 1] if name.endswith("." + domain) else ""
+    for domain in domains:
+        if domain and name.endswith("." + domain):
+            return name[: -len(domain) - 1]
+    return ""
 
 
 def parse_query(raw: bytes) -> tuple[dict[str, str], dict[str, CodedError]]:
@@ -112,10 +113,10 @@ class Router:
     """Selects the S3 operation that an HTTP request calls."""
 
     def __init__(
-        self, operations: Iterable[Operation], domain: str, website_domain: str = ""
+        self, operations: Iterable[Operation], domains: tuple[str, ...], website_domain: str = ""
     ) -> None:
         rows = sorted(operations, key=lambda row: len(row.query) + len(row.headers), reverse=True)
-        self._domain = domain.lower()
+        self._domains = domains
         self._website_domain = website_domain.lower()
         self._slots: dict[tuple[ResourceLevel, str], _CandidateOperations] = {}
         self._subresources: dict[ResourceLevel, frozenset[str]] = {}
@@ -199,7 +200,7 @@ class Router:
 
     def _parse_bucket_and_key(self, request: Request) -> None:
         raw = _require_leading_slash(request.raw_path)
-        bucket = self._domain and bucket_from_host(request.host, self._domain)
+        bucket = bucket_from_host(request.host, *self._domains) if self._domains else ""
         if bucket:
             request.virtual_host = True
             request.bucket = bucket

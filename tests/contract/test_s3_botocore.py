@@ -232,7 +232,7 @@ def test_location_constraint_must_match_region() -> None:
 
 
 def test_virtual_host_style_reaches_the_same_objects() -> None:
-    with serve_s3(S3TestServer(FakeSettings(domain="s3.test"))) as world:
+    with serve_s3(S3TestServer(FakeSettings(domains=("other.test", "s3.test")))) as world:
         s3 = make_s3_client(world)
         s3.create_bucket(Bucket="vhost")
         s3.put_object(Bucket="vhost", Key="health/live", Body=b"an object")

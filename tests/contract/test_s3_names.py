@@ -29,7 +29,7 @@ NAMES = ("docs", "admin", "health", "metrics", "console", "minio", "redoc", "ope
 
 @pytest.fixture
 def world() -> Iterator[S3TestServer]:
-    with serve_s3(S3TestServer(FakeSettings(domain=DOMAIN))) as found:
+    with serve_s3(S3TestServer(FakeSettings(domains=(DOMAIN,)))) as found:
         yield found
 
 

@@ -18,7 +18,7 @@ SITE = {"Bucket": "site"}
 @pytest.fixture(scope="module")
 def world() -> Iterator[S3TestServer]:
     with serve_s3(
-        S3TestServer(FakeSettings(domain="s3.test", website_domain="web.s3.test"))
+        S3TestServer(FakeSettings(domains=("s3.test",), website_domain="web.s3.test"))
     ) as world:
         s3 = make_s3_client(world)
         s3.create_bucket(**SITE)

@@ -108,7 +108,7 @@ class FakeSettings:
     any_region: bool = False  # as if the region were configured
     minio_compatible: bool = False
     cors_origins: tuple[str, ...] = ("*",)
-    domain: str | None = None
+    domains: tuple[str, ...] = ()
     website_domain: str | None = None
     webhooks: Mapping[str, object] = field(default_factory=dict)
     replication_targets: Mapping[str, object] = field(default_factory=dict)

@@ -147,7 +147,7 @@ def test_delete_documents_read_back(keys: list[str], quiet: bool) -> None:
     assert (got_quiet, [entry.key for entry in entries]) == (quiet, keys)
 
 
-ROUTER = routing.Router(OPERATIONS, "s3.example")
+ROUTER = routing.Router(OPERATIONS, ("s3.example",))
 
 
 def routed(

@@ -13,6 +13,13 @@ from tests.servers.process import Servers, aws_client, find_program, free_port, 
 USER, PASSWORD = "minio-root", "minio-root-secret"
 KMS_KEY = "minio-key"
 ALIAS = "old"
+# What MinIO's container image sets.
+IMAGE_VARIABLES = {
+    **dict.fromkeys(("MINIO_ROOT_USER_FILE", "MINIO_ACCESS_KEY_FILE"), "access_key"),
+    **dict.fromkeys(("MINIO_ROOT_PASSWORD_FILE", "MINIO_SECRET_KEY_FILE"), "secret_key"),
+    "MINIO_KMS_SECRET_KEY_FILE": "kms_master_key",
+    "MINIO_CONFIG_ENV_FILE": "config.env",
+}
 
 
 class Minio:

@@ -70,7 +70,7 @@ def test_flags_override_environment_which_overrides_file(tmp_path: Path) -> None
     environment = {**ENVIRONMENT, "HOLDFAST_REGION": "from-env", "HOLDFAST_LOG_LEVEL": "error"}
     flags = {"config": str(file), "region": "from-flag"}
     settings = load_settings(flags, environment)
-    assert (settings.region, settings.log_level, settings.domain) == (
+    assert (settings.region, settings.log_level, *settings.domains) == (
         "from-flag",
         "error",
         "s3.example.com",
@@ -156,6 +156,7 @@ def test_an_empty_value_counts_as_none() -> None:
         ("MEMORY_LIMIT", "much", "not a size"),
         ("LOG_LEVEL", "loud", "not one of debug, info, warning, error"),
         ("TRUSTED_PROXIES", "10.0.0.1/8", "has host bits set"),
+        ("DOMAIN", "a.test,s3.a.test", "also be a bucket"),
         ("DOMAIN", "-x-", "not a domain name"),
         ("WEBSITE_DOMAIN", "-x-", "not a domain name"),
         ("WEBHOOKS", "audit=audit.example.com", "NAME=https://host/path"),

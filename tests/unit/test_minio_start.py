@@ -6,16 +6,20 @@ import socket
 
 import pytest
 
+from node.cli.client import load_client_config
+from node.cli.serve import normalize_minio_command_line
 from node.config.minio_arguments import MinioArguments
 from node.config.settings import InvalidConfig, build_settings, load_settings
 from node.config.sources import resolve_settings
+from tests.servers.minio import IMAGE_VARIABLES
 
 ROOT = {"MINIO_ROOT_USER": "shop-admin", "MINIO_ROOT_PASSWORD": "shop-password"}
 
 
 @pytest.fixture(autouse=True)
-def _home_without_certificates(tmp_path, monkeypatch):
+def _empty_home_and_working_directory(tmp_path, monkeypatch):
     monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.chdir(tmp_path)
 
 
 def server(*drives, env=None, **flags):
@@ -42,7 +46,7 @@ def test_the_common_variables_become_settings():
     )
     assert (settings.root_user, settings.root_password.value) == ("shop-admin", "shop-password")
     assert (settings.region, settings.any_region) == ("eu-west-1", False)
-    assert (settings.domain, settings.s3_url) == ("s3.example.com", "https://s3.example.com")
+    assert (*settings.domains, settings.s3_url) == ("s3.example.com", "https://s3.example.com")
     assert settings.cors_origins == ("https://a.example", "https://*.b.example")
     assert (settings.s3_listen, settings.console_listen) == (("0.0.0.0", 9100), ("0.0.0.0", 9101))
     assert settings.minio_compatible and settings.local_drive_paths == ("/data",)
@@ -191,3 +195,61 @@ def test_nodes_on_one_machine_differ_by_port():
 
 def test_https_between_nodes_is_never_downgraded():
     assert "HOLDFAST_TLS_CA" in refusal("https://minio{1...4}/data")
+
+
+def test_the_files_that_minios_image_reads_by_default_need_no_variable(tmp_path):
+    (tmp_path / "access_key").write_text("from-a-secret\n")
+    (tmp_path / "secret_key").write_text("password-from-a-secret\n")
+    (tmp_path / "config.env").write_text("MINIO_REGION=north\n")
+    settings = server(env=dict.fromkeys(ROOT, ""))
+    assert (settings.root_user, settings.region) == ("from-a-secret", "north")
+    assert settings.root_password.value == "password-from-a-secret"
+    assert not resolve_settings({}, {}, folders=["/data"]).is_minio_start
+    (tmp_path / "kms_master_key").write_text("key:c2VjcmV0")
+    assert "MINIO_KMS_SECRET_KEY_FILE" in refusal()
+
+
+def test_variables_that_were_copied_from_minios_image_are_harmless():
+    settings = server(env=IMAGE_VARIABLES | {"MINIO_UPDATE_MINISIGN_PUBKEY": "key"})
+    assert (settings.root_user, settings.warnings) == ("shop-admin", ())
+
+
+def test_every_domain_is_used_and_one_that_cannot_match_is_named():
+    settings = server(env={"MINIO_DOMAIN": "My_Host, s3.test,http://localhost:9000"})
+    assert settings.domains == ("my_host", "s3.test")
+    (warning,) = settings.warnings
+    assert "http://localhost:9000" in warning
+
+
+@pytest.mark.parametrize(
+    ("given", "expected"),
+    [
+        ("minio server /data", "server /data"),
+        ("minio --quiet -S server server /data", "server --quiet -S server /data"),
+        ("-certs-dir=/c server -address :1 /data", "server --certs-dir=/c --address :1 /data"),
+        ("bucket create server", "bucket create server"),
+        ("user add -name", "user add -name"),
+        ("--certs-dir", "--certs-dir"),
+        ("", ""),
+    ],
+)
+def test_other_spellings_of_the_command_line(given, expected):
+    assert normalize_minio_command_line(given.split()) == expected.split()
+
+
+def test_commands_find_the_ports_of_the_node_beside_them(tmp_path):
+    env = ROOT | {"HOLDFAST_URL_FILE": str(tmp_path / "urls")}
+    assert load_client_config(env).console == "http://127.0.0.1:9001"
+    (tmp_path / "urls").write_text("http://127.0.0.1:9100\nhttp://127.0.0.1:9090\n")
+    found = load_client_config(env)
+    assert (found.s3, found.console) == ("http://127.0.0.1:9100", "http://127.0.0.1:9090")
+    assert load_client_config(env, endpoint="http://other:9000").console == "http://other:9001"
+
+
+def test_any_root_user_and_region_can_be_named_in_a_remote_target():
+    user, region = "ops/a+b!@example.com", "EU_West"
+    target = f"old=http://{user}:pass@word@old:9000?region={region}"
+    env = {"MINIO_ROOT_USER": user, "MINIO_REGION": region, "HOLDFAST_REPLICATION_TARGETS": target}
+    old = server(env=env).replication_targets["old"]
+    assert (old.access_key, old.secret.value) == (user, "pass@word")
+    assert (old.endpoint, old.region) == ("http://old:9000", region)

@@ -27,9 +27,10 @@ async def announce(launch: Launch, node: Node) -> None:
     """Runs beside the node, which cancels it at shutdown. A failure here must not stop the node."""
     settings = node.settings
     s3_url = build_local_url(settings.s3_listen, tls=settings.tls is not None)
+    console_url = build_local_url(settings.console_listen, tls=settings.tls is not None)
     if settings.url_file:
         try:
-            await node.cpu.run(Path(settings.url_file).write_text, s3_url)
+            await node.cpu.run(Path(settings.url_file).write_text, f"{s3_url}\n{console_url}\n")
         except OSError as error:
             node.log.warning("URL file cannot be written", reason=str(error))
     if len(settings.node_names) > 1:
@@ -45,7 +46,7 @@ async def announce(launch: Launch, node: Node) -> None:
     node.log.info(
         "node ready",
         s3=s3_url,
-        console=build_local_url(settings.console_listen, tls=settings.tls is not None),
+        console=console_url,
         tolerates=describe_tolerance(settings, parity, is_one_device=is_one_device),
         compatibility="minio" if settings.minio_compatible else "aws",
     )

@@ -69,6 +69,7 @@ def _describe_credentials(launch: Launch) -> list[tuple[str, str]]:
 
 def _list_credential_exports(launch: Launch) -> list[str]:
     settings, lines = launch.settings, []
+    user = shlex.quote(settings.root_user)
     if _shows_password(launch):
         password = settings.root_password.value
     elif launch.credentials_file:
@@ -76,8 +77,8 @@ def _list_credential_exports(launch: Launch) -> list[str]:
         password = "$HOLDFAST_ROOT_PASSWORD"
     else:
         lines.append("read -rs AWS_SECRET_ACCESS_KEY  # type the password")
-        return [*lines, f"export AWS_ACCESS_KEY_ID={settings.root_user} AWS_SECRET_ACCESS_KEY"]
+        return [*lines, f"export AWS_ACCESS_KEY_ID={user} AWS_SECRET_ACCESS_KEY"]
     return [
         *lines,
-        f"export AWS_ACCESS_KEY_ID={settings.root_user} AWS_SECRET_ACCESS_KEY={password}",
+        f"export AWS_ACCESS_KEY_ID={user} AWS_SECRET_ACCESS_KEY={password}",
     ]
