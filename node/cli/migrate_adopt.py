@@ -9,7 +9,8 @@ import typer
 
 from node.cli.admin_requests import AdminApi, quote_path_segment
 from node.cli.client import RequestFailed
-from node.cli.migrate_start import AcceptLoss, Source, start_buckets
+from node.cli.declare.bucket_settings import BucketClient, bucket_path
+from node.cli.migrate_start import AcceptLoss, Source, split_accept_loss_options, start_buckets
 
 
 def adopt_node(
@@ -41,4 +42,25 @@ def adopt_node(
     typer.echo(f"identities copied: {listed}")
     # Unlike ListBuckets, the admin API also lists the buckets of additional accounts.
     names = [bucket["name"] for bucket in old.fetch_all_pages("buckets")]
+    if "acl" not in split_accept_loss_options(accept_loss):
+        _refuse_object_acls(BucketClient(old.load_config()), names)
     start_buckets(api, source, names, accept_loss, paused=True, keep_owner=True)
+
+
+def _refuse_object_acls(source: BucketClient, buckets: list[str]) -> None:
+    """A migration does not read object ACLs, so clients that depend on one would lose their access."""
+    if affected := [name for name in buckets if _has_acls_enabled(source, name)]:
+        raise RequestFailed(
+            f"nothing was started, because object ACLs are not copied, and these buckets have them enabled: "
+            f"{', '.join(affected)}. Grant the access in bucket policies, and add: --accept-loss acl"
+        )
+
+
+def _has_acls_enabled(source: BucketClient, bucket: str) -> bool:
+    try:
+        controls = source.request("GET", bucket_path(bucket), (("ownershipControls", ""),))
+    except RequestFailed as error:
+        if "OwnershipControlsNotFoundError:" in str(error):
+            return True
+        raise
+    return b"BucketOwnerEnforced" not in controls

@@ -322,6 +322,13 @@ def _parse_openid_providers(text: str) -> dict[str, OpenIdProviderConfig]:
     return found
 
 
+def _parse_adopted_cluster(text: str) -> tuple[bytes, Secret]:
+    match = re.fullmatch(r"([0-9a-f]{32}):(.+)", text)
+    if match is None:
+        raise ValueError("use ID:SECRET, with the cluster id that `holdfast status` shows")
+    return bytes.fromhex(match[1]), Secret(match[2])
+
+
 def _parse_trusted_proxies(text: str) -> tuple[str, ...]:
     return tuple(
         str(ipaddress.ip_network(part)) for part in re.split(r"[\s,]+", text.strip()) if part
@@ -343,6 +350,8 @@ OPTIONS: tuple[Option, ...] = (
            "set"),
     Option(name="cluster_secret_previous", parse=_previous_secret,
            help="previous cluster secret, during a rotation", secret=True, from_file=True),
+    Option(name="adopted_cluster", parse=_parse_adopted_cluster, secret=True, from_file=True,
+           help="ID:SECRET of a node or cluster that this one replaces, whose temporary credentials then stay valid"),
     Option(name="s3_listen", parse=parse_listen_address, help="listen address of the S3 API", default="0.0.0.0:9000"),
     Option(name="console_listen", parse=parse_listen_address, help="listen address of the console",
            default="0.0.0.0:9001"),
@@ -362,7 +371,8 @@ OPTIONS: tuple[Option, ...] = (
            help="aws or minio: whose behaviour applies where the two differ"),
     Option(name="cors_origins", parse=_parse_cors_origins, default="*",
            help="with minio compatibility: the origins that may use buckets without CORS rules; * is a wildcard"),
-    Option(name="domain", parse=_parse_domains, help="domains for virtual-hosted-style bucket addresses"),
+    Option(name="domain", parse=_parse_domains,
+           help="domains for virtual-hosted-style bucket addresses, separated by commas"),
     Option(name="website_domain", parse=_parse_domain,
            help="domain for static website hosting, which is disabled if not set"),
     Option(name="s3_url", parse=_parse_endpoint,

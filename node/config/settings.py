@@ -76,6 +76,7 @@ class Settings:
     root_password: Secret
     cluster_secret: Secret | None = None
     previous_cluster_secret: Secret | None = None
+    adopted_cluster: tuple[bytes, Secret] | None = None  # its id and cluster secret
     s3_listen: Address = ("0.0.0.0", 9000)
     console_listen: Address = ("0.0.0.0", 9001)
     peer_listen: Address = ("0.0.0.0", 9002)
@@ -205,6 +206,7 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
         root_user=parsed["root_user"],
         root_password=parsed["root_password"],
         cluster_secret=parsed["cluster_secret"],
+        adopted_cluster=parsed["adopted_cluster"],
         previous_cluster_secret=parsed["cluster_secret_previous"]
         or _legacy_secret_with_byte_order_mark(resolved),
         s3_listen=parsed["s3_listen"],

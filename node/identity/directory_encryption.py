@@ -68,6 +68,9 @@ class KeyEncryptionKeys:
 
     own: tuple[bytes, ...]
     first: Callable[[], Awaitable[bytes]] | None = None
+    adopted: tuple[
+        bytes, ...
+    ] = ()  # of a cluster that this one replaces; only verifies its sessions
 
 
 @dataclass(frozen=True, slots=True)

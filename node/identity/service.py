@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import hmac
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 
 from iam import decide, ids, sigv4
 from iam.claim import MAX_REGION_CHARACTERS
@@ -18,6 +19,7 @@ from iam.evaluate import CompiledPolicy, Decision, Request
 from iam.minio.requests import SERVICE_ACCOUNT
 from iam.model import ROOT, Directory, Ids
 from iam.patterns import ContextValue
+from iam.secrets import derive_kek
 from iam.sigv4 import Authentication, PostPolicy, RequestParts
 from node.buckets.system_documents import DocumentStore
 from node.config.feature_levels import MINIO_POLICIES
@@ -76,7 +78,8 @@ class IdentityService:
         self.directory_writer = DirectoryWriter(root_user, replica, clock, rng)
         self.mfa_verifier = MfaVerifier(replica, clock)
         self.service_roles = ServiceRoleProvider(replica)
-        keys = self.derive_session_keys("temporary credentials")
+        # Console logins of an adopted cluster are not accepted, because its list of revoked ones is not copied.
+        keys = _derive_session_keys("temporary credentials", keks.own + keks.adopted)
         self.token_service = SessionTokenService(keys, self.get_credential, replica, clock, rng)
 
     # ---- lifecycle ------------------------------------------------------------------------------------
@@ -283,8 +286,7 @@ class IdentityService:
     # ---- sessions -------------------------------------------------------------------------------------
     def derive_session_keys(self, purpose: str) -> tuple[bytes, ...]:
         """Returns 32-byte keys that are the same on every node. The first signs; any of them may verify."""
-        label = b"holdfast session 1\0" + purpose.encode()
-        return tuple(hmac.digest(kek, label, "sha256") for kek in self._keks.own)
+        return _derive_session_keys(purpose, self._keks.own)
 
     @property
     def keks(self) -> tuple[bytes, ...]:
@@ -314,15 +316,24 @@ class IdentityService:
 _EMPTY = Directory()
 
 
+def _derive_session_keys(purpose: str, keks: tuple[bytes, ...]) -> tuple[bytes, ...]:
+    label = b"holdfast session 1\0" + purpose.encode()
+    return tuple(hmac.digest(kek, label, "sha256") for kek in keks)
+
+
 async def derive_node_keks(
     settings: Settings, cluster_id: bytes, cpu: CpuExecutor, snapshot: tuple[bytes, ...] = ()
 ) -> KeyEncryptionKeys:
     """Derives the node's key-encryption keys. `snapshot` has those that another local process derived."""
     secrets = settings.cluster_secret, settings.previous_cluster_secret
     current, previous = (secret.value if secret else None for secret in secrets)
-    return await derive_keks(
+    keks = await derive_keks(
         current, previous, settings.root_password.value, cluster_id, cpu, snapshot
     )
+    if settings.adopted_cluster is None:
+        return keks
+    adopted_id, secret = settings.adopted_cluster
+    return replace(keks, adopted=(await cpu.run(derive_kek, secret.value, adopted_id),))
 
 
 def create_identity_service(

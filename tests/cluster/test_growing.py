@@ -29,6 +29,7 @@ PAGE = (ROOT / "docs/GROWING.md").read_text()
 COMMANDS = "".join(re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)).splitlines()
 ROOT_KEYS = (CREDENTIALS.user, CREDENTIALS.password)
 SIGV4 = {"signature_version": "s3v4"}
+PARTS = (b"1" * 5 * 2**20, b"2")
 
 
 @contextlib.contextmanager
@@ -46,16 +47,38 @@ def put_in_progress(url: str, body: bytes) -> Iterator[None]:
         assert connection.getresponse().status == 200
 
 
+@contextlib.contextmanager
+def upload_in_progress(s3, key: str) -> Iterator[None]:
+    """Sends the first part of a multipart upload on entry, and the rest on exit."""
+    upload = {"Bucket": PLAIN, "Key": key}
+    upload["UploadId"] = s3.create_multipart_upload(**upload)["UploadId"]
+
+    def send(number):
+        sent = s3.upload_part(**upload, PartNumber=number, Body=PARTS[number - 1])
+        return {"PartNumber": number, "ETag": sent["ETag"]}
+
+    first = send(1)
+    yield
+    s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": [first, send(2)]})
+
+
+def set_ownership(s3, bucket: str, ownership: str) -> None:
+    controls = {"Rules": [{"ObjectOwnership": ownership}]}
+    s3.put_bucket_ownership_controls(Bucket=bucket, OwnershipControls=controls)
+
+
 def test_documented_steps_lose_nothing_and_fail_no_request() -> None:
     settings = data.choose_settings()
     with Servers() as servers:
         old = SingleNode(servers, "data", **settings)
         target = "old=" + old.url.replace("://", "://{}:{}@".format(*ROOT_KEYS))
+        old_id = json.loads(old.command("status", "--json"))["cluster_id"]
+        settings["HOLDFAST_ADOPTED_CLUSTER"] = f"{old_id}:{CREDENTIALS.password}"
         cluster = servers.enter_context(
             DevCluster(drives=1, HOLDFAST_REPLICATION_TARGETS=target, **settings)
         )
         hosts = {f"node{n}:9000": urlsplit(cluster.s3_url(n)).netloc for n in cluster.numbers}
-        hosts["old:9000"] = urlsplit(old.url).netloc
+        hosts |= {"old:9000": urlsplit(old.url).netloc, "ID8": old_id[:8]}
         proxy = SwitchingProxy(servers, PAGE.partition("```nginx\n")[2].partition("```")[0], hosts)
         root, iam = (aws_client(name, proxy.url, ROOT_KEYS) for name in ("s3", "iam"))
 
@@ -99,19 +122,38 @@ def test_documented_steps_lose_nothing_and_fail_no_request() -> None:
             assert read_or_none(cluster.client(), PLAIN, "late")
             app.delete_object(Bucket=PLAIN, Key="late")
             link = app.generate_presigned_url("put_object", {"Bucket": PLAIN, "Key": "slow"})
-            with put_in_progress(link, b"during"):
+            with upload_in_progress(app, "spanning"), put_in_progress(link, b"during"):
                 proxy.flag.touch()
                 assert read_or_none(app, PLAIN, "slow") == b"before"
             assert read_or_none(old.s3, PLAIN, "slow") == b"during"
             assert read_or_none(app, PLAIN, "slow") == b"during"
             assert read_or_none(app, PLAIN, "late") is None
             assert data.describe_bucket(app, "archive") == archive  # nothing is copied yet
+            assert read_or_none(app, PLAIN, "spanning") == b"".join(PARTS)
+            assert read_or_none(old_session, "archive", "doc") == b"two"
+            with upload_in_progress(app, "new"):
+                assert "Uploads" not in old.s3.list_multipart_uploads(Bucket=PLAIN)
+
+        abandoned = {"Bucket": VERSIONED, "Key": "abandoned"}
+        abandoned["UploadId"] = app.create_multipart_upload(**abandoned)["UploadId"]
+
+        set_ownership(tenant, "rented", "ObjectWriter")
+        root.delete_bucket_ownership_controls(Bucket="archive")  # this also enables ACLs
+        refusal = cluster.command("migrate", "adopt", "old", old.url, code=1)
+        assert ": archive, rented." in refusal and "--accept-loss acl" in refusal
+        set_ownership(tenant, "rented", "BucketOwnerEnforced")
+        set_ownership(root, "archive", "BucketOwnerEnforced")
 
         keep_working(40)
         for line in COMMANDS:
             keep_working()
             if line == "touch /etc/nginx/use-cluster":
                 switch_clients()
+            elif line == "touch /etc/nginx/only-cluster":
+                proxy.flag.with_name("only-cluster").touch()
+                # The old node must acknowledge nothing that the copy could miss.
+                with pytest.raises(ClientError, match="NoSuchUpload"):
+                    app.upload_part(**abandoned, PartNumber=1, Body=b"too late")
             else:
                 program, *words = shlex.split(line.replace("http://old:9000", old.url))
                 assert program == "holdfast"
@@ -136,5 +178,6 @@ def test_documented_steps_lose_nothing_and_fail_no_request() -> None:
         assert read_or_none(tenant, "rented", "k") == b"tenant"
         assert [each["Name"] for each in tenant.list_buckets()["Buckets"]] == ["rented"]
         assert read_or_none(aws_client("s3", proxy.url, assume_role()), "archive", "doc") == b"two"
-        with pytest.raises(ClientError, match="InvalidToken"):
-            old_session.list_buckets()
+        assert read_or_none(old_session, "archive", "doc") == b"two"
+        for key in ("spanning", "new"):
+            assert read_or_none(independent, PLAIN, key) == b"".join(PARTS)

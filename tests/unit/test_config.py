@@ -157,6 +157,7 @@ def test_an_empty_value_counts_as_none() -> None:
         ("LOG_LEVEL", "loud", "not one of debug, info, warning, error"),
         ("TRUSTED_PROXIES", "10.0.0.1/8", "has host bits set"),
         ("DOMAIN", "a.test,s3.a.test", "also be a bucket"),
+        ("ADOPTED_CLUSTER", "9e8e:secret", "ID:SECRET"),
         ("DOMAIN", "-x-", "not a domain name"),
         ("WEBSITE_DOMAIN", "-x-", "not a domain name"),
         ("WEBHOOKS", "audit=audit.example.com", "NAME=https://host/path"),
