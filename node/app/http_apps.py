@@ -87,6 +87,7 @@ def build_minio_admin_app(node: HttpAppDependencies) -> App:
         region=node.settings.region,
         s3=node.s3.local_client,
         is_stopping=lambda: node.shutdown.is_requested,
+        minio_compatible=node.settings.minio_compatible,
     )
     return MinioAdminApi(
         services,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
+from itertools import chain
 from typing import Any
 
 import msgspec
@@ -16,7 +17,6 @@ from iam.model import Directory, Holder, Policy
 from iam.rows import HOLDER_TYPES
 from iam.tables import Table
 from node.identity.steps import iter_in_steps
-from node.minio_admin import policy_names
 from node.minio_admin.types import MinioAdminError, MinioAdminRequest, invalid_argument_error
 
 
@@ -46,18 +46,21 @@ def to_minio_document(policy: Policy) -> str:
 # ---- documents --------------------------------------------------------------------------------------
 async def list_policies(call: MinioAdminRequest) -> Any:
     allowed = await call.authorize_iam_action("iam:ListPolicies")
+    names, stored = call.policy_names, allowed.directory.policy_index
+    unstored = (policy for name, policy in names.defaults.items() if name not in stored)
+    # A default comes later than the built-in policy of the same name, and so replaces it.
     return {
-        policy_names.to_minio(policy.name): msgspec.Raw(to_minio_document(policy).encode())
-        async for policy in iter_in_steps(allowed.directory.policy_index.iter_after())
+        names.to_minio(policy.name): msgspec.Raw(to_minio_document(policy).encode())
+        async for policy in iter_in_steps(chain(stored.iter_after(), unstored))
         if allowed.is_allowed("iam:GetPolicyVersion", PolicyName=policy.name)
     }
 
 
 async def get_policy(call: MinioAdminRequest) -> Any:
     name = call["name"]
-    stored_name = policy_names.from_minio(name)
+    stored_name = call.policy_names.from_minio(name)
     allowed = await call.authorize_iam_action("iam:GetPolicyVersion", PolicyName=stored_name)
-    found = allowed.directory.policy_index.get(stored_name)
+    found = call.policy_names.find_policy(allowed.directory, stored_name)
     if found is None:
         raise NoSuchPolicy(name)
     document = msgspec.Raw(to_minio_document(found).encode())
@@ -69,7 +72,7 @@ async def get_policy(call: MinioAdminRequest) -> Any:
 
 
 async def put_policy(call: MinioAdminRequest) -> None:
-    name, text = policy_names.from_minio(call["name"]), from_minio_document(call.body)
+    name, text = call.policy_names.from_minio(call["name"]), from_minio_document(call.body)
 
     def action(current: Directory) -> str:
         return "iam:CreatePolicyVersion" if name in current.policy_index else "iam:CreatePolicy"
@@ -91,7 +94,7 @@ async def put_policy(call: MinioAdminRequest) -> None:
 
 
 async def remove_policy(call: MinioAdminRequest) -> None:
-    name = policy_names.from_minio(call["name"])
+    name = call.policy_names.from_minio(call["name"])
     allowed = await call.authorize_iam_action("iam:DeletePolicy", PolicyName=name)
     await allowed.update(lambda directory: ops.remove_policy(directory, name))
 
@@ -100,7 +103,7 @@ async def remove_policy(call: MinioAdminRequest) -> None:
 async def replace_attached_policies(call: MinioAdminRequest) -> None:
     kind = "Group" if call.get_parameter("isGroup") == "true" else "User"
     name = call["userOrGroup"]
-    policies = policy_names.parse_minio_name_list(call.get_parameter("policyName"))
+    policies = call.policy_names.parse_list(call.get_parameter("policyName"))
     await _update_attached_policies(call, kind, name, policies, None)
 
 
@@ -117,7 +120,7 @@ async def _handle_attachment_request(call: MinioAdminRequest, *, attaches: bool)
     if bool(wanted.user) == bool(wanted.group):
         raise invalid_argument_error("specify either a user or a group")
     kind, holder = ("User", wanted.user) if wanted.user else ("Group", wanted.group)
-    policies = policy_names.parse_minio_name_list(",".join(wanted.policies))
+    policies = call.policy_names.parse_list(",".join(wanted.policies))
     changed = await _update_attached_policies(call, kind, holder, policies, attaches)
     if not changed:
         raise MinioAdminError(
@@ -125,7 +128,7 @@ async def _handle_attachment_request(call: MinioAdminRequest, *, attaches: bool)
             "The specified policy change is already in effect.",
         )
     member = "policiesAttached" if attaches else "policiesDetached"
-    names = [policy_names.to_minio(name) for name in changed]
+    names = [call.policy_names.to_minio(name) for name in changed]
     return {member: names, "updatedAt": format_iso_date(call.services.clock.now())}
 
 
@@ -142,7 +145,10 @@ async def _update_attached_policies(
 
     def surplus(directory: Directory) -> tuple[str, ...]:
         has = get_holder(directory, **holder).policies
-        return () if attaches else tuple(e for e in has if (e in policies) is (attaches is False))
+        if attaches is None:
+            return tuple(each for each in has if each not in policies)
+        detached = () if attaches else call.policy_names.list_namesakes(policies)
+        return tuple(each for each in has if each in detached)
 
     new, old = missing(allowed.directory), surplus(allowed.directory)
     for action, several in (("Attach", new), ("Detach", old)):
@@ -151,7 +157,7 @@ async def _update_attached_policies(
 
     def modify(directory: Directory) -> Directory:
         for each in new:
-            directory = ops.attach(directory, each, **holder)
+            directory = call.policy_names.attach(directory, each, **holder)
         for each in old:
             if each in get_holder(directory, **holder).policies:
                 directory = ops.detach(directory, each, **holder)
@@ -171,14 +177,14 @@ async def list_policy_entities(call: MinioAdminRequest) -> Any:
     everything = not (users or groups or policies)
 
     def of(holder: Holder) -> list[str]:
-        return [policy_names.to_minio(name) for name in holder.policies]
+        return [call.policy_names.to_minio(name) for name in holder.policies]
 
     async def list_visible(
         kind: str, table: Table[Any], names: frozenset[str]
     ) -> AsyncIterator[Holder]:
         """Yields the holders that the request names or that have one of its policies, or else all of them."""
         wanted = set(names)
-        for policy in {*policies, *map(policy_names.from_minio, policies)}:
+        for policy in call.policy_names.list_namesakes(map(call.policy_names.from_minio, policies)):
             async for name, _ in iter_in_steps(ops.iter_holders(directory, policy)):
                 if HOLDER_TYPES[int(name[0])].__name__ == kind:
                     wanted.add(name[1:])
@@ -194,8 +200,8 @@ async def list_policy_entities(call: MinioAdminRequest) -> Any:
     holders_by_policy: dict[str, dict[str, list[str]]] = {
         name: {"users": [], "groups": []}
         for name in policies
-        if policy_names.to_minio(stored := policy_names.from_minio(name)) == name
-        and stored in directory.policy_index
+        if call.policy_names.to_minio(stored := call.policy_names.from_minio(name)) == name
+        and call.policy_names.find_policy(directory, stored)
     }
 
     def record_attachments(holder: Holder, field: str) -> None:

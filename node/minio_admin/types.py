@@ -16,6 +16,7 @@ from node.errors import CodedError
 from node.http.asgi import Scope
 from node.iam_api.local_client import AuthorizedDirectory, LocalIamClient
 from node.identity.callers import Caller
+from node.minio_admin.policy_names import PolicyNames
 from node.minio_admin.rolling_restart import RollingRestart
 from node.observe.ring_buffers import RecordPage, TracedRequest
 from node.runtime.interfaces import Clock
@@ -58,6 +59,7 @@ class HandlerDependencies:
     region: str
     s3: LocalS3Client
     is_stopping: Callable[[], bool]
+    minio_compatible: bool
 
     @property
     def store(self) -> BucketAdmin:
@@ -75,6 +77,10 @@ class MinioAdminRequest:
     services: HandlerDependencies
     deadline: float
     cluster_permissions: frozenset[str] = frozenset()  # granted so far; a stream checks them again
+
+    @property
+    def policy_names(self) -> PolicyNames:
+        return PolicyNames(self.services.minio_compatible)
 
     def __getitem__(self, name: str) -> str:
         value = self.get_parameter(name)

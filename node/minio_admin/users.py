@@ -7,12 +7,10 @@ from typing import Any
 import msgspec
 
 from iam import directory as ops
-from iam import policies
 from iam.canonical import format_iso_date
 from iam.model import Directory, User
 from node.iam_api.local_client import AuthorizedDirectory
 from node.identity.steps import iter_in_steps
-from node.minio_admin import policy_names
 from node.minio_admin.types import MinioAdminError, MinioAdminRequest, invalid_argument_error
 
 _ENABLED = {"": True, "enabled": True, "disabled": False}
@@ -37,11 +35,13 @@ def _parse_enabled_status(status: str) -> bool:
 
 
 # ---- users ------------------------------------------------------------------------------------------
-def _render_user(allowed: AuthorizedDirectory, user: User) -> dict[str, Any]:
+def _render_user(
+    call: MinioAdminRequest, allowed: AuthorizedDirectory, user: User
+) -> dict[str, Any]:
     directory = allowed.directory
     sees = allowed.is_allowed("iam:ListAttachedUserPolicies", UserName=user.name)
     return {
-        "policyName": policy_names.format_minio_name_list(user.policies) if sees else "",
+        "policyName": call.policy_names.format_list(user.policies) if sees else "",
         "status": "enabled" if user.enabled else "disabled",
         "memberOf": directory.list_group_names(user.name),
         "updatedAt": format_iso_date(user.created_s),
@@ -56,14 +56,14 @@ def _encode_json(value: Any) -> msgspec.Raw:
 async def list_users(call: MinioAdminRequest) -> Any:
     allowed = await call.authorize_iam_action("iam:ListUsers")
     users = iter_in_steps(allowed.directory.user_index.iter_after())
-    return {user.name: _encode_json(_render_user(allowed, user)) async for user in users}
+    return {user.name: _encode_json(_render_user(call, allowed, user)) async for user in users}
 
 
 async def get_user(call: MinioAdminRequest) -> Any:
     name = call["accessKey"]
     allowed = await call.authorize_iam_action("iam:GetUser", UserName=name)
     user = ops.get_user(allowed.directory, name)
-    return _render_user(allowed, user)
+    return _render_user(call, allowed, user)
 
 
 async def put_user(call: MinioAdminRequest) -> None:
@@ -82,7 +82,7 @@ async def put_user(call: MinioAdminRequest) -> None:
         allowed.require_allowed("iam:CreateAccessKey", UserName=name)
         if before is not None:
             allowed.require_allowed("iam:DeleteAccessKey", UserName=name)
-    attached = policy_names.parse_minio_name_list(wanted.policy)
+    attached = call.policy_names.parse_list(wanted.policy)
     for policy in attached:
         allowed.require_allowed("iam:AttachUserPolicy", UserName=name, PolicyName=policy)
 
@@ -97,7 +97,7 @@ async def put_user(call: MinioAdminRequest) -> None:
                 changed = msgspec.structs.replace(found[1], secret=key.secret)
                 directory = ops.change_access_key(directory, changed)
         for policy in attached:
-            directory = policies.attach(directory, policy, user=name)
+            directory = call.policy_names.attach(directory, policy, user=name)
         if directory.user_index[name].enabled != enabled:
             directory = ops.set_user_enabled(directory, name, enabled)
         return directory
@@ -132,7 +132,7 @@ async def get_group(call: MinioAdminRequest) -> Any:
         "name": name,
         "status": "enabled",
         "members": found.members,
-        "policy": policy_names.format_minio_name_list(found.policies) if sees else "",
+        "policy": call.policy_names.format_list(found.policies) if sees else "",
         "updatedAt": format_iso_date(found.created_s),
     }
 

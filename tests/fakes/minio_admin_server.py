@@ -59,6 +59,7 @@ class MinioAdminServer(Console):
             region=REGION,
             s3=self.s3.local_client,
             is_stopping=lambda: self.is_stopping,
+            minio_compatible=False,
         )
         rng = SeededRng()
         api = MinioAdminApi(

@@ -81,6 +81,9 @@ anonymous list s/data
 anonymous get-json s/site
 anonymous links --recursive s/site
 anonymous set-json bucket-policy.json s/europe
+cp seed/a.txt s/inbox/denied.txt
+anonymous set-json bucket-denial.json s/inbox
+cat app/inbox/denied.txt
 anonymous set none s/open
 anonymous set private s/history
 anonymous get s/open
@@ -151,7 +154,26 @@ admin group enable s team
 admin policy list s
 admin policy info s app-policy
 admin policy info s readonly
-admin policy create s readonly policy.json
+admin policy info s writeonly
+admin policy info s diagnostics
+admin policy info s consoleAdmin
+admin user add s reader reader-secret-key
+admin policy attach s readonly --user reader
+alias set reader URL reader reader-secret-key
+cat reader/data/a.txt
+ls reader/data
+tag list reader/data
+admin policy attach s admin --user reader
+admin policy attach s diagnostics consoleAdmin --user reader
+admin group list reader
+admin policy detach s consoleAdmin --user reader
+admin group list reader
+admin policy create s admin policy.json
+admin policy create s readwrite policy.json
+admin policy attach s admin readwrite --user reader
+mb reader/by-reader
+admin user info s reader
+admin policy entities s --policy readonly
 admin policy entities s --user app
 admin policy detach s app-policy --user app
 admin policy rm s app-policy
@@ -190,14 +212,12 @@ KNOWN_DIFFERENCES: dict[str, tuple[str, int, int]] = {
     "cors set s/site cors.xml": ("cors set", 1, 0),
     'sql --csv-input fh=NONE --query "select * from S3Object" s/data/a.txt': ("sql", 0, 0),
     "admin user list s": ("admin user list", 0, 0),
-    "admin user svcacct info s app-key": ("admin user svcacct info", 0, 0),
+    "cat app/inbox/denied.txt": ("anonymous set-json", 0, 1),
     "admin user svcacct add app app --access-key own-key --secret-key own-key-secret": ("admin user svcacct add", 0, 1),
     "admin accesskey list s app": ("admin accesskey list", 0, 0),
     "admin accesskey info s second-app-key": ("admin accesskey info", 1, 0),
     "admin group disable s team": ("admin group disable", 0, 1),
     "admin policy list s": ("admin policy list", 0, 0),
-    "admin policy info s readonly": ("admin policy info", 0, 0),
-    "admin policy create s readonly policy.json": ("admin policy create", 0, 1),
     "admin info s": ("admin info", 0, 0),
     "admin prometheus metrics s": ("admin prometheus metrics", 0, 0),
     "admin cluster bucket import s s-bucket-metadata.zip": ("admin cluster bucket import", 0, 1),

@@ -8,6 +8,7 @@ import shlex
 import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
@@ -32,6 +33,8 @@ FILES = {
             }
         )
     ),
+    "bucket-denial.json": '{"Version": "2012-10-17", "Statement": [{"Effect": "Deny", "Principal": "*", '
+    '"Action": "s3:GetObject", "Resource": "arn:aws:s3:::inbox/*"}]}',
     "lifecycle.json": '{"Rules": [{"ID": "old", "Status": "Enabled", "Expiration": {"Days": 7}}]}',
     "cors.xml": "<CORSConfiguration><CORSRule><AllowedOrigin>*</AllowedOrigin>"
     "<AllowedMethod>GET</AllowedMethod></CORSRule></CORSConfiguration>",
@@ -58,11 +61,11 @@ class Client:
             (self.dir / name).parent.mkdir(parents=True, exist_ok=True)
             (self.dir / name).write_text(text)
 
-    def run_raw(self, command: str) -> subprocess.CompletedProcess[str]:
+    def run_raw(self, command: str, program=()) -> subprocess.CompletedProcess[str]:
         command, _, stdin = command.partition(" < ")
         words = [self.values.get(word, word) for word in shlex.split(command)]
         return subprocess.run(
-            [find_program("mc"), "--json", *words],
+            [*(program or (find_program("mc"), "--json")), *words],
             input=FILES.get(stdin, ""),
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
@@ -131,22 +134,33 @@ class Webhook(BaseHTTPRequestHandler):
         self.end_headers()
 
 
-@pytest.fixture(scope="module")
-def clients(servers):
+def start_both(servers, region=""):
+    """Starts MinIO and Holdfast with the webhook `hook`, and returns a client for each."""
     webhook = servers.enter_context(ThreadingHTTPServer(("127.0.0.1", 0), Webhook))
     threading.Thread(target=webhook.serve_forever, daemon=True).start()
     servers.callback(webhook.shutdown)
     url = f"http://127.0.0.1:{webhook.server_port}/"
     old = minio.Minio(
-        servers, MINIO_NOTIFY_WEBHOOK_ENABLE_hook="on", MINIO_NOTIFY_WEBHOOK_ENDPOINT_hook=url
+        servers,
+        region=region,
+        MINIO_NOTIFY_WEBHOOK_ENABLE_hook="on",
+        MINIO_NOTIFY_WEBHOOK_ENDPOINT_hook=url,
     )
     new = holdfast.Holdfast(
-        servers, HOLDFAST_COMPATIBILITY="minio", HOLDFAST_WEBHOOKS=f"hook={url}"
+        servers,
+        HOLDFAST_COMPATIBILITY="minio",
+        HOLDFAST_WEBHOOKS=f"hook={url}",
+        HOLDFAST_REGION=region,
     )
     return (
         Client(servers, old, minio.USER, minio.PASSWORD),
         Client(servers, new, holdfast.USER, holdfast.PASSWORD),
     )
+
+
+@pytest.fixture(scope="module")
+def clients(servers):
+    return start_both(servers)
 
 
 @pytest.fixture(scope="module")
@@ -172,6 +186,18 @@ def test_the_set_up_script_succeeds(results):
     assert [command for command in SETUP.strip().splitlines() if results[command][1][0]] == []
 
 
+def test_detaching_a_name_also_detaches_holdfasts_policy_of_that_name(clients, results):
+    here = clients[1]
+    assert here.run("admin user add s both both-secret-key")[0] == 0
+    for name in ("readonly", "admin"):
+        here.server.command("policy", "attach", name, "both")
+    assert here.run("admin policy attach s readonly --user both")[0] == 0
+    attached = partial(here.server.iam.list_attached_user_policies, UserName="both")
+    assert len(attached()["AttachedPolicies"]) == 3
+    assert here.run("admin policy detach s readonly consoleAdmin --user both")[0] == 0
+    assert attached()["AttachedPolicies"] == []
+
+
 def test_the_manual_lists_every_difference():
     manual = (ROOT / "docs/MINIO_CLIENT.md").read_text().partition("## Differences")[2]
     assert [name for name, *_ in KNOWN_DIFFERENCES.values() if f"`mc {name}`" not in manual] == []
@@ -184,6 +210,7 @@ def test_an_unsupported_command_names_the_alternative(clients, results):
         "admin kms key status s": "holdfast encryption",
         "admin decommission status s": "holdfast pool",
         "admin replicate info s": "HOLDFAST_REPLICATION_TARGETS",
+        "replicate status s/history": "holdfast replication status",
         "ilm tier ls s": "HOLDFAST_STORAGE_CLASSES",
     }.items():
         assert alternative in clients[1].run_raw(command).stdout
