@@ -266,7 +266,8 @@ class WrongSecret(SecretError):
             "the cluster secret cannot decrypt this cluster's identity data: start this node "
             "with the same HOLDFAST_CLUSTER_SECRET as the other nodes; if it was just "
             "changed, also set the previous one in HOLDFAST_CLUSTER_SECRET_PREVIOUS. Without a "
-            "cluster secret, the root password is the secret, so set the previous password there"
+            "cluster secret, the root password is the secret, so set the previous password there, or in "
+            "MINIO_ROOT_PASSWORD_OLD on a node that uses MinIO's variables"
         )
 
 

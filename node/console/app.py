@@ -63,6 +63,9 @@ class ConsoleApp(FastAPI):
         self.add_route(
             f"{api.PREFIX}/openapi.json", self._serve_openapi_schema, include_in_schema=False
         )
+        # MinIO's console returns a page for any path, so some compose files check its health on this port.
+        for check in ("live", "ready"):
+            self.add_route(f"/minio/health/{check}", _confirm_running, include_in_schema=False)
         # Not include_router: it builds every route a second time, during the first request and on the event loop.
         self.router.routes += api.build_admin_router(services, access).routes
         self.router.routes += build_json_router(services, access).routes
@@ -77,6 +80,10 @@ class ConsoleApp(FastAPI):
     def _serve_openapi_schema(self, request: Request) -> Response:
         """Not a coroutine, so that it runs in a thread: the first call takes half a second."""
         return JSONResponse(self.openapi())
+
+
+async def _confirm_running(request: Request) -> Response:
+    return Response()
 
 
 def create_console(

@@ -36,8 +36,8 @@ KNOWN = frozenset(
     f"s3:{group}:{name}" for group, names in _GROUPS.items() for name in ("*", *names)
 )
 _NAME = "([A-Za-z0-9_-]{1,80})"
-_QUEUE = re.compile(rf"arn:[a-z-]+:sqs:[a-z0-9-]*:[0-9]*:{_NAME}")
-_QUEUE_OF_MINIO = re.compile(rf"arn:(?:minio|rustfs):sqs:[a-z0-9-]*:{_NAME}:webhook")
+_QUEUE = re.compile(rf"arn:[a-z-]+:sqs:[A-Za-z0-9_-]*:[0-9]*:{_NAME}")
+_QUEUE_OF_MINIO = re.compile(rf"arn:(?:minio|rustfs):sqs:[A-Za-z0-9_-]*:{_NAME}:webhook")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -36,7 +36,7 @@ Send = Callable[..., Awaitable[HttpResponse]]
 _CODE = re.compile(rb"<Code>([\w.]{1,80})</Code>")
 _MESSAGE = re.compile(rb"<Message>([^<\x00-\x1f]{1,300})</Message>")
 _ERROR_DOCUMENT = re.compile(rb"\s*(?:<\?xml[^>]*>\s*)?<Error[\s>]")
-_REGION = re.compile(r"[a-z0-9-]{1,40}")
+_REGION = re.compile(r"[A-Za-z0-9_-]{1,40}")
 _WRONG_REGION = frozenset(
     {
         "AuthorizationHeaderMalformed",
