@@ -27,9 +27,9 @@ RUN pip install 'cyclonedx-bom>=7' \
 FROM python:3.11-slim AS compat
 LABEL org.opencontainers.image.title="Holdfast" org.opencontainers.image.licenses="Apache-2.0"
 COPY --from=build /opt/holdfast /opt/holdfast
-# Compose files for MinIO use curl and these names in health checks and commands.
+# Compose files for MinIO use curl and these names in health checks and commands. `mc cp` needs the media types.
 RUN apt-get update \
- && apt-get install --yes --no-install-recommends curl \
+ && apt-get install --yes --no-install-recommends curl media-types \
  && rm -rf /var/lib/apt/lists/*
 COPY deploy/image /usr/bin
 RUN ln -s minio /usr/bin/docker-entrypoint.sh && mkdir -p /opt/bin && ln -s /usr/bin/minio /opt/bin/minio
@@ -37,7 +37,7 @@ RUN ln -s minio /usr/bin/docker-entrypoint.sh && mkdir -p /opt/bin && ln -s /usr
 RUN chmod a+rx /root
 # /dev/shm is writable even if the root file system is not.
 ENV PATH=/opt/holdfast/bin:$PATH PYTHONUNBUFFERED=1 PYTHONDONTWRITEBYTECODE=1 HOME=/root \
-    HOLDFAST_URL_FILE=/dev/shm/holdfast.url
+    HOLDFAST_URL_FILE=/dev/shm/holdfast.url MC_CONFIG_DIR=/tmp/.mc
 # New named volumes inherit the owner of these directories, so the node needs no root. OpenShift runs the
 # image with a random user in group 0, which therefore gets the same rights.
 RUN groupadd --system --gid 1500 holdfast \

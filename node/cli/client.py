@@ -52,6 +52,7 @@ class ClientConfig:
     password: Secret
     region: str
     ca: str = ""  # PEM file of CAs to trust in addition to the system's
+    verify_tls: bool = True
 
 
 def load_client_config(
@@ -192,13 +193,17 @@ def send_signed_request(
     """Sends a signed request and returns the status and body. Raises RequestFailed if there is no response."""
     headers = {"host": urlsplit(endpoint).netloc, **(extra_headers or {})}
     if data:
-        headers["content-type"] = content_type
+        headers.setdefault("content-type", content_type)
     headers |= sign_headers(
         method, path, query, headers, access.user, access.password.value, access.region,
         SystemClock().now(), hashlib.sha256(data).hexdigest(),
     )  # fmt: skip
     target = f"{path}?{encode_pairs(query)}" if query else path
-    context = _load_tls_context(access.ca) if urlsplit(endpoint).scheme == "https" else None
+    context = None
+    if urlsplit(endpoint).scheme == "https":
+        context = (
+            _load_tls_context(access.ca) if access.verify_tls else ssl._create_unverified_context()
+        )
     return _send_request(endpoint, method, target, headers, data, TIMEOUT_S, context)
 
 

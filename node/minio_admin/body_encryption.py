@@ -41,8 +41,7 @@ class BodyCipher:
         self._lock = asyncio.Lock()
 
     async def encrypt(self, secret: str, data: bytes) -> bytes:
-        head = self._rng.bytes(_SALT) + bytes([_ARGON_AES]) + self._rng.bytes(_NONCE)
-        return await self._run_in_thread(encrypt_body, secret, head, data)
+        return await self._run_in_thread(encrypt_body, secret, new_head(self._rng), data)
 
     async def decrypt(self, secret: str, data: bytes) -> bytes:
         return await self._run_in_thread(decrypt_body, secret, data)
@@ -50,6 +49,10 @@ class BodyCipher:
     async def _run_in_thread(self, work: Callable[..., bytes], *arguments: object) -> bytes:
         async with self._lock:
             return await self._cpu.run(work, *arguments)
+
+
+def new_head(rng: Rng) -> bytes:
+    return rng.bytes(_SALT) + bytes([_ARGON_AES]) + rng.bytes(_NONCE)
 
 
 def encrypt_body(secret: str, head: bytes, data: bytes) -> bytes:

@@ -15,6 +15,7 @@ import yaml
 
 from tests.compat.image import NAMED, Container, image  # noqa: F401
 from tests.servers.certificates import Certificates
+from tests.servers.minio import IMAGE_VARIABLES
 from tests.servers.process import find_program, until
 
 pytestmark = pytest.mark.timeout(1500)  # includes building the image
@@ -49,7 +50,8 @@ def start(built, target, service, folder, **options):
     entrypoint, env = words(service.get("entrypoint")), service.get("environment", {})
     if target == "minio":
         volumes |= {f"/usr/bin/{name}": find_program(name) for name in ("minio", "mc")}
-        entrypoint, env, target = entrypoint or ["minio"], env | {"MINIO_UPDATE": "off"}, "compat"
+        entrypoint, target = entrypoint or ["minio"], "compat"
+        env = IMAGE_VARIABLES | env | {"MINIO_UPDATE": "off", "MC_UPDATE": "off"}
     return Container(
         built,
         words(service["command"]),
@@ -111,7 +113,7 @@ def test_variables_health_check_set_up_script_and_webhook(image, target, tmp_pat
             assert "MINIO_SCANNER_SPEED is not supported" in node.log()
             assert "shop-password" not in node.log() and "shop-token" not in node.log()
             node.wait_until_healthy("holdfast", "bucket", "list")  # with MinIO's variables
-            assert node.exec("mc", "mb", "local/other", code=2).stderr
+            assert node.exec("mc", "sql", "local/uploads", code=2).stderr
             assert node.stop() == 0
 
 
@@ -139,6 +141,22 @@ def test_shell_command_secret_files_and_a_bind_mount_of_root(image, target, tmp_
             assert mc(node, url, "cat", "s3/uploads/a.txt") == text
 
 
+@pytest.mark.parametrize("target", ["minio", "default"])
+def test_a_set_up_script_in_the_same_container_and_unnamed_secrets(image, target, tmp_path):  # noqa: F811
+    service = services("entrypoint.yml")["minio"]
+    (tmp_path / "access_key").write_text("shop-admin\n")
+    (tmp_path / "secret_key").write_text("shop-password\n")
+    with start(image, target, service, tmp_path) as node:
+        wait_until_healthy(node, service)
+        logo = node.beside("curl", "-sf", "-w", "%{content_type}", "127.0.0.1:9000/site/logo.webp")
+        assert logo.stdout == "hello\nimage/webp"
+        round_trip(node, "http://app:app-password@127.0.0.1:9000", tmp_path, "uploads/a.txt")
+        mc(node, "http://minioadmin:minioadmin@127.0.0.1:9000", "ls", "s3", code=1)
+        if target != "minio":
+            root = ["MINIO_ROOT_USER=shop-admin", "MINIO_ROOT_PASSWORD=shop-password"]
+            assert "app" in node.exec("env", *root, "holdfast", "user", "list").stdout
+
+
 def test_the_default_image_names_the_root_image_if_it_cannot_write(image, tmp_path):  # noqa: F811
     data = tmp_path / "data"
     with Container(image, ["minio", "server", "/data"], volumes={"/data": data}) as node:
@@ -156,6 +174,9 @@ def test_certificates_at_minios_path_enable_tls(image, tmp_path):  # noqa: F811
     with Container(image, ["server", "/data"], volumes=volumes) as node:
         node.wait_until_healthy("mc", "--insecure", "ready", "local")
         node.wait_until_healthy()
+        alias = ["mc", "alias", "set", "s3", "https://127.0.0.1:9000", "minioadmin", "minioadmin"]
+        assert "CERTIFICATE_VERIFY_FAILED" in node.exec(*alias, code=1).stderr
+        node.exec(*alias, "--insecure")
         node.beside("curl", "-f", "--cacert", made.ca, "https://127.0.0.1:9000/minio/health/live")
 
 

@@ -129,10 +129,7 @@ class BucketClient:
         headers: Mapping[str, str] | None = None,
     ) -> bytes:
         """Returns the body of a successful response. Raises RequestFailed with the S3 error."""
-        endpoint = self._config.s3
-        status, response = send_signed_request(
-            self._config, endpoint, method, path, query, data, extra_headers=headers
-        )
+        status, response = self._send(method, path, query, data, headers or {})
         if status < 300:
             return response
         try:
@@ -140,7 +137,14 @@ class BucketClient:
             reason = f"{error_body.findtext('{*}Code')}: {error_body.findtext('{*}Message')}"
         except ParseError:
             reason = ""
-        raise RequestFailed(f"{endpoint} returned {status} {reason}".strip(), status)
+        raise RequestFailed(f"{self._config.s3} returned {status} {reason}".strip(), status)
+
+    def _send(
+        self, method: str, path: str, query: Query, data: bytes, headers: Mapping[str, str]
+    ) -> tuple[int, bytes]:
+        return send_signed_request(
+            self._config, self._config.s3, method, path, query, data, extra_headers=headers
+        )
 
 
 def bucket_path(bucket: str) -> str:
