@@ -49,6 +49,7 @@ ilm rule add --noncurrent-expire-days 7 --expire-delete-marker s/data/old/
 event add s/site arn:minio:sqs:{REGION}:hook:webhook --event put --suffix .jpg
 event add -p s/site arn:minio:sqs:{REGION}:hook:webhook --event put --suffix .jpg
 cp -r seed s/data/named
+cp -r seed/docs/. s/data/dot
 cp --recursive seed/ s/data/contents/
 cp seed/a.txt s/data/named
 cp seed/a.txt s/data/renamed.txt

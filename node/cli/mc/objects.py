@@ -70,7 +70,7 @@ def copy_files(
             continue
         if not recursive:
             raise ConfigError(f"{source} is a folder: add --recursive")
-        prefix = folder if source.endswith("/") or source == "." else f"{folder}{name}/"
+        prefix = folder if source.endswith("/") else f"{folder}{name}/"
         for file, key in _walk(Path(source), prefix):
             _upload(file, target, key)
 
