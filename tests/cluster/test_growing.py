@@ -25,6 +25,7 @@ from tests.cluster.growing_clients import (
 from tests.cluster.single_node import SingleNode
 from tests.servers.process import ROOT, Servers, aws_client, until
 
+pytestmark = pytest.mark.timeout(400)  # about 90 s alone, and it shares the CPU with two clusters
 PAGE = (ROOT / "docs/GROWING.md").read_text()
 COMMANDS = "".join(re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)).splitlines()
 ROOT_KEYS = (CREDENTIALS.user, CREDENTIALS.password)
