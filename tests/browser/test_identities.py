@@ -219,3 +219,14 @@ def test_pages_are_accessible(visit: Visit) -> None:
     for path in ("/users", "/groups", "/roles", "/policies", "/policies/edit", "/accounts"):
         page.goto(path)
         check_access(page)
+
+
+def test_a_login_without_scripts_keeps_the_secret_out_of_the_url(browser, world) -> None:
+    with browser.new_context(java_script_enabled=False) as context:
+        page = context.new_page()
+        page.goto(f"{world.members[0].console}/login")
+        page.get_by_label("Access key").fill("someone")
+        page.get_by_label("Secret key").fill("private-text")
+        with page.expect_request(lambda request: request.is_navigation_request()) as sent:
+            page.keyboard.press("Enter")
+        assert "private-text" not in sent.value.url

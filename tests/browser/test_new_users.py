@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 from playwright.sync_api import Locator, Page, expect
+from playwright.sync_api import TimeoutError as NotActionable
 
 from tests.browser.conftest import Visit, check_access, new_bucket
 from tests.cluster.dev_cluster import DevCluster
@@ -121,3 +122,17 @@ def test_a_new_account_shows_its_key(console: Page, world: DevCluster) -> None:
     shown = console.get_by_role("dialog", name="Account created")
     keys = [shown.get_by_label(f"{n} key", exact=True).input_value() for n in ("Access", "Secret")]
     assert aws_client("s3", world.s3_url(1), keys).list_buckets()["Buckets"] == []
+
+
+def test_a_button_cannot_be_clicked_before_its_script_has_loaded(console: Page) -> None:
+    held = []
+    console.route("**/users.js", lambda route: held.append(route))
+    with console.expect_request("**/users.js"):
+        console.goto("/users", wait_until="commit")
+    create = console.get_by_role("button", name="Create user")
+    create.wait_for(state="attached")
+    with pytest.raises(NotActionable):
+        create.click(timeout=2000)
+    held[0].continue_()
+    create.click()
+    expect(console.get_by_role("dialog", name="Create user")).to_be_visible()

@@ -7,7 +7,8 @@ HOW TO ADD A PAGE
      add_pages    its routes, each of which authorizes the request and renders a template
 2. The template extends layout.html and defines the blocks `title`, `here` (the path of its menu entry) and `main`.
    The blocks `styles` and `module` (its script) are optional:
-     {% block module %}<script type="module" src="/static/locks.js"></script>{% endblock %}
+     {% block module %}<script type="module" blocking="render" src="/static/locks.js"></script>{% endblock %}
+   `blocking` keeps the browser from showing buttons before their handlers exist, when a click would be lost.
 3. The server renders the initial content. Simple forms and buttons need no script:
      <form data-api="POST /admin/v1/users">                   sends its fields as JSON; {name} in the path is a field
      <button data-api="DELETE /admin/v1/…" data-confirm="…">  confirms first; data-typed="NAME" requires typing NAME
