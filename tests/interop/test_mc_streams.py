@@ -126,9 +126,10 @@ def test_a_verbose_trace_has_headers_but_no_secrets(cluster, follow):
     assert request("GET", url).status == 200
     headers = {"X-Amz-Security-Token": SECRET, "Cookie": SECRET, "X-Custom": SECRET, "Referer": url}
     request("GET", f"{cluster.s3_url(2)}/data/last%1B%5B2J", headers=headers)
-    for text in ("X-Amz-Meta-Colour: red", "X-Amz-Signature=[hidden]", "/data/last%1B[2J"):
+    # Workers report separately, so each request needs a text that only its own record has.
+    for text in ("Authorization: [hidden]", "X-Amz-Signature=[hidden]", "/data/last%1B[2J"):
         trace.wait_for(text)
-    assert "Authorization: [hidden]" in trace.output and "Etag: " in trace.output
+    assert "X-Amz-Meta-Colour: red" in trace.output and "Etag: " in trace.output
     in_url = parse_qs(urlsplit(url).query)["X-Amz-Signature"][0]
     in_header = sent[0].headers["Authorization"].decode().rpartition("=")[2]
     assert not [each for each in (SECRET, in_url, in_header, "\x1b") if each in trace.output]
