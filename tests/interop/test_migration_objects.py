@@ -181,8 +181,13 @@ def test_the_comparer_finds_a_difference(migrated: Migrated) -> None:
 
 def test_no_drive_holds_the_plaintext_of_an_encrypted_object(migrated: Migrated) -> None:
     """Each drive holds half of a small object, so the test looks for the first eight bytes."""
-    files = [path for path in migrated.node.dir.rglob("*") if path.suffix in (".log", ".sst")]
-    stored = b"".join(path.read_bytes() for path in files)
+
+    def read_catalogs() -> bytes:
+        files = [path for path in migrated.node.dir.rglob("*") if path.suffix in (".log", ".sst")]
+        return b"".join(path.read_bytes() for path in files)
+
+    # A flush can move a listed file's contents to a new one, so a missing file restarts the whole read.
+    stored = until("a complete read of the catalogs", read_catalogs)
     assert b"not real" in stored, "plaintext is not found this way"
     assert b"secret o" not in stored
 
