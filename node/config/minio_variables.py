@@ -19,7 +19,7 @@ from node.config.options import is_domain_name
 PREFIX = "MINIO_"
 USER_VARIABLES = ("MINIO_ROOT_USER", "MINIO_ACCESS_KEY")
 PASSWORD_VARIABLES = ("MINIO_ROOT_PASSWORD", "MINIO_SECRET_KEY")
-_SECRETS_DIRECTORY = Path("/run/secrets")  # where Docker mounts secrets; the base of relative names
+SECRETS_DIRECTORY = Path("/run/secrets")  # where Docker mounts secrets; the base of relative names
 # MinIO's image sets these variables, so a compose file can provide the files without naming them.
 _IMAGE_FILES = {
     "MINIO_ROOT_USER_FILE": "access_key",
@@ -100,11 +100,14 @@ def collect_minio_variables(
     environ: Mapping[str, str], problems: list[str], *, with_image_defaults: bool
 ) -> dict[str, str]:
     """Returns the MINIO_ variables that have a value. Those in MINIO_CONFIG_ENV_FILE take precedence."""
-    variables = {**_IMAGE_FILES, **environ} if with_image_defaults else dict(environ)
-    # These files are optional even if they are named: tools that recreate a container copy the old image's variables.
+    variables = dict(environ)
+    # Tools that recreate a container copy the old image's variables, including this one, which users do not set.
+    is_copied = "MINIO_UPDATE_MINISIGN_PUBKEY" in environ
     for name, default in _IMAGE_FILES.items():
-        if variables.get(name) == default and not os.path.exists(_locate_file(default)):
-            del variables[name]
+        if is_copied and variables.get(name) == default:
+            del variables[name]  # unlike a file that the user names, it may be missing
+        if (with_image_defaults or is_copied) and os.path.exists(file := _locate_in_image(default)):
+            variables.setdefault(name, str(file))
     if path := variables.get("MINIO_CONFIG_ENV_FILE"):
         try:
             variables |= read_env_file(_locate_file(path))
@@ -114,9 +117,12 @@ def collect_minio_variables(
 
 
 def _locate_file(name: str) -> Path:
-    """Resolves a relative name. The working directory of MinIO's image is the root folder."""
-    candidates = (Path(name), Path("/", name))
-    return next(filter(os.path.exists, candidates), _SECRETS_DIRECTORY / name)
+    return Path(name) if os.path.exists(name) else _locate_in_image(name)
+
+
+def _locate_in_image(name: str) -> Path:
+    """Resolves a relative name as MinIO's image does, whose working directory is the root folder."""
+    return Path("/", name) if os.path.exists(Path("/", name)) else SECRETS_DIRECTORY / name
 
 
 def has_minio_credentials(variables: Mapping[str, str]) -> bool:

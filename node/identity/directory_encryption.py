@@ -68,9 +68,7 @@ class KeyEncryptionKeys:
 
     own: tuple[bytes, ...]
     first: Callable[[], Awaitable[bytes]] | None = None
-    adopted: tuple[
-        bytes, ...
-    ] = ()  # of a cluster that this one replaces; only verifies its sessions
+    adopted: tuple[bytes, ...] = ()  # of a replaced cluster; they only verify its sessions
 
 
 @dataclass(frozen=True, slots=True)

@@ -197,16 +197,25 @@ def test_https_between_nodes_is_never_downgraded():
     assert "HOLDFAST_TLS_CA" in refusal("https://minio{1...4}/data")
 
 
-def test_the_files_that_minios_image_reads_by_default_need_no_variable(tmp_path):
+def test_the_files_that_minios_image_reads_by_default_need_no_variable(tmp_path, monkeypatch):
     (tmp_path / "access_key").write_text("from-a-secret\n")
     (tmp_path / "secret_key").write_text("password-from-a-secret\n")
     (tmp_path / "config.env").write_text("MINIO_REGION=north\n")
+    assert server().root_user == "shop-admin"  # files in the working directory do not count
+    monkeypatch.setattr("node.config.minio_variables.SECRETS_DIRECTORY", tmp_path)
     settings = server(env=dict.fromkeys(ROOT, ""))
     assert (settings.root_user, settings.region) == ("from-a-secret", "north")
     assert settings.root_password.value == "password-from-a-secret"
     assert not resolve_settings({}, {}, folders=["/data"]).is_minio_start
     (tmp_path / "kms_master_key").write_text("key:c2VjcmV0")
     assert "MINIO_KMS_SECRET_KEY_FILE" in refusal()
+
+
+@pytest.mark.parametrize("name", IMAGE_VARIABLES)
+def test_a_missing_file_that_the_user_names_stops_the_start(name):
+    resolved = resolve_settings({}, {name: IMAGE_VARIABLES[name]}, minio=MinioArguments())
+    (problem,) = resolved.problems
+    assert name in problem
 
 
 def test_variables_that_were_copied_from_minios_image_are_harmless():
