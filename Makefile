@@ -84,8 +84,8 @@ surface: setup ## For a release: add new public names to tests/golden/surface.tx
 	@$(BIN)/python -m tests.surface --write
 
 .PHONY: bench
-bench: setup ## Run the benchmarks and store the results in bench-results/
-	$(BIN)/python -m bench.run
+bench: setup test-setup ## Compare with MinIO, Garage and SeaweedFS (needs root); options in BENCH_ARGS
+	$(BIN)/python -m bench.compare $(BENCH_ARGS)
 
 .PHONY: bench-scale
 bench-scale: setup ## Measure costs at a size and at ten times that size; SIZE=small, default or full

@@ -24,12 +24,7 @@ class Case:
     clear: bool = False  # delete the objects afterwards, because large ones would fill a tmpfs
     nodes: int = 4
     workers: tuple[int, ...] = ()  # HOLDFAST_WORKERS of each cluster to compare
-    baseline: bool = False  # run on a disk, interleaved with rclone if it is installed
-    baseline_aim: float | None = None  # target as a multiple of rclone's result
-
-    @property
-    def on_disk(self) -> bool:
-        return self.baseline or self.metric == WRITTEN
+    on_disk: bool = False  # instead of tmpfs
 
     @property
     def only_adds_objects(self) -> bool:
@@ -80,18 +75,17 @@ def _sizes() -> list[Case]:
 
 
 def _large() -> list[Case]:
-    """Returns the cases for 64 MiB and 1 MiB objects that are compared with rclone."""
+    """Returns the cases for 64 MiB and 1 MiB objects that run on a disk."""
     found = []
     for size, conns, count in (("64M", 1, 8), ("64M", 8, 16), ("1M", 8, 200)):
         common, is_large = f"--size {size} --conns {conns}", size == "64M"
-        for op, load, aim, baseline_aim in (
-            ("put", f"--op put {common} --count {count}", 14, 0.8),
+        for op, load, aim in (
+            ("put", f"--op put {common} --count {count}", 14),
             # With several keys, a node holds data shards of some and must decode others. Reads hit the page cache.
             (
                 "get",
                 f"--op get --prepare --keys 4 --warmup {4 * conns} {common} --count {3 * count}",
                 4,
-                0.45,
             ),
         ):
             found.append(
@@ -101,9 +95,8 @@ def _large() -> list[Case]:
                     load=_load(load),
                     metric=PER_MIB,
                     clear=True,
-                    baseline=True,
+                    on_disk=True,
                     aim=None if is_large else aim,
-                    baseline_aim=baseline_aim if is_large else None,
                 )
             )
     return found
@@ -119,6 +112,7 @@ def _fills() -> list[Case]:
                 f"--op put --size {size} --conns 32 --count {count} --keys {count} --settle 5"
             ),
             metric=WRITTEN,
+            on_disk=True,
             aim=2.6,
             full=size != "256K",
         )

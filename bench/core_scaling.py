@@ -1,92 +1,131 @@
-"""Estimates a node's throughput on more cores from the measured CPU time of its event loops.
+"""Measures what workers cost and what they leave to the main process, and calculates larger nodes. Needs root.
 
-An event loop uses one core, so the busiest loop sets the limit. Other threads (coding, hashing, heartbeats) run in
-parallel with it. A drive process counts as one unit because its threads mostly wait for each other. Worker time is
-divided among the cores. The result is an upper bound that assumes enough drives, network and clients.
+  python -m bench.core_scaling                      one round of all cases, under two minutes
+  python -m bench.core_scaling --case put-4k --case get-4k --rounds 2
+
+Clusters without workers alternate with clusters that have two per node and get twice the connections. The method is
+that of bench.compare. Shares and the projection exclude each process's idle cost; the CPU per operation includes it.
 """
 
 from __future__ import annotations
 
-import contextlib
-from collections import defaultdict
+import statistics
 from collections.abc import Sequence
-from pathlib import Path
-from typing import Any
+from dataclasses import replace
 
-from rich.table import Table
+from bench.compare import command
+from bench.compare.cases import LARGE, SMALL, Case
+from bench.compare.meter import IDLE_S
+from bench.compare.projection import NodeCosts, compute_limits, compute_share
+from bench.compare.report import format_problems, format_table, judge
+from bench.compare.rounds import Results, Runner, format_number, format_spread, rotate
+from bench.compare.systems import Holdfast
+from bench.cpu_breakdown import DRIVE, NODE
 
-CORES = (8, 16, 32)
-NODE, WORKER, DRIVE = "node", "worker", "drive"
-Figures = dict[str, Any]
-
-
-def process_role(pid: int) -> str:
-    """Returns whether a process is a worker, a drive process or another process of the node."""
-    with contextlib.suppress(OSError):
-        if Path(f"/proc/{pid}/comm").read_text().strip() == "holdfast-worker":
-            return WORKER
-        if b"drive_process" in Path(f"/proc/{pid}/cmdline").read_bytes():
-            return DRIVE
-    return NODE
-
-
-def extrapolate(figures: Figures, nodes: Sequence[Sequence[int]], roles: dict[int, str]) -> Figures:
-    """Returns the CPU breakdown and estimated rates for a bench.s3load result. `nodes` lists each node's PIDs."""
-    count, took = figures["ops"], figures.get("server_threads")
-    if not count or not took:
-        return {}
-    by_pid = {pid: (loop_s * 1e3 / count, rest_s * 1e3 / count) for pid, loop_s, rest_s in took}
-    parts: defaultdict[str, float] = defaultdict(float)
-    busiest, rates = (0.0, ""), dict.fromkeys(CORES, float("inf"))
-    for processes in nodes:
-        shared = whole = 0.0
-        once = [0.0]
-        for pid in processes:
-            loop, rest = by_pid.get(pid, (0.0, 0.0))
-            kind = roles[pid]
-            whole += loop + rest
-            parts["drives" if kind == DRIVE else f"{kind} loops"] += loop
-            parts["drives" if kind == DRIVE else "threads"] += rest
-            alone = loop + rest if kind == DRIVE else loop
-            busiest = max(busiest, (alone, kind))
-            if kind == WORKER:
-                shared += loop
-            else:
-                once.append(alone)
-        for cores in CORES:
-            bound = max(max(once), shared / cores, whole / cores)
-            rates[cores] = min(rates[cores], 1e3 / bound if bound else float("inf"))
-    total = sum(parts.values())
-    return {
-        "cpu_parts_ms": {name: round(ms, 3) for name, ms in parts.items()},
-        "busiest": busiest[1],
-        "busiest_ms": round(busiest[0], 3),
-        "busiest_share": round(busiest[0] / total, 3) if total else 0.0,
-        "ops_s_on_cores": {str(cores): round(rate) for cores, rate in rates.items()},
-    }
+WORKERS = 2
+CORES, DRIVE_COUNTS = 32, (4, 16)  # per calculated node
+MAIN_TARGET_PERCENT, COST_TARGET = 5.0, 1.2
+RATE_TARGETS = {
+    Case(name="put-4k", size=SMALL, connections=32): 12_000,
+    Case(name="get-4k", op="get", size=SMALL, connections=32): 40_000,
+    Case(name="put-64m", size=LARGE, connections=4): 8 * 1024,
+    Case(name="get-64m", op="get", size=LARGE, connections=4): 8 * 1024,
+}
+CASES = tuple(RATE_TARGETS)
 
 
-def render_table(rows: Sequence[dict[str, Any]]) -> Table:
-    """Returns a table of the cases that have a CPU breakdown."""
-    out = Table(
-        title="CPU per operation by component (ms), and estimated throughput with more cores"
-    )
-    parts = ("node loops", "worker loops", "threads", "drives")
-    for name in ("case", "variant", *parts, "busiest", "share"):
-        out.add_column(name, justify="left" if name in ("case", "variant", "busiest") else "right")
-    for cores in CORES:
-        out.add_column(f"ops/s, {cores} cores", justify="right")
-    for row in rows:
-        figures = row["figures"]
-        if "busiest_ms" not in figures:
+def measure(
+    runner: Runner, variants: Sequence[Holdfast], cases: Sequence[Case], rounds: int
+) -> Results:
+    results = Results()
+    turns = [(variant, workers) for variant in variants for workers in (1, WORKERS)]
+    for number in range(rounds):
+        for variant, workers in rotate(turns, number):
+            scaled = [replace(case, connections=case.connections * workers) for case in cases]
+            runner.run_turn(results, variant.with_workers(workers), scaled, number, IDLE_S)
+    return results
+
+
+def _format_projection(
+    case: Case, rounds: Sequence[Sequence[NodeCosts]], drives: int, errors: int
+) -> list[str]:
+    limits = [compute_limits(nodes, CORES, drives) for nodes in rounds]
+    medians = {name: statistics.median(each[name] for each in limits) for name in limits[0]}
+    lowest, target = [min(each.values()) for each in limits], RATE_TARGETS[case]
+    return [
+        *(case.name, f"{case.unit}/s", str(drives)),
+        *map(format_number, medians.values()),
+        format_spread(lowest),
+        min(medians, key=medians.__getitem__),
+        f"{target:,}: {judge(lowest, target, errors, at_least=True)}",
+    ]
+
+
+def _format_variant(results: Results, variant: Holdfast) -> str:
+    plain, name = variant.name, variant.with_workers(WORKERS).name
+    measured, calculated = [], []
+    for case in CASES:
+        rounds = [row["nodes"] for row in results.select(case.name, name) if not row["errors"]]
+        if not rounds:
             continue
-        split = figures["cpu_parts_ms"]
-        out.add_row(
-            row["case"],
-            row["variant"],
-            *(f"{split[name]:.3f}" if name in split else "" for name in parts),
-            f"{figures['busiest']} {figures['busiest_ms']:.3f}",
-            f"{figures['busiest_share']:.0%}",
-            *(str(figures["ops_s_on_cores"][str(cores)]) for cores in CORES),
+        errors, ratios = (
+            results.count_errors(case.name, name),
+            results.list_ratios(case.name, name, plain),
         )
-    return out
+        main, drives = ([compute_share(nodes, role) for nodes in rounds] for role in (NODE, DRIVE))
+        measured.append(
+            [
+                *(
+                    case.name,
+                    f"{case.connections} and {case.connections * WORKERS}",
+                    f"ms/{case.unit}",
+                ),
+                *(
+                    format_spread(results.list_values(case.name, each, "cpu_ms"))
+                    for each in (plain, name)
+                ),
+                *(format_spread(ratios), judge(ratios, COST_TARGET, errors)),
+                *(format_spread(main), judge(main, MAIN_TARGET_PERCENT, errors)),
+                format_spread(drives),
+            ]
+        )
+        calculated += [_format_projection(case, rounds, count, errors) for count in DRIVE_COUNTS]
+    head = [
+        "case",
+        "connections",
+        "unit",
+        "no workers",
+        "workers",
+        "ratio",
+        f"target {COST_TARGET:g}",
+    ]
+    head += ["main processes, %", f"target {MAIN_TARGET_PERCENT:g} %", "drive processes, %"]
+    text = format_table(f"{name} per node, measured server CPU:", head, measured)
+    head = ["case", "unit", "drives per node", "total CPU", "main process", "workers"]
+    head += ["drive processes", "lowest limit", "bound by", "target"]
+    title = (
+        f"Calculated, not measured: the limits of four nodes with {CORES} cores and {CORES} evenly "
+        "loaded workers each, if a process uses at most one core, the CPU per operation stays the "
+        "same, and the devices and the network keep up:"
+    )
+    return text + format_table(title, head, calculated)
+
+
+def format_report(results: Results, variants: Sequence[Holdfast]) -> str:
+    return "".join(_format_variant(results, each) for each in variants) + format_problems(results)
+
+
+def main() -> int:
+    parser = command.build_parser("bench.core_scaling", __doc__, [case.name for case in CASES])
+    args, runner = command.parse_options(parser)
+    variants = command.list_holdfast_variants(args)
+    report = command.describe_setup(runner, variants)
+    cases = [case for case in CASES if not args.case or case.name in args.case]
+    results = measure(runner, variants, cases, args.rounds or 1)
+    return command.publish(
+        "workers", args.json, report + format_report(results, variants), workers=results
+    )
+
+
+if __name__ == "__main__":
+    command.run_main(main)

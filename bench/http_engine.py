@@ -43,6 +43,42 @@ class RequestBodies:
             body[at : at + 8] = (at + number).to_bytes(8, "big")
         return bytes(body)
 
+    def locate(self, key: int) -> int:
+        """Returns the offset of the key's body in `file`."""
+        return key % self.count * self.size
+
+    def view(self, key: int) -> memoryview:
+        """Returns the key's body, which must be in memory."""
+        return memoryview(self.kept[key % self.count] or b"")
+
+    def matches(self, key: int, at: int, data: bytes) -> bool:
+        return (self.kept[key % self.count] or b"").startswith(data, at)
+
+
+class DistinctBodies:
+    """A different body for each key, because Garage stores equal blocks only once.
+
+    The bodies are overlapping slices of one random buffer, and repeat after COUNT keys.
+    """
+
+    STEP, COUNT = 64, 1 << 18
+
+    def __init__(self, size: int) -> None:
+        self.size = size
+        self._buffer = os.urandom(size + self.STEP * self.COUNT)
+        self.file = os.memfd_create("body")
+        with open(self.file, "wb", closefd=False) as file:
+            file.write(self._buffer)
+
+    def locate(self, key: int) -> int:
+        return key % self.COUNT * self.STEP
+
+    def view(self, key: int) -> memoryview:
+        return memoryview(self._buffer)[self.locate(key) :][: self.size]
+
+    def matches(self, key: int, at: int, data: bytes) -> bool:
+        return self._buffer.startswith(data, self.locate(key) + at)
+
 
 @dataclass(slots=True, eq=False)
 class Request:
@@ -119,7 +155,7 @@ class HttpEngine:
     def __init__(
         self,
         addresses: Sequence[tuple[str, int]],
-        bodies: RequestBodies,
+        bodies: RequestBodies | DistinctBodies,
         source: Callable[[Connection], Request | None],
         listed: Callable[[Connection, bytes], None],
         *,
@@ -226,16 +262,15 @@ class HttpEngine:
         assert sock is not None and request is not None
         if conn.head_sent < len(request.head):
             rest = request.head[conn.head_sent :]
-            body = self.bodies.kept[request.key % self.bodies.count]
-            if conn.body_size and body is not None and len(body) <= SMALL:
-                sent = sock.sendmsg([rest, body])
+            if 0 < conn.body_size <= SMALL:
+                sent = sock.sendmsg([rest, self.bodies.view(request.key)])
                 conn.body_sent += max(0, sent - len(rest))
                 conn.head_sent += min(sent, len(rest))
             else:
                 conn.head_sent += sock.send(rest, socket.MSG_MORE if conn.body_size else 0)
         if conn.head_sent < len(request.head):
             return
-        base = (request.key % self.bodies.count) * self.bodies.size
+        base = self.bodies.locate(request.key)
         while conn.body_sent < conn.body_size:
             left = conn.body_size - conn.body_sent
             sent = os.sendfile(sock.fileno(), self.bodies.file, base + conn.body_sent, left)
@@ -303,8 +338,7 @@ class HttpEngine:
 
     def _compare(self, conn: Connection, data: bytes) -> None:
         assert conn.request is not None
-        body = self.bodies.kept[conn.request.key % self.bodies.count]
-        if data and body is not None and not body.startswith(data, conn.got):
+        if data and not self.bodies.matches(conn.request.key, conn.got, data):
             conn.differs = True
 
     def _read_head(self, conn: Connection) -> bool:
@@ -342,6 +376,8 @@ class HttpEngine:
         request = conn.request
         assert request is not None
         whole = request.op != "get" or self.ranged or conn.got == self.bodies.size
+        if self.verify and request.op == "get" and (conn.chunked or conn.buffers):
+            conn.differs = not self.bodies.matches(request.key, 0, conn.buffer)
         unsent = conn.body_sent < conn.body_size
         if not 200 <= conn.status < 300:
             sample = conn.buffer[:300].decode("latin-1")

@@ -9,7 +9,15 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from bench.cluster import NODES, ROOT, START_TIMEOUT_S, ClusterFailed, free_base_port, list_drives
+from bench.cluster import (
+    DRIVES,
+    NODES,
+    ROOT,
+    START_TIMEOUT_S,
+    ClusterFailed,
+    free_base_port,
+    list_drives,
+)
 from chaos.http_client import Connection, TransportError
 from chaos.lab.linux_helpers import CLONE_NEWNET, LabError, libc, run_command, wait_until
 
@@ -24,9 +32,25 @@ def enter_private_network() -> None:
     run_command("ip", "address", "add", f"{ADDRESS}/32", "dev", "lo")
 
 
+def find_server(program: str) -> str | None:
+    """Returns the program that scripts/test-setup.sh installed, or else the one on the PATH."""
+    return shutil.which(program, path=ROOT / "var/tools/servers/bin") or shutil.which(program)
+
+
 def find_minio() -> str | None:
-    """Returns the MinIO that scripts/test-setup.sh installed, or else the one on the PATH."""
-    return shutil.which("minio", path=ROOT / "var/tools/servers/bin") or shutil.which("minio")
+    return find_server("minio")
+
+
+def build_minio_settings(access_key: str, secret_key: str) -> dict[str, str]:
+    """Returns the variables for 8+8, without update checks and telemetry."""
+    return {
+        "MINIO_ROOT_USER": access_key,
+        "MINIO_ROOT_PASSWORD": secret_key,
+        "MINIO_STORAGE_CLASS_STANDARD": f"EC:{NODES * DRIVES // 2}",
+        "MINIO_UPDATE": "off",
+        "MINIO_CALLHOME_ENABLE": "off",
+        "MINIO_BROWSER": "off",
+    }
 
 
 class MinioCluster:
@@ -51,13 +75,8 @@ class MinioCluster:
         env = {
             "PATH": os.environ["PATH"],
             "HOME": str(self.folder),
-            "MINIO_ROOT_USER": self.access_key,
-            "MINIO_ROOT_PASSWORD": self.secret_key,
-            "MINIO_STORAGE_CLASS_STANDARD": f"EC:{len(drives) // 2}",
             "MINIO_FS_OSYNC": "on",
-            "MINIO_UPDATE": "off",
-            "MINIO_CALLHOME_ENABLE": "off",
-            "MINIO_BROWSER": "off",
+            **build_minio_settings(self.access_key, self.secret_key),
         }
         for node, port in enumerate(self.ports, 1):
             with (self.folder / "data" / f"node{node}" / "log").open("ab") as log:

@@ -1,0 +1,1 @@
+"""Measures Holdfast beside real MinIO, Garage and SeaweedFS clusters."""

@@ -1,0 +1,87 @@
+"""Measures Holdfast beside MinIO, Garage and SeaweedFS, and prints Markdown: make bench. Needs root.
+
+  python -m bench.compare                  everything, about 15 minutes
+  python -m bench.compare --system holdfast --system minio --case put-4k-32 --rounds 2
+  python -m bench.compare --system holdfast --case get-1m-8 --checkout ../other-version
+  python -m bench.compare --system holdfast --system holdfast-workers --case link-cut
+
+In each round, every system gets a new cluster of four nodes and runs alone; the order rotates. --checkout, --python
+and --versus add a second Holdfast, "Holdfast B". The case `workers` is bench.core_scaling.
+
+Without --rounds there are three rounds, but the slowest measurements run once: the link cut, the workers, and on
+Garage and SeaweedFS the cases that have no target against either. Without --system, holdfast-workers (two workers
+per node) runs only the link cut. The exit status is 1 if Holdfast had errors; a missed target does not change it.
+"""
+
+from __future__ import annotations
+
+import argparse
+import sys
+
+from bench import core_scaling
+from bench.compare import command
+from bench.compare.cases import CASES, IDLE, LINK_CUT, Case
+from bench.compare.cluster import System
+from bench.compare.meter import BRIEF_IDLE_S, IDLE_S
+from bench.compare.report import format_comparison
+from bench.compare.rounds import Results, rotate
+from bench.compare.systems import GARAGE, SEAWEEDFS, Garage, Minio, SeaweedFS
+from chaos.lab.linux_helpers import LabError
+
+ROUNDS = 3
+WORKERS_CASE = "workers"
+PEERS = {"minio": Minio, "garage": Garage, "seaweedfs": SeaweedFS}
+SYSTEMS = ("holdfast", *PEERS, "holdfast-workers")
+
+
+def plan_systems(args: argparse.Namespace) -> list[tuple[System, list[Case]]]:
+    """Returns the selected systems that are installed, each with its cases."""
+    cases = [case for case in CASES if not args.case or case.name in args.case]
+    variants = command.list_holdfast_variants(args)
+    plan: list[tuple[System, list[Case]]] = []
+    for name in dict.fromkeys(args.system or SYSTEMS):
+        if name == "holdfast":
+            plan += [(variant, cases) for variant in variants]
+        elif name == "holdfast-workers":
+            chosen = [case for case in cases if args.system or case == LINK_CUT]
+            plan += [(variant.with_workers(core_scaling.WORKERS), chosen) for variant in variants]
+        elif (peer := PEERS[name]()).program:
+            plan.append((peer, cases))
+        elif args.system:
+            raise LabError(f"{peer.name} is not installed: run `make test-setup`")
+        else:
+            print(f"{peer.name} is skipped: to install it, run `make test-setup`", file=sys.stderr)
+    return plan
+
+
+def is_repeated_by_default(system: System, case: Case) -> bool:
+    return bool(case.below) if system.name in (GARAGE, SEAWEEDFS) else case != LINK_CUT
+
+
+def main() -> int:
+    parser = command.build_parser(
+        "bench.compare", __doc__, [*(case.name for case in CASES), WORKERS_CASE]
+    )
+    parser.add_argument("--system", action="append", choices=SYSTEMS, help="default: all")
+    args, runner = command.parse_options(parser)
+    plan = plan_systems(args)
+    report = command.describe_setup(runner, [system for system, _ in plan])
+    results, workers = Results(), Results()
+    for number in range(args.rounds or ROUNDS):
+        for system, cases in rotate(plan, number):
+            if number and not args.rounds:
+                cases = [case for case in cases if is_repeated_by_default(system, case)]
+            if cases:
+                runner.run_turn(
+                    results, system, cases, number, IDLE_S if IDLE in cases else BRIEF_IDLE_S
+                )
+    report += format_comparison(results, [system.name for system, _ in plan])
+    if WORKERS_CASE in args.case if args.case else not args.system:
+        variants = command.list_holdfast_variants(args)
+        workers = core_scaling.measure(runner, variants, core_scaling.CASES, args.rounds or 1)
+        report += core_scaling.format_report(workers, variants)
+    return command.publish("compare", args.json, report, comparison=results, workers=workers)
+
+
+if __name__ == "__main__":
+    command.run_main(main)

@@ -1,0 +1,53 @@
+"""The cases of the comparison and Holdfast's targets."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from bench.compare.systems import GARAGE, SEAWEEDFS
+from bench.http_engine import MIB
+
+SMALL, LARGE, MULTIPART = 4096, 64 * MIB, 128 * MIB
+READ_KEYS = {
+    SMALL: 400,
+    MIB: 64,
+    LARGE: 8,
+    MULTIPART: 1,
+}  # objects that downloads choose from, by size
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Case:
+    name: str
+    op: str = "put"
+    size: int = 0
+    connections: int = 0
+    signed: bool = False  # the signature covers the SHA-256 of the body
+    target: float | None = None  # highest ratio to MinIO's CPU time
+    below: tuple[str, ...] = ()  # systems that must need more CPU time
+
+    @property
+    def unit(self) -> str:
+        return "MiB" if self.size > MIB else "op"
+
+
+IDLE = Case(name="idle")
+IDLE_TARGET_PERCENT = 4.0
+LINK_CUT = Case(name="link-cut", size=MIB, connections=3)
+LINK_CUT_TARGET_S = 0.5
+TRANSFERS = (
+    Case(name="put-4k-32", size=SMALL, connections=32, target=0.15),
+    Case(name="put-4k-1", size=SMALL, connections=1, target=0.6),
+    Case(name="get-4k-32", op="get", size=SMALL, connections=32, target=0.15, below=(GARAGE, SEAWEEDFS)),
+    Case(name="put-1m-8", size=MIB, connections=8, target=0.6, below=(SEAWEEDFS,)),
+    Case(name="get-1m-8", op="get", size=MIB, connections=8, target=0.35),
+    Case(name="put-64m-1", size=LARGE, connections=1, target=1.1),
+    Case(name="put-64m-8", size=LARGE, connections=8, target=0.95),
+    Case(name="put-64m-1-signed", size=LARGE, connections=1, signed=True),
+    Case(name="get-64m-1", op="get", size=LARGE, connections=1, target=0.75),
+    Case(name="get-64m-8", op="get", size=LARGE, connections=8, target=0.75),
+    Case(name="cli-upload", size=MULTIPART, connections=10, signed=True),
+    Case(name="cli-upload-unsigned", size=MULTIPART, connections=10),
+    Case(name="cli-download", op="get", size=MULTIPART, connections=10, signed=True),
+)  # fmt: skip
+CASES = (IDLE, *TRANSFERS, LINK_CUT)  # the cut is last because it leaves repairs behind

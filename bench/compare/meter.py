@@ -1,0 +1,177 @@
+"""Measures the cases on one running cluster.
+
+A case starts on a quiet cluster and is charged until the cluster is quiet again, so work that a system does after its
+response counts for the case that caused it. The idle cost counts while the load runs, but not during that wait.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, replace
+from typing import Any
+
+from bench import procfs
+from bench.cluster import NODES, ClusterFailed
+from bench.compare.cases import IDLE, LARGE, LINK_CUT, MULTIPART, READ_KEYS, Case
+from bench.compare.client import Client
+from bench.compare.cluster import Cluster, sync_file_system
+from bench.cpu_breakdown import process_role
+from bench.http_engine import MIB, RunCounters
+from bench.s3load import percentiles
+
+QUIET_WINDOW_S = 0.5  # Holdfast's heartbeat interval
+QUIET_MARGIN_CORES = 0.05
+QUIET_TIMEOUT_S = 10.0
+STARTED_CORES = 0.25  # a new cluster that uses more is still starting
+IDLE_S, BRIEF_IDLE_S = 5.0, 2.0
+BEFORE_CUT_S, CUT_S = 1.0, 22.0
+Figures = dict[str, Any]
+
+
+@dataclass(frozen=True, slots=True)
+class Usage:
+    """A reading of the clock and of each process's CPU time, or the difference between two readings."""
+
+    seconds: float
+    cpu_s: dict[int, float]
+
+    def since(self, earlier: Usage) -> Usage:
+        if earlier.cpu_s.keys() - self.cpu_s.keys():
+            raise ClusterFailed("a server process exited, so its CPU time is unknown")
+        cpu_s = {pid: now - earlier.cpu_s.get(pid, 0.0) for pid, now in self.cpu_s.items()}
+        return Usage(self.seconds - earlier.seconds, cpu_s)
+
+    def without(self, idle: Usage) -> Usage:
+        """Subtracts what each process would have used in the same time at its rate in `idle`."""
+        scale = self.seconds / idle.seconds
+        return Usage(
+            self.seconds,
+            {pid: used - idle.cpu_s.get(pid, 0.0) * scale for pid, used in self.cpu_s.items()},
+        )
+
+    @property
+    def total_s(self) -> float:
+        return max(0.0, sum(self.cpu_s.values()))
+
+    @property
+    def cores(self) -> float:
+        return self.total_s / self.seconds
+
+
+def _summarize_requests(counters: RunCounters) -> Figures:
+    """Failed requests count towards the response times, because their clients waited too."""
+    return {
+        "ops": len(counters.done_at),
+        **percentiles(sorted(each for row in counters.latencies.values() for each in row)),
+        "errors": counters.errors.total(),
+        "error_kinds": dict(counters.errors),
+        "error_sample": counters.error_sample,
+    }
+
+
+class Meter:
+    def __init__(self, cluster: Cluster, idle_s: float) -> None:
+        """Measures the idle cost of the new cluster for `idle_s` seconds."""
+        self._cluster = cluster
+        self._client = Client(cluster.addresses, cluster.credentials)
+        self._warm: set[tuple[str, int]] = set()
+        self._wait_until_below(STARTED_CORES)
+        self._idle = self._observe(idle_s)
+        self._quiet_cores = 1.25 * self._idle.cores + QUIET_MARGIN_CORES
+
+    def measure(self, case: Case, seconds: float) -> Figures:
+        if case == IDLE:
+            return {"idle_percent": 100 * self._idle.cores, "errors": 0}
+        self._prepare(case)
+        return self._measure_link_cut() if case == LINK_CUT else self._measure_load(case, seconds)
+
+    def _read(self) -> Usage:
+        cpu_s = procfs.read_cpu_seconds(self._cluster.list_pids())
+        return Usage(time.monotonic(), cpu_s)
+
+    def _observe(self, seconds: float) -> Usage:
+        before = self._read()
+        time.sleep(seconds)
+        return self._read().since(before)
+
+    def _wait_until_below(self, cores: float) -> bool:
+        sync_file_system(self._cluster.folder)
+        windows = range(round(QUIET_TIMEOUT_S / QUIET_WINDOW_S))
+        return any(self._observe(QUIET_WINDOW_S).cores <= cores for _ in windows)
+
+    def _prepare(self, case: Case) -> None:
+        """Uploads what a case reads, and lets the nodes open their connections and allocate their buffers."""
+        if (case.op, case.size) in self._warm:
+            return
+        steps = []
+        if case.op == "get":
+            missing = READ_KEYS[case.size] - len(self._client.stored[case.size])
+            steps.append((replace(case, op="put"), missing))
+        if case.size == MULTIPART:
+            steps.append((case, 1))
+        elif case.size == LARGE:
+            steps.append((replace(case, connections=NODES), NODES))
+        else:
+            steps.append((case, 2 * max(NODES, case.connections)))
+        for step, count in steps:
+            counters = self._client.run(step, count=count)
+            if counters.errors:
+                raise ClusterFailed(
+                    f"preparation failed: {dict(counters.errors)} {counters.error_sample}"
+                )
+        self._warm.add((case.op, case.size))
+        self._wait_until_below(self._quiet_cores)
+
+    def _measure_load(self, case: Case, seconds: float) -> Figures:
+        start = self._read()
+        counters = self._client.run(case, seconds=seconds, count=1)
+        last_response = self._read()
+        settled = self._wait_until_below(self._quiet_cores)
+        end = self._read()
+        figures = _summarize_requests(counters)
+        units = figures["ops"] * (case.size / MIB if case.unit == "MiB" else 1)
+        if not units:
+            return figures
+        load, deferred = last_response.since(start), end.since(last_response).without(self._idle)
+        return figures | {
+            "cpu_ms": (load.total_s + deferred.total_s) * 1e3 / units,
+            "deferred_cpu_ms": deferred.total_s * 1e3 / units,
+            "rate": units / load.seconds,
+            "seconds": load.seconds,
+            "settle_s": deferred.seconds,
+            "settled": settled,
+            "nodes": self._split_by_role(end.since(start).without(self._idle), units),
+        }
+
+    def _split_by_role(self, usage: Usage, units: float) -> list[dict[str, list[float]]]:
+        """Returns the ms per unit of each started server and its descendants, by their role in a Holdfast node."""
+        nodes = []
+        for process in self._cluster.processes:
+            roles: dict[str, list[float]] = {}
+            for pid in procfs.with_descendants([process.pid]):
+                cpu_ms = max(0.0, usage.cpu_s.get(pid, 0.0)) * 1e3 / units
+                roles.setdefault(process_role(pid), []).append(cpu_ms)
+            nodes.append(roles)
+        return nodes
+
+    def _measure_link_cut(self) -> Figures:
+        """Cuts the last node's link under load. The case has one connection to each of the other nodes."""
+        network, end_s = self._cluster.network, BEFORE_CUT_S + CUT_S
+        cancelled = threading.Event()
+
+        def cut_link() -> None:
+            cancelled.wait(BEFORE_CUT_S)
+            network.set_connected(NODES, False)
+            cancelled.wait(CUT_S)
+            network.set_connected(NODES, True)
+
+        with ThreadPoolExecutor(1) as thread:
+            cut = thread.submit(cut_link)
+            try:
+                figures = _summarize_requests(self._client.run(LINK_CUT, seconds=end_s))
+            finally:
+                cancelled.set()
+            cut.result()
+        return figures

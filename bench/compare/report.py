@@ -1,0 +1,112 @@
+"""Formats the comparison as Markdown and marks each target as met or missed."""
+
+from __future__ import annotations
+
+import statistics
+from collections.abc import Sequence
+
+from bench.compare.cases import (
+    IDLE,
+    IDLE_TARGET_PERCENT,
+    LINK_CUT,
+    LINK_CUT_TARGET_S,
+    TRANSFERS,
+    Case,
+)
+from bench.compare.meter import CUT_S
+from bench.compare.rounds import Results, format_spread
+from bench.compare.systems import HOLDFAST, MINIO
+
+
+def format_table(title: str, head: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
+    lines = [f"| {' | '.join(row)} |\n" for row in (head, ["---"] * len(head), *rows)]
+    return f"{title}\n\n{''.join(lines)}\n" if rows else ""
+
+
+def judge(values: Sequence[float], target: float, errors: int, *, at_least: bool = False) -> str:
+    """Compares the median with the target. Any error misses it."""
+    if errors:
+        return "missed (errors)"
+    if not values:
+        return "not measured"
+    median = statistics.median(values)
+    return "met" if (median >= target if at_least else median <= target) else "missed"
+
+
+def judge_case(results: Results, case: Case, system: str) -> str:
+    targets = [(f"{case.target:g}", MINIO, case.target)] if case.target else []
+    targets += [(f"below {peer}", peer, 1.0) for peer in case.below]
+    errors = results.count_errors(case.name, system)
+    return "; ".join(
+        f"{text}: {judge(results.list_ratios(case.name, system, peer), target, errors)}"
+        for text, peer, target in targets
+    )
+
+
+def _format_transfers(results: Results, systems: Sequence[str]) -> str:
+    systems = [
+        name for name in systems if any(results.select(case.name, name) for case in TRANSFERS)
+    ]
+    own = [name for name in systems if name.startswith(HOLDFAST)]
+    pairs = [(name, MINIO) for name in own if MINIO in systems] + [
+        (name, own[0]) for name in own[1:]
+    ]
+    costs, rates = [], []
+    for case in TRANSFERS:
+        if not any(results.select(case.name, name) for name in systems):
+            continue
+        cost, rate = (
+            [format_spread(results.list_values(case.name, name, figure)) for name in systems]
+            for figure in ("cpu_ms", "rate")
+        )
+        ratios = [format_spread(results.list_ratios(case.name, *pair)) for pair in pairs]
+        verdicts = [judge_case(results, case, name) for name in own[:1]]
+        costs.append([case.name, f"ms/{case.unit}", *cost, *ratios, *verdicts])
+        rates.append([case.name, f"{case.unit}/s", *rate])
+    head = ["case", "unit", *systems]
+    more = [*(" / ".join(pair) for pair in pairs), *(f"target for {name}" for name in own[:1])]
+    text = format_table("Server CPU:", head + more, costs)
+    return text + format_table("Throughput, with the client on the same cores:", head, rates)
+
+
+def _format_idle(results: Results, systems: Sequence[str]) -> str:
+    rows = []
+    for name in systems:
+        if values := results.list_values(IDLE.name, name, "idle_percent"):
+            verdict = f"{IDLE_TARGET_PERCENT:g}: {judge(values, IDLE_TARGET_PERCENT, 0)}"
+            rows.append([name, format_spread(values), verdict if name.startswith(HOLDFAST) else ""])
+    return format_table("A new, idle cluster:", ["system", "% of a core", "target"], rows)
+
+
+def _format_link_cut(results: Results, systems: Sequence[str]) -> str:
+    rows = []
+    for name in systems:
+        if rounds := [row for row in results.select(LINK_CUT.name, name) if "max_ms" in row]:
+            longest_s = max(row["max_ms"] for row in rounds) / 1e3
+            errors = results.count_errors(LINK_CUT.name, name)
+            verdict = f"{LINK_CUT_TARGET_S:g} s: {judge([longest_s], LINK_CUT_TARGET_S, errors)}"
+            counts = [str(sum(row["ops"] for row in rounds)), str(errors)]
+            rows.append(
+                [name, f"{longest_s:.2f} s", *counts, verdict if name.startswith(HOLDFAST) else ""]
+            )
+    title = f"PUTs of 1 MiB to three nodes while the fourth node's link is cut for {CUT_S:g} s:"
+    return format_table(title, ["system", "longest request", "succeeded", "failed", "target"], rows)
+
+
+def format_problems(results: Results) -> str:
+    lines = []
+    for row in results.rows:
+        where = f"- {row['system']}, {row['case']}, round {row['round'] + 1}"
+        if row["errors"]:
+            sample = " ".join(row["error_sample"].split())
+            lines.append(f"{where}: {row.get('error_kinds', 'failed')} {sample}\n")
+        if not row.get("settled", True):
+            lines.append(f"{where}: still busy {row['settle_s']:.0f} s after the load\n")
+    if not results.rows:
+        return ""
+    return "".join(lines or ["No request failed, and all downloaded bytes were correct.\n"]) + "\n"
+
+
+def format_comparison(results: Results, systems: Sequence[str]) -> str:
+    sections = (_format_transfers, _format_idle, _format_link_cut)
+    return "".join(section(results, systems) for section in sections) + format_problems(results)

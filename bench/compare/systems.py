@@ -1,0 +1,230 @@
+"""The settings of the compared systems, and the commands that start them."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import secrets
+import shutil
+import sys
+from dataclasses import dataclass, field, replace
+from functools import partial
+from pathlib import Path
+
+from bench.cluster import DRIVES, NODES, ROOT, list_drives
+from bench.compare.cluster import BUCKET, S3_PORT, Cluster, System
+from bench.compare.network import ADDRESSES
+from bench.minio_cluster import build_minio_settings, find_server
+from chaos.http_client import Connection
+from chaos.lab.linux_helpers import run_command
+
+CONSOLE_PORT, PEER_PORT = S3_PORT + 1, S3_PORT + 2
+HOLDFAST, MINIO, GARAGE, SEAWEEDFS = "Holdfast", "MinIO", "Garage", "SeaweedFS"
+
+
+def _responds(address: str, port: int, path: str) -> bool:
+    with contextlib.closing(Connection(address, port, timeout_s=10)) as connection:
+        return connection.request("GET", path).status < 400
+
+
+def _create_drives(cluster: Cluster, port: int) -> list[str]:
+    """Creates the drive directories and returns each as ADDRESS:PORT/PATH."""
+    drives = list_drives(cluster.folder)
+    for drive in drives:
+        drive.mkdir()
+    return [f"{ADDRESSES[1 + n // DRIVES]}:{port}{drive}" for n, drive in enumerate(drives)]
+
+
+@dataclass(frozen=True, kw_only=True)
+class Holdfast(System):
+    name: str = HOLDFAST
+    checkout: Path = ROOT
+    python: str = sys.executable
+    settings: dict[str, str] = field(default_factory=dict)
+
+    def with_workers(self, count: int) -> Holdfast:
+        """Returns this system with `count` workers per node. With one, the main process serves the clients."""
+        name = f"{self.name} with {count} workers" if count > 1 else self.name
+        return replace(self, name=name, settings=self.settings | {"HOLDFAST_WORKERS": str(count)})
+
+    @property
+    def _all_settings(self) -> dict[str, str]:
+        defaults = {
+            "HOLDFAST_PARITY": str(NODES * DRIVES // 2),
+            "HOLDFAST_DURABILITY": "strict",
+            "HOLDFAST_WORKERS": "1",
+        }
+        return defaults | self.settings
+
+    def describe(self) -> str:
+        git = ("git", "-C", str(self.checkout), "describe", "--always", "--dirty")
+        commit = run_command(*git, check=False).strip() if shutil.which("git") else ""
+        python = run_command(self.python, "--version").strip()
+        settings = " ".join(f"{name}={value}" for name, value in self._all_settings.items())
+        return f"{commit or 'unknown commit'} on {python}; {NODES} x {DRIVES} drives, {settings}"
+
+    def start(self, cluster: Cluster) -> None:
+        shared = {
+            "PYTHONPATH": str(self.checkout),
+            "HOLDFAST_VOLUMES": " ".join(_create_drives(cluster, PEER_PORT)),
+            "HOLDFAST_ROOT_USER": cluster.credentials.access_key,
+            "HOLDFAST_ROOT_PASSWORD": cluster.credentials.secret_key,
+            "HOLDFAST_CLUSTER_SECRET": secrets.token_hex(32),
+            "HOLDFAST_S3_LISTEN": f"0.0.0.0:{S3_PORT}",
+            "HOLDFAST_CONSOLE_LISTEN": f"0.0.0.0:{CONSOLE_PORT}",
+            "HOLDFAST_PEER_LISTEN": f"0.0.0.0:{PEER_PORT}",
+            **self._all_settings,
+        }
+        for node, address in ADDRESSES.items():
+            cluster.spawn(
+                node,
+                [self.python, "-m", "node.cli", "server"],
+                HOLDFAST_NODE=f"{address}:{PEER_PORT}",
+                **shared,
+            )
+        for address in ADDRESSES.values():
+            cluster.wait_for(
+                "a quorum", partial(_responds, address, S3_PORT, "/minio/health/cluster")
+            )
+        # Otherwise each node loads its console after 30 s, during a measurement.
+        for address in ADDRESSES.values():
+            cluster.wait_for("the console", partial(_responds, address, CONSOLE_PORT, "/"))
+
+
+class Peer(System):
+    """Another project's server. `program` is empty if it is not installed."""
+
+    program_name: str
+    summary: str
+    version_option = "--version"
+
+    def __init__(self) -> None:
+        self.program = find_server(self.program_name) or ""
+
+    def describe(self) -> str:
+        version = run_command(self.program, self.version_option).splitlines()[0]
+        return f"{version.split(' [')[0].split(' (')[0]}; {self.summary}"
+
+
+class Minio(Peer):
+    name, program_name = MINIO, "minio"
+    summary = "4 x 4 drives, EC:8, every write synced"
+
+    def start(self, cluster: Cluster) -> None:
+        volumes = [f"http://{drive}" for drive in _create_drives(cluster, S3_PORT)]
+        settings = build_minio_settings(
+            cluster.credentials.access_key, cluster.credentials.secret_key
+        )
+        settings["MINIO_CI_CD"] = "1"  # accepts drives on the root file system
+        for node, address in ADDRESSES.items():
+            cluster.spawn(
+                node,
+                [self.program, "server", "--address", f"{address}:{S3_PORT}", *volumes],
+                **settings,
+            )
+
+    def is_fully_stored(self, cluster: Cluster, key: str) -> bool:
+        return all((drive / BUCKET / key).exists() for drive in list_drives(cluster.folder))
+
+
+class Garage(Peer):
+    name, program_name = GARAGE, "garage"
+    summary = "three replicas, LMDB, metadata and data synced, no compression"
+
+    def start(self, cluster: Cluster) -> None:
+        def command(node: int) -> list[str]:
+            return [self.program, "-c", str(cluster.node_folder(node) / "garage.toml")]
+
+        secret = secrets.token_hex(32)
+        for node in ADDRESSES:
+            self._write_configuration(cluster, node, secret)
+            # By default it logs every request, which the others do not.
+            cluster.spawn(node, [*command(node), "server"], RUST_LOG="warn")
+        identities = {}
+        for node in ADDRESSES:
+            cluster.wait_for("Garage", partial(cluster.run, *command(node), "status", check=False))
+            for earlier in identities.values():
+                cluster.run(*command(node), "node", "connect", earlier)
+            identities[node] = cluster.run(*command(node), "node", "id", "--quiet").strip()
+        admin, keys = partial(cluster.run, *command(1)), cluster.credentials
+        for node, identity in identities.items():
+            admin(
+                "layout",
+                "assign",
+                f"--zone=zone{node}",
+                "--capacity=100G",
+                identity.partition("@")[0],
+            )
+        admin("layout", "apply", "--version=1")
+        admin("key", "import", "--yes", "-n", "root", keys.access_key, keys.secret_key)
+        admin("key", "allow", "--create-bucket", keys.access_key)
+
+    @staticmethod
+    def _write_configuration(cluster: Cluster, node: int, secret: str) -> None:
+        folder, address = cluster.node_folder(node), ADDRESSES[node]
+        settings = {
+            "metadata_dir": str(folder / "meta"),
+            "data_dir": str(folder / "blocks"),
+            "db_engine": "lmdb",
+            "replication_factor": 3,
+            "metadata_fsync": True,
+            "data_fsync": True,
+            "compression_level": "none",
+            "rpc_bind_addr": f"{address}:{PEER_PORT}",
+            "rpc_public_addr": f"{address}:{PEER_PORT}",
+            "rpc_secret": secret,
+            "s3_api.s3_region": cluster.credentials.region,
+            "s3_api.api_bind_addr": f"{address}:{S3_PORT}",
+        }
+        lines = [f"{name} = {json.dumps(value)}\n" for name, value in settings.items()]
+        (folder / "garage.toml").write_text("".join(lines))
+
+
+class SeaweedFS(Peer):
+    """A volume server and an S3 gateway on each node, and the master and the filer on the first."""
+
+    name, program_name, version_option = SEAWEEDFS, "weed", "version"
+    summary = "three replicas of the data with fsync on; one unsynced copy of the metadata"
+    MASTER_PORT, FILER_PORT = 9333, 8888
+
+    def start(self, cluster: Cluster) -> None:
+        def spawn(node: int, *argv: str) -> None:
+            cluster.spawn(
+                node, [self.program, "-logtostderr", *argv, f"-ip.bind={ADDRESSES[node]}"]
+            )
+
+        first, keys = ADDRESSES[1], cluster.credentials
+        master, filer = f"-master={first}:{self.MASTER_PORT}", f"-filer={first}:{self.FILER_PORT}"
+        identity = {
+            "name": "root",
+            "credentials": [{"accessKey": keys.access_key, "secretKey": keys.secret_key}],
+            "actions": ["Admin", "Read", "Write", "List"],
+        }
+        config = cluster.folder / "s3.json"
+        config.write_text(json.dumps({"identities": [identity]}))
+        spawn(
+            1,
+            "master",
+            f"-ip={first}",
+            "-mdir=.",
+            "-peers=none",
+            "-telemetry=false",
+            "-defaultReplication=002",
+        )
+        cluster.wait_for("the master", partial(_responds, first, self.MASTER_PORT, "/dir/status"))
+        for node, address in ADDRESSES.items():
+            spawn(node, "volume", f"-ip={address}", master, "-dir=.", "-max=100")
+        spawn(1, "filer", f"-ip={first}", master, "-localSocket=filer.sock")
+        cluster.wait_for("the filer", partial(_responds, first, self.FILER_PORT, "/"))
+        rule = f"fs.configure -locationPrefix=/buckets/{BUCKET}/ -replication=002 -fsync -apply\n"
+        cluster.run(self.program, "shell", master, filer, stdin=rule)
+        for node in ADDRESSES:
+            spawn(
+                node,
+                "s3",
+                filer,
+                f"-port={S3_PORT}",
+                f"-config={config}",
+                "-localSocket=s3.sock",
+                "-port.iceberg=0",
+            )
