@@ -8,9 +8,9 @@
 In each round, every system gets a new cluster of four nodes and runs alone; the order rotates. --checkout, --python
 and --versus add a second Holdfast, "Holdfast B". The case `workers` is bench.core_scaling.
 
-Without --rounds there are three rounds, but the slowest measurements run once: the link cut, the workers, and on
-Garage and SeaweedFS the cases that have no target against either. Without --system, holdfast-workers (two workers
-per node) runs only the link cut. The exit status is 1 if Holdfast had errors; a missed target does not change it.
+Without --rounds, Holdfast and MinIO run three rounds, and Garage and SeaweedFS one, or two where a target names either.
+The link cut and the workers run once. Without --system, holdfast-workers (two workers per node) runs only the link
+cut. The exit status is 1 if Holdfast had errors; a missed target does not change it.
 """
 
 from __future__ import annotations
@@ -54,8 +54,11 @@ def plan_systems(args: argparse.Namespace) -> list[tuple[System, list[Case]]]:
     return plan
 
 
-def is_repeated_by_default(system: System, case: Case) -> bool:
-    return bool(case.below) if system.name in (GARAGE, SEAWEEDFS) else case != LINK_CUT
+def count_default_rounds(system: System, case: Case) -> int:
+    """Three rounds of everything would take half an hour."""
+    if system.name in (GARAGE, SEAWEEDFS):
+        return 2 if case.below else 1
+    return 1 if case == LINK_CUT else ROUNDS
 
 
 def main() -> int:
@@ -69,8 +72,8 @@ def main() -> int:
     results, workers = Results(), Results()
     for number in range(args.rounds or ROUNDS):
         for system, cases in rotate(plan, number):
-            if number and not args.rounds:
-                cases = [case for case in cases if is_repeated_by_default(system, case)]
+            if not args.rounds:
+                cases = [case for case in cases if number < count_default_rounds(system, case)]
             if cases:
                 runner.run_turn(
                     results, system, cases, number, IDLE_S if IDLE in cases else BRIEF_IDLE_S

@@ -128,6 +128,14 @@ def sync_file_system(folder: Path) -> None:
         os.close(descriptor)
 
 
+def _remove_folder(folder: Path) -> None:
+    try:
+        shutil.rmtree(folder, ignore_errors=True)
+    except KeyboardInterrupt:  # the removal takes seconds, and would leave gigabytes behind
+        shutil.rmtree(folder, ignore_errors=True)
+        raise
+
+
 def _create_bucket(system: System, cluster: Cluster) -> None:
     def accepts(address: tuple[str, int], path: str, body: bytes = b"") -> bool:
         with S3Client(address, cluster.credentials) as s3:
@@ -154,7 +162,7 @@ def start_cluster(system: System, parent: Path, *, keep: bool = False) -> Iterat
             tempfile.mkdtemp(prefix=f"bench-{system.name.split()[0].lower()}-", dir=parent)
         )
         if not keep:
-            cleanup.callback(shutil.rmtree, folder, ignore_errors=True)
+            cleanup.callback(_remove_folder, folder)
         cluster = Cluster(folder, cleanup.enter_context(create_network()))
         cleanup.callback(cluster.kill)
         system.start(cluster)

@@ -14,7 +14,7 @@ from typing import Any
 
 from bench import procfs
 from bench.cluster import NODES, ClusterFailed
-from bench.compare.cases import IDLE, LARGE, LINK_CUT, MULTIPART, READ_KEYS, Case
+from bench.compare.cases import IDLE, LINK_CUT, MULTIPART, READ_KEYS, Case
 from bench.compare.client import Client
 from bench.compare.cluster import Cluster, sync_file_system
 from bench.cpu_breakdown import process_role
@@ -24,7 +24,7 @@ from bench.s3load import percentiles
 QUIET_WINDOW_S = 0.5  # Holdfast's heartbeat interval
 QUIET_MARGIN_CORES = 0.05
 QUIET_TIMEOUT_S = 10.0
-STARTED_CORES = 0.25  # a new cluster that uses more is still starting
+STARTED_CORES = 0.5  # a new cluster that uses more is still starting
 IDLE_S, BRIEF_IDLE_S = 5.0, 2.0
 BEFORE_CUT_S, CUT_S = 1.0, 22.0
 Figures = dict[str, Any]
@@ -71,13 +71,21 @@ def _summarize_requests(counters: RunCounters) -> Figures:
     }
 
 
+def _compute_foreign_percent(before: procfs.MachineTicks, own_s: float) -> float:
+    """Returns the machine's share that went to other programs, kernel threads and the hypervisor since `before`."""
+    now = procfs.MachineTicks.now()
+    own_percent = 100 * own_s * procfs.TICK / max(1, now.total - before.total)
+    return max(0.0, before.busy_percent(now) - own_percent)
+
+
 class Meter:
     def __init__(self, cluster: Cluster, idle_s: float) -> None:
         """Measures the idle cost of the new cluster for `idle_s` seconds."""
         self._cluster = cluster
         self._client = Client(cluster.addresses, cluster.credentials)
         self._warm: set[tuple[str, int]] = set()
-        self._wait_until_below(STARTED_CORES)
+        if not self._wait_until_below(STARTED_CORES):
+            raise ClusterFailed("the new cluster stays busy without requests")
         self._idle = self._observe(idle_s)
         self._quiet_cores = 1.25 * self._idle.cores + QUIET_MARGIN_CORES
 
@@ -102,19 +110,16 @@ class Meter:
         return any(self._observe(QUIET_WINDOW_S).cores <= cores for _ in windows)
 
     def _prepare(self, case: Case) -> None:
-        """Uploads what a case reads, and lets the nodes open their connections and allocate their buffers."""
+        """Uploads what a case reads, and warms up: MinIO's first PUTs cost far more while its heap grows."""
         if (case.op, case.size) in self._warm:
             return
-        steps = []
+        missing = READ_KEYS[case.size] - len(self._client.stored[case.size])
+        if case.op == "put" and case.size > MIB:
+            missing = min(missing, NODES)
+        every_node = replace(case, connections=max(NODES, case.connections))
+        steps = [(replace(every_node, op="put"), missing)]
         if case.op == "get":
-            missing = READ_KEYS[case.size] - len(self._client.stored[case.size])
-            steps.append((replace(case, op="put"), missing))
-        if case.size == MULTIPART:
-            steps.append((case, 1))
-        elif case.size == LARGE:
-            steps.append((replace(case, connections=NODES), NODES))
-        else:
-            steps.append((case, 2 * max(NODES, case.connections)))
+            steps.append((every_node, READ_KEYS[case.size]))
         for step, count in steps:
             counters = self._client.run(step, count=count)
             if counters.errors:
@@ -125,9 +130,12 @@ class Meter:
         self._wait_until_below(self._quiet_cores)
 
     def _measure_load(self, case: Case, seconds: float) -> Figures:
+        machine, client_s = procfs.MachineTicks.now(), time.process_time()
         start = self._read()
         counters = self._client.run(case, seconds=seconds, count=1)
         last_response = self._read()
+        server_s = last_response.since(start).total_s
+        foreign = _compute_foreign_percent(machine, server_s + time.process_time() - client_s)
         settled = self._wait_until_below(self._quiet_cores)
         end = self._read()
         figures = _summarize_requests(counters)
@@ -142,6 +150,7 @@ class Meter:
             "seconds": load.seconds,
             "settle_s": deferred.seconds,
             "settled": settled,
+            "foreign_percent": foreign,
             "nodes": self._split_by_role(end.since(start).without(self._idle), units),
         }
 

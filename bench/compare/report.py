@@ -102,9 +102,12 @@ def format_problems(results: Results) -> str:
             lines.append(f"{where}: {row.get('error_kinds', 'failed')} {sample}\n")
         if not row.get("settled", True):
             lines.append(f"{where}: still busy {row['settle_s']:.0f} s after the load\n")
-    if not results.rows:
-        return ""
-    return "".join(lines or ["No request failed, and all downloaded bytes were correct.\n"]) + "\n"
+    if results.rows and not any(row["errors"] for row in results.rows):
+        lines.append("- No request failed, and all downloaded bytes were correct.\n")
+    if foreign := [round(row["foreign_percent"]) for row in results.rows if "cpu_ms" in row]:
+        others = "Other programs, kernel threads and the hypervisor"
+        lines.append(f"- {others} took {format_spread(foreign)} % of the machine.\n")
+    return "".join(lines) + "\n" if lines else ""
 
 
 def format_comparison(results: Results, systems: Sequence[str]) -> str:

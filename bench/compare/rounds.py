@@ -21,6 +21,7 @@ from bench.compare.cluster import System, start_cluster
 from bench.compare.meter import Figures, Meter
 
 T = TypeVar("T")
+START_ATTEMPTS = 2  # a new SeaweedFS cluster occasionally stays busy without requests
 
 
 def rotate(items: Sequence[T], round_number: int) -> list[T]:
@@ -98,15 +99,17 @@ class Runner:
                 file=sys.stderr,
             )
 
-        try:
-            with start_cluster(system, self.folder, keep=self.keep) as cluster:
-                meter = Meter(cluster, idle_s)
-                for case in cases:
-                    try:
-                        record(meter.measure(case, self.seconds))
-                    except ClusterFailed as error:
-                        record({"errors": 1, "error_sample": str(error)})
-        except (ClusterFailed, subprocess.TimeoutExpired) as error:
-            print(f"{system.name} did not start: {error}", file=sys.stderr)
-            while remaining:
-                record({"errors": 1, "error_sample": "the cluster did not start"})
+        for _ in range(START_ATTEMPTS):
+            try:
+                with start_cluster(system, self.folder, keep=self.keep) as cluster:
+                    meter = Meter(cluster, idle_s)
+                    while remaining:
+                        try:
+                            record(meter.measure(remaining[0], self.seconds))
+                        except ClusterFailed as error:
+                            record({"errors": 1, "error_sample": str(error)})
+                return
+            except (ClusterFailed, OSError, subprocess.TimeoutExpired) as error:
+                print(f"{system.name} failed: {error}", file=sys.stderr)
+        while remaining:
+            record({"errors": 1, "error_sample": "the cluster failed"})

@@ -184,8 +184,15 @@ class SeaweedFS(Peer):
     """A volume server and an S3 gateway on each node, and the master and the filer on the first."""
 
     name, program_name, version_option = SEAWEEDFS, "weed", "version"
-    summary = "three replicas of the data with fsync on; one unsynced copy of the metadata"
+    summary = "three replicas, synced by `chattr +S`; index and the one metadata copy unsynced"
     MASTER_PORT, FILER_PORT = 9333, 8888
+
+    @staticmethod
+    def _create_synced_folder(cluster: Cluster, folder: Path) -> None:
+        """Makes the kernel sync each write, because version 4.18 syncs no S3 upload even with `fs.configure -fsync`."""
+        folder.mkdir()
+        if cluster.run("stat", "--file-system", "--format=%T", str(folder)).strip() != "tmpfs":
+            cluster.run("chattr", "+S", str(folder))
 
     def start(self, cluster: Cluster) -> None:
         def spawn(node: int, *argv: str) -> None:
@@ -213,11 +220,10 @@ class SeaweedFS(Peer):
         )
         cluster.wait_for("the master", partial(_responds, first, self.MASTER_PORT, "/dir/status"))
         for node, address in ADDRESSES.items():
-            spawn(node, "volume", f"-ip={address}", master, "-dir=.", "-max=100")
+            self._create_synced_folder(cluster, cluster.node_folder(node) / "volumes")
+            spawn(node, "volume", f"-ip={address}", master, "-dir=volumes", "-dir.idx=.", "-max=99")
         spawn(1, "filer", f"-ip={first}", master, "-localSocket=filer.sock")
         cluster.wait_for("the filer", partial(_responds, first, self.FILER_PORT, "/"))
-        rule = f"fs.configure -locationPrefix=/buckets/{BUCKET}/ -replication=002 -fsync -apply\n"
-        cluster.run(self.program, "shell", master, filer, stdin=rule)
         for node in ADDRESSES:
             spawn(
                 node,
