@@ -1,0 +1,85 @@
+"""Checks the calculations of the comparison with other systems."""
+
+from __future__ import annotations
+
+import pytest
+
+from bench.cluster import ClusterFailed
+from bench.compare.cases import Case
+from bench.compare.cli_transfers import ComparingFile
+from bench.compare.meter import Usage
+from bench.compare.projection import compute_limits, compute_share
+from bench.compare.report import judge_case
+from bench.compare.rounds import Results, format_spread, rotate
+from bench.http_engine import MIB, DistinctBodies
+
+NODE = {"node": [0.05, 0.0], "worker": [0.35, 0.2], "drive": [0.1] * 4}
+CASE = Case(name="put", target=0.5, below=("Garage",))
+
+
+def build_results(**cpu_ms: list[float | None]) -> Results:
+    """None stands for a round with an error."""
+    return Results(
+        [
+            {
+                "case": "put",
+                "system": system,
+                "round": number,
+                "cpu_ms": ms,
+                "errors": int(ms is None),
+            }
+            for system, rounds in cpu_ms.items()
+            for number, ms in enumerate(rounds)
+        ]
+    )
+
+
+def test_more_drives_raise_only_the_limit_of_the_drive_processes() -> None:
+    limits = {"total CPU": 32_000, "main process": 20_000, "workers": 32_000 / 0.55}
+    for drives, limit in ((4, 10_000), (16, 40_000)):
+        assert compute_limits([NODE] * 4, 32, drives) == pytest.approx(
+            limits | {"drive processes": limit}
+        )
+    assert compute_share([NODE] * 4, "node") == pytest.approx(5)
+
+
+def test_the_busiest_process_sets_the_limit() -> None:
+    limits = compute_limits([NODE, NODE | {"node": [0.5], "drive": [0.4, 0, 0, 0]}], 32, 4)
+    assert (limits["main process"], limits["drive processes"]) == pytest.approx((2000, 2500))
+
+
+def test_idle_cost_is_subtracted_in_proportion_to_time() -> None:
+    used = Usage(12, {1: 6.0, 2: 0.5}).since(Usage(10, {1: 5.0}))
+    assert used.without(Usage(5, {1: 0.5})).cpu_s == pytest.approx({1: 0.8, 2: 0.5})
+
+
+def test_a_process_that_exits_invalidates_the_measurement() -> None:
+    with pytest.raises(ClusterFailed):
+        Usage(2, {}).since(Usage(1, {1: 5.0}))
+
+
+def test_ratios_pair_the_rounds_without_errors() -> None:
+    results = build_results(Holdfast=[1, 2, 3], MinIO=[10, None, 6])
+    assert format_spread(results.list_ratios("put", "Holdfast", "MinIO")) == "0.3 (0.1 to 0.5)"
+    assert judge_case(results, CASE, "Holdfast") == "0.5: met; below Garage: not measured"
+
+
+def test_a_higher_cost_or_an_error_misses_the_target() -> None:
+    results = build_results(Holdfast=[6], Failing=[1, None], MinIO=[10, 10], Garage=[7])
+    assert judge_case(results, CASE, "Holdfast") == "0.5: missed; below Garage: met"
+    assert judge_case(results, CASE, "Failing").count("missed (errors)") == 2
+
+
+def test_each_system_goes_first_in_turn() -> None:
+    assert ["".join(rotate("abc", number)) for number in range(4)] == ["abc", "bca", "cab", "abc"]
+
+
+def test_objects_share_no_block_and_a_misplaced_range_is_detected() -> None:
+    bodies = DistinctBodies(2 * MIB)
+    blocks = [bytes(bodies.view(key)[at : at + MIB]) for key in range(3) for at in (0, MIB)]
+    assert len(set(blocks)) == 6
+    file = ComparingFile(bodies, 0)
+    for position in (MIB, 0):
+        file.seek(position)
+        file.write(blocks[1])
+    assert file.correct_bytes == MIB
