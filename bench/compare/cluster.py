@@ -11,6 +11,7 @@ import signal
 import subprocess
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
@@ -29,6 +30,7 @@ class System(abc.ABC):
     """The configuration of one of the compared systems."""
 
     name: str
+    start_attempts = 1
 
     @abc.abstractmethod
     def describe(self) -> str:
@@ -129,11 +131,13 @@ def sync_file_system(folder: Path) -> None:
 
 
 def _remove_folder(folder: Path) -> None:
+    """Removes the drives in parallel, because with the `discard` mount option each file can wait for the device."""
+    remove = partial(shutil.rmtree, ignore_errors=True)
     try:
-        shutil.rmtree(folder, ignore_errors=True)
-    except KeyboardInterrupt:  # the removal takes seconds, and would leave gigabytes behind
-        shutil.rmtree(folder, ignore_errors=True)
-        raise
+        with ThreadPoolExecutor(16) as threads:
+            threads.map(remove, [path for path in folder.glob("data/*/*") if path.is_dir()])
+    finally:
+        remove(folder)
 
 
 def _create_bucket(system: System, cluster: Cluster) -> None:

@@ -14,7 +14,7 @@ from typing import Any
 
 from bench import procfs
 from bench.cluster import NODES, ClusterFailed
-from bench.compare.cases import IDLE, LINK_CUT, MULTIPART, READ_KEYS, Case
+from bench.compare.cases import IDLE, LINK_CUT, READ_KEYS, Case
 from bench.compare.client import Client
 from bench.compare.cluster import Cluster, sync_file_system
 from bench.cpu_breakdown import process_role

@@ -21,7 +21,6 @@ from bench.compare.cluster import System, start_cluster
 from bench.compare.meter import Figures, Meter
 
 T = TypeVar("T")
-START_ATTEMPTS = 2  # a new SeaweedFS cluster occasionally stays busy without requests
 
 
 def rotate(items: Sequence[T], round_number: int) -> list[T]:
@@ -99,7 +98,7 @@ class Runner:
                 file=sys.stderr,
             )
 
-        for _ in range(START_ATTEMPTS):
+        for _ in range(system.start_attempts):
             try:
                 with start_cluster(system, self.folder, keep=self.keep) as cluster:
                     meter = Meter(cluster, idle_s)

@@ -185,6 +185,7 @@ class SeaweedFS(Peer):
 
     name, program_name, version_option = SEAWEEDFS, "weed", "version"
     summary = "three replicas, synced by `chattr +S`; index and the one metadata copy unsynced"
+    start_attempts = 2  # a new cluster occasionally stays busy without requests
     MASTER_PORT, FILER_PORT = 9333, 8888
 
     @staticmethod
