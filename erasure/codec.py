@@ -40,6 +40,7 @@ _ffi.cdef(
     void ec_init_tables(int k, int rows, unsigned char *a, unsigned char *gftbls);
     void ec_encode_data(int len, int k, int rows, unsigned char *gftbls,
                         unsigned char **data, unsigned char **coding);
+    uint32_t crc32_gzip_refl(uint32_t init_crc, const char *buf, uint64_t len);
     """
 )
 _ROW = _ffi.typeof("unsigned char[]")

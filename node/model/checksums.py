@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import base64
 import hashlib
-import zlib
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Protocol
@@ -12,6 +11,7 @@ from typing import Any, Protocol
 import xxhash
 from awscrt import checksums as crt
 
+from erasure.crc import crc32
 from node.config.feature_levels import CHECKSUMS, OLDEST
 from node.errors import CodedError
 from node.protocol.record import Part
@@ -61,8 +61,8 @@ class ChecksumAlgorithm:
 
 _BOTH = (COMPOSITE, FULL_OBJECT)
 ALGORITHMS: Mapping[str, ChecksumAlgorithm] = {
-    # zlib's is faster here than awscrt's.
-    "CRC32": ChecksumAlgorithm(lambda: _Crc(zlib.crc32, 4), 4, crt.combine_crc32, _BOTH),
+    # awscrt's is no faster than zlib's.
+    "CRC32": ChecksumAlgorithm(lambda: _Crc(crc32, 4), 4, crt.combine_crc32, _BOTH),
     "CRC32C": ChecksumAlgorithm(lambda: _Crc(crt.crc32c, 4), 4, crt.combine_crc32c, _BOTH),
     "CRC64NVME": ChecksumAlgorithm(
         lambda: _Crc(crt.crc64nvme, 8), 8, crt.combine_crc64nvme, (FULL_OBJECT,)
