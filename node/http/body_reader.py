@@ -17,6 +17,7 @@ seen the body and cannot skip it, so the connection continues with a new one.
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Callable
 
 from node.http.flow_control import FlowControl
@@ -38,6 +39,10 @@ class DirectBodyReader(asyncio.BufferedProtocol):
         """Takes over the transport. `on_buffer_full` is called whenever an offered view is full."""
         self._loop = loop
         self._flow = flow
+        self._transport = transport
+        connection = transport.get_extra_info("socket")
+        is_plain = connection is not None and transport.get_extra_info("sslcontext") is None
+        self._descriptor: int | None = connection.fileno() if is_plain else None
         self._parser = parser
         self._on_full = on_buffer_full
         self._view = _NOTHING
@@ -45,6 +50,16 @@ class DirectBodyReader(asyncio.BufferedProtocol):
         self.last_progress_at = loop.time()  # when data last arrived, or the wait began
         flow.pause_reading()
         transport.set_protocol(self)
+
+    def read_arrived(self, view: memoryview) -> int:
+        """While paused, reads what the kernel already has, which saves two turns of the event loop."""
+        # The descriptor of a closed transport may belong to another connection by now.
+        if self._descriptor is None or self._transport.is_closing():
+            return 0
+        try:
+            return os.readv(self._descriptor, [view])
+        except OSError:  # no data yet, or a broken connection, which the transport will report
+            return 0
 
     def start_reading(self, view: memoryview) -> None:
         """Reads into the non-empty `view` until it is full or withdrawn."""

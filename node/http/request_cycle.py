@@ -203,7 +203,15 @@ class RequestResponseCycle:
         if self._body_reader is None:
             self._body_reader = self._connection.open_body_reader(self._wake_waiter)
         rest = view[filled : filled + space]
-        return filled + await self._read_from_socket(self._body_reader, rest)
+        got = self._body_reader.read_arrived(rest)
+        self.left_to_come -= got
+        if got < space:
+            got += await self._read_from_socket(self._body_reader, rest[got:])
+        if not self.left_to_come:
+            self._body_reader = None
+            self._connection.close_body_reader()
+            self.end_body()
+        return filled + got
 
     def _copy_buffered_body(self, view: memoryview) -> int:
         filled = 0
@@ -244,11 +252,7 @@ class RequestResponseCycle:
             got = reader.stop_reading()
             assert self.left_to_come is not None
             self.left_to_come -= got
-        if not self.left_to_come:
-            self._body_reader = None
-            self._connection.close_body_reader()
-            self.end_body()
-        elif stalled:
+        if stalled and self.left_to_come:
             raise TimeoutError
         return got
 

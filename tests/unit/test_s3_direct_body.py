@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import base64
 import socket
+import zlib
 from collections.abc import Iterator
 from hashlib import sha256
 from typing import Any
@@ -42,14 +44,13 @@ class RowStore(LocalStore):
 def opened(monkeypatch: pytest.MonkeyPatch) -> list[DirectBodyReader]:
     """Records the direct body readers that were used."""
     found: list[DirectBodyReader] = []
-    begin = DirectBodyReader.start_reading
+    begin = DirectBodyReader.__init__
 
-    def start_reading(self: DirectBodyReader, view: memoryview) -> None:
-        if self not in found:
-            found.append(self)
-        begin(self, view)
+    def record(self: DirectBodyReader, *arguments: Any) -> None:
+        found.append(self)
+        begin(self, *arguments)
 
-    monkeypatch.setattr(DirectBodyReader, "start_reading", start_reading)
+    monkeypatch.setattr(DirectBodyReader, "__init__", record)
     return found
 
 
@@ -186,4 +187,31 @@ def test_digests_are_checked(wire: Wire, opened: list[DirectBodyReader]) -> None
 
     assert put(body).status == 200
     assert put(b"another").code == "XAmzContentSHA256Mismatch"
+    assert opened
+
+
+@pytest.mark.parametrize("chunk_bytes", [8192, 65_536, 3_000_000])
+def test_framed_body_is_read_directly_and_checked(
+    wire: Wire, opened: list[DirectBodyReader], chunk_bytes: int
+) -> None:
+    body = data_of(3_000_000)
+    chunks = [body[at : at + chunk_bytes] for at in range(0, len(body), chunk_bytes)]
+    framed = b"".join(b"%x\r\n%b\r\n" % (len(chunk), chunk) for chunk in chunks)
+    checksum = base64.b64encode(zlib.crc32(body).to_bytes(4, "big"))
+    framed += b"0\r\nx-amz-checksum-crc32:%b\r\n\r\n" % checksum
+    headers = {
+        "x-amz-content-sha256": "STREAMING-UNSIGNED-PAYLOAD-TRAILER",
+        "x-amz-decoded-content-length": str(len(body)),
+        "x-amz-trailer": "x-amz-checksum-crc32",
+    }
+    for broken, code in (
+        (framed.replace(b"ABC", b"abc", 1), "BadDigest"),
+        (framed[:-1000], "IncompleteBody"),
+        (framed[:-2], "IncompleteBody"),
+        (framed + b"x", "InvalidRequest"),
+    ):
+        assert wire.ask("PUT", "/bucket/k", broken, headers).code == code
+    assert wire.ask("HEAD", "/bucket/k").status == 404
+    assert wire.ask("PUT", "/bucket/k", framed, headers).status == 200
+    assert stored(wire, "k") == body
     assert opened

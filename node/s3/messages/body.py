@@ -1,8 +1,10 @@
 """Reads a request body over ASGI, removes its framing and verifies its digests.
 
 `readinto` fills the object layer's stripe buffers. Holdfast's own server reads the socket directly into them
-(node.http.body_reader). A framed body, or one from another server, arrives as ASGI messages and is copied once. The
-object layer then hashes each buffer in a worker thread. `finish` reads the remaining framing (last
+(node.http.body_reader). A framed body passes a buffer of its own, and one without a Content-Length or from another
+server arrives as ASGI messages; both are copied once.
+
+The object layer then hashes each buffer in a worker thread. `finish` reads the remaining framing (last
 chunk, trailers) and compares every digest that the client sent. The first read sends 100 Continue, so a body can be
 constructed at any time but must be read only after its request was admitted.
 """
@@ -24,7 +26,11 @@ from node.errors import CodedError
 from node.http.asgi import STALLED, Receive, ReceiveInto
 from node.model.checksums import Digest, base64_digest, new_digest
 from node.model.objects import BodyDigests
+from node.runtime.buffers import alloc_uninitialized
 from node.s3.messages import headers as wire
+
+_FRAMED_READ_BYTES = 256 * limits.KIB  # stays in the CPU's cache while it is hashed and copied
+_FIRST_READ_BYTES = 128 * limits.KIB
 
 
 class RequestBody:
@@ -61,7 +67,7 @@ class RequestBody:
         wanted_algorithm: str = "",
         into: ReceiveInto | None = None,
     ) -> None:
-        """`into` reads an unframed body directly, without ASGI messages."""
+        """`into` reads the body directly, without ASGI messages."""
         self.size = size
         self._receive = receive
         self._into = into
@@ -91,7 +97,7 @@ class RequestBody:
             self._digests[algorithm] = new_digest(algorithm)
 
     async def readinto(self, view: memoryview) -> int:
-        if self._into is not None:
+        if self._into is not None and self._decoder is None:
             return await self._read_into_buffer(self._into, view)
         filled = 0
         size = len(view)
@@ -99,7 +105,7 @@ class RequestBody:
             if not self._chunks:
                 if self._received >= self.size or self._ended:
                     break
-                await self._receive_message()
+                await self._receive_chunks()
                 continue
             chunk = self._chunks[0]
             take = min(len(chunk), size - filled)
@@ -115,16 +121,24 @@ class RequestBody:
 
     async def _read_into_buffer(self, into: ReceiveInto, view: memoryview) -> int:
         wanted = min(len(view), self.size - self._received)
-        if not wanted:
-            return 0
+        left = view[:wanted]
+        while left:
+            filled = await self._read_step(into, left)
+            if not filled:
+                raise _incomplete_body_error(self._received, self.size)
+            self._received += filled
+            left = left[filled:]
+        return wanted
+
+    async def _read_step(self, into: ReceiveInto, view: memoryview) -> int:
+        """Fills the start of `view`. Returns 0 if no more will arrive."""
+        # Admission judges a client's speed by its completed reads, so each is a small share of what has arrived.
+        if self.size > limits.MIB:
+            view = view[: max(_FIRST_READ_BYTES, self._received // 2)]
         try:
-            filled = await into(view[:wanted])
+            return await into(view)
         except TimeoutError:
             raise _timeout_error() from None
-        self._received += filled
-        if filled < wanted:
-            raise _incomplete_body_error(self._received, self.size)
-        return filled
 
     def update_digests(self, view: memoryview) -> None:
         self._md5.update(view)
@@ -133,7 +147,7 @@ class RequestBody:
 
     async def finish_and_verify(self) -> BodyDigests:
         while not self._ended:
-            await self._receive_message()
+            await self._receive_chunks()
         if self._received != self.size:
             raise _incomplete_body_error(self._received, self.size)
         trailers = self._read_trailers()
@@ -179,6 +193,15 @@ class RequestBody:
             claimed[self._trailer_algorithm] = value
         verify_checksums(claimed, found)
 
+    async def _receive_chunks(self) -> None:
+        """Receives more of the body, or its end."""
+        if self._into is not None and self._decoder is not None:
+            buffer = memoryview(alloc_uninitialized(_FRAMED_READ_BYTES))
+            if filled := await self._read_step(self._into, buffer):
+                self._add_chunks(buffer[:filled])
+                return
+        await self._receive_message()
+
     async def _receive_message(self) -> None:
         """Reads one ASGI message. `receive` returns STALLED if the client times out."""
         message = await self._receive()
@@ -188,8 +211,10 @@ class RequestBody:
             raise _incomplete_body_error(self._received, self.size)
         data = message.get("body", b"")
         self._ended = not message.get("more_body", False)
-        if not data:
-            return
+        if data:
+            self._add_chunks(data)
+
+    def _add_chunks(self, data: bytes | memoryview) -> None:
         if self._decoder is None:
             self._received += len(data)
             if self._received > self.size:
@@ -291,7 +316,7 @@ def open_body(
         trailer_algorithm=trailer_algorithm,
         wanted_algorithm=wanted_algorithm,
         # Direct reads need a Content-Length, and a small body has already arrived.
-        into=into if decoder is None and size > limits.SMALL_BODY_BYTES else None,
+        into=into if size > limits.SMALL_BODY_BYTES else None,
     )
 
 
