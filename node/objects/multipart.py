@@ -186,6 +186,7 @@ class MultipartUploader:
             encrypting or body,
             number=number,
             may_inline=False,
+            is_part=True,
             budget_s=budget_s,
         )
         now_ns = int(self._clock.now() * 1e9)

@@ -1,7 +1,8 @@
 """Hashes and erasure-codes an upload's body and stages its shards. The coordinator commits the record afterwards.
 
 Small shards are stored inline. Otherwise stripe i+1 arrives from the client while a thread hashes and encodes
-stripe i, so an upload holds two buffers here and up to STRIPES_IN_FLIGHT in the sinks.
+stripe i, which then goes to the sinks at once. An upload therefore holds up to STRIPES_IN_FLIGHT + 1 buffers, and only
+one while it waits for a slow client.
 """
 
 from __future__ import annotations
@@ -24,20 +25,22 @@ from node.limits import (
     MIB,
     SMALL_BODY_BYTES,
     STRIPE_DATA_BYTES,
+    STRIPES_IN_FLIGHT,
     TRANSFER_LIMIT_S,
 )
 from node.model.objects import Body, BodyDigests
 from node.protocol import drive_ops
 from node.protocol.record import Part
-from node.quorum.erasure_sets import Cluster, SetView
-from node.runtime.arena import Arena, Slab, SlabQuota
+from node.quorum.erasure_sets import Cluster, SetView, ignore_result
+from node.runtime.arena import CLIENT_SHARE, Arena, Slab, SlabQuota
 from node.runtime.interfaces import CpuExecutor, Rng
 from node.shards import stripes
 from node.shards.buffers import wait_for_buffer
 from node.shards.upload_writers import ShardAssignment, ShardWriters, Stripe
 
 LARGE_OBJECT_BYTES = 32 * MIB
-# Concurrent uploads per node that use large stripes. Further ones use small stripes.
+LARGE_PART_BYTES = 8 * MIB  # the default part size of the AWS tools
+# This many concurrent uploads always get large stripes, and further ones if their buffers fit into the arena.
 LARGE_STRIPE_UPLOADS = 4
 MAX_STAGING_UPLOADS = 64  # bodies of any origin that hold stripe buffers
 # An admitted upload waits this long for a stripe buffer: it is slowed down rather than refused.
@@ -78,6 +81,7 @@ class BodyWriter:
         self._rng = rng
         self._staging = 0  # uploads that hold stripe buffers now
         self._large = 0  # those of them with large stripes
+        self._large_bytes = 0  # the most memory that those can hold together
         self.commit_window = AdaptiveWindow(
             "commits",
             cluster.clock,
@@ -106,6 +110,7 @@ class BodyWriter:
         *,
         number: int = 1,
         may_inline: bool = True,
+        is_part: bool = False,
         budget_s: float,
     ) -> StagedBody:
         """Stores `body`. `budget_s` is the time allowed after the body has arrived."""
@@ -115,12 +120,12 @@ class BodyWriter:
             return await self._store_inline(view, geometry, rotation, body, data_id, number)
         if self._staging >= MAX_STAGING_UPLOADS:
             raise Shed(f"too many uploads in progress ({self._staging})")
-        # Large stripes use less CPU, also in later reads, and four times the memory. Clients split an object into
-        # equal parts, so the part number gives a lower bound on the object's size.
-        large = body.size * number >= LARGE_OBJECT_BYTES and self._large < LARGE_STRIPE_UPLOADS
+        large_bytes = self._plan_large_stripes(geometry, body.size, number, is_part=is_part)
+        large = large_bytes > 0
         stripe_bytes = LARGE_STRIPE_DATA_BYTES if large else STRIPE_DATA_BYTES
         self._staging += 1
         self._large += large
+        self._large_bytes += large_bytes
         try:
             return await self._store_in_files(
                 view, geometry, rotation, body, data_id, number, stripe_bytes, budget_s
@@ -128,6 +133,22 @@ class BodyWriter:
         finally:
             self._staging -= 1
             self._large -= large
+            self._large_bytes -= large_bytes
+
+    def _plan_large_stripes(
+        self, geometry: Geometry, size: int, number: int, *, is_part: bool
+    ) -> int:
+        """Returns the most memory that a body holds with large stripes, or 0 if it should use small ones.
+
+        Large stripes use less CPU, also in later reads, and four times the memory.
+        """
+        # Clients split an object into equal parts, so the part number gives a lower bound on the object's size.
+        if size * number < LARGE_OBJECT_BYTES and not (is_part and size >= LARGE_PART_BYTES):
+            return 0
+        data_bytes = min(size, (STRIPES_IN_FLIGHT + 1) * LARGE_STRIPE_DATA_BYTES)
+        needed = data_bytes * geometry.n // geometry.k
+        fits = self._large_bytes + needed <= self._arena.size_bytes * CLIENT_SHARE
+        return needed if fits or self._large < LARGE_STRIPE_UPLOADS else 0
 
     async def _store_inline(
         self,
@@ -203,7 +224,7 @@ class BodyWriter:
         self, writers: ShardWriters, layout: StripeLayout, n: int, data_id: bytes, body: Body
     ) -> None:
         # Always awaited under a shield: if cancelled before it starts, the task would not release its buffer.
-        encoding: asyncio.Task[Stripe] | None = None
+        encoding: asyncio.Task[None] | None = None
         slab: Slab | None = None
         loop = asyncio.get_running_loop()
         try:
@@ -221,23 +242,29 @@ class BodyWriter:
                     if carried:
                         await body.readinto(rows[row][:carried])
                 if encoding is not None:
-                    encoded, encoding = await asyncio.shield(encoding), None
-                    await writers.write(encoded)
+                    await asyncio.shield(encoding)
                 stripe = Stripe(index, slab, frame_bytes)
                 slab = None
-                encoding = loop.create_task(self._encode_stripe(stripe, layout, n, data_id, body))
+                encoding = loop.create_task(
+                    self._encode_and_write(writers, stripe, layout, n, data_id, body)
+                )
             if encoding is not None:
-                encoded, encoding = await asyncio.shield(encoding), None
-                await writers.write(encoded)
+                await asyncio.shield(encoding)
         finally:
             if slab is not None:
                 slab.release()
             if encoding is not None:
-                encoding.add_done_callback(_release_stripe_of_task)
+                encoding.add_done_callback(ignore_result)
 
-    async def _encode_stripe(
-        self, stripe: Stripe, layout: StripeLayout, n: int, data_id: bytes, body: Body
-    ) -> Stripe:
+    async def _encode_and_write(
+        self,
+        writers: ShardWriters,
+        stripe: Stripe,
+        layout: StripeLayout,
+        n: int,
+        data_id: bytes,
+        body: Body,
+    ) -> None:
         view = stripe.slab.view[: n * stripe.frame_bytes]
         work = asyncio.ensure_future(
             self._cpu.run(
@@ -250,7 +277,7 @@ class BodyWriter:
             # A thread cannot be cancelled, so the buffer is free only when the thread is done.
             work.add_done_callback(lambda _done: stripe.slab.release())
             raise
-        return stripe
+        await writers.write(stripe)  # closed writers release the buffer too
 
     def discard_staged(self, view: SetView, stored: StagedBody) -> None:
         if stored.staged:
@@ -265,8 +292,3 @@ def _hash_and_encode(
 ) -> list[bytes]:
     body.update_digests(memory)
     return stripes.encode_inline_shards(memory, data_id, geometry.k, geometry.n)
-
-
-def _release_stripe_of_task(task: asyncio.Task[Stripe]) -> None:
-    if not task.cancelled() and task.exception() is None:
-        task.result().slab.release()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 
 import pytest
@@ -489,11 +490,25 @@ def test_copied_parts() -> None:
     simulate(scenario)
 
 
+@pytest.mark.parametrize(("arena_mib", "large_parts"), [(64, 4), (256, 10)])
+def test_concurrent_parts_use_large_stripes_while_they_fit(arena_mib, large_parts) -> None:
+    async def scenario(world: InProcessCluster) -> None:
+        await world.bucket()
+        upload, data = await Upload(world, "k").start(), make_data(8 * MIB)
+        await asyncio.gather(*(upload.part(number, data) for number in range(1, 12)))
+        await upload.part(12, data)
+        *together, alone = (part.stripe_bytes for part in (await upload.complete()).parts)
+        assert (together.count(4 * MIB), alone) == (large_parts, 4 * MIB)
+        assert await world.get("k", at=2) == data * 12
+
+    simulate(scenario, arena_bytes=arena_mib * MIB)
+
+
 def test_parts_of_large_objects_use_large_stripes() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         upload = await Upload(world, "k").start()
-        parts = {3: make_data(8 * MIB), 4: make_data(8 * MIB, 1), 99: make_data(MIB + 1, 2)}
+        parts = {1: make_data(5 * MIB), 2: make_data(8 * MIB, 1), 99: make_data(MIB + 1, 2)}
         for number, data in parts.items():
             await upload.part(number, data)
         record = await upload.complete()
