@@ -10,7 +10,7 @@ import asyncio
 import struct
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from functools import partial
 
@@ -32,6 +32,7 @@ from node.shards.stripes import stripes_per_batch
 ROW_READ_CONCURRENCY = 16  # for clients in row-by-row mode
 ROW_REBUILD_CONCURRENCY = 4  # of those, rows being reconstructed
 SHARD_READ_AHEAD = 2  # stripes that a shard stream prefetches
+_QUICK_READ_S = 0.02  # after a faster read, the next one may be twice the usual size
 TimeLimit = Callable[[], ExtensibleTimeout]  # entered only if there is a wait
 _MESSAGE = struct.Struct("<IBBH")
 
@@ -86,20 +87,28 @@ class LocalShardReader:
         """Yields each stripe in its own slab, which the caller releases. `ahead`: prefetch the next stripes."""
         read: deque[StripeFrames] = deque()
         fetching: asyncio.Task[list[StripeFrames]] | None = None
-        batch_size = stripes_per_batch(self.layout, bulk=self.bulk)
+        usual_count = stripes_per_batch(self.layout, bulk=self.bulk)
+        # Read the first of many stripes alone: a client is waiting for it and may want no more.
+        count = usual_count if self.bulk or last - first <= SHARD_READ_AHEAD else 1
+
+        async def read_from(stripe: int) -> list[StripeFrames]:
+            nonlocal count
+            began = self.clock.monotonic()
+            batch = await self._read_batch(range(stripe, last)[:count])
+            # Larger reads save wake-ups, but would make a slow drive late.
+            is_quick = not self.bulk and self.clock.monotonic() - began < _QUICK_READ_S
+            count = 2 * usual_count if is_quick else usual_count
+            return batch
+
         try:
             for stripe in range(first, last):
                 if fetching is not None:
                     fetched, fetching = fetching, None
                     read += await fetched
                 elif not read:
-                    # Read the first stripe alone: a client is waiting for it and may want no more.
-                    count = 1 if stripe == first and not self.bulk else batch_size
-                    read += await self._read_batch(range(stripe, last)[:count])
+                    read += await read_from(stripe)
                 if ahead and len(read) == 1 and stripe + 1 < last:
-                    fetching = asyncio.ensure_future(
-                        self._read_batch(range(stripe + 1, last)[:batch_size])
-                    )
+                    fetching = asyncio.ensure_future(read_from(stripe + 1))
                 yield read.popleft()
         finally:
             _release_frames(read)
@@ -340,6 +349,11 @@ class ShardStreamFactory:
                         frames[start + index] = view[position : position + size]
                         position += size
                 if start + count == len(drives):
+                    if stripe + 1 == last:
+                        # The reader closes the stream after this stripe. Unless the stream has ended by then, that
+                        # closes its connection too, and the next read needs a new one.
+                        with suppress(HoldfastError):
+                            await anext(download, None)
                     yield StripeFrames(stripe, frames)
                     frames = [None] * len(drives)
                     expected += 1

@@ -13,7 +13,7 @@ from node.errors import TargetFailed
 from node.limits import MIB
 from node.quorum.messages import ShardWriteHeader
 from node.shards.upload_receiver import ShardReceiver
-from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate
+from tests.fakes.in_process_cluster import FakeDownload, InProcessCluster, make_data, simulate
 from tests.fakes.memory_drive import MemoryDrive
 from tests.unit.test_objects_faults import no_buffer_is_held
 
@@ -55,18 +55,55 @@ def files_of(stream: bytes) -> list[bytes]:
     return files
 
 
-@pytest.mark.parametrize(("is_short", "ops_per_drive"), [(False, 3), (True, 9)])
-def test_stripes_are_batched_unless_memory_is_short(asked, is_short, ops_per_drive):
+@pytest.mark.parametrize(("is_short", "writes", "reads"), [(False, 3, 2), (True, 9, 9)])
+def test_stripes_are_batched_unless_memory_is_short(asked, is_short, writes, reads):
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         arenas = [node.arena for node in world.up() if is_short]
         taken = [arena.try_alloc(arena.size_bytes * 2 // 3) for arena in arenas]
         await world.put("k", make_data(SIZE))
         assert await world.get("k") == make_data(SIZE)
-        assert (asked["StageWrite"], asked["ShardRead"]) == (16 * ops_per_drive, 8 * ops_per_drive)
+        assert (asked["StageWrite"], asked["ShardRead"]) == (16 * writes, 8 * reads)
         for slab in taken:
             slab.release()
         await no_buffer_is_held(world)
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize(("size", "delay_s", "reads"), [(SIZE, 0.05, 3), (2 * MIB, 0, 1)])
+def test_read_sizes_for_slow_drives_and_short_objects(asked, size, delay_s, reads):
+    async def scenario(world: InProcessCluster) -> None:
+        await world.bucket()
+        await world.put("k", make_data(size))
+        for node in world.up():
+            for drive in node.drives:
+                drive.disk.delay_s = delay_s
+        assert await world.get("k") == make_data(size)
+        assert asked["ShardRead"] == 8 * reads
+
+    simulate(scenario)
+
+
+def test_download_ends_before_it_is_closed(monkeypatch):
+    """Only then can its connection be reused."""
+    ended, receive = [], FakeDownload.__anext__
+
+    async def receive_late(download):
+        await asyncio.sleep(0.001)
+        try:
+            return await receive(download)
+        except StopAsyncIteration:
+            ended.append(download)
+            raise
+
+    monkeypatch.setattr(FakeDownload, "__anext__", receive_late)
+
+    async def scenario(world: InProcessCluster) -> None:
+        await world.bucket()
+        await world.put("k", make_data(SIZE))
+        assert await world.get("k") == make_data(SIZE)
+        assert ended
 
     simulate(scenario)
 
