@@ -281,6 +281,7 @@ class LoopbackEnvironment(ClusterEnvironment):
             "HOLDFAST_S3_LISTEN": listen[S3_PORT],
             "HOLDFAST_CONSOLE_LISTEN": listen[CONSOLE_PORT],
             "HOLDFAST_PEER_LISTEN": listen[PEER_PORT],
+            "HOLDFAST_DATA_PORTS": "off",  # they would bypass the proxy
             **self.extra_env,
         }
         with open(self.log_path(node), "ab") as log:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable
 
-from locks.messages import GetTable, Locks, Reply, Request
+from locks.messages import GetTable, Locks, Owner, Reply, Request
 from locks.ports import LockClock, LockTransport, call_with_timeout
 from locks.server import LockServer
 
@@ -38,6 +38,10 @@ class LockServerDriver:
         if self._timer is None or future is not None or self.server.table.has_wait_results:
             self._schedule_timer()
         return answers[0] if future is None else future
+
+    def adopt_grant(self, resources: tuple[str, ...], owner: Owner, granted_s: float) -> None:
+        self.server.table.adopt_grant(resources, owner, granted_s, self._clock.monotonic())
+        self._schedule_timer()
 
     def set_incarnation(self, node: str, incarnation: int) -> None:
         self.server.set_incarnation(node, incarnation, self._clock.monotonic())

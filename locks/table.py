@@ -169,6 +169,20 @@ class LockTable:
             self._promote_waiters((msg.resource,), now_s)
         return self._take_wait_results()
 
+    def adopt_grant(
+        self, resources: tuple[str, ...], owner: Owner, granted_s: float, now_s: float
+    ) -> None:
+        """Takes over a write lock that this server granted outside the table. Its lease starts now.
+
+        The table must have no entry for the resources. A lock that has been released or superseded is dropped.
+        """
+        assert self.claims.entries.keys().isdisjoint(resources)
+        is_current = self._incarnations.get(
+            owner.node
+        ) == owner.incarnation or self._record_incarnation_if_current(owner, now_s)
+        if is_current and (owner, resources) not in self._released_early:
+            self.claims.grant((owner, resources), LockMode.WRITE, granted_s, now_s + self.lease_s)
+
     # ---- time and membership events --------------------------------------------------------------
 
     def tick(self, now_s: float) -> list[WaitResult]:

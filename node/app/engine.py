@@ -31,7 +31,7 @@ from node.app.builders.object_store import (
 from node.app.job_runner import JobRunner, PeriodicJob
 from node.app.node_components import NodeComponents
 from node.buckets.repair_pause import RepairPauseFlag
-from node.cluster.lock_server import LOCKS_RECOVERING, LockServer
+from node.cluster.lock_server import LOCKS_RECOVERING
 from node.cluster.pools import LEVEL
 from node.cluster.rollback_check import RollbackCheck
 from node.cluster.topology import Topology
@@ -84,7 +84,7 @@ class NodeEngine:
     def __init__(self, node: NodeComponents, topology: Topology, keks: KeyEncryptionKeys) -> None:
         self._node = node
         self.topology = topology
-        self.locks = self._build_lock_server()
+        self.locks = node.build_lock_server(topology)
         self.lock_service = build_lock_service(node, topology, self.locks)
         self.cluster = cluster = build_quorum_cluster(node, topology, self.locks)
         self.data_path = path = build_data_path(node, cluster, self.lock_service)
@@ -216,10 +216,6 @@ class NodeEngine:
             self.runner.start(job)
 
     # ---- overridden in workers (node.app.worker) ------------------------------------------------
-    def _build_lock_server(self) -> LockServer:
-        node, me, servers = self._node, self.topology.me, self.topology.lock_servers
-        return LockServer(me, servers, node.incarnation, node.clock, node.membership, node.peers)
-
     def _start_node_wide_services(self) -> None:
         """Starts the rollback check and the lock server, which other nodes wait for."""
 
@@ -344,7 +340,7 @@ class NodeEngine:
         publish(DRIVES_AVOIDED, self.cluster.own_avoided())
         self.scheduler.sample(self._node.membership.local_heartbeat_value(LEVEL))
         self.scheduler.update_metrics(metrics.jobs)
-        metrics.locks.set_locks_held(self.locks.table.size)
+        metrics.locks.set_locks_held(self.locks.count_locks())
         metrics.locks.set_locks_revoked(self.locks.table.broken)
         self.cluster.latencies.update_slow_nodes(metrics.quorum)
         self.cluster.update_rebuilding_nodes()

@@ -28,6 +28,7 @@ from node.runtime.memory_usage import process_tree_memory_bytes
 from node.runtime.mounts import may_auto_format_drive
 from node.runtime.smart_health import smart_predicts_failure
 from node.runtime.system_resources import CpuThreadPool, SystemClock, SystemRng
+from node.runtime.tcp_streams import TcpStreamListener
 from node.runtime.tls import CertificateStore
 from node.runtime.utilization import UtilizationMeter
 from node.s3.errors import bad_request_response
@@ -45,11 +46,23 @@ class PeerListener(Protocol):
     `reload_certificate` switches to a reloaded certificate, or raises OSError if that is not possible yet.
     """
 
-    async def start(self, host: str, port: int) -> int: ...
+    data_port: int  # once started; 0 if it has none
+
+    async def start(self, host: str, port: int, data_port: int | None) -> int: ...
 
     async def reload_certificate(self) -> None: ...
 
     async def stop(self, grace_s: float = 0.0) -> None: ...
+
+
+class DataListener(Protocol):
+    """The server on a worker's data port. `start` returns the bound port, or raises OSError."""
+
+    async def start(self, host: str, port: int) -> int: ...
+
+    async def reload_certificate(self) -> None: ...
+
+    async def stop(self) -> None: ...
 
 
 class AsgiServer(Protocol):
@@ -81,6 +94,7 @@ class Machine:
     heartbeats: HeartbeatSender
     drive: Callable[[str, Arena, DriveProcessOptions], DriveProcessClient]
     peer_server: Callable[[Accept, HeartbeatHandler], PeerListener]
+    data_server: Callable[[Accept], DataListener]
     web_server: Callable[[App, str, int], AsgiServer]
     arena: Callable[[int], Arena] = Arena  # takes the size in bytes
     may_be_taken: Callable[[str], bool]  # whether an empty drive may be adopted automatically
@@ -114,6 +128,7 @@ def build_real_machine(files: TlsFiles | None = None) -> Machine:
         heartbeats=GrpcHeartbeatSender(for_peers),
         drive=DriveProcess,
         peer_server=partial(GrpcServer, certificates=for_peers),
+        data_server=partial(TcpStreamListener, certificates=for_peers),
         web_server=partial(HttpServer, refusal=bad_request_response, tls=for_clients),
         may_be_taken=may_auto_format_drive,
         certificates=certificates,

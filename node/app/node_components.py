@@ -8,6 +8,8 @@ from typing import Protocol
 from node.app.machine import ClosableCpuPool, Machine
 from node.buckets.event_listeners import EventListeners
 from node.cluster.bootstrap_rpc import RpcFormatFileClient
+from node.cluster.lock_server import LockServer
+from node.cluster.topology import Topology
 from node.guard.targets import RequestCounts
 from node.quorum.epoch_cache import EpochCache
 from node.runtime.arena import Arena
@@ -33,6 +35,12 @@ class NodeComponents(interfaces.NodeStatusSource, Protocol):
     notify_identity_change: Callable[[bytes, float], Awaitable[object]] | None
 
     def count_requests(self) -> RequestCounts: ...
+
+    def measure_utilization(self) -> float:
+        """Returns how busy the busiest resource or event loop has recently been, from 0 to 1."""
+        ...
+
+    def build_lock_server(self, topology: Topology) -> LockServer: ...
 
     def oldest_worker_topology_revisions(self) -> tuple[int, int]:
         """Returns the oldest view and placement revision that a worker still uses."""

@@ -24,15 +24,18 @@ from node.app.machine import App, AsgiServer, Machine, build_real_machine
 from node.app.topology_sync import run_topology_sync_loop
 from node.app.workers.heartbeat_forwarding import ForwardingHeartbeatSender
 from node.app.workers.launcher import WorkerLauncher
-from node.app.workers.supervisor import NO_REVISION, WorkerSupervisor
+from node.app.workers.lock_servers import MainLockServer
+from node.app.workers.supervisor import WorkerSupervisor
+from node.app.workers.worker_slot import NO_REVISION
 from node.buckets import event_feed
 from node.buckets.event_feed import EventFeed, EventFilter
 from node.buckets.event_listeners import EventListeners
 from node.cluster.bootstrap import ClusterBootstrap
 from node.cluster.bootstrap_rpc import ClusterHandshake, RpcFormatFileClient
+from node.cluster.lock_server import LockServer
 from node.cluster.membership import Membership, PeerStatus
 from node.cluster.pools import LEVEL, LISTED, NEWEST_LEVEL
-from node.cluster.topology import build_topology
+from node.cluster.topology import Topology, build_topology
 from node.cluster.upgrade import UpgradeFinalizer
 from node.config import feature_levels
 from node.config.settings import Settings
@@ -99,10 +102,11 @@ class Node:
         environment: Callable[[Sequence[DriveProcessClient]], WorkerLauncher] | None = None,
         incarnation: int | None = None,
         number: int = 0,
+        index: int = 0,
     ) -> None:
         """The new incarnation is greater than `above`, regardless of the clock.
 
-        `environment` enables workers. `incarnation` and `number` are given only in a worker (node.app.worker).
+        `environment` enables workers. `incarnation`, `number` and `index` are given only in a worker (node.app.worker).
         """
         self.settings = settings
         self.shutdown = ending or ShutdownSignal()
@@ -156,7 +160,7 @@ class Node:
             self.supervisor = supervisor = WorkerSupervisor(
                 self, environment(services), self.memory.arena_bytes
             )
-            self.epochs = supervisor.epochs
+            self.epochs = EpochCache(supervisor.tables.writes)
             self.notify_bucket_change = supervisor.notify_bucket_change
             self.notify_identity_change = supervisor.notify_identity_change
             heartbeats = ForwardingHeartbeatSender(heartbeats, supervisor.forward_heartbeat)
@@ -171,6 +175,7 @@ class Node:
             rng=self.rng,
             roster=incarnations,
             request_id=request_id.get,
+            worker=(index, settings.workers),
         )
         self.membership = Membership(
             me=me,
@@ -227,6 +232,7 @@ class Node:
             set_request_id=request_id.set,
             on_life=self.membership.record_peer_activity,
         )
+        self.membership.add_peer_status_listener(self._close_sessions_of_lost_peer)
         self.health = HealthChecks(self._health_snapshot)
         self.trace: RingBuffer[TracedRequest] = RingBuffer(RECENT_REQUESTS)
         self.history = MetricsHistory(self.metrics, self.clock)
@@ -256,8 +262,9 @@ class Node:
         self.gate.add_drive_full_listener(self._log_drive_fullness_change)
         host, port = self.settings.peer_listen
         try:
-            await self.peer_server.start(host, port)
+            await self.peer_server.start(host, port, self.settings.data_ports.port_for(0))
             if self.supervisor is None:
+                self.membership.data_ports = (self.peer_server.data_port,)
                 await self._start_http_server(self.s3, *self.settings.s3_listen)
             else:
                 await self.supervisor.listen(*self.settings.s3_listen)
@@ -324,6 +331,12 @@ class Node:
             raise NodeNotReady(f"the node is {cause or 'waiting for its cluster'}")
         return self.engine
 
+    def build_lock_server(self, topology: Topology) -> LockServer:
+        if self.supervisor is not None:
+            return MainLockServer(self, topology, self.supervisor.tables.locks)
+        me, servers = topology.me, topology.lock_servers
+        return LockServer(me, servers, self.incarnation, self.clock, self.membership, self.peers)
+
     def build_console(self) -> App:
         return build_console_app(self, self.s3)
 
@@ -370,10 +383,13 @@ class Node:
             await self.engine.stop()
         self.membership.stop()
         await self.peers.stop()
-        await self.peer_server.stop(0.5)
+        await self._stop_serving_peers()
         self.gate.stop()
         self.arena.close()
         self.cpu.close()
+
+    async def _stop_serving_peers(self) -> None:
+        await self.peer_server.stop(0.5)
 
     def _spawn_task(self, work: Awaitable[None]) -> None:
         task: asyncio.Task[None] = asyncio.ensure_future(work)
@@ -410,6 +426,10 @@ class Node:
             return own
         return RequestCounts.add_up(own, self.supervisor.count_requests())
 
+    def measure_utilization(self) -> float:
+        workers = 0.0 if self.supervisor is None else self.supervisor.highest_utilization()
+        return max(self.machine.utilization(), workers)
+
     def oldest_worker_topology_revisions(self) -> tuple[int, int]:
         if self.supervisor is None:
             return NO_REVISION, NO_REVISION
@@ -436,6 +456,8 @@ class Node:
     def on_peer_status_change(self, peer: str, old: PeerStatus, new: PeerStatus) -> None:
         log = self.log.info if new is PeerStatus.UP else self.log.warning
         log("peer state changed", peer=peer, before=str(old), now=str(new))
+
+    def _close_sessions_of_lost_peer(self, peer: str, _old: PeerStatus, new: PeerStatus) -> None:
         if new is PeerStatus.DEAD:
             self.inbound.disconnect_peer(peer)
         elif new is PeerStatus.UP:

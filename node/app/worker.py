@@ -1,9 +1,9 @@
-"""Implements a worker process, which serves S3 clients. The main process manages it through node.app.workers.
+"""Implements a worker process, which serves S3 clients and peers. The main process manages it (node.app.workers).
 
 A worker is built like a node and acts as one in the commit protocol: it coordinates its clients' requests over its
-own connections to the peers and the local drives. It manages no drive processes, accepts no peer requests and starts
-no jobs, but runs their key ranges. It forwards lock requests and status pages to the main process, which passes
-on every heartbeat.
+own connections to the peers and the local drives, and serves the peers' commits, reads and shard streams on its data
+port. It manages no drive processes and starts no jobs, but runs their key ranges. It forwards contended locks and
+status pages to the main process, which passes on every heartbeat.
 
 A worker exits with the main process, or when that is unresponsive for WORKER_TIMEOUT_S and its state may be stale.
 """
@@ -14,9 +14,6 @@ import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Iterable
 
-from locks.messages import Reply, Request
-from locks.messages import decode as decode_message
-from locks.messages import encode as encode_message
 from node.app.audit import AuditSink
 from node.app.engine import NodeEngine
 from node.app.http_apps import build_s3_app
@@ -27,17 +24,20 @@ from node.app.storage_node import Node
 from node.app.workers import messages
 from node.app.workers.ipc_channel import MessageChannel
 from node.app.workers.launcher import Handlers
+from node.app.workers.lock_servers import WorkerLockServer
 from node.app.workers.messages import MessageType
 from node.app.workers.request_relay import RequestRelay
-from node.app.workers.shared_epoch_cache import SharedEpochCache
-from node.app.workers.supervisor import NO_REVISION
+from node.app.workers.shared_tables import SharedTables
+from node.app.workers.worker_slot import NO_REVISION
 from node.buckets import event_feed
 from node.buckets.event_listeners import EventListeners
 from node.cluster.lock_server import LockServer
 from node.cluster.pools import LEVEL
 from node.cluster.topology import Topology, build_topology
 from node.config.settings import Settings
+from node.drives.drive_load import DriveLoad
 from node.drives.format_file import decode_format
+from node.drives.monitored_drive import DriveState, LocalDriveStatus
 from node.errors import ConfigError, TargetFailed
 from node.iam_api.api import IamApi
 from node.identity.directory_encryption import KeyEncryptionKeys
@@ -57,22 +57,27 @@ from node.limits import (
 )
 from node.observe.log import recent
 from node.observe.worker_metrics import MetricsReporter
+from node.quorum.epoch_cache import EpochCache
+from node.quorum.erasure_sets import CLIENTS
 from node.rpc.errors import PeerRefused
+from node.rpc.methods import DATA_LANES, LANES, RpcMethod
 from node.runtime.scheduling import align_delay_to_tick
 from node.s3.app import S3App
 
 WORKER_START_TIMEOUT_S = 10.0  # for a new worker to become ready
+_FIRST_LISTEN_RETRY_S, _LAST_LISTEN_RETRY_S = 0.5, 60.0
 _STALL_S = 1.0  # a tick this late means that this process was stalled
 
 
-class S3Worker(Node):
-    """A node that serves only S3 clients. `connect(handlers)` opens the channel to the main process."""
+class Worker(Node):
+    """A node without node-wide services. `connect(handlers)` opens the channel to the main process."""
 
     def __init__(
         self,
         settings: Settings,
         machine: Machine,
         start: messages.WorkerStartMessage,
+        tables: SharedTables,
         connect: Callable[[Handlers], Awaitable[MessageChannel]],
         pid: int,
     ) -> None:
@@ -87,11 +92,19 @@ class S3Worker(Node):
         self.announced_identities = 0
         self.audit_full = False
         self._lines_at = self._requests_at = 0
-        super().__init__(settings, machine, incarnation=start.incarnation, number=start.number)
-        self.epochs = self._written = SharedEpochCache(forward_observed=False)
+        super().__init__(
+            settings, machine, incarnation=start.incarnation, number=start.number, index=start.index
+        )
+        self.epochs = EpochCache(tables.writes)
+        self._lock_slots = tables.locks
+        self._data_server = machine.data_server(self.inbound.accept)
+        self._wanted_data_port = settings.data_ports.port_for(start.index)
+        self._data_port = 0
+        self._reported_load: DriveLoad | None = None
+        self._reported_begun = 0
         self.notify_bucket_change = self._forward_bucket_change
         self._metric_sender = MetricsReporter(self.metrics)
-        self._last_seen_at = self.clock.monotonic()
+        self._last_seen_at = self._reported_at = self.clock.monotonic()
 
     # ---- messages from the main process ---------------------------------------------------------
     def call_main_process(self, subject: int, payload: bytes) -> asyncio.Future[bytes]:
@@ -136,10 +149,10 @@ class S3Worker(Node):
         self.trace.detailed_until = update.trace_details_until
         if self.engine is not None:
             self.engine.scheduler.main_process_state = update.jobs
-        for set_index, key, epoch, is_object in update.written:
-            self.epochs.record_commit_notification(set_index, key, epoch, is_object=is_object)
-        if written := self._written.pop_epoch_updates():
-            self.notify_main_process(MessageType.WROTE, messages.encode(written))
+        self.gate.set_shared_load(update.drive_load)
+        if (load := self.gate.measure_own_load()) != self._reported_load:
+            self._reported_load = load
+            self.notify_main_process(MessageType.DRIVE_LOAD, messages.encode(load))
         return b""
 
     def _on_cluster_format_update(self, payload: bytes) -> bytes:
@@ -189,6 +202,7 @@ class S3Worker(Node):
         """Listens when it is ready, or immediately if the node itself is still waiting for its cluster."""
         self.gate.start()
         self._main = await self._connect(self._build_message_handlers())
+        self.gate.add_state_listener(self._report_drive_failure)
         self.peers.start()
         self.membership.set_heartbeat_value(LEVEL, self.settings.feature_level)
         self._spawn_task(self._start_engine())
@@ -196,6 +210,9 @@ class S3Worker(Node):
             await asyncio.wait_for(self._serves.wait(), WORKER_START_TIMEOUT_S)
         await self._start_http_server(self.s3, *self.settings.s3_listen)
         self._spawn_task(self._report_periodically())
+
+    async def _stop_serving_peers(self) -> None:
+        await self._data_server.stop()
 
     async def wait_for_main_process_exit(self) -> None:
         assert self._main is not None
@@ -212,8 +229,38 @@ class S3Worker(Node):
         self.engine = engine = WorkerEngine(self, topology, keks)
         engine.start(_build_worker_jobs(self, engine))
         self._detach_non_member_drives()
+        self.inbound.handlers = {
+            method: handler
+            for method, handler in (self.inbound.handlers | engine.rpc_handlers).items()
+            if LANES[method] in DATA_LANES or method is RpcMethod.HELLO
+        }
         self._serves.set()
         self._send_activity_report()
+        if self.peers.peers and self._wanted_data_port is not None:
+            await self._open_data_port(self._wanted_data_port)
+
+    async def _open_data_port(self, port: int) -> None:
+        """Retries until the port is free: a killed predecessor may still hold it. Clients are served meanwhile."""
+        pause_s = _FIRST_LISTEN_RETRY_S
+        while True:
+            try:
+                self._data_port = await self._data_server.start(self.settings.peer_listen[0], port)
+            except OSError as error:
+                self.log.warning("worker cannot open its data port", port=port, reason=str(error))
+                await self.clock.sleep(pause_s)
+                pause_s = min(2 * pause_s, _LAST_LISTEN_RETRY_S)
+            else:
+                self._send_activity_report()
+                return
+
+    def build_lock_server(self, topology: Topology) -> LockServer:
+        assert self._main is not None
+        return WorkerLockServer(self, topology, self._lock_slots, self._main)
+
+    def _report_drive_failure(self, drive: LocalDriveStatus) -> None:
+        """Tells the main process, which alone restarts the drive and reports its state to the peers."""
+        if drive.state not in (DriveState.ONLINE, DriveState.STARTING):
+            self.notify_main_process(MessageType.DRIVE_FAILED, drive.drive_id)
 
     async def _report_periodically(self) -> None:
         """Sends reports, checks that the main process responds, and reloads the certificate."""
@@ -232,6 +279,7 @@ class S3Worker(Node):
                 renew_at = now + CERTIFICATE_CHECK_INTERVAL_S
                 with contextlib.suppress(ConfigError, OSError):  # the main process logs the error
                     await certificates.reload()
+                    await self._data_server.reload_certificate()
 
     def _send_activity_report(self) -> None:
         engine, cluster = self.engine, self.bootstrap.cluster
@@ -241,10 +289,21 @@ class S3Worker(Node):
             self._requests_at, _always_true, RECENT_REQUESTS
         )
         kept = -(-RECENT_REQUESTS // self.settings.workers)  # this worker's share of the trace
+        counts = self.guard.requests.get_counts()
+        traffic_at = self.membership.list_traffic_since(self._reported_at)
+        has_clients = (
+            counts.running
+            or counts.begun > self._reported_begun
+            or any(self.membership.peer_heartbeat_value(peer, CLIENTS) for peer in traffic_at)
+        )
+        self._reported_at, self._reported_begun = self.clock.monotonic(), counts.begun
         report = messages.WorkerReport(
             pid=self._pid,
             serving=engine is not None,
-            counts=self.guard.requests.get_counts(),
+            data_port=self._data_port,
+            traffic_at=traffic_at,
+            utilization=self.machine.utilization() if has_clients else 0.0,
+            counts=counts,
             revision=NO_REVISION if cluster is None else cluster.revision,
             view=NO_REVISION if engine is None else engine.cluster.replacements_known_to_process,
             placement=engine.cluster.oldest_placement_revision_in_use() if engine else NO_REVISION,
@@ -278,7 +337,7 @@ class S3Worker(Node):
 class ForwardedAuditLog:
     """Sends each audit line to the main process as soon as its request ends."""
 
-    def __init__(self, worker: S3Worker) -> None:
+    def __init__(self, worker: Worker) -> None:
         self.refuses = worker.settings.audit_when_full == "refuse"
         self._worker = worker
 
@@ -296,53 +355,12 @@ class ForwardedAuditLog:
         pass
 
 
-class ForwardedLockServer(LockServer):
-    """Sends lock requests to the main process's lock server. Its own table stays empty."""
-
-    def __init__(self, worker: S3Worker, topology: Topology) -> None:
-        me, servers = topology.me, topology.lock_servers
-        super().__init__(
-            me, servers, worker.incarnation, worker.clock, worker.membership, worker.peers
-        )
-        self._worker = worker
-
-    async def handle_request(self, message: Request) -> Reply:
-        return await self.handle_encoded_request(encode_message(message))
-
-    def handle_encoded_request(self, data: bytes) -> asyncio.Future[Reply]:
-        reply_future: asyncio.Future[Reply] = asyncio.get_running_loop().create_future()
-        pending = self._worker.call_main_process(MessageType.LOCK, data)
-        pending.add_done_callback(lambda done: _complete_lock_reply_future(done, reply_future))
-        return reply_future
-
-    def handle_one_way_request(self, data: bytes) -> None:
-        self._worker.notify_main_process(MessageType.LOCK, data)
-
-
-def _complete_lock_reply_future(
-    done: asyncio.Future[bytes], reply_future: asyncio.Future[Reply]
-) -> None:
-    if reply_future.done():
-        return
-    if (error := done.exception()) is not None:
-        reply_future.set_exception(error)
-        return
-    reply = decode_message(done.result())
-    if isinstance(reply, Request):
-        reply_future.set_exception(TargetFailed("the lock server responded with a request"))
-    else:
-        reply_future.set_result(reply)
-
-
 class WorkerEngine(NodeEngine):
     """The engine of a worker, which leaves node-wide services to the main process."""
 
-    def __init__(self, worker: S3Worker, topology: Topology, keks: KeyEncryptionKeys) -> None:
+    def __init__(self, worker: Worker, topology: Topology, keks: KeyEncryptionKeys) -> None:
         self._worker = worker
         super().__init__(worker, topology, keks)
-
-    def _build_lock_server(self) -> LockServer:
-        return ForwardedLockServer(self._worker, self.topology)
 
     def _start_node_wide_services(self) -> None:
         """Does nothing: the main process runs the rollback check and the lock server."""
@@ -361,7 +379,7 @@ class _ReadOnlyIdentityStore(LocalDirectoryCopies):
         pass
 
 
-def _build_worker_jobs(worker: S3Worker, engine: NodeEngine) -> Iterable[PeriodicJob]:
+def _build_worker_jobs(worker: Worker, engine: NodeEngine) -> Iterable[PeriodicJob]:
     async def evaluate_peers() -> None:
         engine.cluster.latencies.update_slow_nodes(worker.metrics.quorum)
         engine.cluster.update_rebuilding_nodes()

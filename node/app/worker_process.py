@@ -14,9 +14,10 @@ from typing import Any
 import uvloop
 
 from node.app.machine import Machine, build_real_machine
-from node.app.worker import S3Worker
+from node.app.worker import Worker
 from node.app.workers import messages
 from node.app.workers.ipc_channel import SocketChannel
+from node.app.workers.shared_tables import SharedTables
 from node.config.settings import Settings
 from node.errors import HoldfastError
 from node.http.server import HttpServer
@@ -40,9 +41,9 @@ def run_worker(settings: Settings, message: bytes, descriptors: list[int]) -> No
 
     async def serve_until_stopped() -> None:
         machine = _build_worker_machine(settings, start, drives, listener, descriptors[3])
-        worker = S3Worker(
-            settings, machine, start, partial(SocketChannel.from_socket, connection), os.getpid()
-        )
+        tables = SharedTables.from_descriptors(*descriptors[4:])
+        connect = partial(SocketChannel.from_socket, connection)
+        worker = Worker(settings, machine, start, tables, connect, os.getpid())
         drive_socket.setblocking(False)
         asyncio.get_running_loop().add_reader(
             drive_socket.fileno(), _receive_drive_connection, drive_socket, drives
@@ -86,7 +87,7 @@ def _build_worker_machine(
     listener: socket.socket,
     arena: int,
 ) -> Machine:
-    """Uses the inherited sockets and memory. A worker never starts the heartbeat sender or the peer server."""
+    """Uses the inherited sockets and memory. A worker never starts the heartbeat sender or the gRPC server."""
     system = build_real_machine(settings.tls)
     for_clients = None if system.certificates is None else system.certificates.context
     return replace(

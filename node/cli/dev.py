@@ -53,6 +53,7 @@ IGNORED = {
     "s3_listen": "see --base-port",
     "console_listen": "see --base-port",
     "peer_listen": "see --base-port",
+    "data_ports": "the nodes share an address",
     "parity": "see --parity",
     "durability": "see --durability",
     "tls_certificate": "the nodes speak plain HTTP on 127.0.0.1",

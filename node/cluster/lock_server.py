@@ -89,14 +89,24 @@ class LockServer:
 
     async def handle_request(self, message: Request) -> Reply:
         """Returns the server's reply. A queued request gets it by the deadline in the message."""
-        answer = self._driver.handle(message)
+        answer = self._handle(message)
         return await answer if isinstance(answer, asyncio.Future) else answer
 
     def handle_encoded_request(self, data: bytes) -> Reply | asyncio.Future[Reply]:
-        return self._driver.handle(decode_lock_request(data))
+        return self._handle(decode_lock_request(data))
 
     def handle_one_way_request(self, data: bytes) -> None:
-        self._driver.handle(decode_lock_request(data))
+        self._handle(decode_lock_request(data))
+
+    def _handle(self, request: Request) -> Reply | asyncio.Future[Reply]:
+        return self._driver.handle(request)
+
+    def collect_table(self) -> LockTable:
+        """Returns the table for inspection, with the locks that workers have granted."""
+        return self.table
+
+    def count_locks(self) -> int:
+        return self.table.size
 
     async def _skip_recovery_if_all_restarted(self) -> None:
         seen: set[str] = set()

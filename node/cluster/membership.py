@@ -79,6 +79,7 @@ class _TrackedPeer:
         "rtt_s",
         "sequence",
         "sequences",
+        "traffic_at",
         "unreported_rtt_s",
         "versions",
     )
@@ -89,6 +90,7 @@ class _TrackedPeer:
         self.changed_at = now
         self.last_seen_at: float | None = None  # read by the heartbeat thread
         self.answered_at = -math.inf  # last response to its heartbeat; likewise
+        self.traffic_at = -math.inf  # last activity other than a heartbeat
         self.incarnation = 0
         self.sequence = 0
         self.sequences = itertools.count(1)  # next() is atomic across both threads
@@ -127,6 +129,7 @@ class Membership:
         self.changes = 0  # counts status changes, to invalidate caches
         self._callbacks: list[OnChange] = []
         self._versions: dict[str, int] = {}
+        self.data_ports: tuple[int, ...] = ()  # this node's, for its heartbeats
         self._tick_at = now  # read by the heartbeat thread
         self._ticks = 0
         self._own_delays = DelayHistory()
@@ -321,6 +324,7 @@ class Membership:
             heard_ms=-1 if last_seen_at is None else int(1000 * max(0.0, now - last_seen_at)),
             versions=self._versions,
             rtt_ms=int(1000 * rtt_s),
+            data_ports=self.data_ports,
         )
         body = beat.SerializeToString()
         sealed = pb.Sealed(body=body, macs=self._me.keys.sign_heartbeat(body))
@@ -349,7 +353,19 @@ class Membership:
         """Records that a batch or a chunk of a transfer arrived from the peer."""
         known = self._peers.get(peer)
         if known is not None:
-            known.last_seen_at = known.detector.last_activity_at = self._clock.monotonic()
+            known.traffic_at = now = self._clock.monotonic()
+            known.last_seen_at = known.detector.last_activity_at = now
+
+    def list_traffic_since(self, since: float) -> dict[str, float]:
+        """Returns when each peer last sent anything other than a heartbeat, if that was after `since`."""
+        return {name: p.traffic_at for name, p in self._peers.items() if p.traffic_at > since}
+
+    def record_worker_traffic(self, traffic_at: Mapping[str, float]) -> None:
+        """Counts a worker's traffic as activity, because heartbeats can be late on a congested network."""
+        for name, at in traffic_at.items():
+            known = self._peers[name]
+            if at > known.detector.last_activity_at:
+                known.last_seen_at = known.detector.last_activity_at = at
 
     def _verify_heartbeat(self, data: bytes, sender: str | None) -> pb.Beat:
         try:
@@ -391,6 +407,7 @@ class Membership:
         peer.sequence = beat.sequence
         peer.last_seen_at = now
         peer.versions = dict(beat.versions)
+        self._links.set_data_ports(peer.name, beat.data_ports)
         peer.detector.delays.record_delay(now, beat.rtt_ms / 1000)
         before = peer.detector.status
         unseen_s = None if beat.heard_ms < 0 else beat.heard_ms / 1000

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import unquote
 
+from node.config.data_ports import parse_data_ports
 from node.config.drive_reserve import parse_reserve
 from node.config.feature_levels import NEWEST, OLDEST
 from node.config.sizes import parse_binary_size
@@ -357,6 +358,8 @@ OPTIONS: tuple[Option, ...] = (
            default="0.0.0.0:9001"),
     Option(name="peer_listen", parse=parse_listen_address,
            help="listen address for peers; defaults to this node's port in the volume list"),
+    Option(name="data_ports", parse=parse_data_ports, default="auto",
+           help="ports for commits, reads and shards from peers: auto, off or a range such as 9003-9035"),
     Option(name="tls_certificate", parse=str,
            help="PEM file with this node's certificate; enables TLS for S3 and the console"),
     Option(name="tls_key", parse=str, help="PEM file with the certificate's private key"),
@@ -383,8 +386,8 @@ OPTIONS: tuple[Option, ...] = (
            help="memory for a node and its drive processes, which determines the request limits; defaults to 512 MiB"
            " per worker, up to a quarter of the available memory, plus 32 MiB per drive after the fourth"),
     Option(name="workers", parse=parse_worker_count,
-           help="processes that serve clients; defaults to one per core (one in total on one or two cores), and at "
-           "most one per 512 MiB of the memory limit"),
+           help="processes that serve clients and peers; defaults to one per core (one in total on one or two cores), "
+           "and at most one per 512 MiB of the memory limit"),
     Option(name="drive_reserve", parse=parse_reserve,
            help="space kept free on each drive for deletes and repair, as a percentage (2%) or a size (10GiB); "
            "the default is 1 % of the drive or 1 GiB, whichever is larger, but 5 % on a drive under 20 GiB"),

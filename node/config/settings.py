@@ -15,6 +15,7 @@ from erasure.errors import ErasureError
 from erasure.geometry import group_drives
 from erasure.sites import default_pool_parity, interleave_sites
 from node.config import feature_levels
+from node.config.data_ports import AUTO_DATA_PORTS, DataPorts, describe_data_port_problems
 from node.config.drive_reserve import DEFAULT_RESERVE, DriveReserve
 from node.config.options import BY_NAME, Address, OpenIdProviderConfig, RemoteTargetConfig, Secret
 from node.config.sources import (
@@ -80,6 +81,7 @@ class Settings:
     s3_listen: Address = ("0.0.0.0", 9000)
     console_listen: Address = ("0.0.0.0", 9001)
     peer_listen: Address = ("0.0.0.0", 9002)
+    data_ports: DataPorts = AUTO_DATA_PORTS
     parity: int | None = None  # None: as stored in the cluster, or the default of its geometry
     durability: Durability | None = None  # None: as stored in the cluster, or strict
     region: str = "us-east-1"
@@ -179,7 +181,6 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
             # The configured parity applies to the first pool.
             check_pool_geometry(tuple(members), None if pool else parsed["parity"], problems)
     _set_default_peer_listen_address(volumes, node, resolved, parsed)
-    _check_port_conflicts(parsed, problems)
     for domain in parsed["domain"] or ():
         _check_domains_do_not_overlap(domain, parsed["website_domain"], problems)
     tls = _parse_tls_files(parsed, problems)
@@ -197,6 +198,7 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
         problems.append(f"HOLDFAST_WEBHOOK_TOKENS: HOLDFAST_WEBHOOKS has no webhook {name}")
     drives = sum(volume.node == node for volume in volumes or ())
     memory_warnings = _resolve_memory_and_workers(drives, resolved, parsed, problems)
+    _check_port_conflicts(parsed, problems)
     if problems:
         raise InvalidConfig(tuple(problems))
     assert volumes is not None and node is not None
@@ -212,6 +214,7 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
         s3_listen=parsed["s3_listen"],
         console_listen=parsed["console_listen"],
         peer_listen=parsed["peer_listen"],
+        data_ports=parsed["data_ports"],
         parity=parsed["parity"],
         durability=parsed["durability"],
         region=parsed["region"],
@@ -425,3 +428,8 @@ def _check_port_conflicts(parsed: dict[str, Any], problems: list[str]) -> None:
                 f"{BY_NAME[name].env_variable} uses the same port as {BY_NAME[other].env_variable} "
                 f"({address[1]}): use different ports"
             )
+    if parsed["data_ports"] is not None:
+        others = {BY_NAME[name].env_variable: port for port, name in taken.items()}
+        problems += describe_data_port_problems(
+            parsed["data_ports"], parsed["workers"] or 1, others
+        )

@@ -12,6 +12,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TypeVar
 
+from node.drives.drive_load import DriveLoad
 from node.drives.health_monitor import DriveHealthMonitor, copy_future_result
 from node.drives.monitored_drive import (
     NO_DRIVE,
@@ -42,6 +43,7 @@ T = TypeVar("T")
 _STRIPE_TARGET_S = 0.5  # the stripes in progress on a drive should take no longer than this
 # A drive gets no more work while this many operations have waited this long, and its peers are faster.
 _BACKLOG_CALLS, _BACKLOG_S = 16, 1.5
+QUEUED_DRIVE_S = 0.02  # a drive whose operations wait this long has a queue
 _SAMPLE = 8  # one in this many small operations is timed; bulk operations always are
 LATE_REPLY = drive_ops.encode(drive_ops.Failed(DriveFault.IO, "timed out"))
 _OPERATIONS: dict[int, str] = {
@@ -81,6 +83,7 @@ class DriveDispatcher:
         )
         self._groups = groups
         self._stripe_windows: dict[int, AdaptiveWindow] = {}  # by erasure set
+        self._shared_stripe_delay_s = 0.0
         self.backpressure = guard.backpressure
 
     def start(self) -> None:
@@ -126,12 +129,31 @@ class DriveDispatcher:
     def drive_delays_s(self) -> list[float]:
         """Returns how long operations wait at each drive, by index."""
         now = self._clock.monotonic()
-        return [drive.target.delay_s(now) for drive in self._drives]
+        return [drive.delay_s(now) for drive in self._drives]
 
     def stripe_queue_delay_s(self) -> float:
         """Returns how long stripes wait before they are sent to the drives."""
+        return max(self._own_stripe_delay_s(), self._shared_stripe_delay_s)
+
+    def _own_stripe_delay_s(self) -> float:
         now = self._clock.monotonic()
         return max((each.queue_delay_s(now) for each in self._stripe_windows.values()), default=0.0)
+
+    def measure_own_load(self) -> DriveLoad | None:
+        """Returns the delays of this process's operations, or None if nothing queues."""
+        now, stripes_s = self._clock.monotonic(), self._own_stripe_delay_s()
+        delays_s = tuple([drive.target.delay_s(now) for drive in self._drives])
+        if max(stripes_s, *delays_s) <= QUEUED_DRIVE_S:
+            return None
+        return DriveLoad(delays_s, tuple([d.target.progress_at for d in self._drives]), stripes_s)
+
+    def set_shared_load(self, load: DriveLoad | None) -> None:
+        """Applies the delays that the node's other processes have measured."""
+        self._shared_stripe_delay_s = load.stripe_delay_s if load else 0.0
+        for index, drive in enumerate(self._drives):
+            drive.shared_delay_s = load.delays_s[index] if load else 0.0
+            if load:
+                drive.target.progress_at = max(drive.target.progress_at, load.progress_at[index])
 
     def online_drives_bitmask(self) -> int:
         return sum([1 << d.index for d in self._drives if d.state is DriveState.ONLINE])

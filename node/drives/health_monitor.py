@@ -303,7 +303,7 @@ class DriveHealthMonitor:
             listener(self.build_status(drive))
 
     def build_status(self, drive: MonitoredDrive) -> LocalDriveStatus:
-        delay_s = drive.target.delay_s(self._clock.monotonic())
+        delay_s = drive.delay_s(self._clock.monotonic())
         delay_s = delay_s if delay_s >= NOTICEABLE_DELAY_S else 0.0
         # A drive that its peers have left behind is not merely busy.
         is_busy = drive.state is DriveState.ONLINE and not drive.target.is_late

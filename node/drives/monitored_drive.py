@@ -100,3 +100,8 @@ class MonitoredDrive:
         self.restart_at = 0.0
         self.restart_pause_s = DRIVE_STATE_CHECK_S
         self.count = 0
+        self.shared_delay_s = 0.0  # as the node's other processes see it
+
+    def delay_s(self, now: float) -> float:
+        """Returns how long operations are waiting, or have recently waited."""
+        return max(self.target.delay_s(now), self.shared_delay_s)

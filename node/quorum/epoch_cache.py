@@ -15,6 +15,7 @@ were wrong, as when many keys are overwritten occasionally, writes read first un
 from __future__ import annotations
 
 from collections import OrderedDict
+from typing import Protocol
 
 import msgspec
 
@@ -25,11 +26,34 @@ EPOCHS_GUESS_SHARE = 0.75  # minimum recent hit rate for a guess to be used
 _WEIGHT = 1 / 16  # of one write in the hit rate
 _SHARES = 1024
 
+SetKey = tuple[int, bytes]  # a key that is being relocated has a register in each erasure set
 
-class _LastWrite(msgspec.Struct, frozen=True, gc=False):
+
+class LastWrite(msgspec.Struct, frozen=True, gc=False):
     epoch: bytes
     is_object: bool
     here: bool  # coordinated by this node
+
+
+class RecentWrites(Protocol):
+    """A cache of each key's last write. It may forget any of them."""
+
+    def get(self, key: SetKey, /) -> LastWrite | None: ...
+
+    def put(self, key: SetKey, write: LastWrite) -> None: ...
+
+    def discard(self, key: SetKey) -> None: ...
+
+
+class _LocalRecentWrites(OrderedDict[SetKey, LastWrite]):
+    def put(self, key: SetKey, write: LastWrite) -> None:
+        self[key] = write
+        self.move_to_end(key)
+        if len(self) > EPOCH_CACHE_KEYS:
+            self.popitem(last=False)
+
+    def discard(self, key: SetKey) -> None:
+        self.pop(key, None)
 
 
 class EpochPrediction(msgspec.Struct, frozen=True):
@@ -43,9 +67,8 @@ class EpochPrediction(msgspec.Struct, frozen=True):
 class EpochCache:
     """Predicts each key's latest epoch from recent writes, and tracks how often it is right."""
 
-    def __init__(self) -> None:
-        # Keyed by set as well: a key that is being relocated has a register in each.
-        self._written: OrderedDict[tuple[int, bytes], _LastWrite] = OrderedDict()
+    def __init__(self, written: RecentWrites | None = None) -> None:
+        self._written = _LocalRecentWrites() if written is None else written
         self._floors: dict[int, bytes] = {}
         self._hit_rates: dict[tuple[str, bool], float] = {}
 
@@ -92,21 +115,15 @@ class EpochCache:
         self, set_index: int, key: bytes, epoch: bytes, *, is_object: bool
     ) -> None:
         """Records an acknowledged write of this node."""
-        self._cache_write((set_index, key), _LastWrite(epoch, is_object, here=True))
+        self._written.put((set_index, key), LastWrite(epoch, is_object, here=True))
 
     def record_commit_notification(
         self, set_index: int, key: bytes, epoch: bytes, *, is_object: bool
     ) -> None:
         known = self._written.get((set_index, key))
         if known is None or epoch > known.epoch:
-            self._cache_write((set_index, key), _LastWrite(epoch, is_object, here=False))
-
-    def _cache_write(self, at: tuple[int, bytes], written: _LastWrite) -> None:
-        self._written[at] = written
-        self._written.move_to_end(at)
-        if len(self._written) > EPOCH_CACHE_KEYS:
-            self._written.popitem(last=False)
+            self._written.put((set_index, key), LastWrite(epoch, is_object, here=False))
 
     def invalidate(self, set_index: int, key: bytes) -> None:
         """Drops the key after a write that was not acknowledged."""
-        self._written.pop((set_index, key), None)
+        self._written.discard((set_index, key))

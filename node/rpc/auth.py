@@ -134,7 +134,7 @@ class MessageAuthenticator:
 
     def verify(self, message: bytes) -> memoryview:
         """Returns the body. Raises PeerRefused if this is not the session's next authentic message."""
-        head = message[:COUNTER_BYTES]
+        head = bytes(message[:COUNTER_BYTES])
         body = memoryview(message)[HEAD_BYTES:]
         expected = self._compute_mac(head, len(body), body[:SEALED_BYTES])
         if not hmac.compare_digest(expected, message[COUNTER_BYTES:HEAD_BYTES]):

@@ -88,6 +88,8 @@ class _UnconfirmedOneWayMessage(msgspec.Struct):
 class PeerLink:
     """A persistent, authenticated connection to one peer for one traffic class."""
 
+    backoff_cap_s = BACKOFF_CAP_S
+
     def __init__(
         self,
         peer: str,
@@ -105,6 +107,7 @@ class PeerLink:
         self.lane = lane
         self.state = LinkState.DIALLING
         self.session: LinkSession | None = None
+        self.failures = 0  # consecutive connection attempts
         self._me = me
         self._wire = wire
         self._roster = roster
@@ -163,28 +166,40 @@ class PeerLink:
         It is sent with the next call, or alone after NOTIFY_DELAY_S.
         """
         message = _QueuedCall(method, payload, expires_at, request_id, None)
+        self._queue_one_way(message, self._clock.monotonic())
+
+    def _queue_one_way(self, message: _QueuedCall, queued_at: float) -> None:
         # Calls get their ids as they leave the queue, so no earlier call has this one.
         later_call = self._next_id + len(self._queue)
-        self._unconfirmed.append(
-            _UnconfirmedOneWayMessage(message, self._clock.monotonic(), later_call)
-        )
+        self._unconfirmed.append(_UnconfirmedOneWayMessage(message, queued_at, later_call))
         if self.state is LinkState.READY and len(self._queue) < limits.PEER_QUEUE_FRAMES:
             self._queue.append(message)
             if self._notify_timer is None:
                 loop = asyncio.get_running_loop()
                 self._notify_timer = loop.call_later(NOTIFY_DELAY_S, self._wake_writer)
 
+    def hand_over_unconfirmed(self, other: PeerLink) -> None:
+        """Sends the one-way messages that the last session may have lost on another link to the same peer."""
+        for kept, message in self._renew_unconfirmed():
+            other._queue_one_way(message, kept.queued_at)
+        self._unconfirmed.clear()
+
     def _resend_unconfirmed(self) -> None:
         """Requeues the one-way messages that the last session may have lost, ahead of queued calls."""
+        for kept, message in reversed(self._renew_unconfirmed()):
+            kept.confirmed_by = self._next_id
+            self._queue.appendleft(message)
+
+    def _renew_unconfirmed(self) -> list[tuple[_UnconfirmedOneWayMessage, _QueuedCall]]:
+        """Drops the one-way messages that are too old to matter, and returns the others with new timeouts."""
         now = self._clock.monotonic()
         while self._unconfirmed and now - self._unconfirmed[0].queued_at > limits.LOCK_LEASE_S:
             self._unconfirmed.popleft()
-        for kept in reversed(self._unconfirmed):
-            kept.confirmed_by = self._next_id
-            late_s = now - kept.queued_at
-            self._queue.appendleft(
-                msgspec.structs.replace(kept.message, expires_at=kept.message.expires_at + late_s)
-            )
+        replace = msgspec.structs.replace
+        return [
+            (kept, replace(kept.message, expires_at=kept.message.expires_at + now - kept.queued_at))
+            for kept in self._unconfirmed
+        ]
 
     def _wake_writer(self) -> None:
         if self._notify_timer is not None:
@@ -254,7 +269,6 @@ class PeerLink:
         return future
 
     async def _reconnect_loop(self) -> None:
-        failures = 0
         while True:
             self.state = LinkState.DIALLING
             self._worked = False
@@ -274,13 +288,13 @@ class PeerLink:
                 # An attempt aborted by `restart_connection_attempt` sent nothing, so its calls stay queued.
                 if self._worked or not self._skip_backoff:
                     self._fail_pending_calls(self._last_error)
+            failures = self.failures = 0 if self._worked else self.failures + 1
             self._on_lost(self, self._last_error)
-            failures = 0 if self._worked else failures + 1
             if self._skip_backoff:
                 self._skip_backoff = False
             elif failures:
                 await self._back_off(
-                    min(BACKOFF_CAP_S, BACKOFF_FIRST_S * 2 ** min(failures - 1, 8))
+                    min(self.backoff_cap_s, BACKOFF_FIRST_S * 2 ** min(failures - 1, 10))
                 )
 
     async def _back_off(self, seconds: float) -> None:
@@ -303,8 +317,11 @@ class PeerLink:
                 future.set_exception(broken)
 
     # ---- one session -----------------------------------------------------------------------------------
+    def _dial(self) -> PeerConnection:
+        return self._wire.dial(self.peer, self.lane)
+
     async def _run_session(self) -> None:
-        connection = self._wire.dial(self.peer, self.lane)
+        connection = self._dial()
         try:
             stream = self._stream = connection.open("frames")
             timeout_s = self.connect_timeout_s

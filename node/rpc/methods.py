@@ -54,3 +54,5 @@ assert LANES.keys() == set(RpcMethod)
 
 # Lanes with a persistent link. Heartbeats use the HeartbeatSender instead.
 LINK_LANES: tuple[Lane, ...] = (Lane.FAST, Lane.LOCK, Lane.BULK, Lane.CONTROL)
+# Lanes that prefer a data port of the peer (node.rpc.data_link).
+DATA_LANES: tuple[Lane, ...] = (Lane.FAST, Lane.BULK)

@@ -23,9 +23,11 @@ from node.errors import HoldfastError, TargetFailed
 from node.runtime.grpc_tls import ServerCredentials, client_credentials
 from node.runtime.tcp_streams import (
     CONNECT_S,
+    PROBE_INTERVAL_S,
     InboundTcpStream,
     OutboundTcpStream,
     TcpConnectionPool,
+    TcpDataConnection,
     TcpStreamListener,
 )
 from node.runtime.tls import CertificateStore
@@ -41,7 +43,6 @@ _unary_handler: Callable[[Any], Any] = grpc.unary_unary_rpc_method_handler
 _streams_handler: Callable[[Any], Any] = grpc.stream_stream_rpc_method_handler
 
 STOP_S = 1.0
-BYTE_LANE_RETRY_S = 30.0  # between attempts to find a peer's TCP listener
 
 _CALL_ERRORS = (grpc.RpcError, asyncio.InvalidStateError, aio.UsageError)
 _CLIENT_ERRORS = (*_CALL_ERRORS, asyncio.CancelledError)
@@ -172,7 +173,7 @@ class GrpcConnection:
             )
         self._calls: dict[str, Any] = {}
         self._open = True
-        self.tcp_pool = TcpConnectionPool(peer.rpartition(":")[0].strip("[]"), certificates)
+        self.tcp_pool = TcpConnectionPool(_parse_host(peer), certificates)
         self._look_at = 0.0
 
     def open(self, kind: str) -> GrpcStream | OutboundTcpStream:
@@ -180,7 +181,7 @@ class GrpcConnection:
             if self.tcp_pool.is_usable:
                 return self.tcp_pool.open(kind)
             if time.monotonic() >= self._look_at:
-                self._look_at = time.monotonic() + BYTE_LANE_RETRY_S
+                self._look_at = time.monotonic() + PROBE_INTERVAL_S
                 self._spawn_task(self.discover_tcp_listener())
         method = self._calls.get(kind)
         if method is None:
@@ -207,13 +208,20 @@ class GrpcConnection:
 
 
 class GrpcTransport:
-    """Opens gRPC connections to peers."""
+    """Opens gRPC connections to peers, and TCP connections to their data ports."""
 
     def __init__(self, certificates: CertificateStore | None = None) -> None:
         self._certificates = certificates
 
     def dial(self, peer: str, lane: str) -> GrpcConnection:
         return GrpcConnection(peer, self._certificates)
+
+    def dial_data_port(self, peer: str, port: int) -> TcpDataConnection:
+        return TcpDataConnection(_parse_host(peer), port, self._certificates)
+
+
+def _parse_host(peer: str) -> str:
+    return peer.rpartition(":")[0].strip("[]")
 
 
 # ---- the listening side -----------------------------------------------------------------------------
@@ -313,9 +321,10 @@ class GrpcServer:
         self._handlers = _GrpcMethodTable(accept, beat, lambda: self.listener.advertised_address)
         self._server: Any = None
         self._address = ("", 0)
+        self.data_port = 0
 
-    async def start(self, host: str, port: int) -> int:
-        """Starts listening and returns the bound port. Raises RuntimeError if the address is unavailable."""
+    async def start(self, host: str, port: int, data_port: int | None = 0) -> int:
+        """Starts listening and returns the bound port. Raises RuntimeError or OSError if a port is unavailable."""
         self._server = aio.server(options=_SERVER_OPTIONS)
         self._server.add_generic_rpc_handlers((self._handlers,))
         name = f"[{host}]" if ":" in host else host
@@ -324,8 +333,9 @@ class GrpcServer:
             bound = int(self._server.add_insecure_port(address))
         else:
             bound = int(self._server.add_secure_port(address, self._proof.build_grpc_credentials()))
-        await self.listener.start(host)
         await self._server.start()
+        if data_port is not None:
+            self.data_port = await self.listener.start(host, data_port)
         self._address = (host, bound)
         return bound
 

@@ -97,11 +97,23 @@ class PeerConnection(Protocol):
         ...
 
 
+class DataConnection(PeerConnection, Protocol):
+    """A connection to a data port, on which each stream needs a TCP connection of its own."""
+
+    def check_usable(self) -> bool:
+        """Returns whether new streams connect promptly. If not, it tests the port from time to time."""
+        ...
+
+
 class PeerTransport(Protocol):
     """The byte transport to peers, on which node.rpc builds authentication, calls and transfers."""
 
     def dial(self, peer: str, lane: str) -> PeerConnection:
         """Returns a new connection for a lane (node.rpc.methods.Lane). Never blocks or raises."""
+        ...
+
+    def dial_data_port(self, peer: str, port: int) -> DataConnection:
+        """Like `dial`, for another port of the peer's host."""
         ...
 
 

@@ -1,9 +1,8 @@
-"""Transfers shard data between nodes over plain TCP, which needs a third to a quarter of gRPC's CPU time.
+"""Carries links and shard data between nodes over plain TCP, which needs a third to a quarter of gRPC's CPU time.
 
-A node listens on an extra port chosen by the system, and peers ask for it over gRPC. If a peer is too old or the
-port is unreachable, for example behind a firewall, data goes over gRPC. No transfer waits for this discovery.
-
-    frame := kind (u8) length (u32, big endian) that many bytes
+Each process of a node listens on a data port. Heartbeats list the ports to use (node.rpc.data_link), and a gRPC
+connection asks for that of the main process. If a peer is too old or the port is unreachable, for example behind a
+firewall, data goes over gRPC. No transfer waits for this discovery.
 
 A connection starts with the listener's random greeting, which identifies it. It then carries streams one at a time:
 the caller sends an OPEN frame, and the connection is reusable once both sides have sent END. A side that fails
@@ -14,23 +13,20 @@ gRPC.
 from __future__ import annotations
 
 import asyncio
-import enum
+import contextlib
 import secrets
 import socket
 import ssl
-import struct
 import weakref
-from collections import deque
 from collections.abc import Awaitable, Callable
-from typing import cast
 
 from node import limits
 from node.errors import HoldfastError, TargetFailed
-from node.runtime.buffers import alloc_uninitialized
-from node.runtime.scheduling import resolve_if_pending
+from node.runtime.tcp_frames import FramedConnection, FrameKind
 from node.runtime.tls import CertificateBundle, CertificateStore
 
 CONNECT_S = 2.0  # if connecting takes longer, later streams use gRPC
+PROBE_INTERVAL_S = 30.0  # between attempts to reach a data port again
 OPENING_S = limits.SLOWEST_PEER_S  # for a new connection to open its first stream
 IDLE_S = 60.0  # the listener closes connections idle for this long
 SPARE_S = 30.0  # callers reuse only younger connections, to avoid racing with that
@@ -39,135 +35,9 @@ ACCEPTED = 4096  # limit for all peers; further connections are closed and use g
 STOP_S = 1.0  # wait for cancelled handlers at shutdown
 ENDING_S = 30.0  # for the caller to read what is still in transit and end the stream
 
-_HEAD = struct.Struct(">BI")
+_CALLS = "frames"  # the kind of stream that carries a link
 _PORT_BYTES = 2
 _GREETING_BYTES = 16
-
-
-class FrameKind(enum.IntEnum):
-    DATA = 0
-    END = 1
-    FAILED = 2  # carries the error
-    OPEN = 3  # carries the stream kind
-
-
-_KINDS = frozenset(map(int, FrameKind))
-
-
-class FramedConnection(asyncio.BufferedProtocol):
-    """Sends and receives frames on one TCP connection. Supports one reader and one writer at a time."""
-
-    def __init__(self, made: Callable[[FramedConnection], None] | None = None) -> None:
-        self.lost = False
-        self.on_lost: Callable[[], None] | None = None  # called if no reader or writer is waiting
-        self.spare_since = 0.0
-        self._made = made
-        self._transport: asyncio.Transport | None = None
-        self._head = memoryview(bytearray(_HEAD.size))
-        self._kind = FrameKind.DATA
-        self._body: bytearray | memoryview | None = None  # None while receiving a header
-        self._room = self._head
-        self._got = 0
-        self._frames: deque[tuple[FrameKind, bytes]] = deque()
-        self._full = self._paused = False
-        self._writer: asyncio.Future[None] | None = None
-        self._reader: asyncio.Future[None] | None = None
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = transport  # type: ignore[assignment]
-        assert self._transport is not None
-        # Pause as soon as any data is buffered. TLS pauses at its limit rather than above it.
-        limit = 0 if transport.get_extra_info("sslcontext") is None else 1
-        self._transport.set_write_buffer_limits(high=limit, low=0)
-        connection = transport.get_extra_info("socket")
-        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        # Otherwise the kernel's buffer for a slow reader grows with the link speed.
-        ahead = limits.PEER_STREAM_AHEAD_BYTES
-        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_WINDOW_CLAMP, ahead)
-        if self._made is not None:
-            self._made(self)
-
-    def connection_lost(self, exc: Exception | None) -> None:
-        self.lost = True
-        waiting = [each for each in (self._reader, self._writer) if each and not each.done()]
-        for each in waiting:
-            each.set_exception(TargetFailed("the connection was lost"))
-        if not waiting and self.on_lost is not None:
-            self.on_lost()
-
-    def abort(self) -> None:
-        self.lost = True
-        if self._transport is not None:
-            self._transport.abort()
-
-    # ---- out -----------------------------------------------------------------------------------------
-    async def send(self, kind: FrameKind, data: bytes | memoryview = b"") -> None:
-        """Sends a frame and returns when the kernel has accepted all of it."""
-        self.send_nowait(kind, data)
-        if self._full:
-            self._writer = asyncio.get_running_loop().create_future()
-            try:
-                await self._writer
-            except BaseException:
-                self.abort()  # the frame may be partly sent
-                raise
-            finally:
-                self._writer = None
-
-    def send_nowait(self, kind: FrameKind, data: bytes | memoryview = b"") -> None:
-        if self.lost or self._transport is None:
-            raise TargetFailed("the connection was lost")
-        self._transport.writelines((_HEAD.pack(kind, len(data)), data))
-
-    def pause_writing(self) -> None:
-        self._full = True
-
-    def resume_writing(self) -> None:
-        self._full = False
-        if self._writer is not None:
-            resolve_if_pending(self._writer)
-
-    # ---- in ------------------------------------------------------------------------------------------
-    async def receive(self) -> tuple[FrameKind, bytes]:
-        while not self._frames:
-            if self.lost or self._transport is None:
-                raise TargetFailed("the connection was lost")
-            self._reader = asyncio.get_running_loop().create_future()
-            try:
-                await self._reader
-            finally:
-                self._reader = None
-        frame = self._frames.popleft()
-        # Resume even without a reader, because a close is detected only by reading.
-        if self._paused and not self._frames and not self.lost and self._transport is not None:
-            self._paused = False
-            self._transport.resume_reading()
-        return frame
-
-    def get_buffer(self, sizehint: int) -> memoryview:
-        return self._room[self._got :]
-
-    def buffer_updated(self, nbytes: int) -> None:
-        self._got += nbytes
-        if self._got < len(self._room):
-            return
-        self._got = 0
-        if self._body is None:
-            kind, length = _HEAD.unpack(self._head)
-            if kind not in _KINDS or length > limits.PEER_MAX_MESSAGE_BYTES:
-                self.abort()
-                return
-            self._kind, self._body = FrameKind(kind), alloc_uninitialized(length)
-            if length:
-                self._room = memoryview(self._body)
-                return
-        self._frames.append((self._kind, cast(bytes, self._body)))  # never modified again
-        self._body, self._room = None, self._head
-        if self._reader is not None and not self._reader.done():
-            self._reader.set_result(None)
-        elif not self._paused and self._transport is not None:
-            self._paused = True  # read at most one frame ahead
-            self._transport.pause_reading()
 
 
 def _payload_or_raise(kind: FrameKind, data: bytes) -> bytes | None:
@@ -226,17 +96,22 @@ class TcpStreamListener:
         self._tasks: set[asyncio.Task[None]] = set()
         self.advertised_address = b""  # the port and greeting, as sent to peers
 
-    async def start(self, host: str) -> None:
-        """Starts listening. If no port is available, peers use gRPC."""
-        family = socket.AF_INET6 if ":" in host else socket.AF_INET
-        dualstack = host == "::" and socket.has_dualstack_ipv6()
+    async def start(self, host: str, port: int = 0) -> int:
+        """Starts listening and returns the bound port, or 0. Raises OSError if a given `port` is unavailable."""
+        # As in gRPC, either wildcard address stands for both IPv4 and IPv6.
+        dualstack = host in ("0.0.0.0", "::") and socket.has_dualstack_ipv6()
+        family = socket.AF_INET6 if dualstack or ":" in host else socket.AF_INET
+        address = ("" if dualstack else host, port)
         try:
-            self._socket = socket.create_server((host, 0), family=family, dualstack_ipv6=dualstack)
+            self._socket = socket.create_server(address, family=family, dualstack_ipv6=dualstack)
         except OSError:
-            return
+            if port:
+                raise
+            return 0  # gRPC accepts more kinds of addresses, and peers then use only that
         await self._start_server(self._socket)
-        port = self._socket.getsockname()[1]
+        port = int(self._socket.getsockname()[1])
         self.advertised_address = port.to_bytes(_PORT_BYTES, "big") + self._greeting
+        return port
 
     async def reload_certificate(self) -> None:
         """Switches to renewed certificates, keeping the port and its connections."""
@@ -294,6 +169,8 @@ class TcpStreamListener:
     async def _serve_stream(self, pipe: FramedConnection, kind: str) -> None:
         stream = InboundTcpStream(pipe)
         pipe.on_lost = stream.abort
+        if kind == _CALLS:
+            pipe.enable_keepalive()
         try:
             await self._accept(kind, stream)
         except HoldfastError as error:
@@ -379,16 +256,41 @@ class TcpConnectionPool:
                     lambda: pipe, self._host, port, ssl=context
                 )
                 _, greeting = await pipe.receive()
+            self._greeting = self._greeting or greeting
             if greeting != self._greeting:
                 raise TargetFailed(f"{self._host}:{port} is not the expected peer")
         except (OSError, TimeoutError) as error:
             pipe.abort()
-            raise TargetFailed(f"{self._host}:{port}: {error or 'timed out'}") from error
+            raise TargetFailed(f"{self._host}:{port}: {str(error) or 'timed out'}") from error
         except BaseException:
             pipe.abort()
             raise
         self._pipes.add(pipe)
         return pipe
+
+
+class TcpDataConnection(TcpConnectionPool):
+    """Implements DataConnection. The handshake on its first stream identifies the listener."""
+
+    def __init__(self, host: str, port: int, certificates: CertificateStore | None = None) -> None:
+        super().__init__(host, certificates)
+        self._port = self._data_port = port
+        self._probe: asyncio.Task[None] | None = None
+
+    def check_usable(self) -> bool:
+        if not self.is_usable and (self._probe is None or self._probe.done()):
+            self._probe = asyncio.get_running_loop().create_task(self._probe_port())
+        return self.is_usable
+
+    def close(self) -> None:
+        if self._probe is not None:
+            self._probe.cancel()
+        super().close()
+
+    async def _probe_port(self) -> None:
+        with contextlib.suppress(TargetFailed):
+            await self.probe_listener(self._data_port.to_bytes(_PORT_BYTES, "big") + self._greeting)
+        await asyncio.sleep(PROBE_INTERVAL_S)
 
 
 class OutboundTcpStream:
@@ -409,6 +311,8 @@ class OutboundTcpStream:
                 self._pipe.abort()
             else:
                 self._pipe.send_nowait(FrameKind.OPEN, self._kind.encode())
+                if self._kind == _CALLS:
+                    self._pipe.enable_keepalive()
         await self._require_connection().send(FrameKind.DATA, message)
 
     async def receive(self) -> bytes | None:

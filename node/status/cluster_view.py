@@ -179,7 +179,7 @@ class ClusterAdminService:
         )
 
     def list_locks(self, after: str | None = None) -> tuple[models.Lock, ...]:
-        table, now = self._require_engine().locks.table, self._node.clock.monotonic()
+        table, now = self._require_engine().locks.collect_table(), self._node.clock.monotonic()
         found = (
             table.snapshot(now, limit=ADMIN_PAGE)
             if after is None
@@ -198,7 +198,7 @@ class ClusterAdminService:
 
     async def force_release_lock(self, resource: str, *, deadline: float) -> bool:
         locks, membership = self._require_engine().locks, self._node.membership
-        held = locks.table.list_by_name(self._node.clock.monotonic(), resource, limit=1)
+        held = locks.collect_table().list_by_name(self._node.clock.monotonic(), resource, limit=1)
         if not held or held[0].resource != resource:
             return False
         await locks.handle_request(ForceRelease(resource))

@@ -36,6 +36,9 @@ class NoLinks:
     def on_peer_online(self, peer: str) -> None:
         self.log.append(("returned", peer))
 
+    def set_data_ports(self, peer, ports):
+        pass
+
     def reconnect_and_probe(self, peer: str) -> None:
         pass
 

@@ -21,6 +21,7 @@ from erasure.geometry import Geometry, default_parity, group_drives
 from node.app.engine import NodeEngine
 from node.buckets.event_feed import EventFeed, EventFilter
 from node.buckets.event_listeners import EventListeners
+from node.cluster.lock_server import LockServer
 from node.cluster.membership import PeerStatus
 from node.cluster.pools import LEVEL
 from node.cluster.topology import DriveSlot, ErasureSet, Topology
@@ -424,8 +425,8 @@ class FakeNode:
         self.machine: Any = SimpleNamespace(
             post=lambda url, data, _authorization: world.post(name, url, data),
             request=world.request,
-            utilization=lambda: 1.0,
         )
+        self.measure_utilization = lambda: 1.0
         self.number, self.epochs = 0, EpochCache()
         self.notify_bucket_change = self.notify_identity_change = None
         self.oldest_worker_topology_revisions = lambda: (1 << 62, 1 << 62)
@@ -450,6 +451,9 @@ class FakeNode:
         paths = [f"/{name}/disk{i + 1}" for i in range(len(self.drives))]
         self.gate = DriveDispatcher(
             list(zip(paths, self.drives, strict=True)), self.guard, self.clock, self.metrics
+        )
+        self.build_lock_server = lambda topology: LockServer(
+            name, topology.lock_servers, incarnation, self.clock, self.membership, self.peers
         )
         self.engine = NodeEngine(self, world.topology(name), _KEKS)  # type: ignore[arg-type]
         self.engine.replicator.may_copy = _allow_replication  # this cluster has no IAM roles

@@ -40,6 +40,12 @@ class Host:
     proc: SimProcess | None = None
     accept: Accept | None = None
     beat: Beat | None = None
+    data_ports: dict[int, tuple[SimProcess, Accept]] = field(default_factory=dict)
+    last_port: int = 40_000
+
+    def find_listener(self, port: int) -> tuple[SimProcess | None, Accept | None]:
+        """Port 0 is the peer port."""
+        return self.data_ports.get(port, (None, None)) if port else (self.proc, self.accept)
 
 
 class Network:
@@ -113,10 +119,10 @@ class Connection:
     """Implements both ends of `node.runtime.interfaces.PeerConnection`."""
 
     def __init__(
-        self, network: Network, caller: SimProcess, source: str, target: str, lane: str
+        self, network: Network, caller: SimProcess, source: str, target: str, port: int
     ) -> None:
         self.network, self.caller = network, caller
-        self.source, self.target, self.lane = source, target, lane
+        self.source, self.target, self.port = source, target, port
         self.callee: SimProcess | None = None  # known when the first message has arrived
         self.open_ = True
         self.streams: list[tuple[Stream, Stream]] = []
@@ -146,6 +152,9 @@ class Connection:
                 ours.abort()
             self.open_ = False
             self.network.forget(self)
+
+    def check_usable(self) -> bool:
+        return True
 
     def transmit(self, forward: bool, size: int, arrive: Callable[[], None]) -> None:
         """Calls `arrive` in the process at the other end, in order, unless that process has ended."""
@@ -191,10 +200,11 @@ class Connection:
             self._backlog[forward].append(arrive)  # retransmitted until the host responds
             return
         if forward and self.callee is None:
-            if host.proc is None or not host.proc.alive:
+            proc, _ = host.find_listener(self.port)
+            if proc is None or not proc.alive:
                 self._refused("connection refused")
                 return
-            self.callee = host.proc
+            self.callee = proc
         receiver = self.callee if forward else self.caller
         assert receiver is not None
         if not receiver.alive:
@@ -371,7 +381,7 @@ class Stream:
     def _serve(self) -> None:
         connection = self._connection
         host = connection.network.hosts[connection.target]
-        accept = host.accept
+        _, accept = host.find_listener(connection.port)
         if accept is None:
             self.transmit("failed", b"UNAVAILABLE")
             return
@@ -398,7 +408,28 @@ class SimWire:
         self._network, self._life, self._name = network, proc, name
 
     def dial(self, peer: str, lane: str) -> Connection:
-        return Connection(self._network, self._life, self._name, peer, str(lane))
+        return Connection(self._network, self._life, self._name, peer, 0)
+
+    def dial_data_port(self, peer: str, port: int) -> Connection:
+        return Connection(self._network, self._life, self._name, peer, port)
+
+
+class SimDataServer:
+    """Implements `node.app.machine.DataListener`."""
+
+    def __init__(self, network: Network, proc: SimProcess, name: str, accept: Accept) -> None:
+        self._host, self._listener, self._port = network.hosts[name], (proc, accept), 0
+
+    async def start(self, _host: str, port: int) -> int:
+        host = self._host
+        host.last_port += 1
+        self._port = port or host.last_port
+        host.data_ports = {at: each for at, each in host.data_ports.items() if each[0].alive}
+        host.data_ports[self._port] = self._listener
+        return self._port
+
+    async def stop(self) -> None:
+        self._host.data_ports.pop(self._port, None)
 
 
 class SimPeerServer:
@@ -409,12 +440,17 @@ class SimPeerServer:
     ) -> None:
         self._host = network.hosts[name]
         self._life, self._accept, self._beat = proc, accept, beat
+        self._data_server = SimDataServer(network, proc, name, accept)
+        self.data_port = 0
 
-    async def start(self, _host: str, port: int) -> int:
+    async def start(self, host: str, port: int, data_port: int | None) -> int:
+        if data_port is not None:
+            self.data_port = await self._data_server.start(host, data_port)
         self._host.proc, self._host.accept, self._host.beat = self._life, self._accept, self._beat
         return port
 
     async def stop(self, _grace_s: float = 0.0) -> None:
+        await self._data_server.stop()
         if self._host.proc is self._life:
             self._host.proc = self._host.accept = self._host.beat = None
 

@@ -12,13 +12,15 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
-from node.app.worker import S3Worker
+from node.app.worker import Worker
 from node.app.workers import messages
+from node.app.workers.shared_tables import SharedTables
 from node.errors import HoldfastError, TargetFailed
 from node.rpc.errors import decode_error, encode_error
 from node.runtime.arena import Arena
 from tests.sim.drive import Answered, SimDriveProcess, SimDriveService, resolve_future
 from tests.sim.loop import SimProcess
+from tests.sim.wire import Network
 
 if TYPE_CHECKING:
     from tests.sim.world import SimMachine, SimulatedCluster
@@ -150,8 +152,8 @@ class SimSharedDrive(SimDriveService):
 class SimWorkerHandle:
     """Implements `node.app.workers.launcher.WorkerHandle`."""
 
-    def __init__(self, line: SimChannel, proc: SimProcess) -> None:
-        self.channel, self.proc = line, proc
+    def __init__(self, line: SimChannel, proc: SimProcess, network: Network) -> None:
+        self.channel, self.proc, self._network = line, proc, network
 
     def kill(self, _pid: int) -> None:
         self.proc.end()
@@ -159,6 +161,7 @@ class SimWorkerHandle:
 
     def close(self) -> None:
         self.proc.end()
+        self._network.process_ended(self.proc)
 
 
 class SimWorkerEnvironment:
@@ -183,18 +186,22 @@ class SimWorkerEnvironment:
         pass
 
     async def spawn(
-        self, start: messages.WorkerStartMessage, handlers: Mapping[int, Any]
+        self, start: messages.WorkerStartMessage, handlers: Mapping[int, Any], tables: SharedTables
     ) -> SimWorkerHandle:
         box = self._box
         proc = SimProcess(f"{box.name}/{start.index}")
         self._world.processes.append(proc)
         here = SimChannel(self._life, handlers)
         box.workers[proc] = here
-        proc.after(_FORK_S, lambda: proc.spawn(self._work(proc, start, here), "worker"))
-        return SimWorkerHandle(here, proc)
+        proc.after(_FORK_S, lambda: proc.spawn(self._work(proc, start, here, tables), "worker"))
+        return SimWorkerHandle(here, proc, self._world.network)
 
     async def _work(
-        self, proc: SimProcess, start: messages.WorkerStartMessage, there: SimChannel
+        self,
+        proc: SimProcess,
+        start: messages.WorkerStartMessage,
+        there: SimChannel,
+        tables: SharedTables,
     ) -> None:
         world, box = self._world, self._box
         arena = Arena(start.arena_bytes, owner=start.number)
@@ -212,7 +219,7 @@ class SimWorkerEnvironment:
             there.link(here)
             return here
 
-        worker = S3Worker(world.settings(box), machine, start, connect, 0)
+        worker = Worker(world.settings(box), machine, start, tables, connect, 0)
         await worker.start()
         ends = [
             worker.wait_for_main_process_exit(),

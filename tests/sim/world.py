@@ -47,7 +47,7 @@ from tests.fakes.virtual_time import SeededRng
 from tests.sim.client import Client
 from tests.sim.drive import SimDrive, SimDriveProcess, SimDrives, patch_storage_engine
 from tests.sim.loop import SimLoop, SimProcess, current_process, run
-from tests.sim.wire import Network, SimHeartbeatSender, SimPeerServer, SimWire
+from tests.sim.wire import Network, SimDataServer, SimHeartbeatSender, SimPeerServer, SimWire
 from tests.sim.workers import SimChannel, SimWorkerEnvironment
 
 T = TypeVar("T")
@@ -393,6 +393,7 @@ class SimulatedCluster:
             peer_server=lambda accept, beat: SimPeerServer(
                 self.network, proc, box.name, accept, beat
             ),
+            data_server=partial(SimDataServer, self.network, proc, box.name),
             web_server=lambda app, _host, port: SimWeb(box, proc, app, port),
             may_be_taken=lambda _path: True,
         )

@@ -173,6 +173,9 @@ class Links:
     def on_peer_online(self, peer: str) -> None:
         self.log.append(f"returned {peer}")
 
+    def set_data_ports(self, peer, ports):
+        pass
+
     def reconnect_and_probe(self, peer: str) -> None:
         self.kicks += 1
 

@@ -21,10 +21,7 @@ def drive(state: DriveState) -> LocalDriveStatus:
 
 
 def node(**parts: Any) -> Node:
-    inbound = SimpleNamespace(
-        disconnect_peer=lambda peer: None, close_stale_sessions=lambda peer: None
-    )
-    return cast(Node, SimpleNamespace(log=get_logger("test"), inbound=inbound, **parts))
+    return cast(Node, SimpleNamespace(log=get_logger("test"), **parts))
 
 
 def test_unformatted_drives_are_not_logged_before_bootstrap() -> None:

@@ -9,14 +9,13 @@ import threading
 
 import pytest
 
-from node.app.workers import messages
 from node.app.workers.fork_server import ForkServer
 from node.app.workers.ipc_channel import Response, SocketChannel
 from node.app.workers.lock_owners import first_lock_owner_id, process_number_of_lock_owner
 from node.app.workers.messages import MessageType
 from node.app.workers.relayed_streams import RelayedStreams
 from node.app.workers.request_relay import RequestRelay, handle_relayed_request
-from node.app.workers.shared_epoch_cache import SharedEpochCache
+from node.app.workers.shared_writes import SharedRecentWrites
 from node.config import cgroup_limits, workers
 from node.config.settings import load_settings
 from node.errors import NoSuchBucket, TargetFailed
@@ -25,6 +24,8 @@ from node.http.asgi import Message, Receive, Scope, Send
 from node.limits import MIB, MIN_MEMORY_BYTES, WORKER_BYTES
 from node.observe.metrics import Metrics
 from node.observe.worker_metrics import MetricsMerger, MetricsReporter
+from node.quorum.epoch_cache import EpochCache
+from node.runtime.shared_memory import SharedMemory
 
 LONG_S = 20.0
 
@@ -160,14 +161,24 @@ async def test_relay_preserves_request_and_response() -> None:
     assert sent[0]["status"] == 503
 
 
-def test_written_epochs_are_forwarded_once() -> None:
-    own, worker = SharedEpochCache(forward_observed=True), SharedEpochCache(forward_observed=False)
-    worker.record_own_write(0, b"k", b"e" * 24, is_object=True)
-    worker.record_commit_notification(0, b"other", b"e" * 24, is_object=True)
-    written = messages.decode_written(messages.encode(worker.pop_epoch_updates()))
-    assert written == ((0, b"k", b"e" * 24, True),) and worker.pop_epoch_updates() == ()
-    own.record_commit_notification(0, b"k", b"e" * 24, is_object=True)
-    assert own.pop_epoch_updates() == written
+def test_processes_share_recent_writes_and_ignore_torn_or_foreign_entries() -> None:
+    writes = SharedRecentWrites.create(1)
+    other_view = SharedRecentWrites(SharedMemory(os.dup(writes.memory.descriptor)))
+    one, other, epoch = EpochCache(writes), EpochCache(other_view), b"e" * 24
+
+    def predict(set_index=0, key=b"k"):
+        return other.predict_latest_epoch(set_index, "bucket", key).base
+
+    one.record_commit_notification(0, b"k", epoch, is_object=True)
+    one.record_commit_notification(0, b"k", b"d" * 24, is_object=False)
+    assert predict() == epoch and other.last_write_was_object(0, b"k")
+    assert predict(key=b"other") == predict(set_index=1) == bytes(24)
+    for at in range(len(writes.memory.data)):
+        writes.memory.data[at] ^= 1
+        assert predict() == bytes(24)
+        writes.memory.data[at] ^= 1
+    one.invalidate(0, b"k")
+    assert predict() == bytes(24)
 
 
 def test_lock_owner_ids_identify_their_process() -> None:

@@ -12,6 +12,7 @@ from node.app.builders.data_path import DataPath
 from node.app.node_components import NodeComponents
 from node.buckets.repair_pause import RepairPauseFlag
 from node.cluster.pools import PoolManager
+from node.drives.dispatcher import QUEUED_DRIVE_S
 from node.errors import ClientError
 from node.jobs.client_load import ClientLoad
 from node.jobs.controls import JobControls
@@ -29,15 +30,14 @@ from node.repair.redundancy_scan import RedundancyScanner
 from node.repair.rollback_recovery import RollbackRecovery
 
 _TOPOLOGY_LOCK = "cluster/shape"
-_QUEUED_DRIVE_S = 0.02  # a drive whose operations wait this long has a queue
 
 
 def build_scheduler(node: NodeComponents, path: DataPath, pause: RepairPauseFlag) -> JobScheduler:
     def measure_utilization() -> float:
         # The kernel's statistics show neither network drives nor a throttled device.
-        waiting = [delay_s > _QUEUED_DRIVE_S for delay_s in node.gate.drive_delays_s()]
+        waiting = [delay_s > QUEUED_DRIVE_S for delay_s in node.gate.drive_delays_s()]
         is_saturated = 2 * sum(waiting) > len(waiting) or path.cluster.backpressure.is_saturated
-        return max(node.machine.utilization(), float(is_saturated))
+        return max(node.measure_utilization(), float(is_saturated))
 
     clients = ClientLoad(node.clock, node.membership, node.count_requests, measure_utilization)
     controls = JobControls(path.documents, pause)

@@ -13,6 +13,7 @@ from typing import Protocol
 from node.app.workers import messages
 from node.app.workers.fork_server import ForkServer
 from node.app.workers.ipc_channel import MessageChannel, Response, SocketChannel
+from node.app.workers.shared_tables import SharedTables
 from node.errors import CannotListen
 from node.http.server import open_listener
 from node.runtime.arena import create_shared_memory
@@ -43,7 +44,9 @@ class WorkerLauncher(Protocol):
         """Raises CannotListen if another program uses the port."""
         ...
 
-    async def spawn(self, start: messages.WorkerStartMessage, handlers: Handlers) -> WorkerHandle:
+    async def spawn(
+        self, start: messages.WorkerStartMessage, handlers: Handlers, tables: SharedTables
+    ) -> WorkerHandle:
         """Starts a worker. Raises ConnectionError for a permanent failure, and another OSError otherwise."""
         ...
 
@@ -121,7 +124,9 @@ class ForkingLauncher:
         for listener in self._listeners.values():
             listener.close()
 
-    async def spawn(self, start: messages.WorkerStartMessage, handlers: Handlers) -> WorkerProcess:
+    async def spawn(
+        self, start: messages.WorkerStartMessage, handlers: Handlers, tables: SharedTables
+    ) -> WorkerProcess:
         ours, theirs = socket.socketpair()
         with theirs, contextlib.ExitStack() as on_error:
             channel = await SocketChannel.from_socket(ours, handlers)
@@ -129,7 +134,7 @@ class ForkingLauncher:
             process = WorkerProcess(start, channel)
             on_error.callback(process.close)
             given = (theirs, process.theirs, self._listeners[start.index])
-            descriptors = (*(each.fileno() for each in given), process.arena)
+            descriptors = (*(each.fileno() for each in given), process.arena, *tables.descriptors)
             self._fork_server.fork_worker(messages.encode(start), descriptors)
             process.theirs.close()
             for index, drive in enumerate(self._drives):

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import enum
+from collections.abc import Callable
 
 import msgspec
 
+from node.drives.drive_load import DriveLoad
 from node.guard.targets import RequestCounts
 from node.jobs.scheduler import SchedulerState
 from node.observe.ring_buffers import TracedRequest
@@ -23,7 +25,8 @@ class MessageType(enum.IntEnum):
     RELAY_READ = 12  # the id of a streamed response; the response is its next RelayedResponse
     RELAY_CLOSE = 13  # the id of a streamed response whose client has disconnected
     REPORT = 3
-    WROTE = 4  # Written: epochs of keys
+    DRIVE_LOAD = 4  # a DriveLoad, or None when the delays have ended
+    DRIVE_FAILED = 14  # the id of a drive that the main process should check
     AUDIT = 10  # a line of the audit log
     EVENT = 20  # a LiveEvent for the node's event feed
     EVENT_FEED = 21  # a listener's call to that feed
@@ -48,17 +51,12 @@ class WorkerStartMessage(msgspec.Struct, array_like=True, frozen=True):
     listen_early: bool  # the node is still waiting for its cluster
 
 
-EpochUpdates = tuple[
-    tuple[int, bytes, bytes, bool], ...
-]  # set, key, epoch, whether it is an object
-
-
 class NodeStateUpdate(msgspec.Struct, array_like=True, frozen=True):
     """The node's state, which the main process sends to each worker ten times a second."""
 
     heartbeats: tuple[tuple[str, bytes, float], ...]  # (peer if a response, else "", data, rtt_s)
     identity: int  # version of the node's identities
-    written: EpochUpdates
+    drive_load: DriveLoad | None
     audit_full: bool
     jobs: SchedulerState | None
     trace_details_until: float = 0.0  # on the monotonic clock, which the processes share
@@ -78,6 +76,9 @@ class WorkerReport(msgspec.Struct, array_like=True, frozen=True):
 
     pid: int
     serving: bool
+    data_port: int  # 0 unless it serves peers
+    traffic_at: dict[str, float]  # when peers last sent it something
+    utilization: float
     counts: RequestCounts
     revision: int  # of the cluster's format
     view: int
@@ -120,4 +121,6 @@ decode_format_update = msgspec.msgpack.Decoder(ClusterFormatUpdate).decode
 decode_report = msgspec.msgpack.Decoder(WorkerReport).decode
 decode_relayed = msgspec.msgpack.Decoder(RelayedRequest).decode
 decode_response = msgspec.msgpack.Decoder(RelayedResponse).decode
-decode_written = msgspec.msgpack.Decoder(EpochUpdates).decode
+decode_drive_load: Callable[[bytes], DriveLoad | None] = msgspec.msgpack.Decoder(
+    DriveLoad | None
+).decode

@@ -1,9 +1,9 @@
 """Starts a node's workers, exchanges state with them, and replaces those that exit (docs/decisions/0027).
 
-The main process runs the drive processes, heartbeats, lock server, jobs, console and peer port. Workers serve S3
-clients. Each has its own listening socket on the shared port, which the main process keeps open, so connections
-wait while a worker is replaced. Workers receive every heartbeat. Their reports give the main process the oldest
-placement in use, request counts, metrics and logs.
+The main process runs the drive processes, heartbeats, lock table, jobs, console and peer port. Workers serve S3
+clients and the peers' commits, reads and shard streams. Each has its own listening socket on the shared S3 port, which
+the main process keeps open, so connections wait while a worker is replaced. Workers receive every heartbeat. Their
+reports give the main process their data ports, the oldest placement in use, request counts, metrics and logs.
 
 A worker is killed if it is unresponsive for WORKER_TIMEOUT_S or does not confirm a bucket change in time. Both limits
 grow while the machine is starved, when a replacement would be no faster.
@@ -22,25 +22,27 @@ from node.app.audit import AuditSink
 from node.app.machine import App
 from node.app.workers import messages as ipc
 from node.app.workers.ipc_channel import MessageChannel, Response
-from node.app.workers.launcher import WorkerHandle, WorkerLauncher
+from node.app.workers.launcher import WorkerLauncher
 from node.app.workers.lock_owners import process_number_of_lock_owner
 from node.app.workers.messages import MessageType
 from node.app.workers.relayed_streams import RelayedStreams
 from node.app.workers.request_relay import handle_relayed_request
-from node.app.workers.shared_epoch_cache import SharedEpochCache
+from node.app.workers.shared_tables import SharedTables
+from node.app.workers.worker_slot import NO_REVISION, WorkerSlot
 from node.buckets.event_feed import EventFeed, decode_event
 from node.buckets.registry import BucketRegistry
-from node.cluster.delay_history import DelayHistory, compute_timeout_extension_s
+from node.cluster.delay_history import compute_timeout_extension_s
+from node.drives.drive_load import DriveLoad, merge_drive_loads
 from node.drives.format_file import DriveFormat, encode_format
 from node.drives.startup_classification import DriveClassification
 from node.errors import HoldfastError, TargetDown
 from node.guard.targets import RequestCounts
 from node.identity.replica import VERSION_NAME
-from node.jobs.scheduler import SchedulerState
 from node.limits import (
     BUCKET_NOTIFY_TIMEOUT_S,
     LOCK_ATTEMPT_S,
     LOCK_TABLE_ENTRIES,
+    SUSPECT_AFTER_S,
     WORKER_TIMEOUT_S,
 )
 from node.objects import capacity
@@ -58,7 +60,6 @@ from node.storage_engine.worker_handoff import MAX_CALLERS
 WORKER_TICK_S = 0.1  # between state updates to the workers
 RESTART_BACKOFF_S = 0.1  # before an exited worker is replaced
 MAX_RESTART_BACKOFF_S = 10.0  # if workers keep exiting
-NO_REVISION = 1 << 62  # newer than every revision; used when there are no workers
 _STALL_S = 1.0  # a tick this late means that this process was stalled
 _LONG_BACKOFF_S = 1.0  # longer than clients should wait for a replacement
 _NOTIFY_TIMEOUT_S = BUCKET_NOTIFY_TIMEOUT_S - 1.0
@@ -83,34 +84,6 @@ class NodeForSupervisor(interfaces.NodeStatusSource, Protocol):
     def engine(self) -> EngineForSupervisor | None: ...
 
 
-class WorkerSlot:
-    """Tracks one of the node's workers across restarts of its process."""
-
-    def __init__(self, index: int) -> None:
-        self.index = index
-        self.number = 0
-        self.is_early = False  # the worker listens before it is ready
-        self.process: WorkerHandle | None = None
-        self.last_seen_at = 0.0
-        self.delays = DelayHistory()  # of its reports
-        self.report: ipc.WorkerReport | None = None
-        # The format, view and placement revisions that the worker uses until its first report.
-        self.initial_revisions = (NO_REVISION, NO_REVISION, NO_REVISION)
-
-    def reset_for_new_worker(self, number: int, *, is_early: bool) -> None:
-        self.number, self.is_early, self.report = number, is_early, None
-
-    @property
-    def is_serving(self) -> bool:
-        return self.process is not None and self.report is not None and self.report.serving
-
-    def kill(self) -> None:
-        if self.process is not None and self.report is not None:
-            self.process.kill(self.report.pid)
-        elif self.process is not None:
-            self.process.channel.close()  # the worker exits when its channel closes
-
-
 class WorkerSupervisor:
     """Manages the workers from the main process. `arena_bytes` is the size of each worker's shared I/O memory."""
 
@@ -118,7 +91,8 @@ class WorkerSupervisor:
         self, node: NodeForSupervisor, environment: WorkerLauncher, arena_bytes: int
     ) -> None:
         self._node = node
-        self.epochs = SharedEpochCache(forward_observed=True)
+        self.tables = SharedTables.create(node.settings.workers)
+        self._drive_load: DriveLoad | None = None
         self._environment = environment
         self._arena_bytes = arena_bytes
         self._clock = node.clock
@@ -191,7 +165,9 @@ class WorkerSupervisor:
         metric_receiver = MetricsMerger(self._node.metrics)
         try:
             handlers = self._build_message_handlers(slot, metric_receiver)
-            slot.process = await self._environment.spawn(self._build_start_message(slot), handlers)
+            slot.process = await self._environment.spawn(
+                self._build_start_message(slot), handlers, self.tables
+            )
             slot.last_seen_at = self._clock.monotonic()
             slot.initial_revisions = self._main_process_topology_revisions()
             self._send_initial_state(slot.process.channel)
@@ -224,16 +200,7 @@ class WorkerSupervisor:
         """Sends the current state, so that a new worker need not wait for the next updates."""
         alive = self._node.membership.online_peers()
         heartbeats = tuple(beat for peer, beat in self._newest.items() if peer in alive)
-        update = ipc.NodeStateUpdate(
-            heartbeats,
-            self._identity_version(),
-            (),
-            self._is_audit_log_full(),
-            self._build_job_state(),
-            self._node.trace.detailed_until,
-            self._read_capacity_fields(),
-        )
-        line.notify(MessageType.STATE, ipc.encode(update))
+        line.notify(MessageType.STATE, self._encode_state(heartbeats))
         if self._event_filters:
             line.notify(MessageType.EVENT_FILTERS, self._event_filters)
         if self._format:
@@ -245,7 +212,7 @@ class WorkerSupervisor:
         if engine is None or self._stopping:
             return
         held: dict[Owner, list[str]] = {}
-        for entry in engine.locks.table.snapshot(now, limit=LOCK_TABLE_ENTRIES):
+        for entry in engine.locks.collect_table().snapshot(now, limit=LOCK_TABLE_ENTRIES):
             owner = entry.owner
             if (
                 owner.node == engine.topology.me
@@ -278,18 +245,24 @@ class WorkerSupervisor:
     def _worker_channels(self) -> list[MessageChannel]:
         return [slot.process.channel for slot in self._slots if slot.process is not None]
 
-    def _identity_version(self) -> int:
-        return self._node.membership.local_heartbeat_value(VERSION_NAME)
+    def _encode_state(self, heartbeats: tuple[tuple[str, bytes, float], ...]) -> bytes:
+        node, read_value = self._node, self._node.membership.local_heartbeat_value
+        update = ipc.NodeStateUpdate(
+            heartbeats=heartbeats,
+            identity=read_value(VERSION_NAME),
+            drive_load=self._drive_load,
+            audit_full=node.audit is not None and node.audit.is_full,
+            jobs=None if node.engine is None else node.engine.scheduler.build_state(),
+            trace_details_until=node.trace.detailed_until,
+            capacity={name: read_value(name) for name in capacity.FIELDS},
+        )
+        return ipc.encode(update)
 
-    def _is_audit_log_full(self) -> bool:
-        return self._node.audit is not None and self._node.audit.is_full
-
-    def _read_capacity_fields(self) -> dict[str, int]:
-        return {name: self._node.membership.local_heartbeat_value(name) for name in capacity.FIELDS}
-
-    def _build_job_state(self) -> SchedulerState | None:
-        engine = self._node.engine
-        return None if engine is None else engine.scheduler.build_state()
+    def _share_drive_load(self) -> None:
+        drives = self._node.gate
+        of_workers = merge_drive_loads(s.drive_load for s in self._slots if s.process is not None)
+        drives.set_shared_load(of_workers)
+        self._drive_load = merge_drive_loads((of_workers, drives.measure_own_load()))
 
     async def run_range_call(self, range_id: int, payload: bytes) -> bytes:
         """Passes a call for a job's key range to the worker that its id selects."""
@@ -305,17 +278,8 @@ class WorkerSupervisor:
             due = self._clock.monotonic() + pause_s
             await self._clock.sleep(pause_s)
             heartbeats, self._heartbeats = tuple(self._heartbeats), []
-            version, epochs = self._identity_version(), self.epochs.pop_epoch_updates()
-            update = ipc.NodeStateUpdate(
-                heartbeats,
-                version,
-                epochs,
-                self._is_audit_log_full(),
-                self._build_job_state(),
-                self._node.trace.detailed_until,
-                self._read_capacity_fields(),
-            )
-            encoded = ipc.encode(update)
+            self._share_drive_load()
+            encoded = self._encode_state(heartbeats)
             for line in self._worker_channels():
                 line.notify(MessageType.STATE, encoded)
             now = self._clock.monotonic()
@@ -328,6 +292,16 @@ class WorkerSupervisor:
                 ):
                     self._log.warning("worker unresponsive; killing it", worker=slot.index)
                     slot.kill()
+            self._node.membership.data_ports = tuple(map(self._find_data_port, self._slots))
+
+    def _find_data_port(self, slot: WorkerSlot) -> int:
+        """Returns the port that peers may use, or 0. They leave a hung worker well before it is killed."""
+        if slot.process is None or slot.report is None or self._stopping:
+            return 0
+        late_s = self._clock.monotonic() - slot.last_seen_at - SUSPECT_AFTER_S
+        return (
+            0 if late_s > 0 and late_s > self._compute_extension_s(slot) else slot.report.data_port
+        )
 
     def _compute_extension_s(self, slot: WorkerSlot) -> float:
         delay_s = slot.delays.estimate_delay_s(self._clock.monotonic())
@@ -400,7 +374,8 @@ class WorkerSupervisor:
             MessageType.RELAY_READ: streams.read,
             MessageType.RELAY_CLOSE: streams.close,
             MessageType.REPORT: partial(self._on_worker_report, slot, metric_receiver),
-            MessageType.WROTE: self._on_epoch_updates,
+            MessageType.DRIVE_LOAD: slot.record_drive_load,
+            MessageType.DRIVE_FAILED: self._on_drive_failure,
             MessageType.BUCKET: self._on_bucket_change,
             MessageType.AUDIT: self._on_audit_record,
             MessageType.EVENT: self._on_live_event,
@@ -424,9 +399,8 @@ class WorkerSupervisor:
 
         return later()
 
-    def _on_epoch_updates(self, payload: bytes) -> bytes:
-        for set_index, key, epoch, is_object in ipc.decode_written(payload):
-            self.epochs.record_commit_notification(set_index, key, epoch, is_object=is_object)
+    def _on_drive_failure(self, drive_id: bytes) -> bytes:
+        self._node.gate.check_health_now(drive_id)
         return b""
 
     def _on_live_event(self, payload: bytes) -> bytes:
@@ -455,6 +429,7 @@ class WorkerSupervisor:
             slot.delays.record_delay(now, now - slot.last_seen_at - ipc.REPORT_INTERVAL_S)
         slot.last_seen_at, slot.report = now, report
         slot.is_early &= not report.serving
+        self._node.membership.record_worker_traffic(report.traffic_at)
         metric_receiver.merge_report(report.share)
         for line in report.lines:
             recent.add(line)
@@ -477,6 +452,9 @@ class WorkerSupervisor:
     def count_requests(self) -> RequestCounts:
         reports = self._reports_of_running_workers()
         return RequestCounts.add_up(self._exited, *(report.counts for report in reports))
+
+    def highest_utilization(self) -> float:
+        return max((each.utilization for each in self._reports_of_running_workers()), default=0.0)
 
     def _reports_of_running_workers(self) -> list[ipc.WorkerReport]:
         return [slot.report for slot in self._slots if slot.process is not None and slot.report]

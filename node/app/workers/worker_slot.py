@@ -1,0 +1,44 @@
+"""Holds what the main process knows about each of its workers."""
+
+from __future__ import annotations
+
+from node.app.workers import messages as ipc
+from node.app.workers.launcher import WorkerHandle
+from node.cluster.delay_history import DelayHistory
+from node.drives.drive_load import DriveLoad
+
+NO_REVISION = 1 << 62  # newer than every revision; used when there are no workers
+
+
+class WorkerSlot:
+    """Tracks one of the node's workers across restarts of its process."""
+
+    def __init__(self, index: int) -> None:
+        self.index = index
+        self.number = 0
+        self.is_early = False  # the worker listens before it is ready
+        self.process: WorkerHandle | None = None
+        self.last_seen_at = 0.0
+        self.delays = DelayHistory()  # of its reports
+        self.report: ipc.WorkerReport | None = None
+        self.drive_load: DriveLoad | None = None
+        # The format, view and placement revisions that the worker uses until its first report.
+        self.initial_revisions = (NO_REVISION, NO_REVISION, NO_REVISION)
+
+    def reset_for_new_worker(self, number: int, *, is_early: bool) -> None:
+        self.number, self.is_early, self.report = number, is_early, None
+        self.drive_load = None
+
+    def record_drive_load(self, payload: bytes) -> bytes:
+        self.drive_load = ipc.decode_drive_load(payload)
+        return b""
+
+    @property
+    def is_serving(self) -> bool:
+        return self.process is not None and self.report is not None and self.report.serving
+
+    def kill(self) -> None:
+        if self.process is not None and self.report is not None:
+            self.process.kill(self.report.pid)
+        elif self.process is not None:
+            self.process.channel.close()  # the worker exits when its channel closes
