@@ -106,6 +106,7 @@ GROUP_LOCK_S = 2.0  # wait for a batch's locks before the batch is split in half
 # ---- peers ---------------------------------------------------------------------------------------
 PEER_FRAME_BYTES = 1 * MIB + 4 * KIB  # 1 MiB of shard data plus checksums
 BACKGROUND_TICK_S = 0.1  # background work is aligned to multiples of this
+SLOW_BACKGROUND_TICK_S = 0.5  # or of this, if its interval is about as long or longer
 PEER_MAX_MESSAGE_BYTES = 16 * MIB
 PEER_QUEUE_FRAMES = 8192
 PEER_STREAM_AHEAD_BYTES = 1 * MIB  # received but unread data per stream

@@ -140,7 +140,7 @@ class Worker(Node):
                 if peer:
                     self.membership.on_heartbeat_response(peer, beat, rtt_s)
                 else:
-                    self.membership.handle_heartbeat(beat)
+                    self.membership.receive_heartbeat(beat)
         self.membership.update_peer_statuses()
         self.announced_identities = max(self.announced_identities, update.identity)
         self.audit_full = update.audit_full

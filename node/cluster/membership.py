@@ -333,10 +333,15 @@ class Membership:
 
     def handle_heartbeat(self, data: bytes) -> bytes:
         """Records a peer's heartbeat and returns this node's. Raises PeerRefused if it is invalid."""
+        peer = self.receive_heartbeat(data)
+        self._peers[peer].answered_at = self._clock.monotonic()
+        return self.make_heartbeat(peer)
+
+    def receive_heartbeat(self, data: bytes) -> str:
+        """Like `handle_heartbeat`, but returns the sender instead of a response."""
         beat = self._verify_heartbeat(data, None)
         self._record_heartbeat(beat)
-        self._peers[beat.node].answered_at = self._clock.monotonic()
-        return self.make_heartbeat(beat.node)
+        return beat.node
 
     def on_heartbeat_response(self, peer: str, data: bytes, rtt_s: float) -> None:
         try:

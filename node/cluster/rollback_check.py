@@ -27,12 +27,18 @@ from node.cluster.topology import Topology
 from node.drives.dispatcher import DriveDispatcher
 from node.drives.monitored_drive import DriveState
 from node.errors import ClientError, HoldfastError
-from node.limits import OFFLINE_AFTER_S, WATERMARK_INTERVAL_S, WATERMARK_PEER_TIMEOUT_S
+from node.limits import (
+    BACKGROUND_TICK_S,
+    OFFLINE_AFTER_S,
+    WATERMARK_INTERVAL_S,
+    WATERMARK_PEER_TIMEOUT_S,
+)
 from node.protocol import drive_ops, watermarks
 from node.protocol.drive_ops import Watermark
 from node.rpc.client import PeerClient
 from node.rpc.methods import RpcMethod
 from node.runtime.interfaces import Clock
+from node.runtime.scheduling import align_delay_to_tick
 
 WATERMARK_TIMEOUT_S = 1.0
 
@@ -93,7 +99,9 @@ class RollbackCheck:
 
     async def run_once(self) -> None:
         """Exchanges watermarks with local drives and peers, and runs the check on waiting drives when allowed."""
-        self._next_at = self._clock.monotonic() + WATERMARK_INTERVAL_S
+        # The next exchange shares a wake-up of the drives with the other jobs.
+        now = self._clock.monotonic()
+        self._next_at = now + align_delay_to_tick(now, WATERMARK_INTERVAL_S) - BACKGROUND_TICK_S / 2
         drives = [
             drive.drive_id
             for drive in self._gate.local_drives()

@@ -61,6 +61,8 @@ class CallTarget:
 
     def delay_s(self, now: float) -> float:
         """Returns how long calls are waiting, or have recently waited."""
+        if not self.waiting_since:
+            return self._recent_delay.value_s(now)
         return max(self.waited_s(now), self._recent_delay.value_s(now))
 
     def __repr__(self) -> str:

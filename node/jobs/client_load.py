@@ -56,16 +56,18 @@ class ClientLoad:
             occupancy = min(max(counts.busy_s - before.busy_s, 0.0) / max(elapsed_s, 0.01), 1.0)
         # Workers report at their own pace, so one empty sample does not mean that the clients have left.
         self._occupancy, occupancy = occupancy, max(occupancy, self._occupancy)
-        utilization = self._measure_utilization()
         publish = self._membership.set_heartbeat_value
         publish(CLIENTS, max(counts.running, begun))
         publish(OCCUPANCY, round(100 * occupancy))
-        publish(UTILIZATION, round(100 * utilization))
 
+        utilization = 0.0
         for peer in self._membership.online_peers():
             values = self._membership.peer_state(peer).versions
             guess = values.get(CLIENTS, 0) * _OLD_NODE_PERCENT_PER_REQUEST
             occupancy += values.get(OCCUPANCY, guess) / 100
             utilization = max(utilization, values.get(UTILIZATION, 100) / 100)
-        contention = (utilization - UNCONTENDED) / (CONTENDED - UNCONTENDED)
+        # Without clients it has no effect, so an idle node publishes the cautious value instead of measuring.
+        own = self._measure_utilization() if occupancy else 1.0
+        publish(UTILIZATION, round(100 * own))
+        contention = (max(own, utilization) - UNCONTENDED) / (CONTENDED - UNCONTENDED)
         self.load = max(min(occupancy, contention, 1.0), 0.0)

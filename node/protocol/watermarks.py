@@ -51,6 +51,8 @@ class Watermarks:
         self, other: Watermarks, drives: Iterable[bytes] | None = None
     ) -> tuple[Watermark, ...]:
         """Returns the watermarks that `other` is missing, of all drives or only of `drives`."""
+        if self._numbers == other._numbers:
+            return ()
         differing = [
             Watermark(drive, *item)
             for drive in (self._numbers if drives is None else drives)

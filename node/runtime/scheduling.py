@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from node.limits import BACKGROUND_TICK_S
+from node.limits import BACKGROUND_TICK_S, SLOW_BACKGROUND_TICK_S
 
 GATHER_ITERATIONS = 4  # event loop iterations for which a batch collects messages
 
@@ -32,4 +32,6 @@ def align_delay_to_tick(now: float, pause_s: float) -> float:
 
     An idle node is woken mostly by timers, and each wake-up costs more than the work that it does.
     """
-    return max(0.0, round((now + pause_s) / BACKGROUND_TICK_S) * BACKGROUND_TICK_S - now)
+    is_slow = pause_s >= SLOW_BACKGROUND_TICK_S - BACKGROUND_TICK_S
+    tick_s = SLOW_BACKGROUND_TICK_S if is_slow else BACKGROUND_TICK_S
+    return max(0.0, round((now + pause_s) / tick_s) * tick_s - now)

@@ -18,6 +18,7 @@ from node.jobs.progress import ProgressReport
 from node.limits import (
     ADMIN_PAGE,
     BOOTSTRAP_TIMEOUT_S,
+    RESOLVE_INTERVAL_S,
     STATUS_REPORT_IDLE_INTERVAL_S,
     STATUS_REPORT_INTERVAL_S,
     TRACE_DETAILS_PAGE,
@@ -272,8 +273,10 @@ class StatusExchange:
         ):
             return True
         reported = self.reports_of_online_nodes()
+        # Under load, some writes are always in doubt for a moment.
         return len(reported) <= len(self._node.membership.online_peers()) or any(
-            f.queue or f.undecided or f.fills or f.move.moved for f in reported.values()
+            f.queue or f.fills or f.move.moved or f.undecided_oldest_s > RESOLVE_INTERVAL_S
+            for f in reported.values()
         )
 
     def handle_report_request(self, _context: CallContext, _payload: bytes) -> bytes:

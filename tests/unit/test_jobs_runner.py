@@ -10,7 +10,6 @@ import pytest
 
 from node.app.job_runner import JobRunner, PeriodicJob
 from node.guard.guard import Guard
-from node.limits import BACKGROUND_TICK_S
 from node.runtime.scheduling import align_delay_to_tick
 from node.runtime.system_resources import SystemClock, SystemRng
 
@@ -54,8 +53,8 @@ async def test_job_runs_only_when_due_and_survives_failing_due_check() -> None:
 
 @pytest.mark.parametrize("now", [0.0, 12.34, 99.999, 1e6 + 0.05])
 def test_delays_end_on_common_ticks(now: float) -> None:
-    for interval_s in (0.1, 0.47, 2.0, 3.3):
+    for interval_s, tick_s in {0.1: 0.1, 0.23: 0.1, 0.47: 0.5, 2.0: 0.5, 3.3: 0.5}.items():
         taken_s = align_delay_to_tick(now, interval_s)
-        ticks = (now + taken_s) / BACKGROUND_TICK_S
+        ticks = (now + taken_s) / tick_s
         assert abs(ticks - round(ticks)) < 1e-6
-        assert abs(taken_s - interval_s) <= BACKGROUND_TICK_S / 2 + 1e-6
+        assert abs(taken_s - interval_s) <= tick_s / 2 + 1e-6

@@ -69,12 +69,12 @@ async def test_viewing_the_status_increases_the_poll_rate(node: Node) -> None:
     assert await rounds(facts, node, STATUS_REPORT_IDLE_INTERVAL_S - STATUS_REPORT_INTERVAL_S) == 4
 
 
-@pytest.mark.parametrize("wrong", [{"queue": 1}, {"undecided": 1}])
+@pytest.mark.parametrize("wrong", [{"queue": 1}, {"undecided": 1, "undecided_oldest_s": 10}])
 async def test_active_repair_increases_the_poll_rate(node: Node, wrong: dict[str, int]) -> None:
     facts = StatusExchange(node)  # type: ignore[arg-type]
     node.facts = NodeReport((), **wrong)
     assert await rounds(facts, node, 20) == 20
-    node.facts = NodeReport(())
+    node.facts = NodeReport((), undecided=30, undecided_oldest_s=1)  # writes in flight
     assert await rounds(facts, node, 20) <= 5
 
 
