@@ -255,7 +255,12 @@ class Cluster:
         alive, is_far = {self.me, *self.membership.online_peers()}, self.topology.is_at_other_site
         online_members = members(node for node in view.by_node if node in alive)
         lock_servers = members(node for node in self.lock_servers if node in alive)
-        nearest = sorted(online_members, key=lambda m: (m.node != self.me, is_far(m.node)))
+        # Each node starts at another member. Otherwise the first member would serve a part of every read.
+        order = list(view.by_node)
+        callers = order if self.me in order else sorted({self.me, *self.nodes})
+        first = callers.index(self.me) % len(order)
+        in_turn = members(node for node in order[first:] + order[:first] if node in alive)
+        nearest = sorted(in_turn, key=lambda member: is_far(member.node))
         return Reachability(
             online_members=online_members,
             nearest=tuple(nearest),

@@ -45,7 +45,7 @@ async def late_commit(work: Workload, *, forgotten: bool = False) -> None:
         await asyncio.sleep(0.02)
         await work.read("reader", 4, KEY)
         # First queries the drives that the commit has not reached.
-        await work.read("reader", 2, KEY)
+        await work.read("reader", 1, KEY)
         async with _without_locks(world):
             await work.delete("other", 4, KEY)
         if forgotten:
