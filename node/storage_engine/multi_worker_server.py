@@ -19,6 +19,7 @@ import struct
 import threading
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from itertools import chain
 
 import msgspec
 
@@ -77,12 +78,7 @@ class MultiWorkerServer(DriveServer):
             selector.register(self._node.connection, selectors.EVENT_READ, self._node)
             selector.register(self._handoff, selectors.EVENT_READ)
             while 0 in self._callers:
-                for key, _ in selector.select():
-                    if key.data is None:
-                        self._accept_worker(selector)
-                    elif not self._receive_frames(key.data):
-                        selector.unregister(key.data.connection)
-                        self._disconnect(key.data)
+                self._serve_ready_callers(selector)
         self.close()
 
     def _accept_worker(self, selector: selectors.BaseSelector) -> None:
@@ -104,14 +100,21 @@ class MultiWorkerServer(DriveServer):
         self._callers[number] = caller
         selector.register(caller.connection, selectors.EVENT_READ, caller)
 
-    def _receive_frames(self, caller: _ClientConnection) -> bool:
-        """Handles a caller's frames. Returns False if it has disconnected."""
-        try:
-            frames = caller.inbox.receive()
-        except (OSError, EOFError):
-            return False
-        self.handle_batch(self._tag_frames_with_caller(caller.number, frames))
-        return True
+    def _serve_ready_callers(self, selector: selectors.BaseSelector) -> None:
+        """Handles the frames of all callers as one batch, so that more workers need no more writes and syncs."""
+        received = []
+        for key, _ in selector.select():
+            if (caller := key.data) is None:
+                self._accept_worker(selector)
+                continue
+            try:
+                if frames := caller.inbox.receive():
+                    received.append(self._tag_frames_with_caller(caller.number, frames))
+            except (OSError, EOFError):
+                selector.unregister(caller.connection)
+                self._disconnect(caller)
+        if received:
+            self.handle_batch(chain.from_iterable(received))
 
     def _disconnect(self, caller: _ClientConnection) -> None:
         del self._callers[caller.number]

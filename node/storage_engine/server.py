@@ -12,6 +12,7 @@ from __future__ import annotations
 import contextlib
 import mmap
 import os
+import select
 import socket
 import threading
 from collections.abc import Iterable, Sequence
@@ -69,8 +70,11 @@ class DriveServer:
         """Serves until the node closes the socket."""
         self.try_open_drive()
         inbox = MessageReader(self._socket, DRIVE_ID_BYTES)
+        # A thread that blocks in recv is also woken whenever the node reads a reply. One that blocks in poll is not.
+        readable = select.poll()
+        readable.register(self._socket, select.POLLIN)
         with contextlib.suppress(EOFError, ConnectionError):
-            while True:
+            while readable.poll():
                 self.handle_batch(inbox.receive())
         self.close()
 
