@@ -27,6 +27,7 @@ from node.limits import (
     DRIVE_RESPAWN_MAX_S,
     DRIVE_RESPAWN_MIN_S,
     DRIVE_UNLINK_AFTER_S,
+    MIB,
 )
 from node.runtime.arena import Arena
 from node.runtime.drive_connection import DriveConnection, create_socket_pair
@@ -222,4 +223,6 @@ def _minimal_environment() -> dict[str, str]:
     }
     kept["PYTHONPATH"] = str(Path(node.__file__).parent.parent)
     kept["MALLOC_ARENA_MAX"] = "2"  # a heap per thread would waste memory
+    # Otherwise malloc returns the buffers of each inline shard to the kernel, and the next read faults them in again.
+    kept["MALLOC_MMAP_THRESHOLD_"], kept["MALLOC_TRIM_THRESHOLD_"] = str(2 * MIB), str(4 * MIB)
     return kept
