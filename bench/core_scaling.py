@@ -85,6 +85,7 @@ def _format_variant(results: Results, variant: Holdfast) -> str:
                     for each in (plain, name)
                 ),
                 *(format_spread(ratios), judge(ratios, COST_TARGET, errors)),
+                format_spread(results.list_ratios(case.name, name, plain, "net_cpu_ms")),
                 *(format_spread(main), judge(main, MAIN_TARGET_PERCENT, errors)),
                 format_spread(drives),
             ]
@@ -98,6 +99,7 @@ def _format_variant(results: Results, variant: Holdfast) -> str:
         "workers",
         "ratio",
         f"target {COST_TARGET:g}",
+        "ratio without idle cost",
     ]
     head += ["main processes, %", f"target {MAIN_TARGET_PERCENT:g} %", "drive processes, %"]
     text = format_table(f"{name} per node, measured server CPU:", head, measured)

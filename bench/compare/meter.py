@@ -14,7 +14,7 @@ from typing import Any
 
 from bench import procfs
 from bench.cluster import NODES, ClusterFailed
-from bench.compare.cases import IDLE, LINK_CUT, READ_KEYS, Case
+from bench.compare.cases import IDLE, LARGE, LINK_CUT, READ_KEYS, Case
 from bench.compare.client import Client
 from bench.compare.cluster import Cluster, sync_file_system
 from bench.cpu_breakdown import process_role
@@ -114,10 +114,13 @@ class Meter:
         if (case.op, case.size) in self._warm:
             return
         missing = READ_KEYS[case.size] - len(self._client.stored[case.size])
-        if case.op == "put" and case.size > MIB:
-            missing = min(missing, NODES)
         every_node = replace(case, connections=max(NODES, case.connections))
         steps = [(replace(every_node, op="put"), missing)]
+        if case.op == "put" and case.size == LARGE:
+            # The first use of a buffer costs page faults. New connections may reach other processes of a node.
+            steps = [(every_node, every_node.connections)] * (1 + (case.connections >= NODES))
+        elif case.op == "put" and case.size > MIB:
+            steps = [(every_node, min(missing, NODES))]
         if case.op == "get":
             steps.append((every_node, READ_KEYS[case.size]))
         for step, count in steps:
@@ -145,6 +148,7 @@ class Meter:
         load, deferred = last_response.since(start), end.since(last_response).without(self._idle)
         return figures | {
             "cpu_ms": (load.total_s + deferred.total_s) * 1e3 / units,
+            "net_cpu_ms": end.since(start).without(self._idle).total_s * 1e3 / units,
             "deferred_cpu_ms": deferred.total_s * 1e3 / units,
             "rate": units / load.seconds,
             "seconds": load.seconds,

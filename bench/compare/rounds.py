@@ -53,10 +53,12 @@ class Results:
         """Omits rounds with errors, whose CPU time includes work for requests that do not count."""
         return [row[figure] for row in self.select(case, system) if not row["errors"]]
 
-    def list_ratios(self, case: str, system: str, other: str) -> list[float]:
+    def list_ratios(
+        self, case: str, system: str, other: str, figure: str = "cpu_ms"
+    ) -> list[float]:
         """Returns the ratio of CPU times within each round, which cancels slow changes in the machine's speed."""
         own, others = (
-            {row["round"]: row["cpu_ms"] for row in self.select(case, name) if not row["errors"]}
+            {row["round"]: row[figure] for row in self.select(case, name) if not row["errors"]}
             for name in (system, other)
         )
         return [own[number] / others[number] for number in own if number in others]
