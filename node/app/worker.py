@@ -303,6 +303,7 @@ class Worker(Node):
             data_port=self._data_port,
             traffic_at=traffic_at,
             utilization=self.machine.utilization() if has_clients else 0.0,
+            connected_drives=self.gate.connected_drives_bitmask(),
             counts=counts,
             revision=NO_REVISION if cluster is None else cluster.revision,
             view=NO_REVISION if engine is None else engine.cluster.replacements_known_to_process,

@@ -158,6 +158,9 @@ class DriveDispatcher:
     def online_drives_bitmask(self) -> int:
         return sum([1 << d.index for d in self._drives if d.state is DriveState.ONLINE])
 
+    def connected_drives_bitmask(self) -> int:
+        return sum([1 << d.index for d in self._drives if d.process.is_running])
+
     def rebuilding_drives_bitmask(self) -> int:
         return sum([1 << d.index for d in self._drives if d.usage and d.usage.rebuilding])
 

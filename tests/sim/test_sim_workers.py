@@ -62,3 +62,16 @@ def test_peers_leave_frozen_workers_before_those_are_killed() -> None:
         load.assert_faster_than(0.5)
 
     run_with_load(scenario, workers=2)
+
+
+def test_a_worker_is_replaced_if_a_drive_disconnects_it_but_not_if_the_drive_restarts() -> None:
+    async def scenario(world, _load) -> None:
+        workers, drive = list(world.boxes[2].workers), world.drive(2, 1)
+        drive.process.restart()
+        await asyncio.sleep(8.0)
+        assert [worker.alive for worker in workers] == [True, True]
+        drive.process.shared[1].is_connected = False
+        await asyncio.sleep(4.0)
+        assert [worker.alive for worker in world.boxes[2].workers] == [False, True, True]
+
+    run_with_load(scenario, workers=2)

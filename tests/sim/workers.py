@@ -117,10 +117,11 @@ class SimSharedDrive(SimDriveService):
 
     def __init__(self, node: SimDriveProcess, proc: SimProcess, number: int, arena: Arena) -> None:
         self._node, self._life, self._number, self._arena = node, proc, number, arena
+        self.is_connected = True
 
     @property
     def is_running(self) -> bool:
-        return self._node.is_running
+        return self.is_connected and self._node.is_running
 
     def start(self) -> None:
         self._node.shared[self._number] = self

@@ -79,6 +79,7 @@ class WorkerReport(msgspec.Struct, array_like=True, frozen=True):
     data_port: int  # 0 unless it serves peers
     traffic_at: dict[str, float]  # when peers last sent it something
     utilization: float
+    connected_drives: int  # a bit mask
     counts: RequestCounts
     revision: int  # of the cluster's format
     view: int

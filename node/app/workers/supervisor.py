@@ -60,6 +60,7 @@ from node.storage_engine.worker_handoff import MAX_CALLERS
 WORKER_TICK_S = 0.1  # between state updates to the workers
 RESTART_BACKOFF_S = 0.1  # before an exited worker is replaced
 MAX_RESTART_BACKOFF_S = 10.0  # if workers keep exiting
+_REPORTS_WITHOUT_DRIVE = 6  # more than can be in flight while a drive's process restarts
 _STALL_S = 1.0  # a tick this late means that this process was stalled
 _LONG_BACKOFF_S = 1.0  # longer than clients should wait for a replacement
 _NOTIFY_TIMEOUT_S = BUCKET_NOTIFY_TIMEOUT_S - 1.0
@@ -437,7 +438,18 @@ class WorkerSupervisor:
             self._node.trace.add(request)
         self._node.trace.dropped += report.dropped_requests
         self._update_worker_count_metric()
+        self._kill_worker_if_drive_is_lost(slot, report)
         return b""
+
+    def _kill_worker_if_drive_is_lost(self, slot: WorkerSlot, report: ipc.WorkerReport) -> None:
+        """A drive disconnects a stalled worker for good, because it may still be using that worker's buffers."""
+        is_lost = self._node.gate.online_drives_bitmask() & ~report.connected_drives
+        slot.reports_without_drive = slot.reports_without_drive + 1 if is_lost else 0
+        if slot.reports_without_drive == _REPORTS_WITHOUT_DRIVE:
+            self._log.warning(
+                "worker lost its connection to a drive; killing it", worker=slot.index
+            )
+            slot.kill()
 
     def _update_worker_count_metric(self) -> None:
         self._node.metrics.process.set_worker_count(sum(slot.is_serving for slot in self._slots))

@@ -22,12 +22,13 @@ class WorkerSlot:
         self.delays = DelayHistory()  # of its reports
         self.report: ipc.WorkerReport | None = None
         self.drive_load: DriveLoad | None = None
+        self.reports_without_drive = 0  # consecutive ones that lack a connection to an online drive
         # The format, view and placement revisions that the worker uses until its first report.
         self.initial_revisions = (NO_REVISION, NO_REVISION, NO_REVISION)
 
     def reset_for_new_worker(self, number: int, *, is_early: bool) -> None:
         self.number, self.is_early, self.report = number, is_early, None
-        self.drive_load = None
+        self.drive_load, self.reports_without_drive = None, 0
 
     def record_drive_load(self, payload: bytes) -> bytes:
         self.drive_load = ipc.decode_drive_load(payload)
