@@ -172,7 +172,8 @@ def test_example_environments_are_valid(name: str) -> None:
 
 def test_ports_are_the_defaults() -> None:
     defaults = {option.env_variable: option.default for option in OPTIONS}
-    rows = cells_of("docs/DEPLOYMENT.md", "| port | setting | serves | used by |")
+    *rows, data_ports = cells_of("docs/DEPLOYMENT.md", "| port | setting | serves | used by |")
+    assert (data_ports[0], defaults[data_ports[1].strip("`")]) == ("random", "auto")
     assert len(rows) == 3
     for port, setting, *_ in rows:
         variable = setting.strip("`")
