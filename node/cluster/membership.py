@@ -180,11 +180,13 @@ class Membership:
         if late_s > STANDSTILL_S or self._ticks % ESTIMATE_EVERY_TICKS == 0:
             self.delay_s = self._estimate_cluster_delay_s(now)
             self.timeout_extension_s = compute_timeout_extension_s(self.delay_s)
+        # Heartbeats that arrived during a shorter stall are still unread, so that time does not count as silence.
+        judged_at = now - late_s if 0 < late_s <= STANDSTILL_S else now
         for peer in self._peers.values():
             detector = peer.detector
             detector.extension_s = self.timeout_extension_s
             before = detector.status
-            after = detector.update_status(now)
+            after = detector.update_status(judged_at)
             if after is not before:
                 self._on_status_change(peer, before, after)
             elif self._ticks % REPORT_EVERY_TICKS == 0:

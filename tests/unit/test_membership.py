@@ -288,6 +288,18 @@ def test_node_is_offline_within_three_seconds_and_online_with_its_first_heartbea
     assert a.membership.peer_state("n2:9002").incarnation == 2
 
 
+def test_brief_stall_does_not_take_a_peer_offline_before_its_heartbeat_is_read() -> None:
+    clock = ManualClock()
+    a, b = pair(clock)
+    talk(clock, 10.1, a, b)
+    talk(clock, 2.3, a)
+    clock.now_s += 0.3
+    a.membership.update_peer_statuses()
+    assert a.status("n2:9002") is PeerStatus.SUSPECT
+    talk(clock, 0.1, a)
+    assert a.status("n2:9002") is PeerStatus.DEAD
+
+
 def test_fast_restart_is_reported_as_offline_then_online() -> None:
     clock = ManualClock()
     a, b = pair(clock)
