@@ -58,6 +58,7 @@ class CommitAttempt:
         self.quorum = max(record.k, view.n // 2 + 1)
         self.yes: set[int] = set()
         self.accepted = False
+        self.is_found_aborted = False  # a lookup showed that more than n - W drives would refuse it
         self.is_unanimous = True  # every response so far was a lock grant and all yes
         self.no: set[int] = set()
         self.gone: set[int] = set()  # refused because of the bucket generation
@@ -200,7 +201,7 @@ class CommitAttempt:
     @property
     def is_refused(self) -> bool:
         known = len(self.no) + len(self.gone)
-        if known > self.view.n - self.quorum:
+        if known > self.view.n - self.quorum or self.is_found_aborted:
             return True
         # If no drive accepted it from this coordinator, no reader saw it, so none can have completed it.
         none_accepted = known + len(self.uncertain) == self.contacted

@@ -463,7 +463,10 @@ class WriteCoordinator:
             await attempt.wait_until(enough, deadline - self._clock.monotonic())
 
     async def _try_complete_in_doubt_write(self, attempt: CommitAttempt, deadline: float) -> bool:
-        """Returns whether a lookup completes an in-doubt write by rebuilding its data on the drives left out."""
+        """Returns whether a lookup completes an in-doubt write by rebuilding its data on the drives left out.
+
+        The lookup may instead find that another writer has taken those drives, which aborts the attempt.
+        """
         if not (attempt.has_drives_without_data or attempt.has_lost_uploaded_shards):
             return False
         with contextlib.suppress(Unavailable, TimeoutError):
@@ -471,7 +474,11 @@ class WriteCoordinator:
                 found = await self._lookup.find(
                     attempt.view, attempt.key, everywhere=True, deadline=deadline
                 )
-            return found.record is not None and found.record.epoch == attempt.record.epoch
+            if found.record is not None:
+                epoch = attempt.record.epoch
+                # Only a newer version makes drives drop this one, so those without it have never accepted it.
+                attempt.is_found_aborted = found.record.epoch < epoch and epoch in found.dead
+                return found.record.epoch == epoch
         return False
 
     async def _notify_after_late_votes(self, attempt: CommitAttempt, locked: LockedKey) -> None:
