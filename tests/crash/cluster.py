@@ -20,7 +20,8 @@ from tests.crash.drive import CrashDrive
 from tests.crash.points import CrashPoint, CrashTiming, Event, EventKind, Unsynced, Victim
 from tests.fakes.in_process_cluster import REQUEST_TIMEOUT_S, FakeNode, InProcessCluster
 
-COORDINATOR, OTHER = 2, 3  # a read at the coordinator queries OTHER first
+COORDINATOR, OTHER = 2, 1
+READ_PEER = 3  # the peer that a read at the coordinator queries first
 _KEKS = KeyEncryptionKeys(own=(b"k" * 32,))  # deriving real keys takes 0.2 s each
 
 

@@ -14,7 +14,7 @@ from node.protocol.drive_ops import DriveFault
 from node.repair.queue import MIN_PAGE_ENTRIES
 from node.repair.work_assignment import TAKEOVER_DELAY_S
 from node.storage_engine.catalog import row_format
-from tests.crash.cluster import COORDINATOR, OTHER, CrashCluster, retry_unavailable
+from tests.crash.cluster import COORDINATOR, OTHER, READ_PEER, CrashCluster, retry_unavailable
 from tests.crash.scenario import (
     KEY,
     LARGE_NEW,
@@ -282,14 +282,15 @@ MAINTENANCE_SCENARIOS = [
     ),
     Scenario(
         name="resolve-forward",
-        prepare=_half_written(LARGE_NEW, 8, (OTHER, 4)),
+        prepare=_half_written(LARGE_NEW, 8, (READ_PEER, OTHER)),
         act=_read,
         observe=observe_object,
         states={"old": SMALL_OLD, "new": LARGE_NEW},
     ),
     Scenario(
         name="resolve-back",
-        prepare=_half_written(SMALL_NEW, 3, (OTHER,)),
+        prepare=_half_written(SMALL_NEW, 3, (READ_PEER,)),
+        other=READ_PEER,
         act=_read,
         observe=observe_object,
         states={"old": SMALL_OLD, "new": SMALL_NEW},

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import dataclasses
+
 from node.errors import NoSuchBucket
 from node.model.objects import Conditions, NewObjectMetadata
 from node.protocol.record import replace
 from node.shards.upload_bodies import BytesBody
-from tests.crash.cluster import COORDINATOR, CrashCluster, retry_unavailable
+from tests.crash.cluster import COORDINATOR, READ_PEER, CrashCluster, retry_unavailable
 from tests.crash.scenario import (
     KEY,
     LARGE_NEW,
@@ -134,7 +136,7 @@ OBJECT_SCENARIOS = [
     _object_scenario("overwrite-large-by-inline", LARGE_OLD, SMALL_NEW, _put(SMALL_NEW)),
     _object_scenario("delete", SMALL_OLD, None, _delete),
     _object_scenario("delete-large", LARGE_OLD, None, _delete),
-    _object_scenario("delete-absent", None, None, _delete),
+    dataclasses.replace(_object_scenario("delete-absent", None, None, _delete), other=READ_PEER),
     _object_scenario("create-if-absent", None, SMALL_NEW, _put(SMALL_NEW, _ABSENT)),
     _object_scenario("put-if-match", SMALL_OLD, SMALL_NEW, _put(SMALL_NEW, _MATCH)),
     Scenario(

@@ -15,7 +15,7 @@ from unittest import mock
 
 from node.errors import HoldfastError, Unavailable
 from tests.crash import checkers
-from tests.crash.cluster import COORDINATOR, OTHER, CrashCluster, EventCounter
+from tests.crash.cluster import COORDINATOR, CrashCluster, EventCounter
 from tests.crash.points import CrashPoint, Event, RestartTiming, Victim
 from tests.crash.scenario import INLINE_SHARD_BYTES, PART_BYTES, STRIPE_BYTES, Scenario
 from tests.fakes.in_process_cluster import REQUEST_TIMEOUT_S, NodePoweredOff, simulate_with
@@ -46,8 +46,8 @@ class Outcome:
     took_s: float = 0.0
 
 
-def victim_node(victim: Victim) -> int:
-    return OTHER if victim is Victim.OTHER else COORDINATOR
+def victim_node(scenario: Scenario, victim: Victim) -> int:
+    return scenario.other if victim is Victim.OTHER else COORDINATOR
 
 
 async def send_request(world: CrashCluster, scenario: Scenario) -> Outcome:
@@ -145,7 +145,7 @@ def record_events(scenario: Scenario, victim: Victim) -> list[Event]:
     found: list[Event] = []
 
     async def run(world: CrashCluster) -> None:
-        counter = EventCounter(world, victim_node(victim))
+        counter = EventCounter(world, victim_node(scenario, victim))
         outcome = await run_scenario(world, scenario, counter)
         if not outcome.acknowledged:
             raise AssertionError("the scenario fails without faults") from outcome.error
@@ -162,7 +162,7 @@ def crash_once(scenario: Scenario, point: CrashPoint | None, trace: Any = None) 
         if trace is not None:
             world.trace = trace
         counter = EventCounter(
-            world, COORDINATOR if point is None else victim_node(point.victim), point
+            world, COORDINATOR if point is None else victim_node(scenario, point.victim), point
         )
         outcome = await run_scenario(world, scenario, counter)
         assert point is None or counter.cut, "the scenario has no such point"
@@ -187,8 +187,8 @@ def crash_twice(
         if trace is not None:
             world.trace = trace
         counter, other = (
-            EventCounter(world, victim_node(first.victim), first),
-            EventCounter(world, victim_node(second.victim), second),
+            EventCounter(world, victim_node(scenario, first.victim), first),
+            EventCounter(world, victim_node(scenario, second.victim), second),
         )
         world.counters.append(other)
         counter.on_cut = lambda: setattr(other, "counting", True)

@@ -9,7 +9,7 @@ from typing import Any
 
 from node.errors import NoSuchKey
 from node.limits import KIB
-from tests.crash.cluster import CrashCluster, retry_unavailable
+from tests.crash.cluster import OTHER, CrashCluster, retry_unavailable
 from tests.fakes.in_process_cluster import make_data
 
 # Small stripes follow the same rules and halve the run time.
@@ -35,6 +35,7 @@ class Scenario:
     states: Mapping[str, Hashable]  # allowed states, oldest first; "old" and "new" may be equal
     retry: Step | None = None  # run by the client if it got no response
     last: Step | None = None  # must succeed at the end
+    other: int = OTHER  # the node that Victim.OTHER powers off
     has_upload: bool = False  # a multipart upload, which ends with the scenario
     options: Mapping[str, Any] = field(default_factory=dict)  # arguments of the cluster
 
