@@ -15,6 +15,8 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
+from node.runtime.shared_memory import create_memory_file
+
 MIB = 1 << 20
 SMALL = 64 * 1024  # a body up to this size is sent together with the request head
 UNTIL_CLOSE = -2
@@ -25,7 +27,7 @@ class RequestBodies:
 
     def __init__(self, size: int, count: int, keep: bool) -> None:
         self.size, self.count = size, count
-        self.file = os.memfd_create("body")
+        self.file = create_memory_file("body")
         self.kept: list[bytes | None] = []
         for number in range(count):
             body = self._make(number)
@@ -66,7 +68,7 @@ class DistinctBodies:
     def __init__(self, size: int) -> None:
         self.size = size
         self._buffer = os.urandom(size + self.STEP * self.COUNT)
-        self.file = os.memfd_create("body")
+        self.file = create_memory_file("body")
         with open(self.file, "wb", closefd=False) as file:
             file.write(self._buffer)
 

@@ -23,6 +23,7 @@ from collections import deque
 
 from node.errors import DeadlineExceeded, Shed
 from node.limits import ARENA_BYTES, ARENA_WAITERS
+from node.runtime.shared_memory import create_memory_file
 from node.storage_engine.worker_handoff import ARENA_SHIFT
 
 PAGE_BYTES = mmap.PAGESIZE
@@ -40,9 +41,7 @@ class SlabQuota(enum.IntEnum):
 
 def create_shared_memory(size_bytes: int) -> int:
     """Creates the shared memory for an arena and returns its descriptor."""
-    descriptor = os.memfd_create("holdfast-arena", os.MFD_CLOEXEC)
-    os.ftruncate(descriptor, size_bytes)
-    return descriptor
+    return create_memory_file("holdfast-arena", size_bytes)
 
 
 class Slab:

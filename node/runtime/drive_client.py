@@ -31,6 +31,7 @@ from node.limits import (
 )
 from node.runtime.arena import Arena
 from node.runtime.drive_connection import DriveConnection, create_socket_pair
+from node.runtime.shared_memory import create_memory_file
 from node.storage_engine.ack_record import BYTES as WITNESS_BYTES
 from node.storage_engine.worker_handoff import HANDOFF_MESSAGE
 
@@ -59,8 +60,7 @@ class DriveProcess(DriveConnection):
         self._process: subprocess.Popen[bytes] | None = None
         self._handoff: socket.socket | None = None
         # The AckRecord's memory, against which the next process of this drive is checked.
-        self._ack_record = os.memfd_create("holdfast-witness", os.MFD_CLOEXEC)
-        os.ftruncate(self._ack_record, WITNESS_BYTES)
+        self._ack_record = create_memory_file("holdfast-witness", WITNESS_BYTES)
         weakref.finalize(self, os.close, self._ack_record)
         self._pause_s = DRIVE_RESPAWN_MIN_S
         self._respawn: asyncio.TimerHandle | None = None

@@ -19,6 +19,7 @@ from node.config import text_files
 from node.config.tls import TlsFiles
 from node.errors import ConfigError
 from node.runtime.file_reader import AsyncFileReader
+from node.runtime.shared_memory import create_memory_file
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,7 +135,7 @@ def _convert_to_utf8(path: str, data: bytes) -> bytes:
 @contextlib.contextmanager
 def temporary_pem_file(pem: bytes) -> Iterator[str]:
     """Yields a path to the PEM data, because OpenSSL reads only files, and none with a byte order mark."""
-    with os.fdopen(os.memfd_create("pem"), "wb") as file:
+    with os.fdopen(create_memory_file("pem"), "wb") as file:
         file.write(pem)
         file.flush()
         yield f"/proc/self/fd/{file.fileno()}"

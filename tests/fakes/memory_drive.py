@@ -23,6 +23,7 @@ from node.limits import (
 )
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
+from node.runtime.shared_memory import create_memory_file
 from node.storage_engine.catalog.batched_ops import run_batched_ops
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.key_ops import KeyOps
@@ -489,7 +490,7 @@ def check_frames(data: bytes, data_id: bytes) -> None:
 
 def scan_frames(data: bytes, data_id: bytes, block: int, max_bytes: int) -> tuple[int, int]:
     """Verifies part of a shard file with the product's `verify_block_range`."""
-    descriptor = os.memfd_create("shard")
+    descriptor = create_memory_file("shard")
     try:
         os.write(descriptor, data)
         return verify_block_range(descriptor, data_id, block, max_bytes)
