@@ -39,7 +39,9 @@ class WalFlusher:
         self._ack_record = ack_record
         self._send = send
         self._fail = fail
-        self._wake = threading.Condition()
+        self._lock = threading.Lock()
+        # A binary semaphore. Unlike a Condition it runs no Python code, which is slow just after a wake-up.
+        self._wakeup = threading.Lock()
         self._replies: list[EncodedReply] = []
         self._callbacks: list[Callable[[], None]] = []
         self._lazy_until: float | None = None
@@ -66,39 +68,44 @@ class WalFlusher:
 
     def reply_after_flush(self, answers: Sequence[EncodedReply]) -> None:
         """Sends these replies after the next flush that starts."""
-        with self._wake:
+        with self._lock:
             self._replies.extend(answers)
-            self._wake.notify()
+            self._wake_thread()
 
     def schedule_flush(self, afterwards: Sequence[Callable[[], None]] = ()) -> None:
         """Schedules a lazy flush, and calls `afterwards` when it completes."""
-        with self._wake:
+        with self._lock:
             self._callbacks.extend(afterwards)
             if self._lazy_until is None:
                 self._lazy_until = time.monotonic() + limits.DRIVE_LAZY_SYNC_S
-                self._wake.notify()
+                self._wake_thread()
 
     def stop(self, timeout_s: float) -> bool:
         """Stops the thread. Returns False if it is stuck in a flush."""
-        with self._wake:
+        with self._lock:
             self._stopping = True
-            self._wake.notify()
+            self._wake_thread()
         self._thread.join(timeout_s)
         return not self._thread.is_alive()
 
-    def _is_flush_due(self) -> bool:
-        if self._replies or self._stopping:
-            return True
-        return self._lazy_until is not None and time.monotonic() >= self._lazy_until
+    def _wake_thread(self) -> None:
+        """Call it after a change, holding `_lock`. The thread looks at the state again after each wake-up."""
+        if self._wakeup.locked():
+            self._wakeup.release()
+
+    def _wait_until_due(self) -> None:
+        while not self._replies and not self._stopping:
+            if self._lazy_until is None:
+                self._wakeup.acquire()
+            elif (left_s := self._lazy_until - time.monotonic()) > 0:
+                self._wakeup.acquire(timeout=left_s)
+            else:
+                return
 
     def _flush_loop(self) -> None:
         while True:
-            with self._wake:
-                while not self._is_flush_due():
-                    left_s = None
-                    if self._lazy_until is not None:
-                        left_s = max(0.0, self._lazy_until - time.monotonic())
-                    self._wake.wait(left_s)
+            self._wait_until_due()
+            with self._lock:
                 if self._stopping and not self._replies:
                     return
                 answers, self._replies = self._replies, []
