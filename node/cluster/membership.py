@@ -20,8 +20,8 @@ import asyncio
 import itertools
 import math
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
 
+import msgspec
 from google.protobuf.message import DecodeError
 
 from node.cluster.delay_history import CALM_S, PROMPT_S, DelayHistory, compute_timeout_extension_s
@@ -54,8 +54,7 @@ STRANGER_S = 10.0
 OnChange = Callable[[str, PeerStatus, PeerStatus], None]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PeerState:
+class PeerState(msgspec.Struct, frozen=True, kw_only=True):
     """A peer's current state. `since_s` is the time in this status; `rtt_s` is the heartbeat round trip."""
 
     name: str
@@ -65,7 +64,7 @@ class PeerState:
     lag_s: float = 0.0
     since_s: float = 0.0
     suspicion: float = 0.0
-    versions: Mapping[str, int] = field(default_factory=dict)
+    versions: Mapping[str, int] = {}
 
 
 class _TrackedPeer:

@@ -69,6 +69,7 @@ class RollbackCheck:
         self._clock = clock
         self._began = self._next_at = clock.monotonic()
         self._topology: Topology | None = None
+        self._set_peers: frozenset[str] = frozenset()  # the nodes that share an erasure set
         self._known = Marks()
         self._set_drives: dict[bytes, tuple[bytes, ...]] = {}  # by local drive: those of its set
         self._kept: dict[bytes, Marks] = {}  # by local drive: what it has stored
@@ -80,6 +81,8 @@ class RollbackCheck:
 
     def apply_topology(self, topology: Topology) -> None:
         self._topology = topology
+        shared = (s.nodes for s in topology.sets if self._me in s.nodes)
+        self._set_peers = frozenset(node for nodes in shared for node in nodes) - {self._me}
         self._set_drives = {
             local.drive_id: tuple(slot.drive_id for slot in erasure_set.slots)
             for erasure_set in topology.sets
@@ -108,7 +111,7 @@ class RollbackCheck:
             if drive.drive_id and drive.state in (DriveState.ONLINE, DriveState.STARTING)
         ]
         await asyncio.gather(*(self._exchange_watermarks_with_drive(drive) for drive in drives))
-        set_peers = self._erasure_set_peers()
+        set_peers = self._set_peers
         self._discard_responses_if_peer_lost(set_peers)
         peers = self._peers_to_contact(set_peers)
         await asyncio.gather(*(self._exchange_watermarks_with_peer(peer) for peer in peers))
@@ -152,12 +155,6 @@ class RollbackCheck:
             self._merge_watermarks((reply.mine,), self._me)
 
     # ---- the other nodes -----------------------------------------------------------------------------
-    def _erasure_set_peers(self) -> frozenset[str]:
-        if self._topology is None:
-            return frozenset()
-        shared = (s.nodes for s in self._topology.sets if self._me in s.nodes)
-        return frozenset(node for nodes in shared for node in nodes) - {self._me}
-
     def _discard_responses_if_peer_lost(self, set_peers: frozenset[str]) -> None:
         """Restarts the round if an awaited peer went offline: the others must now report what it sent them."""
         awaited = frozenset(peer for peer in set_peers if self._may_be_online(peer))
@@ -207,8 +204,7 @@ class RollbackCheck:
             if late:
                 self._responded.add(peer)
             return
-        for mark in (*unsent, *received.watermarks):
-            peer_knows.add(mark)
+        peer_knows.add_all((*unsent, *received.watermarks))
         if received.ready or late:
             self._responded.add(peer)
         self._merge_watermarks(received.watermarks, peer)
@@ -226,7 +222,7 @@ class RollbackCheck:
         )
 
     def _merge_watermarks(self, received: Iterable[Watermark], sender: str) -> None:
-        for mark in received:
+        for mark in self._known.select_higher(received):
             slot = self._topology.find_slot(mark.drive) if self._topology is not None else None
             if slot is not None and self._known.add(mark) and slot.node != sender:
                 self._responded.discard(slot.node)

@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 import enum
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Protocol
+
+import msgspec
 
 from node.errors import HoldfastError
 from node.guard.targets import CallTarget
@@ -54,8 +55,7 @@ class DriveProcessClient(Protocol):
     def restart(self) -> None: ...
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LocalDriveStatus:
+class LocalDriveStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The status of a local drive. `drive_id` is b"" until known; `usage` is from the last good check."""
 
     index: int

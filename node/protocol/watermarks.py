@@ -22,6 +22,10 @@ class Watermarks:
 
     def add(self, mark: Watermark) -> bool:
         """Records a watermark and returns whether it was new."""
+        numbers = self._numbers.get(mark.drive, {})
+        if numbers.get(mark.incarnation, mark.number) < mark.number:  # the usual case under load
+            numbers[mark.incarnation] = mark.number
+            return True
         if not self.is_newer_than_known(mark):
             return False
         numbers = self._numbers.setdefault(mark.drive, {})
@@ -32,7 +36,12 @@ class Watermarks:
 
     def add_all(self, marks: Iterable[Watermark]) -> int:
         """Records watermarks and returns how many were new."""
-        return sum(map(self.add, marks))
+        return sum(map(self.add, self.select_higher(marks)))
+
+    def select_higher(self, marks: Iterable[Watermark]) -> list[Watermark]:
+        """Omits the watermarks that are already known, as most are: each arrives from every peer."""
+        known = self._numbers.get
+        return [m for m in marks if known(m.drive, {}).get(m.incarnation, -1) < m.number]
 
     def remove_drives(self, drives: Iterable[bytes]) -> None:
         for drive in drives:
