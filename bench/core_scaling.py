@@ -1,6 +1,6 @@
 """Measures what workers cost and what they leave to the main process, and calculates larger nodes. Needs root.
 
-  python -m bench.core_scaling                      one round of all cases, under two minutes
+  python -m bench.core_scaling                      one round of all cases, about two minutes
   python -m bench.core_scaling --case put-4k --case get-4k --rounds 2
 
 Clusters without workers alternate with clusters that have two per node and get twice the connections. The method is
@@ -27,6 +27,8 @@ CORES, DRIVE_COUNTS = 32, (4, 16)  # per calculated node
 MAIN_TARGET_PERCENT, COST_TARGET = 5.0, 1.2
 RATE_TARGETS = {
     Case(name="put-4k", size=SMALL, connections=32): 12_000,
+    # A drive that limits the cluster has a queue, and one sync serves all of it. The case above leaves it none.
+    Case(name="put-4k-queued", size=SMALL, connections=128): 12_000,
     Case(name="get-4k", op="get", size=SMALL, connections=32): 40_000,
     Case(name="put-64m", size=LARGE, connections=4): 8 * 1024,
     Case(name="get-64m", op="get", size=LARGE, connections=4): 8 * 1024,

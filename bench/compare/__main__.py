@@ -1,6 +1,6 @@
 """Measures Holdfast beside MinIO, Garage and SeaweedFS, and prints Markdown: make bench. Needs root.
 
-  python -m bench.compare                  everything, about 15 minutes
+  python -m bench.compare                  everything, about 20 minutes
   python -m bench.compare --system holdfast --system minio --case put-4k-32 --rounds 2
   python -m bench.compare --system holdfast --case get-1m-8 --checkout ../other-version
   python -m bench.compare --system holdfast --system holdfast-workers --case link-cut
