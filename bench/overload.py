@@ -35,6 +35,7 @@ from chaos.signer import Signer
 GIB = 1 << 30
 CHUNK = bytes(256 * 1024)
 SETTLE_S = 5.0
+PROBE_TIMEOUT_S = 5.0
 RETRY_S = 1.0  # matches Retry-After
 
 
@@ -56,13 +57,16 @@ def build_upload_head(signer: Signer, host: str, number: int) -> bytes:
     ).encode()
 
 
-def probe_rejections(endpoints: list[str], keys: tuple[str, str], seconds: float) -> list[float]:
-    """Returns the latency of each rejection, including the connection setup, for an otherwise idle client.
+def probe_rejections(
+    endpoints: list[str], keys: tuple[str, str], seconds: float
+) -> dict[str, float]:
+    """Returns the latency of rejections, including the connection setup, for an otherwise idle client.
 
-    The upload clients' own measurements include the delay of their busy event loop.
+    The upload clients' own measurements include the delay of their busy event loop. A saturated cluster queues
+    uploads instead of rejecting them, so probes without a response in PROBE_TIMEOUT_S are counted as `queued`.
     """
     signer, until = Signer(*keys), time.monotonic() + seconds
-    took_s = []
+    took_s, queued = [], 0
     while time.monotonic() < until:
         for endpoint in endpoints:
             where = urlsplit(endpoint)
@@ -70,11 +74,16 @@ def probe_rejections(endpoints: list[str], keys: tuple[str, str], seconds: float
             began = time.perf_counter()
             with socket.create_connection((where.hostname, where.port), timeout=30) as connection:
                 connection.sendall(head)
-                response = connection.recv(4096)
+                connection.settimeout(PROBE_TIMEOUT_S)
+                try:
+                    response = connection.recv(4096)
+                except TimeoutError:
+                    queued += 1
+                    continue
             if response[9:12] == b"503":
                 took_s.append(time.perf_counter() - began)
             time.sleep(0.1)
-    return took_s
+    return latency_summary(took_s) | {"queued": queued}
 
 
 class UploadClients:
@@ -169,7 +178,7 @@ async def run_overload(cluster: BenchCluster, args: argparse.Namespace) -> dict[
         "uploads with progress": len(moved),
         "MiB/s": round(sum(moved) / args.seconds, 1),
         "rejections, uploaders": latency_summary(responses.refusals_s),
-        "rejections, probe": latency_summary(await asyncio.wrap_future(one)),
+        "rejections, probe": await asyncio.wrap_future(one),
         **summarize_logs(cluster),
         "other responses": dict(responses.other),
         "small requests": small.result(),
