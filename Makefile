@@ -14,6 +14,7 @@ NODES ?= 4
 DRIVES ?= 4
 BASE_PORT ?= 9000
 PYTEST_ARGS ?=
+BENCH_ARGS ?=
 BUDGET ?= 60s
 SEED ?=
 SIZE ?= default
