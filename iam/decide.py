@@ -1,7 +1,8 @@
 """Authorizes a principal's request by combining all the policies in the directory that apply to it.
 
     an explicit deny in any policy             denies
-    a principal in the resource's account      needs an allow in its own policies or in the resource's
+    a principal in the resource's account      needs an allow in its own policies, or one in the resource's that
+                                               does more than name the account
     a principal in another account             needs an allow in both
     a permissions boundary or session policy   must each allow too, unless a resource policy in the same
                                                account names that exact user or session
@@ -32,6 +33,7 @@ from .evaluate import (
     Request,
     evaluate,
     evaluate_minio_permissions,
+    has_matching_allow,
     load_policy,
 )
 from .ids import load_trust_policy
@@ -161,19 +163,17 @@ def _evaluate_policies(
     decision = evaluate([*policies, *resource], resolved)
     if decision is not Decision.ALLOW or principal.kind is PrincipalKind.ANONYMOUS:
         return decision
-    if not same_account:
-        for side in (policies, resource):
-            if evaluate(side, resolved) is not Decision.ALLOW:
-                return Decision.IMPLICIT_DENY
     if principal.account != directory.account and resolved.action.lower().startswith(
         CLUSTER_ACTIONS
     ):
         return Decision.IMPLICIT_DENY
-    if Decision.IMPLICIT_DENY in limited and not (
-        same_account and _names_principal_directly(resource, resolved)
-    ):
-        return Decision.IMPLICIT_DENY
-    return decision
+    is_limited = Decision.IMPLICIT_DENY in limited
+    by_identity = not is_limited and (not resource or has_matching_allow(policies, resolved))
+    if same_account:
+        allowed = by_identity or _grants_directly(resource, principal, resolved, exact=is_limited)
+    else:
+        allowed = by_identity and has_matching_allow(resource, resolved)
+    return Decision.ALLOW if allowed else Decision.IMPLICIT_DENY
 
 
 def lacks_second_factor(principal: Principal, action: str) -> bool:
@@ -202,7 +202,7 @@ def may_assume_role(
     if found is None:
         return False
     arn = iam_arn(account, "role", role.name, role.path)
-    request = Request(action, arn, context)
+    request = Request(action, arn, {**context, "aws:ResourceAccount": account})
     resolved = _add_principal_condition_keys(principal, request, found.keys, account)
     if not _access_key_policy_allows(principal, resolved):
         return False
@@ -214,12 +214,11 @@ def may_assume_role(
         return own is Decision.ALLOW
     if principal.account != account:
         return False
-    if any(
+    is_limited = any(
         evaluate(each, resolved) is not Decision.ALLOW
         for each in _collect_restricting_policies(directory, principal, found)
-    ):
-        return _names_principal_directly(trust, resolved)
-    return evaluate(trust, replace(resolved, direct=True)) is Decision.ALLOW
+    )
+    return _grants_directly(trust, principal, resolved, exact=is_limited)
 
 
 def allows_anonymous_request(resource_policy: AnyPolicy, request: Request) -> bool:
@@ -342,12 +341,17 @@ def _tag_condition_keys(tags: Tags) -> dict[str, ContextValue]:
 _ALL = (load_policy(BUILT_IN_POLICIES["admin"].document),)
 
 
-def _names_principal_directly(resource: Sequence[AnyPolicy], resolved: Request) -> bool:
-    """Returns whether the resource policy allows the user or session by its own ARN, not by its role or by "*"."""
-    named = replace(resolved, canonical_id="", role="", role_id="", direct=True)
-    if evaluate(resource, named) is not Decision.ALLOW:
-        return False
-    return evaluate(resource, replace(named, principal="", principal_id="")) is not Decision.ALLOW
+def _grants_directly(
+    resource: Sequence[AnyPolicy], principal: Principal, resolved: Request, *, exact: bool
+) -> bool:
+    """Returns whether the resource policy allows the principal itself, instead of delegating to its account.
+
+    With ``exact``, it must name the user or session, not its role or "*". Deny statements are left to the caller,
+    because a NotPrincipal would misjudge a request that hides its role and account.
+    """
+    canonical = resolved.canonical_id if principal.owns_created_objects else ""
+    named = replace(resolved, canonical_id=canonical, direct=True, exact=exact)
+    return has_matching_allow(resource, named)
 
 
 def _access_key_policy_allows(principal: Principal, resolved: Request) -> bool:

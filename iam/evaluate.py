@@ -48,7 +48,8 @@ class Request:
     ``principal`` is an ARN, the provider for the type Federated, or "" if anonymous.
     ``canonical_id`` is its S3 canonical user id, and ``role`` the ARN of the role that it has assumed.
     ``principal_id`` and ``role_id`` are unique ids that do not change with a rename.
-    With ``direct``, a policy that names only the principal's account does not match it.
+    With ``direct``, a policy that names only the principal's account does not match it. With ``exact``,
+    neither does one that names only its role or "*".
     ``permission`` replaces the action for policies in MinIO's dialect.
     """
 
@@ -63,6 +64,7 @@ class Request:
     principal_id: str = ""
     role_id: str = ""
     permission: Permission | None = None
+    exact: bool = False
 
 
 class PatternSet:
@@ -200,10 +202,7 @@ def load_policy(text: str, kind: PolicyKind = PolicyKind.IDENTITY) -> CompiledPo
 
 
 def evaluate(policies: Iterable[Document | CompiledPolicy], request: Request) -> Decision:
-    ready = [
-        policy if isinstance(policy, CompiledPolicy) else compile_policy(policy)
-        for policy in policies
-    ]
+    ready = _compile_all(policies)
     if request.permission is None and any(policy.minio for policy in ready):
         return evaluate_minio_permissions(request, lambda each: evaluate(ready, each))
     action = request.action.lower()
@@ -215,6 +214,19 @@ def evaluate(policies: Iterable[Document | CompiledPolicy], request: Request) ->
         if policy.allows(action, request, context):
             return Decision.ALLOW
     return Decision.IMPLICIT_DENY
+
+
+def has_matching_allow(policies: Iterable[Document | CompiledPolicy], request: Request) -> bool:
+    """Returns whether an Allow statement applies, whatever the Deny statements say."""
+    action, context = request.action.lower(), Context(request.context)
+    return any(policy.allows(action, request, context) for policy in _compile_all(policies))
+
+
+def _compile_all(policies: Iterable[Document | CompiledPolicy]) -> list[CompiledPolicy]:
+    return [
+        policy if isinstance(policy, CompiledPolicy) else compile_policy(policy)
+        for policy in policies
+    ]
 
 
 def evaluate_minio_permissions(request: Request, decide: Callable[[Request], Decision]) -> Decision:

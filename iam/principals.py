@@ -25,6 +25,8 @@ class Request(Protocol):
     def role_id(self) -> str: ...
     @property
     def direct(self) -> bool: ...
+    @property
+    def exact(self) -> bool: ...
 
 
 class CompiledPrincipals:
@@ -41,19 +43,19 @@ class CompiledPrincipals:
 
     def __init__(self, principals: Principals) -> None:
         self._negated, self._everyone = principals.negated, principals.everyone
-        ids = dict(principals.ids)
+        ids = select_bound_ids(principals)
         principal_arns = [text for kind, text in principals.entries if kind == "AWS"]
         accounts = {
             account for text in principal_arns if (account := parse_account_principal(text))
         }
-        names = {entry for entry in principals.entries if entry[1] not in ids}
+        names = {entry for entry in principals.entries if entry not in ids}
         names |= {("AWS", f"arn:aws:iam::{account}:root") for account in accounts}
         if principals.negated:
             below = [text for text in principal_arns if not parse_account_principal(text)]
             accounts -= {account_id_from_arn(text) for text in below}
             for role in [text for text in below if _lists_session_of_role(text, below)]:
                 names.discard(("AWS", role))
-                ids.pop(role, None)
+                ids.pop(("AWS", role), None)
         self._ids = frozenset(ids.values()) - {""}
         self._names = frozenset(names)
         self._accounts = frozenset(accounts)
@@ -62,7 +64,7 @@ class CompiledPrincipals:
         return self._matches(request) is not self._negated
 
     def _matches(self, request: Request) -> bool:
-        if self._everyone:
+        if self._everyone and not request.exact:
             return True
         if not request.principal:
             return False
@@ -71,11 +73,23 @@ class CompiledPrincipals:
             return True
         if request.canonical_id and ("CanonicalUser", request.canonical_id) in names:
             return True
+        if request.exact:
+            return False
         if request.role and (("AWS", request.role) in names or request.role_id in ids):
             return True
         if request.principal_type != "AWS" or request.direct:
             return False
         return account_id_from_arn(request.principal) in self._accounts
+
+
+def select_bound_ids(principals: Principals) -> dict[tuple[str, str], str]:
+    """Returns the ids of the element's own entries. ``principals.ids`` also has those of the other statements."""
+    ids = dict(principals.ids)
+    return {
+        (kind, text): ids[text]
+        for kind, text in principals.entries
+        if kind in ("AWS", "CanonicalUser") and text in ids
+    }
 
 
 def account_id_from_arn(arn: str) -> str:

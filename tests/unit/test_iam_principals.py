@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 
+import msgspec
 import pytest
 
 from iam import accounts, ids, stored
@@ -16,6 +17,7 @@ from iam.model import (
     ACCOUNT_ID,
     AccessKey,
     Directory,
+    InlinePolicy,
     Principal,
     PrincipalKind,
     Role,
@@ -94,6 +96,63 @@ def test_not_principal_of_a_session_exempts_no_other_session_of_its_role() -> No
 
 def with_role(role: Role) -> Directory:
     return ops.build_next_version(with_users("ann", "bob"), roles=(role,))
+
+
+# ---- several statements -----------------------------------------------------------------------------
+ANN, BOB = {"AWS": f"{HOME}:user/ann"}, {"AWS": f"{HOME}:user/bob"}
+
+
+def decide_for_ann(directory, *statements):
+    """Each statement is (effect, element, principal, key). Ann reads the key "k"."""
+    listed = [
+        json.loads(text(*each))["Statement"] | {"Resource": f"arn:aws:s3:::b/{key}"}
+        for *each, key in statements
+    ]
+    policy = by_id(directory, json.dumps({"Statement": listed}))
+    return authorize(directory, who(directory, "ann"), GET, resource_policy=policy)
+
+
+@pytest.mark.parametrize("ann", [ANN, {"CanonicalUser": canonical_id("ann")}])
+@pytest.mark.parametrize(
+    ("statement", "expected"),
+    [
+        (("Allow", "Principal", BOB), NOTHING),
+        (("Allow", "Principal", {"Service": ANN["AWS"]}), NOTHING),
+        (("Deny", "Principal", BOB), NOTHING),
+        (("Deny", "NotPrincipal", BOB), DENY),
+    ],
+)
+def test_statement_ignores_the_principals_of_other_statements(ann, statement, expected):
+    about_ann = ("Allow", "Principal", ann, "another")
+    assert decide_for_ann(with_users("ann", "bob"), about_ann, (*statement, "k")) is expected
+
+
+@pytest.mark.parametrize("account", [f"{HOME}:root", ACCOUNT_ID])
+def test_naming_the_own_account_grants_its_users_nothing(account):
+    statement = ("Allow", "Principal", {"AWS": account}, "k")
+    assert decide_for_ann(with_users("ann"), statement) is NOTHING
+
+
+def test_only_a_grant_to_the_user_exceeds_the_boundary():
+    directory = with_users("ann")
+    ann = msgspec.structs.replace(directory.user_index["ann"], boundary="writeonly")
+    directory = ops.build_next_version(directory, users=(ann,))
+    everyone = ("Allow", "Principal", "*", "k")
+    assert decide_for_ann(directory, everyone) is NOTHING
+    assert decide_for_ann(directory, everyone, ("Deny", "NotPrincipal", ANN, "k")) is not ALLOW
+    assert decide_for_ann(directory, everyone, ("Allow", "Principal", ANN, "k")) is ALLOW
+
+
+def test_resource_account_of_assume_role_is_that_of_the_role():
+    at_home = {"StringEquals": {"aws:ResourceAccount": ACCOUNT_ID}}
+    statement = {"Effect": "Allow", "Action": "sts:*", "Resource": "*", "Condition": at_home}
+    own = InlinePolicy(name="own", document=json.dumps({"Statement": statement}))
+    directory = with_users("ann")
+    ann = msgspec.structs.replace(directory.user_index["ann"], inline=(own,))
+    directory = ops.build_next_version(directory, users=(ann,))
+    role = Role(name="backup", trust=trusting("ann").replace("user/ann", "root"), created_s=1.0)
+    assert may_assume_role(directory, who(directory, "ann"), ACCOUNT_ID, role, {})
+    assert not may_assume_role(directory, who(directory, "ann"), "111111111111", role, {})
 
 
 # ---- ids --------------------------------------------------------------------------------------------
