@@ -1,7 +1,7 @@
 """Generates a folder of tests/golden/releases: drives with one of everything that a release stores, and its
 responses.
 
-    python -m tests.cluster.golden_drives tests/golden/releases/0.2.0
+    python -m tests.cluster.golden_drives tests/golden/releases/0.3.0
 
 The cluster has two pools of one node each. The second node is killed, so that its write-ahead log holds records.
 """
