@@ -14,7 +14,8 @@ import pytest
 from .dev_cluster import ROOT
 
 RELEASED = "76d3550"
-LEVELS = {RELEASED: "2", "ebd8a24": "3"}  # the feature level of each released commit
+LEVELS = {RELEASED: "2", "ebd8a24": "3", "4c66aa2b": "6"}  # the feature level of each release
+BUILDS_OF_0_1 = (RELEASED, "ebd8a24")  # they have neither segment files nor data ports
 
 
 def unpack_release(folder: Path, commit: str = RELEASED) -> Path:

@@ -16,6 +16,7 @@ from typing import Any
 import pytest
 
 from node.cli.dev import Credentials
+from tests.servers.holdfast import PROGRAM
 
 from .dev_cluster import ROOT, DevCluster
 from .golden_drives import SETTINGS, take_snapshot
@@ -36,8 +37,17 @@ def manifest(request: pytest.FixtureRequest) -> dict[str, Any]:
 def world(
     manifest: dict[str, Any], tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[DevCluster]:
+    world = open_cluster(manifest)
+    try:
+        start(world, manifest, tmp_path_factory.mktemp("drives"))
+        yield world
+    finally:
+        world.down()
+
+
+def open_cluster(manifest: dict[str, Any]) -> DevCluster:
     user, password = manifest["keys"]["root"]
-    world = DevCluster(
+    return (SingleDrive if manifest.get("serve") else DevCluster)(
         nodes=manifest["nodes"],
         pools=manifest["pools"],
         drives=manifest["drives"],
@@ -46,19 +56,34 @@ def world(
         ),
         **SETTINGS,
     )
-    try:
-        unpack(manifest["path"], tmp_path_factory.mktemp("drives"), world)
-        world.listed_pools = manifest["pools"]
-        for node in world.numbers:
-            world.start(node)
-        world.wait_ready(*world.numbers)
-        yield world
-    finally:
-        world.down()
+
+
+class SingleDrive(DevCluster):
+    """`holdfast serve DIR`, which must find its secrets on the drive."""
+
+    def start(self, node: int) -> None:
+        member = self.members[node - 1]
+        ports = {
+            k: member.environment[k] for k in ("HOLDFAST_S3_LISTEN", "HOLDFAST_CONSOLE_LISTEN")
+        }
+        command = [PROGRAM, "serve", self.drive(node, 1)]
+        self.processes[node] = self.servers.start(
+            member.name, command, PYTHONPATH=self.programs[node], **ports
+        )
+
+
+def start(world: DevCluster, manifest: dict[str, Any], scratch: Path) -> None:
+    unpack(manifest["path"], scratch, world)
+    if not manifest.get("serve"):
+        update_node_names(world)
+    world.listed_pools = manifest["pools"]
+    for node in world.numbers:
+        world.start(node)
+    world.wait_ready(*world.numbers)
 
 
 def unpack(path: Path, folder: Path, world: DevCluster) -> None:
-    """Replaces the new cluster's drives with the archived ones, and updates the ports in their node names."""
+    """Replaces the new cluster's drives with the archived ones."""
     with tarfile.open(path.with_name("drives.tar.gz")) as archive:
         archive.extraction_filter = getattr(tarfile, "data_filter", None)  # new in Python 3.11.4
         archive.extractall(folder)
@@ -66,6 +91,10 @@ def unpack(path: Path, folder: Path, world: DevCluster) -> None:
         new = world.members[node - 1].directory
         shutil.rmtree(new)
         shutil.move(folder / path.stem / new.name, new)
+
+
+def update_node_names(world: DevCluster) -> None:
+    """Node names contain ports, which differ in every run."""
     formats = sorted(world.dir.glob("node*/disk*/format.json"))
     pools = json.loads(formats[0].read_text())["pools"]
     names = [name for pool in pools for name in pool["nodes"]]
@@ -96,6 +125,11 @@ def test_old_keys_locks_uploads_and_versions_keep_working(
         == "AccessDenied"
     )
     assert "ETag" in result_or_code(s3["writer"].put_object, Bucket="plain", Key="new", Body=b"new")
+
+    for key in manifest.get("deleted", ()):
+        assert result_or_code(s3["root"].get_object, Bucket="plain", Key=key) == "NoSuchKey"
+    if "revoked" in s3:
+        assert result_or_code(s3["revoked"].list_buckets) == "InvalidAccessKeyId"
 
     key, version = manifest["locked"]
     locked = {"Bucket": "locked", "Key": key, "VersionId": version}

@@ -22,7 +22,7 @@ from tests.contract.drive_harness import (
 )
 from tests.fakes.waiting import until
 
-from .release import LEVELS, unpack_release
+from .release import BUILDS_OF_0_1, unpack_release
 
 
 @asynccontextmanager
@@ -58,7 +58,7 @@ async def check_shards(drive: DriveHarness, shards: dict[bytes, bytes]) -> None:
         assert [bytes(entry.shard) for entry in state.entries] == [shard]
 
 
-@pytest.mark.parametrize("commit", LEVELS)
+@pytest.mark.parametrize("commit", BUILDS_OF_0_1)
 async def test_drive_of_a_release_converts_across_a_crash(commit: str, tmp_path: Path) -> None:
     released, path = unpack_release(tmp_path / "released", commit), tmp_path / "drive"
     shards: dict[bytes, bytes] = {}

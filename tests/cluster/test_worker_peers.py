@@ -16,7 +16,7 @@ from tests.fakes.certificate_authority import CertAuthority
 
 from .dev_cluster import DevCluster
 from .ledger_client import LedgerClient
-from .release import LEVELS, unpack_release
+from .release import BUILDS_OF_0_1, LEVELS, unpack_release
 
 pytestmark = pytest.mark.timeout(400)
 MIB = 1 << 20
@@ -110,7 +110,7 @@ def test_workers_serve_peers_on_fixed_ports_and_lose_nothing_when_killed(request
     world.wait_repaired()
 
 
-def test_workers_and_both_released_versions_form_one_cluster_over_tls(request, tmp_path):
+def test_workers_and_both_builds_of_0_1_form_one_cluster_over_tls(request, tmp_path):
     authority = CertAuthority(tmp_path)
     files = authority.files()
     world = DevCluster(
@@ -121,7 +121,7 @@ def test_workers_and_both_released_versions_form_one_cluster_over_tls(request, t
         HOLDFAST_TLS_CA=str(authority.ca),
     )
     request.addfinalizer(world.down)
-    for node, commit in zip((1, 2), LEVELS, strict=True):
+    for node, commit in zip((1, 2), BUILDS_OF_0_1, strict=True):
         (tmp_path / commit).mkdir()
         world.programs[node] = unpack_release(tmp_path / commit, commit)
         world.start(node)
