@@ -43,6 +43,7 @@ from node.admin_api.models import (
 from node.http.asgi import Scope
 from node.identity.callers import AuthenticatedRequest, Caller, Credential
 from node.identity.key_usage import KeyUsageTracker
+from node.identity.policy_audit import PolicyAuditor
 from node.model.buckets import BucketInfo, BucketPage, BucketUsage
 
 
@@ -94,6 +95,7 @@ class IdentityAccess(Protocol):
     async def get_credential(self, access_key: str, *, deadline: float) -> Credential: ...
     async def log_in(self, access_key: str, secret: str, *, deadline: float) -> Caller: ...
     async def get_directory(self, *, deadline: float) -> AccountsAndMasterKeys: ...
+    async def get_policy_auditor(self, *, deadline: float) -> PolicyAuditor: ...
 
 
 class BucketAdmin(Protocol):

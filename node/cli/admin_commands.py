@@ -63,7 +63,7 @@ def register_commands(app: typer.Typer) -> None:
             "Create, list and delete buckets, set quotas and import settings.",
             buckets.COMMANDS,
         ),
-        ("iam", "Import identities from MinIO or RustFS.", identities.COMMANDS),
+        ("iam", "Import identities from MinIO or RustFS, and audit policies.", identities.COMMANDS),
         ("pool", "Add, drain and remove pools of nodes without downtime.", pools.COMMANDS),
         ("node", "Restart, stop and replace nodes.", nodes.COMMANDS),
         ("upgrade", "Finalize an upgrade and follow the conversion of drives.", upgrade.COMMANDS),

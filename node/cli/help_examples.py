@@ -73,6 +73,7 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
         "holdfast iam correct --dry-run iam-info.zip",
         "holdfast iam correct bucket-metadata.zip",
     ),
+    "iam audit": ("holdfast iam audit", "holdfast iam audit --json"),
     "account list": ("holdfast account list",),
     "account add": ("holdfast account add research --json",),
     "account remove": ("holdfast account remove research",),

@@ -9,6 +9,7 @@ import typer
 
 from node.cli.admin_requests import AdminApi, Command
 from node.cli.archive_import import DryRun, Partial, import_archive, print_section, read_archive
+from node.cli.policy_audit import audit_policies
 from node.cli.policy_corrections import extract_bucket_policies, fix_imported_bucket_policies
 
 
@@ -59,4 +60,8 @@ def _fix_imported_policies(
         typer.echo("No policy in this archive needs to be corrected.")
 
 
-COMMANDS: dict[str, Command] = {"import": _import_identities, "correct": _fix_imported_policies}
+COMMANDS: dict[str, Command] = {
+    "import": _import_identities,
+    "correct": _fix_imported_policies,
+    "audit": audit_policies,
+}

@@ -39,6 +39,7 @@ from node.identity.directory_writer import DirectoryWriter
 from node.identity.interfaces import DirectoryCopyStore, VersionBroadcaster
 from node.identity.key_usage import KeyUsageTracker
 from node.identity.mfa_verifier import MfaVerifier
+from node.identity.policy_audit import PolicyAuditor
 from node.identity.replica import DirectoryReplica
 from node.identity.service_roles import ServiceRoleProvider
 from node.identity.sessions import SessionTokenService
@@ -311,6 +312,9 @@ class IdentityService:
 
     async def get_directory(self, *, deadline: float) -> Directory:
         return (await self.replica.get_current_snapshot(deadline=deadline)).directory
+
+    async def get_policy_auditor(self, *, deadline: float) -> PolicyAuditor:
+        return PolicyAuditor(await self.get_directory(deadline=deadline))
 
 
 _EMPTY = Directory()

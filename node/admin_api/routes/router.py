@@ -21,6 +21,7 @@ from node.admin_api.routes.groups import add_group_routes, add_role_routes
 from node.admin_api.routes.identities import add_identity_routes
 from node.admin_api.routes.jobs import add_job_routes
 from node.admin_api.routes.migrations import add_migration_routes
+from node.admin_api.routes.policy_audit import add_policy_audit_routes
 from node.admin_api.routes.policy_editor import add_policy_editor_routes
 from node.admin_api.runbooks import find_runbook
 from node.admin_api.services import RouteServices, get_request_deadline
@@ -49,6 +50,7 @@ def build_admin_router(services: RouteServices, access: AccessControl) -> APIRou
     add_group_routes(router, access)
     add_role_routes(router, access)
     add_policy_editor_routes(router, services, access)
+    add_policy_audit_routes(router, services, access)
     _add_master_key_routes(router, services, access)
     _add_account_routes(router, services, access)
     add_bucket_routes(router, services, access)

@@ -1,0 +1,52 @@
+"""`holdfast iam audit`: lists the buckets and roles whose policies earlier versions misapplied."""
+
+from __future__ import annotations
+
+from itertools import groupby
+from typing import Any
+
+import typer
+
+from node.cli.admin_requests import AdminApi, AsJson, get_response_list, print_json
+from node.cli.archive_import import print_section
+
+_FAULTS = {
+    "allowed": "also allowed",
+    "denied": "also denied",
+    "exempted": "did not deny",
+    "account": "allowed users or roles without a policy of their own in account",
+}
+
+
+def audit_policies(api: AdminApi, as_json: AsJson = False) -> None:
+    """List the buckets and roles whose policies applied to the wrong principals before 0.3.0.
+
+    It checks all accounts and changes nothing.
+    """
+    checked = {"buckets": 0, "roles": 0}
+    statements: list[dict[str, Any]] = []
+    for kind in checked:
+        after: str | None = ""
+        while after is not None:
+            page = api.request("GET", f"/policy-audit/{kind}", query=(("after", after),))
+            statements += get_response_list(page, "statements")
+            checked[kind] += page["policies"]
+            after = page["next_after"]
+    if as_json:
+        print_json({"checked": checked, "statements": statements})
+        return
+    for resource, found in groupby(statements, lambda each: each["resource"]):
+        print_section(resource, [_describe_statement(each) for each in found])
+    affected = len({each["resource"] for each in statements})
+    typer.echo(
+        f"Bucket policies: {checked['buckets']}. Trust policies: {checked['roles']}. "
+        f"Affected before 0.3.0: {affected}."
+    )
+    if affected:
+        typer.echo('For the next steps, see "Audit policies after an upgrade" in docs/SECURITY.md.')
+
+
+def _describe_statement(found: dict[str, Any]) -> str:
+    sid = f" ({found['sid']!r})" if found["sid"] else ""
+    principals = ", ".join(found["principals"])
+    return f"statement {found['number']}{sid} {_FAULTS[found['fault']]} {principals}"
