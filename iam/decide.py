@@ -157,16 +157,34 @@ def _evaluate_policies(
 ) -> Decision:
     if not _access_key_policy_allows(principal, resolved):
         return Decision.EXPLICIT_DENY  # neither an ACL nor a bucket policy can override this
+    decision = combine_policies(
+        resolved, policies, limits, resource, principal=principal, same_account=same_account
+    )
+    if (
+        decision is Decision.ALLOW
+        and principal.account != directory.account
+        and resolved.action.lower().startswith(CLUSTER_ACTIONS)
+    ):
+        return Decision.IMPLICIT_DENY
+    return decision
+
+
+def combine_policies(
+    resolved: Request,
+    policies: Sequence[CompiledPolicy],
+    limits: Sequence[Sequence[CompiledPolicy]],
+    resource: Sequence[AnyPolicy],
+    *,
+    principal: Principal,
+    same_account: bool,
+) -> Decision:
+    """Combines identity policies, ``limits`` (the boundary and the session policies) and a resource policy."""
     limited = [evaluate(limit, resolved) for limit in limits]
     if Decision.EXPLICIT_DENY in limited:
         return Decision.EXPLICIT_DENY
     decision = evaluate([*policies, *resource], resolved)
     if decision is not Decision.ALLOW or principal.kind is PrincipalKind.ANONYMOUS:
         return decision
-    if principal.account != directory.account and resolved.action.lower().startswith(
-        CLUSTER_ACTIONS
-    ):
-        return Decision.IMPLICIT_DENY
     is_limited = Decision.IMPLICIT_DENY in limited
     by_identity = not is_limited and (not resource or has_matching_allow(policies, resolved))
     if same_account:

@@ -224,3 +224,25 @@ def test_new_user_with_same_name_inherits_nothing(
         for policy in iam.list_attached_user_policies(UserName=user)["AttachedPolicies"]:
             iam.detach_user_policy(UserName=user, PolicyArn=policy["PolicyArn"])
         delete_user(iam, user)
+
+
+def test_simulation_of_a_bucket_policy_agrees_with_requests(world, iam, bucket):
+    get = world.client("s3", **create_user(world, iam, "sim")).get_object
+    arn = ANN.replace("ann", "sim")
+
+    def simulate(principal):
+        world.client("s3").put_bucket_policy(Bucket=bucket, Policy=reading(bucket, principal))
+        return iam.simulate_principal_policy(
+            PolicySourceArn=arn,
+            ActionNames=["s3:GetObject"],
+            ResourceArns=[f"arn:aws:s3:::{bucket}/k"],
+            ResourcePolicy=reading(bucket, principal),
+        )["EvaluationResults"][0]["EvalDecision"]
+
+    assert simulate("000000000000") == "implicitDeny"
+    assert error_of(get, Bucket=bucket, Key="k") == DENIED
+    boundary = "arn:aws:iam::aws:policy/writeonly"
+    iam.put_user_permissions_boundary(UserName="sim", PermissionsBoundary=boundary)
+    assert simulate(arn) == "allowed"
+    assert get(Bucket=bucket, Key="k")["Body"].read() == b"secret"
+    delete_user(iam, "sim")

@@ -3,13 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 
+from iam.decide import combine_policies
 from iam.document import PolicyKind
-from iam.evaluate import CompiledPolicy, Decision, Request, evaluate, load_policy
-from iam.model import Directory, Group, Holder, iam_arn, principal_id
+from iam.evaluate import (
+    CompiledPolicy,
+    Decision,
+    Request,
+    evaluate,
+    evaluate_minio_permissions,
+    load_policy,
+)
+from iam.model import Directory, Group, Holder, Principal, PrincipalKind, iam_arn, principal_id
+from iam.principals import account_id_from_arn
 from node.iam_api.errors import IamApiError
 from node.iam_api.responses import Element
 from node.iam_api.types import IamRequest, find_identity
+from node.identity.sessions import assumed_role_arn
 
 MAX_SIMULATED_REQUESTS = 500  # combinations of action and resource per call
 
@@ -58,8 +69,9 @@ def _run_simulation(
             f"A simulation can evaluate at most {MAX_SIMULATED_REQUESTS} combinations of action and resource.",
         )
     every = [*policies, *(load_policy(text) for text in call.get("PolicyInputList") or ())]
+    of_resource = []
     if call.get("ResourcePolicy"):
-        every.append(load_policy(call["ResourcePolicy"], PolicyKind.RESOURCE))
+        of_resource.append(load_policy(call["ResourcePolicy"], PolicyKind.RESOURCE))
     if call.get("PermissionsBoundaryPolicyInputList"):  # replaces the stored boundary
         boundary = [load_policy(text) for text in call["PermissionsBoundaryPolicyInputList"]]
     context = {
@@ -70,7 +82,9 @@ def _run_simulation(
         {
             "EvalActionName": action,
             "EvalResourceName": resource,
-            **_evaluate_request(every, boundary, Request(action, resource, context, arn)),
+            **_evaluate_request(
+                every, boundary, of_resource, Request(action, resource, context, arn)
+            ),
             "MatchedStatements": [],
             "MissingContextValues": [],
         }
@@ -83,15 +97,26 @@ def _run_simulation(
 
 
 def _evaluate_request(
-    policies: Sequence[CompiledPolicy], boundary: Sequence[CompiledPolicy], request: Request
+    policies: Sequence[CompiledPolicy],
+    boundary: Sequence[CompiledPolicy],
+    resource: Sequence[CompiledPolicy],
+    request: Request,
 ) -> Element:
-    found = evaluate(policies, request)
+    arn, kind = request.principal, PrincipalKind.USER
+    if ":role/" in arn:  # a role makes requests only through a session
+        session = assumed_role_arn(account_id_from_arn(arn), arn.rpartition("/")[2], "")
+        request, kind = replace(request, principal=session, role=arn), PrincipalKind.ROLE
+    limits = [boundary] if boundary else []
+
+    def decide(asked: Request) -> Decision:
+        return combine_policies(
+            asked, policies, limits, resource, principal=Principal(kind=kind), same_account=True
+        )
+
+    has_minio_policy = any(each.minio for each in (*policies, *boundary, *resource))
+    found = evaluate_minio_permissions(request, decide) if has_minio_policy else decide(request)
     if not boundary:
         return {"EvalDecision": found.value}
     within = evaluate(boundary, request)
-    if Decision.EXPLICIT_DENY in (found, within):
-        found = Decision.EXPLICIT_DENY
-    elif within is Decision.IMPLICIT_DENY:
-        found = within
     allowed = {"AllowedByPermissionsBoundary": within is Decision.ALLOW}
     return {"EvalDecision": found.value, "PermissionsBoundaryDecisionDetail": allowed}
