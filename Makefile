@@ -18,6 +18,7 @@ BENCH_ARGS ?=
 BUDGET ?= 60s
 SEED ?=
 SIZE ?= default
+FUZZ_ARGS ?=
 
 .PHONY: help
 help: ## Show this list
@@ -57,6 +58,12 @@ test-setup:
 .PHONY: sim
 sim: setup ## Simulate faults with new seeds for BUDGET=60s, or repeat SEED=n
 	$(BIN)/python -m tests.sim $(if $(SEED),--seed $(SEED),--budget $(BUDGET))
+
+.PHONY: fuzz
+fuzz: setup ## Fuzz each parser for 3 minutes, or as in FUZZ_ARGS="forms --seconds 20"
+	@$(BIN)/python -c 'import atheris' 2>/dev/null || \
+	  $(BIN)/pip install --quiet --disable-pip-version-check --constraint constraints.txt --editable '.[fuzz]'
+	$(BIN)/python -m tests.fuzz $(FUZZ_ARGS)
 
 .PHONY: lint
 lint: setup ## Check style, types and import rules

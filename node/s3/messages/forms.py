@@ -19,7 +19,7 @@ _MAX_PARTS = 256
 class FormParser:
     """Parses a multipart/form-data body. Read the fields, then the file until it ends, then call `finish`."""
 
-    def __init__(self, body: Body, content_type: str) -> None:
+    def __init__(self, body: Body, content_type: str, *, block_bytes: int = _BLOCK_BYTES) -> None:
         kind, options = parse_options_header(content_type)
         if kind != b"multipart/form-data" or not options.get(b"boundary"):
             raise CodedError(
@@ -29,7 +29,7 @@ class FormParser:
         self.filename = ""
         self._body = body
         self._left = body.size
-        self._block = memoryview(bytearray(_BLOCK_BYTES))
+        self._block = memoryview(bytearray(block_bytes))
         self._fields: dict[str, str] = {}
         self._fields_bytes = 0
         self._parts = 0
@@ -90,7 +90,7 @@ class FormParser:
         """Parses one more block. Returns False at the end of the body."""
         if not self._left:
             return False
-        view = self._block[: min(self._left, _BLOCK_BYTES)]
+        view = self._block[: self._left]
         await self._body.readinto(view)
         self._left -= len(view)
         try:
