@@ -11,12 +11,12 @@ from __future__ import annotations
 
 import difflib
 from collections.abc import Iterator
-from fnmatch import fnmatchcase
 
 from .document import Document, parse
 from .errors import MalformedPolicy
 from .minio.actions import S3_ACTIONS, is_administrative
 from .model import Directory, Group, Policy, Role, User
+from .patterns import compile_glob, parse_wildcards
 from .row_map import Steps, run_steps
 from .rows import Entity, iter_entity_changes
 
@@ -123,6 +123,7 @@ KNOWN = {
     for service, names in _ACTIONS.items()
     for name in names.split()
 }
+_MAX_SUGGESTIONS = 10  # per policy; each takes milliseconds
 _SIMILARITY_CUTOFF = 0.75  # difflib similarity cutoff; "GetObjekt" scores 0.9 against "GetObject"
 
 
@@ -130,12 +131,15 @@ def policy_warnings(document: Document) -> tuple[str, ...]:
     named = {action for statement in document.statements for action in statement.actions}
     if document.minio:
         named = {each for each in named if not _is_minio_action(each)}
-    return tuple(filter(None, map(_unknown_action_warning, sorted(named))))
+    return tuple(
+        f"unknown action {action}{_suggest_action(action) if number < _MAX_SUGGESTIONS else ''}"
+        for number, action in enumerate(filter(_is_unknown_action, sorted(named)))
+    )
 
 
 def _is_minio_action(action: str) -> bool:
     pattern = action.lower()
-    return is_administrative(action) or any(fnmatchcase(each, pattern) for each in S3_ACTIONS)
+    return is_administrative(action) or any(map(compile_glob(parse_wildcards(pattern)), S3_ACTIONS))
 
 
 def policy_text_warnings(text: str) -> tuple[str, ...]:
@@ -172,16 +176,16 @@ def _iter_policy_texts(entity: Entity | None) -> Iterator[tuple[str, str]]:
             yield f"{entity.name}/{inline.name}", inline.document
 
 
-def _unknown_action_warning(action: str) -> str:
+def _is_unknown_action(action: str) -> bool:
     pattern = action.lower()
-    service, _, name = pattern.partition(":")
-    if service not in _ACTIONS or "*" in service or pattern in KNOWN:
-        return ""
-    if ("*" in name or "?" in name) and any(fnmatchcase(known, pattern) for known in KNOWN):
-        return ""
-    near = difflib.get_close_matches(pattern, KNOWN, n=1, cutoff=_SIMILARITY_CUTOFF)
-    hint = f": did you mean {KNOWN[near[0]]}?" if near else ""
-    return f"unknown action {action}{hint}"
+    if pattern.partition(":")[0] not in _ACTIONS or pattern in KNOWN:
+        return False
+    return not any(map(compile_glob(parse_wildcards(pattern)), KNOWN))
+
+
+def _suggest_action(action: str) -> str:
+    near = difflib.get_close_matches(action.lower(), KNOWN, n=1, cutoff=_SIMILARITY_CUTOFF)
+    return f": did you mean {KNOWN[near[0]]}?" if near else ""
 
 
 # Former names, kept for code that imports them.

@@ -34,6 +34,8 @@ from .errors import AuthError
 
 MAX_CHUNK_BYTES = 5 * 1024**3
 MAX_CHUNK_HEADER_BYTES = 128  # 16 digits, ";chunk-signature=" and 64 digits, plus a margin
+# Tiny chunks cost far more than their data. S3 requires 8 KiB of every chunk but the last.
+FREE_CHUNKS, MIN_AVERAGE_CHUNK_BYTES = 4096, 64
 MAX_TRAILER_BYTES = 8192
 MAX_TRAILERS = 16
 TRAILER_SIGNATURE = "x-amz-trailer-signature"
@@ -43,7 +45,7 @@ _PLAIN_HEADER = re.compile(_SIZE)
 _SIGNED_HEADER = re.compile(_SIZE + rb";chunk-signature=([0-9a-f]{64})")
 _TRAILER_NAME = re.compile(rb"[A-Za-z0-9\-]{1,128}")
 # Visible ASCII and inner spaces, with or without spaces around.
-_TRAILER_VALUE = re.compile(rb"[ \t]*([!-~](?:[ -~]*[!-~])?)?[ \t]*")
+_TRAILER_VALUE = re.compile(rb"[ \t]*+([!-~](?:[ -~]*[!-~])?)?+[ \t]*")
 
 
 class _DecoderState(Enum):
@@ -108,6 +110,7 @@ class ChunkedDecoder:
         self._expected_trailers = frozenset(name.lower() for name in trailer_names)
         self._length = decoded_length
         self._received = 0
+        self._credit = FREE_CHUNKS * MIN_AVERAGE_CHUNK_BYTES
         self._left = 0  # bytes of the current chunk still to come
         self._line = bytearray()  # the start of an incomplete line
         self._state = _DecoderState.HEADER
@@ -222,6 +225,12 @@ class ChunkedDecoder:
         if size > self._length - self._received:
             raise _incomplete_error(f"the chunks hold more than {self._length} bytes")
         if size:
+            most = FREE_CHUNKS * MIN_AVERAGE_CHUNK_BYTES
+            self._credit = min(self._credit + size - MIN_AVERAGE_CHUNK_BYTES, most)
+            if self._credit < 0:
+                raise _framing_error(
+                    f"too many chunks are smaller than {MIN_AVERAGE_CHUNK_BYTES} bytes"
+                )
             self._left = size
             self._state = _DecoderState.DATA
             return

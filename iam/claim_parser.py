@@ -239,11 +239,9 @@ def _parse_date_header(value: str) -> str:
         return value
     try:
         when = parsedate_to_datetime(value)
+        return when.replace(tzinfo=when.tzinfo or UTC).astimezone(UTC).strftime("%Y%m%dT%H%M%SZ")
     except (TypeError, ValueError, IndexError, OverflowError):
         return _check_amz_date("")
-    if when.tzinfo is None:
-        when = when.replace(tzinfo=UTC)
-    return when.astimezone(UTC).strftime("%Y%m%dT%H%M%SZ")
 
 
 def _extract_auth_parameters(raw_query: bytes) -> dict[str, str]:

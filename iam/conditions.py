@@ -112,6 +112,9 @@ class _CaseFoldedContext(Context):
         super().__init__({})
         self._inner = inner
 
+    def charge(self, steps: int) -> None:
+        self._inner.charge(steps)
+
     def get(self, key: str) -> tuple[str, ...]:
         return tuple(value.casefold() for value in self._inner.get(key))
 
@@ -119,7 +122,7 @@ class _CaseFoldedContext(Context):
 def _compile_arn_test(values: Sequence[str], variables: bool) -> Test:
     """Matches the six parts of an ARN separately, so that a wildcard does not cross a colon."""
     compiled = []
-    for value in values:
+    for value in dict.fromkeys(values):
         parts = _split_arn(value)
         if len(parts) != 6 and value != "*":
             raise MalformedPolicy(f"{value!r} is not an ARN")

@@ -30,6 +30,10 @@ class MalformedPolicy(IamError):
     """A policy document is invalid. ``where`` is a path inside it, such as ``Statement[0].Action``."""
 
     def __init__(self, message: str, where: str = "") -> None:
+        # The path quotes the document, and JSON can express surrogates that no response can encode.
+        message, where = (
+            text.encode(errors="backslashreplace").decode() for text in (message, where)
+        )
         super().__init__(f"{where}: {message}" if where else message)
         self.message = message
         self.where = where

@@ -55,6 +55,7 @@ from .evaluate import CompiledPolicy, load_policy
 from .row_documents import order_like, read_document, write_document
 from .row_map import RowMap, Steps, run_steps
 from .rows import E, Entity, Header, Index, Kind, RowEditor, read_count, read_text, scan_table
+from .sized_cache import SizedDict
 from .tables import Lookup, PolicyTable, Table
 
 __all__ = [
@@ -110,7 +111,7 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
     def _bind(self, rows: RowMap, is_nested: bool) -> Directory:
         self.__dict__.update(
-            rows=rows, is_nested=is_nested, principal_policies_cache={}, _account_ids={}
+            rows=rows, is_nested=is_nested, principal_policies_cache=SizedDict(), _account_ids={}
         )
         return self
 
@@ -124,8 +125,8 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         return False
 
     @cached_property
-    def principal_policies_cache(self) -> dict[str, Any]:
-        return {}
+    def principal_policies_cache(self) -> SizedDict[Any]:
+        return SizedDict()
 
     @cached_property
     def _account_ids(self) -> dict[str, str]:

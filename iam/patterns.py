@@ -1,7 +1,7 @@
 """Matches wildcards and policy variables: ``*``, ``?``, ``${aws:username}``, ``${key, 'default'}``, ``${*}``.
 
 Values come from untrusted callers, so matching never backtracks: the segments between stars are searched from left
-to right. The worst case is proportional to the pattern's length times the value's.
+to right. The worst case is proportional to the pattern's length times the value's, so an evaluation has a budget.
 """
 
 from __future__ import annotations
@@ -10,12 +10,18 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
-from functools import lru_cache
 from typing import TypeAlias
 
-from .errors import MalformedPolicy
+from .errors import AuthError, MalformedPolicy
+from .sized_cache import CACHE_BYTES, sized_cache
 
 RESOLVED_KEPT = 8192
+RESOLVED_BYTES = CACHE_BYTES // 4
+MAX_MATCHING_STEPS = (
+    100_000_000  # per evaluation; a step takes about as long as comparing two characters
+)
+_CALL_STEPS = 200  # to match one token, or to substitute and compile one character
+_MAX_CACHED_REGEX = 512  # characters
 
 _VARIABLE = re.compile(r"\$\{([^}]*)\}")
 _VARIABLE_BODY = re.compile(r"\s*([A-Za-z0-9:/_.@=+\-]+)\s*(?:,\s*'([^']*)'\s*)?")
@@ -63,11 +69,21 @@ class Context:
     Looking up an object tag raises ObjectTagsNeeded if the context contains the OBJECT_TAGS marker.
     """
 
-    __slots__ = ("_given", "_values")
+    __slots__ = ("_given", "_steps", "_values")
 
     def __init__(self, given: Mapping[str, ContextValue]) -> None:
         self._given = given
+        self._steps = 0
         self._values: dict[str, tuple[str, ...]] | None = None
+
+    def charge(self, steps: int) -> None:
+        """Counts work that is about to be done. Raises AuthError above the budget, because a Deny might be missed."""
+        self._steps += steps
+        if self._steps > MAX_MATCHING_STEPS:
+            raise AuthError(
+                "AccessDenied",
+                "Access Denied: the request's values are too long for the policy's wildcards and variables",
+            )
 
     def get(self, key: str) -> tuple[str, ...]:
         """Returns the values of a normalized key, or an empty tuple if the request does not have it."""
@@ -146,12 +162,16 @@ def compile_glob(tokens: Sequence[str | Wildcard]) -> Matcher:
 
 
 def _compile_fixed_length_pattern(segment: Sequence[str | Wildcard]) -> Matcher:
-    pattern = re.compile(_segment_to_regex(segment), re.DOTALL)
+    pattern = _compile_segment(segment)
     return lambda value: pattern.fullmatch(value) is not None
 
 
-def _segment_to_regex(segment: Sequence[str | Wildcard]) -> str:
-    return "".join(re.escape(token) if isinstance(token, str) else "." for token in segment)
+def _compile_segment(segment: Sequence[str | Wildcard]) -> re.Pattern[str]:
+    source = "".join(re.escape(token) if isinstance(token, str) else "." for token in segment)
+    compiled = re.compile(source, re.DOTALL)
+    if len(source) > _MAX_CACHED_REGEX:
+        re.purge()  # the module's own cache would keep 512 of any size
+    return compiled
 
 
 def _compile_literal_segments(texts: Sequence[str]) -> Matcher:
@@ -177,12 +197,10 @@ def _compile_literal_segments(texts: Sequence[str]) -> Matcher:
 
 def _compile_regex_segments(segments: Sequence[Sequence[str | Wildcard]]) -> Matcher:
     # "?" matches exactly one character, so each segment still has a fixed length.
-    first = re.compile(_segment_to_regex(segments[0]), re.DOTALL)
-    last = re.compile(_segment_to_regex(segments[-1]), re.DOTALL)
+    first = _compile_segment(segments[0])
+    last = _compile_segment(segments[-1])
     last_length = sum(len(t) if isinstance(t, str) else 1 for t in segments[-1])
-    middle = [
-        re.compile(_segment_to_regex(segment), re.DOTALL) for segment in segments[1:-1] if segment
-    ]
+    middle = [_compile_segment(segment) for segment in segments[1:-1] if segment]
 
     def matches(value: str) -> bool:
         found = first.match(value)
@@ -200,16 +218,34 @@ def _compile_regex_segments(segments: Sequence[Sequence[str | Wildcard]]) -> Mat
     return matches
 
 
-_resolved_glob = lru_cache(maxsize=RESOLVED_KEPT)(compile_glob)
+def _count_characters(tokens: Sequence[Token]) -> int:
+    return sum(len(token) if isinstance(token, str) else 1 for token in tokens)
+
+
+def estimate_matching_steps(value: str, characters: int, substituted: int, has_one: bool) -> int:
+    """Returns the worst case for a pattern of `characters` to which variables have added `substituted`.
+
+    A pattern with "?" is a regular expression, which is slower to compile and may be tried at every position.
+    """
+    if not has_one:
+        return len(value) + (1 + substituted) * _CALL_STEPS
+    length = min(characters + substituted, len(value))
+    return len(value) * length + (1 + 5 * substituted) * _CALL_STEPS
+
+
+@sized_cache(RESOLVED_KEPT, lambda it: 20 * _count_characters(it) + 100 * len(it), RESOLVED_BYTES)
+def _resolved_glob(tokens: tuple[str | Wildcard, ...]) -> Matcher:
+    return compile_glob(tokens)
 
 
 class Pattern:
     """A compiled pattern. Its variables, if any, are resolved from each request's context."""
 
-    __slots__ = ("_static", "_tokens")
+    __slots__ = ("_characters", "_has_one", "_static", "_tokens")
 
     def __init__(self, tokens: tuple[Token, ...]) -> None:
         self._tokens = tokens
+        self._characters, self._has_one = _count_characters(tokens), Wildcard.ONE in tokens
         plain = [token for token in tokens if not isinstance(token, Variable)]
         self._static = compile_glob(plain) if len(plain) == len(tokens) else None
 
@@ -230,6 +266,11 @@ class Pattern:
 
     def matches(self, value: str, context: Context) -> bool | None:
         """Returns whether the entire value matches, or None if a variable does not have exactly one value."""
+        substituted = 0
+        if self._static is None:
+            substituted = sum(len(each) for key in self.variables for each in context.get(key)[:1])
+        steps = estimate_matching_steps(value, self._characters, substituted, self._has_one)
+        context.charge(steps + _CALL_STEPS * (len(self._tokens) // 4))
         matcher = self._static or self.resolve(context)
         return None if matcher is None else matcher(value)
 

@@ -159,7 +159,7 @@ def _parse_expiration(value: object) -> float:
         when = datetime.fromisoformat(value)
         return (when if when.tzinfo else when.replace(tzinfo=UTC)).timestamp()
     except (ValueError, OverflowError):
-        raise _invalid_policy_error(f"Invalid 'expiration' value: '{value[:64]}'") from None
+        raise _invalid_policy_error(f"Invalid 'expiration' value: {value[:64]!r}") from None
 
 
 def _check_conditions(

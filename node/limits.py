@@ -80,8 +80,12 @@ ARENA_WAITERS = 1024
 
 # ---- requests ------------------------------------------------------------------------------------
 MAX_HEADER_BYTES = 32 * KIB
+MAX_HEADERS = 256
+MAX_PIPELINED_REQUESTS = 32  # the connection closes after these, and the client repeats the others
+WAITING_INPUT_BYTES = 16 * MIB  # unfinished heads and pipelined requests of one port and process
 HEADER_TIMEOUT_S = 10.0
 BODY_PROGRESS_TIMEOUT_S = 30.0  # a client that is idle for this long is disconnected
+BUFFERED_BODY_S = 15.0  # to receive a body that is read before authentication
 DISCARDED_BODY_BYTES = 64 * KIB  # most of a rejected body to skip to keep the connection
 MAX_CONNECTIONS = 4096
 MIN_CLIENT_BYTES_PER_S = 32 * KIB  # a transfer's deadline grows with its size at this rate
@@ -269,6 +273,11 @@ ADMIN_BODY_BYTES = 64 * KIB
 ARCHIVE_BYTES = 8 * MIB  # an uploaded archive of identities or bucket settings
 ARCHIVE_UNPACKED_BYTES = 16 * MIB
 ARCHIVE_FILES = 20_000
+ARCHIVE_JSON_VALUES = 1_000_000  # each takes up to 100 bytes when parsed
+RESTRICTED_ARCHIVE_BYTES = (
+    1 * MIB
+)  # unpacked, if only its contents can show that the caller may import it
+ARCHIVES_WAITING = 8  # a port handles one archive at a time
 ADMIN_PAGE = 1000  # users, policies or locks per response
 CONSOLE_PAGE = 500  # objects or buckets per page
 ZIP_FILES = 10_000  # per zip download from the console

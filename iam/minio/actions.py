@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from fnmatch import fnmatchcase
+
+from ..patterns import compile_glob, parse_wildcards
 
 _S3 = """
     AbortMultipartUpload BypassGovernanceRetention CreateBucket DeleteBucket DeleteBucketCors DeleteBucketPolicy
@@ -148,11 +149,11 @@ def equivalent_holdfast_actions(action: str) -> tuple[str, ...]:
 
 def is_admin_action_supported(action: str) -> bool:
     return bool(equivalent_holdfast_actions(action)) or any(
-        fnmatchcase(a, action.lower()) for a in _SERVED
+        map(compile_glob(parse_wildcards(action.lower())), _SERVED)
     )
 
 
 def _expand_wildcards(action: str) -> list[str]:
-    pattern = action.partition(":")[2].lower()
+    matches = compile_glob(parse_wildcards(action.partition(":")[2].lower()))
     names = _TABLES.get(service_prefix(action), ())
-    return [name for name in names if fnmatchcase(name.lower(), pattern)]
+    return [name for name in names if matches(name.lower())]

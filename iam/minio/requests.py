@@ -153,6 +153,9 @@ class MinioContext(Context):
         super().__init__({})
         self._request, self._inner = request, inner
 
+    def charge(self, steps: int) -> None:
+        self._inner.charge(steps)
+
     def get(self, key: str) -> tuple[str, ...]:
         request, inner = self._request, self._inner
         if key in _USER_NAME:

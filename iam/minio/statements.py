@@ -5,21 +5,23 @@ from __future__ import annotations
 import base64
 import re
 from collections.abc import Iterable
-from functools import lru_cache
 
 from ..aliases import expand_admin_actions
 from ..conditions import compile_condition
 from ..document import Condition, Effect, PolicyKind, Statement
 from ..patterns import (
+    RESOLVED_BYTES,
     RESOLVED_KEPT,
     UNVERIFIED,
     Context,
     Matcher,
     Wildcard,
     compile_glob,
+    estimate_matching_steps,
     normalize_condition_key,
     parse_wildcards,
 )
+from ..sized_cache import estimate_policy_bytes, sized_cache
 from .actions import S3_ACTIONS, equivalent_holdfast_actions, is_administrative, service_prefix
 from .requests import NEVER, MinioContext, Permission, Request
 
@@ -149,7 +151,11 @@ def _utf8_bytes_as_chars(text: str) -> str:
     return text.encode(errors="surrogatepass").decode("latin-1")
 
 
-@lru_cache(maxsize=RESOLVED_KEPT)
+def _estimate_pattern_bytes(pieces: tuple[tuple[str, bool], ...]) -> int:
+    return sum(100 + 2 * estimate_policy_bytes(text) for text, _ in pieces)
+
+
+@sized_cache(RESOLVED_KEPT, _estimate_pattern_bytes, RESOLVED_BYTES)
 def _compile_pattern_segments(pieces: tuple[tuple[str, bool], ...]) -> Matcher:
     tokens: list[str | Wildcard] = []
     for text, is_value in pieces:
@@ -166,28 +172,31 @@ class _PatternWithVariables:
 
     def __init__(self, text: str) -> None:
         self._parts = VARIABLE.split(text)  # alternating text and variable names
+        self._characters, self._has_one = len(text), "?" in text
         self.keys = [
             normalize_condition_key(name)
             for name in self._parts[1::2]
             if is_minio_policy_variable(name)
         ]
 
-    def _resolve_segments(self, values: Context) -> tuple[tuple[str, bool], ...]:
-        """Returns each segment of the text, and whether it is the value of a variable."""
-        segments = [(self._parts[0], False)]
+    def _resolve_segments(self, values: Context, value: str = "") -> tuple[tuple[str, bool], ...]:
+        """Returns each segment of the text, and whether it is the value of a variable. Charges for matching `value`."""
+        segments, substituted = [(self._parts[0], False)], 0
         for name, after in zip(self._parts[1::2], self._parts[2::2], strict=True):
             found = (
                 values.get(normalize_condition_key(name)) if is_minio_policy_variable(name) else ()
             )
             known = len(found) == 1 and bool(found[0])
             segments += [(found[0] if known else f"${{{name}}}", known), (after, False)]
+            substituted += len(segments[-2][0])
+        values.charge(estimate_matching_steps(value, self._characters, substituted, self._has_one))
         return tuple(segments)
 
     def substitute(self, values: Context) -> str:
         return "".join(text for text, _ in self._resolve_segments(values))
 
     def matches(self, value: str, values: Context) -> bool:
-        return _compile_pattern_segments(self._resolve_segments(values))(
+        return _compile_pattern_segments(self._resolve_segments(values, value))(
             _utf8_bytes_as_chars(value)
         )
 

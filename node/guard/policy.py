@@ -237,6 +237,14 @@ ADMIN: dict[str, RetryPolicy] = {
     "change": RetryPolicy(
         10.0, 10.0, max_running=16, max_waiting=64, idempotent=False, waits_for_quorum=True
     ),
+    "archive": RetryPolicy(
+        10.0,
+        10.0,
+        max_running=1,
+        max_waiting=limits.ARCHIVES_WAITING,
+        idempotent=False,
+        waits_for_quorum=True,
+    ),
     "census": RetryPolicy(60.0, 60.0, max_running=2, max_waiting=4),
     "query": RetryPolicy(
         15.0, 15.0, max_running=256, max_waiting=256, idempotent=False, waits_for_quorum=True

@@ -9,7 +9,8 @@ Lingering is needed because closing a socket with unread data resets the connect
 response. A body is read only when the application requests it, which also sends 100 Continue. It is passed on in
 the chunks in which it arrived, or read directly into its destination buffer (node.http.body_reader). A pipelined
 request waits, with reading paused, until the previous response is complete. At the connection limit, the
-connections idle for longest are closed. One timer serves all states, and most requests finish without touching it.
+connections that have been without a complete request for longest are closed. One timer serves all states, and most
+requests finish without touching it.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ import math
 import socket
 from collections import deque
 from collections.abc import Callable
+from itertools import islice
 from typing import Any, Protocol
 from urllib.parse import unquote
 
@@ -41,6 +43,7 @@ from node.http.asgi import (
 )
 from node.http.body_reader import DirectBodyReader
 from node.http.flow_control import FlowControl
+from node.http.input_budget import InputBudget
 from node.http.request_cycle import RequestResponseCycle
 from node.http.request_head import (
     STATUS_LINES,
@@ -61,7 +64,12 @@ _KEEPALIVE = (
 )
 
 IDLE_CLOSE_BATCH = 64  # idle connections closed at a time at the connection limit
+_HEADER_OVERHEAD_BYTES, _REQUEST_OVERHEAD_BYTES = 160, 2048  # of their Python objects
 _ASGI = {"version": "3.0", "spec_version": "2.3"}
+
+
+class _TooManyPipelined(Exception):
+    """Stops the parser, which would otherwise build thousands of requests from one read."""
 
 
 class ConnectionRegistry(Protocol):
@@ -77,7 +85,9 @@ class HttpConnection(asyncio.Protocol):
     transport: asyncio.Transport
     flow: FlowControl
 
-    def __init__(self, app: App, refusal: ErrorResponder, state: ConnectionRegistry) -> None:
+    def __init__(
+        self, app: App, refusal: ErrorResponder, state: ConnectionRegistry, budget: InputBudget
+    ) -> None:
         self.loop = asyncio.get_running_loop()
         self._app = app
         self._would_reject_upload: Callable[[Scope], bool] | None = getattr(
@@ -86,6 +96,8 @@ class HttpConnection(asyncio.Protocol):
         self._error_response = refusal
         self._connections = state.connections
         self._tasks = state.tasks
+        self._budget = budget
+        self._held_bytes = 0  # as last reported to the budget
         self._parser = self._new_parser()
         self._timer: asyncio.TimerHandle | None = None
         self._ends_at = math.inf  # when the connection times out
@@ -96,6 +108,10 @@ class HttpConnection(asyncio.Protocol):
         # The request being received, and the requests that await a response.
         self._in_header = False
         self._header_bytes = 0
+        self._first_read_bytes = 0  # of the read that began the head, if it also held other input
+        self._unreported_bytes = (
+            0  # of the reads since the parser last delivered a head or body data
+        )
         self._target = b""
         self._headers: Headers = []
         self._plain_head = b""  # an upgrade request's head, until it is parsed again
@@ -147,7 +163,7 @@ class HttpConnection(asyncio.Protocol):
 
     @property
     def is_idle(self) -> bool:
-        busy = self._in_header or self._pending or self._lingering
+        busy = self._pending or self._lingering
         return not busy and not self.transport.is_closing()
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -160,6 +176,8 @@ class HttpConnection(asyncio.Protocol):
         self._pending.clear()
         self.flow.resume_writing()
         self._latest = self._parser = None  # breaks the reference cycles
+        if self._held_bytes:
+            self._budget.hold(self.transport, 0)
 
     def shutdown(self) -> None:
         """Closes the connection once the requests in progress have finished."""
@@ -195,6 +213,7 @@ class HttpConnection(asyncio.Protocol):
         all_header = began_before or (
             not self._pending and (latest is None or not latest.more_body)
         )
+        self._unreported_bytes += len(data)
         unparsed = data
         while unparsed:
             try:
@@ -204,17 +223,53 @@ class HttpConnection(asyncio.Protocol):
                 unparsed = self._decline_protocol_upgrade(unparsed[upgrade.args[0] :])
             except httptools.HttpParserError as error:
                 cause = error.__context__
+                if isinstance(cause, _TooManyPipelined):
+                    cause.__traceback__ = None
+                    self._pending[-1][0].keep_alive = False
+                    self._stop_parsing()
+                    self.flow.resume_reading()  # closing with unread input would reset the connection
+                    return
                 if not isinstance(cause, CodedError):
                     cause = CodedError("InvalidRequest", "The request is not well-formed HTTP/1.1.")
-                self._reject_malformed_request(cause)
+                # The traceback would keep this frame, and with it the input, in a reference cycle.
+                self._reject_malformed_request(cause.with_traceback(None))
                 return
-        if not self._in_header:
-            return
-        self._header_bytes += len(data) if all_header else 0
-        if self._header_bytes > limits.MAX_HEADER_BYTES:
+        if self._in_header:
+            if all_header and self._latest is latest:
+                self._header_bytes += len(data)
+            else:
+                self._first_read_bytes = len(data)
+            if self._header_bytes > limits.MAX_HEADER_BYTES:
+                self._reject_malformed_request(headers_too_large_error())
+                return
+            if not began_before and self._latest is not None and not self._pending:
+                self._set_timeout(limits.HEADER_TIMEOUT_S)
+        elif self._unreported_bytes > limits.MAX_HEADER_BYTES:  # such as an endless trailer
             self._reject_malformed_request(headers_too_large_error())
-        elif not began_before and self._latest is not None and not self._pending:
-            self._set_timeout(limits.HEADER_TIMEOUT_S)
+            return
+        if self._in_header or self._held_bytes or len(self._pending) > 1:
+            self._report_waiting_input()
+
+    def _report_waiting_input(self) -> None:
+        held = sum(
+            _head_size(scope["headers"])
+            + 2 * len(scope["raw_path"])
+            + len(scope["query_string"])
+            + exchange.buffered_bytes
+            for exchange, scope in islice(self._pending, 1, None)
+        )
+        if self._in_header:
+            held += self._first_read_bytes + self._header_bytes
+            held += len(self._headers) * _HEADER_OVERHEAD_BYTES
+        self._held_bytes = held
+        self._budget.hold(self.transport, held)
+
+    def _stop_parsing(self) -> None:
+        """Discards all further input, and frees the unfinished head, part of which is inside the parser."""
+        self._lingering, self._in_header = True, False
+        self._target, self._headers = b"", []
+        self._parser = self._new_parser()
+        self._report_waiting_input()
 
     def _decline_protocol_upgrade(self, rest: bytes) -> bytes:
         """Returns the bytes to parse next. The connection stays with HTTP/1.1 (RFC 9110, 7.8).
@@ -260,6 +315,7 @@ class HttpConnection(asyncio.Protocol):
         if self._pending:
             self._pending[-1][0].mark_body_incomplete()
             self.flow.pause_reading()
+            self._stop_parsing()
             return
         status, headers, body = self._error_response(error)
         if self._parser.get_method() == b"HEAD":
@@ -270,13 +326,16 @@ class HttpConnection(asyncio.Protocol):
             + b"Connection: close\r\nContent-Length: %d\r\n\r\n" % len(body)
             + body
         )
+        self._stop_parsing()
         self.start_lingering_close()
 
     # ---- parser callbacks ----------------------------------------------------------------------------------
     def on_message_begin(self) -> None:
+        if len(self._pending) >= limits.MAX_PIPELINED_REQUESTS:
+            raise _TooManyPipelined
         self._in_header = True
         self._head_at = self.loop.time()  # when this event loop iteration began
-        self._header_bytes = 0
+        self._header_bytes = self._first_read_bytes = 0
         self._target = b""
         self._headers = []
 
@@ -284,10 +343,15 @@ class HttpConnection(asyncio.Protocol):
         self._target += url
 
     def on_header(self, name: bytes, value: bytes) -> None:
+        if not self._in_header:
+            return  # a trailer must not become a header of the running request
+        if len(self._headers) >= limits.MAX_HEADERS:
+            raise headers_too_large_error()
         self._headers.append((name.lower(), value.rstrip(b" \t")))
 
     def on_headers_complete(self) -> None:
         self._in_header = False
+        self._unreported_bytes = 0
         self._ends_at = math.inf
         body = parse_body_framing(self._target, self._headers)
         parser = self._parser
@@ -317,6 +381,7 @@ class HttpConnection(asyncio.Protocol):
             "headers": self._headers,
             "extensions": extensions,
         }
+        self._target, self._headers = b"", []  # an idle connection must not keep them
         self._pending.append((exchange, scope))
         if len(self._pending) > 1:
             self.flow.pause_reading()
@@ -325,6 +390,7 @@ class HttpConnection(asyncio.Protocol):
 
     def on_body(self, body: bytes) -> None:
         assert self._latest is not None, "headers precede the body"
+        self._unreported_bytes = 0
         self._latest.feed_body(body)
 
     def on_message_complete(self) -> None:
@@ -359,7 +425,10 @@ class HttpConnection(asyncio.Protocol):
         self._pending.popleft()
         if self.transport.is_closing():
             return
-        self.flow.resume_reading()
+        if self._held_bytes:
+            self._report_waiting_input()
+        if len(self._pending) <= 1:
+            self.flow.resume_reading()
         if self._pending:
             self._start_request(*self._pending[0])
         else:
@@ -382,6 +451,11 @@ class HttpConnection(asyncio.Protocol):
 
     def resume_writing(self) -> None:
         self.flow.resume_writing()
+
+
+def _head_size(headers: Headers) -> int:
+    sizes = (len(name) + len(value) + _HEADER_OVERHEAD_BYTES for name, value in headers)
+    return _REQUEST_OVERHEAD_BYTES + sum(sizes)
 
 
 def _get_socket_address(transport: asyncio.Transport, info_name: str) -> tuple[str, int] | None:

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import ipaddress
 from collections.abc import Mapping
-from functools import lru_cache
+from sys import getsizeof
 from typing import Any, NamedTuple
+
+from iam.sized_cache import sized_cache
 
 
 class ClientOrigin(NamedTuple):
@@ -38,7 +40,7 @@ def resolve_client_origin(scope: Mapping[str, Any], trusted: tuple[str, ...]) ->
     return ClientOrigin(address, scheme)
 
 
-@lru_cache(maxsize=4096)
+@sized_cache(4096, getsizeof, max_bytes=2**20)
 def is_trusted_proxy(address: str, trusted: tuple[str, ...]) -> bool:
     try:
         found = ipaddress.ip_address(address)

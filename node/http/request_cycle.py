@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import socket
+import struct
 from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Protocol
@@ -131,12 +133,19 @@ class RequestResponseCycle:
             self.left_to_come -= len(data)
         if self.responded:
             return
-        self._chunks.append(data)
+        if self._chunks and len(self._chunks[-1]) + len(data) < limits.KIB:
+            self._chunks[-1] += data  # a tiny chunk would take many times its size
+        else:
+            self._chunks.append(data)
         self._buffered += len(data)
         is_ahead = not self._is_wanted or self._buffered > CLIENT_READ_AHEAD_BYTES
         if is_ahead and self.left_to_come != 0:
             self._flow.pause_reading()
         self._wake_waiter()
+
+    @property
+    def buffered_bytes(self) -> int:
+        return self._buffered
 
     def end_body(self) -> None:
         self.more_body = False
@@ -383,4 +392,9 @@ class RequestResponseCycle:
     def abort(self) -> None:
         """Resets the connection, so that the client cannot mistake a partial response for a complete one."""
         self.mark_disconnected()
+        if self._until_closed and not self._transport.is_closing():
+            # An orderly close would be this body's normal end. Lingering for no time sends a TCP reset instead.
+            connection = self._transport.get_extra_info("socket")
+            if connection is not None:
+                connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         self._transport.abort()

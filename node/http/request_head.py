@@ -57,7 +57,8 @@ def strip_upgrade_header(method: bytes, target: bytes, version: str, headers: He
 def headers_too_large_error() -> CodedError:
     return CodedError(
         "RequestHeaderSectionTooLarge",
-        f"Your request header and query exceed the maximum of {limits.MAX_HEADER_BYTES} bytes.",
+        f"Your request header and query exceed the maximum of {limits.MAX_HEADER_BYTES} bytes "
+        f"or {limits.MAX_HEADERS} headers.",
     )
 
 

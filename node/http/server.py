@@ -12,6 +12,7 @@ from uvicorn import Config, Server
 from node.errors import CannotListen
 from node.http.asgi import App, ErrorResponder
 from node.http.connection import ConnectionRegistry, HttpConnection
+from node.http.input_budget import InputBudget
 
 _CANCEL_TIMEOUT_S = 0.5
 _BACKLOG = 1024
@@ -72,9 +73,10 @@ class HttpServer:
         self._backlog = backlog
         self._listener = listener
         self._sockets: list[socket.socket] = []  # duplicates of one socket
+        budget = InputBudget()
 
         def connect(*, server_state: ConnectionRegistry, **_: Any) -> HttpConnection:
-            return HttpConnection(app, refusal, server_state)
+            return HttpConnection(app, refusal, server_state, budget)
 
         config = Config(
             app,

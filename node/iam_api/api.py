@@ -23,6 +23,7 @@ from node.guard.guard import Guard
 from node.guard.policy import ADMIN
 from node.http.asgi import STALLED, Receive, Send, with_receive_timeout
 from node.http.asgi import Scope as Connection
+from node.http.body_buffer import BodyBuffer
 from node.iam_api import authorization, errors, parameters, responses
 from node.iam_api.actions import ACTIONS, VERSIONS
 from node.iam_api.errors import IamApiError
@@ -76,6 +77,7 @@ class IamApi:
         self._identity = identity
         self._issuers = issuers
         self._guard = guard
+        self._bodies = BodyBuffer()
         self._metrics = metrics
         self._clock = clock
         self._rng = rng
@@ -101,6 +103,9 @@ class IamApi:
         if origin := dict(scope["headers"]).get(b"origin"):
             headers += cors.default_headers(self._cors_origins, origin.decode("latin-1"))
         try:
+            receive = await self._bodies.prefetch(
+                receive, limits.QUERY_BODY_BYTES, ADMIN["query"].total_s
+            )
             result = await self._guard.run_with_retries(
                 "query",
                 "request",
@@ -152,7 +157,7 @@ class IamApi:
     async def _handle_request(
         self, scope: Connection, receive: Receive, action: _RequestedAction, deadline: float
     ) -> responses.Element | None:
-        """Returns the action's result. The body is read here, so that queued requests hold no body in memory."""
+        """Returns the action's result."""
         form, body = await self._read_form(scope, receive)
         spec = _pop_action(form)
         action.name, action.service = spec.name, spec.service

@@ -14,6 +14,7 @@ from iam.row_map import Steps, run_steps
 from node.errors import CodedError
 from node.identity import minio_archive
 from node.identity.steps import iter_in_steps, run_in_steps
+from node.model.archives import require_small_archive
 
 _MAX_LISTED = 20  # problems listed in one error message
 _PLANS_IN_STEPS = 3  # after as many concurrent changes, an import is planned without a pause
@@ -51,6 +52,7 @@ async def import_archive(
 
     `root` is the source server's root user. `partial` skips items that cannot be imported instead of failing.
     """
+    _authorize_unpacking(identities, archive)
     export, problems = minio_archive.read_archive(archive)
 
     def planned(directory: Directory) -> Steps[ImportPlan]:
@@ -72,6 +74,7 @@ async def correct_imported_policies(
     identities: AuthorizedDirectory, archive: bytes, *, root: str, dry_run: bool
 ) -> ImportResult:
     """Replaces the policies of the archive that are stored as an earlier version translated them, in one change."""
+    _authorize_unpacking(identities, archive)
     export, _ = minio_archive.read_archive(archive)
 
     def planned(directory: Directory) -> Steps[ImportPlan]:
@@ -83,6 +86,14 @@ async def correct_imported_policies(
     return ImportResult(
         steps=found.steps, lost=(), conflicts=found.conflicts, differences=found.differences
     )
+
+
+def _authorize_unpacking(identities: AuthorizedDirectory, archive: bytes) -> None:
+    if not (
+        identities.is_allowed("iam:CreateUser", UserName="*")
+        or identities.is_allowed("iam:CreatePolicyVersion", PolicyName="*")
+    ):
+        require_small_archive(archive, "iam:CreateUser or iam:CreatePolicyVersion for every name")
 
 
 async def _authorize_plan(identities: AuthorizedDirectory, found: ImportPlan) -> ImportPlan:

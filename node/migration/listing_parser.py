@@ -5,13 +5,13 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from urllib.parse import unquote_plus
-from xml.etree.ElementTree import Element, ParseError
-
-from defusedxml.ElementTree import fromstring
+from xml.etree.ElementTree import Element
 
 from node.errors import TargetFailed
+from node.limits import MAX_BUCKETS
 from node.migration.source_versions import SourceVersion
 from node.s3.messages.codec import unquote_etag
+from node.s3.messages.xml_parser import parse_untrusted_xml
 
 Markers = tuple[tuple[str, str], ...]
 
@@ -36,8 +36,8 @@ class ListingResponse:
 def parse_xml(data: bytes) -> Element:
     """Raises TargetFailed if the data is not XML, such as a proxy's error page or a response that was cut off."""
     try:
-        root: Element = fromstring(data)
-    except ParseError:
+        root = parse_untrusted_xml(data, max_elements=5 * MAX_BUCKETS)  # the longest listing
+    except ValueError:
         raise TargetFailed("returned a response that is not XML") from None
     return root
 

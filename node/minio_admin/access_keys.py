@@ -97,11 +97,17 @@ async def add_key(call: MinioAdminRequest) -> Any:
     return {"credentials": {"accessKey": key.id, "secretKey": key.secret, "expiration": expiration}}
 
 
+async def authorize_update_key(
+    call: MinioAdminRequest,
+) -> tuple[AuthorizedDirectory, User, AccessKey]:
+    return await _authorize_key_action(call, "iam:UpdateAccessKey")
+
+
 async def update_key(call: MinioAdminRequest) -> None:
     wanted = call.parse_body(_UpdateKeyRequest)
     if wanted.new_status and wanted.new_status not in _STATUS:
         raise invalid_argument_error("the status must be on or off")
-    allowed, owner, _ = await _authorize_key_action(call, "iam:UpdateAccessKey")
+    allowed, owner, _ = await authorize_update_key(call)
     if wanted.new_secret_key or wanted.new_policy:
         for action in ("iam:CreateAccessKey", "iam:DeleteAccessKey"):  # equivalent to a new key
             allowed.require_allowed(action, UserName=owner.name)

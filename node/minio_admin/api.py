@@ -9,22 +9,21 @@ from __future__ import annotations
 import hashlib
 import hmac
 import uuid
-from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from collections.abc import Callable
 from functools import partial
-from typing import Any
 from urllib.parse import parse_qs, unquote
 
 import msgspec
 
 from iam.claim import Authentication
-from iam.errors import AuthError
 from iam.minio.requests import OPERATION
 from iam.sigv4 import AuthKind, PayloadKind, RequestParts, content_sha256_mismatch
 from node import limits
-from node.errors import Shed, Unavailable
+from node.errors import Shed
+from node.guard.bulkhead import Bulkhead
 from node.guard.guard import Guard
 from node.guard.policy import ADMIN
+from node.guard.shares import SharedLimit
 from node.http.asgi import Receive, Send
 from node.http.asgi import Scope as Connection
 from node.iam_api.api import read_body
@@ -33,8 +32,8 @@ from node.identity.service import IdentityService
 from node.minio_admin import errors
 from node.minio_admin.body_encryption import BodyCipher, DecryptionFailed
 from node.minio_admin.dispatch import PREFIX
-from node.minio_admin.routes import ROUTES
-from node.minio_admin.streams import RecordStream
+from node.minio_admin.routes import EARLY_CHECKS, ROUTES
+from node.minio_admin.streams import OpenStream, RecordStream
 from node.minio_admin.types import (
     HandlerDependencies,
     MinioAdminRequest,
@@ -52,14 +51,6 @@ from node.s3.errors import ErrorResponse, retry_after_headers
 _POLICY = ADMIN["query"]
 _SCOPE = SigningScope(services=("s3",), regions=frozenset({""}))
 _UNKNOWN = "Unknown"
-
-
-@dataclass(frozen=True, slots=True)
-class _OpenStream:
-    """A streamed response. It is sent outside the timeout and the concurrency limit of ordinary requests."""
-
-    records: RecordStream[Any]
-    should_continue: Callable[[], Awaitable[bool]]
 
 
 class MinioAdminApi:
@@ -81,11 +72,12 @@ class MinioAdminApi:
         self._identity = identity
         self._sealer = sealer
         self._guard = guard
+        self._archives = Bulkhead("archives", 1, limits.ARCHIVES_WAITING)
         self._metrics = metrics
         self._clock = clock
         self._rng = rng
         self._log = log if log is not None else get_logger("madmin")
-        self._stream_count = 0
+        self._streams = SharedLimit("admin streams", limits.ADMIN_STREAMS)
 
     async def __call__(self, scope: Connection, receive: Receive, send: Send) -> None:
         began = self._clock.monotonic()
@@ -101,11 +93,8 @@ class MinioAdminApi:
             status, body = await self._guard.run_with_retries(
                 "madmin", "request", _POLICY, None, attempt, deadline=began + _POLICY.total_s
             )
-            if isinstance(body, _OpenStream) and self._stream_count >= limits.ADMIN_STREAMS:
-                # Clients retry a 429 or 503 for minutes without showing its message.
-                raise invalid_argument_error(
-                    f"this node already sends {limits.ADMIN_STREAMS} traces and logs; end one, or use another node"
-                )
+            if isinstance(body, OpenStream):
+                body.take_slot()
         except Exception as error:  # every failure becomes an error document
             fault = errors.translate_error(error)
             self._record_error(name, error, fault)
@@ -114,15 +103,14 @@ class MinioAdminApi:
             body = errors.encode_error_body(
                 fault, resource=unquote(scope["path"]), request_id=request_id
             )
-        if isinstance(body, _OpenStream):
+        if isinstance(body, OpenStream):
             self._metrics.record_request(name, status, self._clock.monotonic() - began)
-            self._stream_count += 1
-            sent_bytes = 0
             try:
-                sent_bytes = await body.records.send(headers, receive, send, body.should_continue)
+                await body.send(headers, receive, send)
             finally:
-                self._stream_count -= 1
-                audit.record_result(request_id, status, error="", sent_bytes=sent_bytes)
+                audit.record_result(
+                    request_id, status, error="", sent_bytes=body.records.sent_bytes
+                )
             return
         if status != 204:
             headers.append((b"Content-Length", str(len(body)).encode()))
@@ -143,7 +131,7 @@ class MinioAdminApi:
 
     async def _handle_request(
         self, scope: Connection, receive: Receive, path: str, route: Route | None, until: float
-    ) -> tuple[int, bytes | _OpenStream]:
+    ) -> tuple[int, bytes | OpenStream]:
         parts = RequestParts(
             scope["method"], scope["raw_path"], scope["query_string"], scope["headers"]
         )
@@ -152,6 +140,27 @@ class MinioAdminApi:
         audit.record_action(f"minio:{path}")
         if route is None:
             raise unsupported_call_error(scope["method"], path)
+        call = MinioAdminRequest(
+            query=parse_qs(scope["query_string"].decode("latin-1")),
+            body=b"",
+            caller=found.caller,
+            scope={**scope, OPERATION: path},
+            services=self._services,
+            deadline=until,
+        )
+        if path in EARLY_CHECKS:
+            await EARLY_CHECKS[path](call)
+        if route.max_bytes <= limits.ADMIN_BODY_BYTES:
+            return await self._run_route(route, call, found.auth, receive)
+        await self._archives.acquire()
+        try:
+            return await self._run_route(route, call, found.auth, receive)
+        finally:
+            self._archives.release()
+
+    async def _run_route(
+        self, route: Route, call: MinioAdminRequest, auth: Authentication, receive: Receive
+    ) -> tuple[int, bytes | OpenStream]:
         body = await read_body(receive, route.max_bytes)
         if body is None:
             raise invalid_argument_error("the request body is incomplete")
@@ -160,15 +169,15 @@ class MinioAdminApi:
                 f"the request body must not exceed {route.max_bytes} bytes"
             )
         digest = hashlib.sha256(body).hexdigest()
-        if found.auth.kind is not AuthKind.HEADER or found.auth.payload is not PayloadKind.SIGNED:
+        if auth.kind is not AuthKind.HEADER or auth.payload is not PayloadKind.SIGNED:
             raise invalid_argument_error(
                 "the signature must cover the body's SHA-256 in x-amz-content-sha256"
             )
-        if not hmac.compare_digest(found.auth.payload_sha256, digest):
-            raise content_sha256_mismatch(found.auth.payload_sha256, digest)
+        if not hmac.compare_digest(auth.payload_sha256, digest):
+            raise content_sha256_mismatch(auth.payload_sha256, digest)
         secret = ""
         if route.encrypted_request or route.encrypted_response:
-            secret = await self._identity().get_secret_key(found.auth, deadline=until)
+            secret = await self._identity().get_secret_key(auth, deadline=call.deadline)
         if route.encrypted_request:
             try:
                 body = await self._sealer.decrypt(secret, body)
@@ -176,35 +185,15 @@ class MinioAdminApi:
                 raise invalid_argument_error(
                     "the body is not encrypted with the caller's secret key"
                 ) from None
-        call = MinioAdminRequest(
-            query=parse_qs(scope["query_string"].decode("latin-1")),
-            body=body,
-            caller=found.caller,
-            scope={**scope, OPERATION: path},
-            services=self._services,
-            deadline=until,
-        )
+        call.body = body
         result = await route.handler(call)
-        if scope["method"] != "GET":
-            self._log.info("admin change", action=path, user=found.caller.name)
+        if call.scope["method"] != "GET":
+            self._log.info("admin change", action=call.scope[OPERATION], user=call.caller.name)
         if isinstance(result, RecordStream):
-            return route.status, _OpenStream(result, partial(self._may_stream, call, found.auth))
+            return route.status, OpenStream(result, call, self._identity(), self._streams)
         if result is None:
             return route.status, b""
         data = result if isinstance(result, bytes) else msgspec.json.encode(result)
         if route.encrypted_response:
             data = await self._sealer.encrypt(secret, data)
         return route.status, data
-
-    async def _may_stream(self, call: MinioAdminRequest, auth: Authentication) -> bool:
-        """Returns False once the node is stopping, or the caller has lost the access key or the permission."""
-        try:
-            for action in call.cluster_permissions:
-                call.require_cluster_permission(action)
-            deadline = self._clock.monotonic() + limits.ADMIN_STREAM_KEEPALIVE_S
-            await self._identity().get_secret_key(auth, deadline=deadline)
-        except AuthError:
-            return False
-        except Unavailable:
-            pass  # logs matter most in an outage; the key is checked again afterwards
-        return not self._services.is_stopping()

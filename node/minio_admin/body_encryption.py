@@ -47,8 +47,16 @@ class BodyCipher:
         return await self._run_in_thread(decrypt_body, secret, data)
 
     async def _run_in_thread(self, work: Callable[..., bytes], *arguments: object) -> bytes:
-        async with self._lock:
-            return await self._cpu.run(work, *arguments)
+        await self._lock.acquire()
+        # A timeout does not stop the thread, so it must not release the lock either.
+        running = asyncio.ensure_future(self._cpu.run(work, *arguments))
+        running.add_done_callback(self._release)
+        return await asyncio.shield(running)
+
+    def _release(self, done: asyncio.Future[bytes]) -> None:
+        self._lock.release()
+        if not done.cancelled():
+            done.exception()  # the request may have ended, and asyncio would log the error
 
 
 def new_head(rng: Rng) -> bytes:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from node.iam_api.local_client import AuthorizedDirectory
 from node.identity import archive_import, minio_archive
 from node.identity.steps import iter_in_steps, run_in_steps
 from node.minio_admin.types import MinioAdminRequest
@@ -16,9 +17,13 @@ _ADDED = {
 }
 
 
+async def authorize_archive(call: MinioAdminRequest) -> AuthorizedDirectory:
+    return await call.authorize_iam_action("iam:ListUsers")
+
+
 async def export_archive(call: MinioAdminRequest) -> bytes:
     """Exports identities with their secrets. The caller must be allowed to create access keys for every user."""
-    allowed = await call.authorize_iam_action("iam:ListUsers")
+    allowed = await authorize_archive(call)
     allowed.require_allowed("iam:ListGroups")
     async for name in iter_in_steps(allowed.directory.user_index):
         allowed.require_allowed("iam:CreateAccessKey", UserName=name)
@@ -44,7 +49,7 @@ async def import_archive_v2(call: MinioAdminRequest) -> Any:
 
 async def _run_import(call: MinioAdminRequest) -> archive_import.ImportResult:
     """Imports all or nothing. The protocol has no dry run, so the error lists what cannot be imported."""
-    allowed = await call.authorize_iam_action("iam:ListUsers")
+    allowed = await authorize_archive(call)
     return await archive_import.import_archive(
         allowed, call.body, root="", partial=False, dry_run=False
     )

@@ -15,7 +15,16 @@ from node.minio_admin import (
     trace,
     users,
 )
-from node.minio_admin.types import Route
+from node.minio_admin.types import Handler, Route
+
+# The permission checks that need no body, by path. They run before the body is read or decrypted.
+EARLY_CHECKS: Mapping[str, Handler] = {
+    "add-user": users.authorize_put_user,
+    "update-service-account": access_keys.authorize_update_key,
+    "export-iam": iam_archives.authorize_archive,
+    "import-iam": iam_archives.authorize_archive,
+    "import-iam-v2": iam_archives.authorize_archive,
+}
 
 ROUTES: Mapping[tuple[str, str], Route] = {
     ("GET", "info"): Route(cluster.get_server_info),

@@ -66,14 +66,19 @@ async def get_user(call: MinioAdminRequest) -> Any:
     return _render_user(call, allowed, user)
 
 
+async def authorize_put_user(call: MinioAdminRequest) -> AuthorizedDirectory:
+    name = call["accessKey"]
+    return await call.authorize_iam_action(
+        lambda current: "iam:SetUserEnabled" if name in current.user_index else "iam:CreateUser",
+        UserName=name,
+    )
+
+
 async def put_user(call: MinioAdminRequest) -> None:
     """Creates a user, or updates an existing user's secret, status or policies."""
     name, wanted = call["accessKey"], call.parse_body(_AddUserRequest)
     enabled = _parse_enabled_status(wanted.status)
-    allowed = await call.authorize_iam_action(
-        lambda current: "iam:SetUserEnabled" if name in current.user_index else "iam:CreateUser",
-        UserName=name,
-    )
+    allowed = await authorize_put_user(call)
     before = allowed.directory.user_index.get(name)
     if before is None and not wanted.secret_key:
         raise invalid_argument_error("a new user needs a secret key")

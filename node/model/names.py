@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import ipaddress
 import re
-from functools import lru_cache
+from sys import getsizeof
 
+from iam.sized_cache import sized_cache
 from node import limits
 from node.errors import CodedError
 
@@ -14,7 +15,7 @@ _FORBIDDEN_PREFIXES = ("xn--", "sthree-", "amzn-s3-demo-")
 _FORBIDDEN_SUFFIXES = ("-s3alias", "--ol-s3", ".mrap", "--x-s3", "--table-s3")
 
 
-@lru_cache(maxsize=4096)
+@sized_cache(4096, getsizeof, max_bytes=2**20)
 def is_valid_bucket_name(name: str) -> bool:
     """Returns whether the name follows S3's naming rules. Names of internal buckets never do."""
     if not _BUCKET_NAME.fullmatch(name):

@@ -18,6 +18,8 @@ if TYPE_CHECKING:
 
 _CONNECT_S, _WRITE_S, _ANSWER_S = 10.0, 30.0, 300.0  # completing a large upload is slow
 _CONNECTIONS = 32
+# Responses are never decompressed: httpx would do that without a limit, and an object may itself be compressed.
+_UNCOMPRESSED = {"accept-encoding": "identity"}
 _PROXY_VARIABLES = ("http_proxy", "https_proxy", "all_proxy")
 
 
@@ -28,12 +30,14 @@ async def http_get(url: str, *, max_bytes: int, headers: Mapping[str, str] | Non
     body = bytearray()
     try:
         async with (
-            httpx.AsyncClient(follow_redirects=False, verify=client_tls_context()) as client,
+            httpx.AsyncClient(
+                follow_redirects=False, verify=client_tls_context(), headers=_UNCOMPRESSED
+            ) as client,
             client.stream("GET", url, headers=headers) as response,
         ):
             if response.status_code != 200:
                 raise Unavailable(f"{url} returned status {response.status_code}")
-            async for chunk in response.aiter_bytes():
+            async for chunk in response.aiter_raw():
                 body += chunk
                 if len(body) > max_bytes:
                     raise Unavailable(f"{url} returned more than {max_bytes} bytes")
@@ -91,11 +95,10 @@ class HttpClient:
     ) -> HttpResponse:
         """Sends a request. Raises Unavailable if the response is missing or exceeds `max_bytes`.
 
-        Errors from `body` propagate. With `accept-encoding: identity` the response is not decoded, because an
-        object may itself be compressed.
+        Errors from `body` propagate. A GET or HEAD with `accept-encoding: identity` uses the faster client.
         """
-        as_it_came = headers.get("accept-encoding") == "identity"
-        if self._downloads and as_it_came and method in ("GET", "HEAD"):
+        is_download = headers.get("accept-encoding") == "identity"
+        if self._downloads and is_download and method in ("GET", "HEAD"):
             try:
                 return HttpResponse(*await self._downloads.send(method, url, headers, max_bytes))
             except OSError as error:
@@ -107,6 +110,7 @@ class HttpClient:
             self._client = httpx.AsyncClient(
                 follow_redirects=False,
                 verify=client_tls_context(),
+                headers=_UNCOMPRESSED,
                 timeout=httpx.Timeout(
                     connect=_CONNECT_S, write=_WRITE_S, read=_ANSWER_S, pool=None
                 ),
@@ -116,7 +120,7 @@ class HttpClient:
         found = bytearray()
         try:
             async with self._client.stream(method, url, headers=encoded, content=body) as response:
-                async for chunk in response.aiter_raw() if as_it_came else response.aiter_bytes():
+                async for chunk in response.aiter_raw():
                     found += chunk
                     if len(found) > max_bytes:
                         raise Unavailable(f"returned more than {max_bytes} bytes")

@@ -43,7 +43,8 @@ class _ResponseParser:
             self._parser.feed_data(data)
         except (httptools.HttpParserError, httptools.HttpParserUpgrade):
             self._fail(Unavailable("returned a response that is not HTTP"))
-        if not self._status and self.received > _HEAD_BYTES:
+        # This also limits trailers and the framing of tiny chunks.
+        if self.received - self._body_bytes > _HEAD_BYTES + self._body_bytes // 4:
             self._fail(Unavailable(f"returned more than {_HEAD_BYTES} bytes of headers"))
 
     def on_connection_closed(self, error: Exception | None) -> None:
@@ -53,6 +54,8 @@ class _ResponseParser:
         self._fail(error or ConnectionResetError())
 
     def on_header(self, name: bytes, value: bytes) -> None:
+        if self._status:
+            return  # a trailer
         key, text = name.decode("latin-1").lower(), value.decode("latin-1").strip(" \t")
         self._headers[key] = f"{self._headers[key]},{text}" if key in self._headers else text
 

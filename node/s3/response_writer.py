@@ -65,6 +65,9 @@ class ResponseWriter:
         if status not in (204, 304) and not self._head:
             headers.append((b"Content-Length", str(len(body)).encode()))
         await self.send_headers(status, headers)
+        if len(body) > limits.SMALL_BODY_BYTES and status == 200 and self.client and not self._head:
+            await self.send_chunk(body, more=False)
+            return
         await self._send(
             {"type": "http.response.body", "body": b"" if self._head else body, "more_body": False}
         )
@@ -80,9 +83,13 @@ class ResponseWriter:
     async def send_chunk(self, data: bytes | memoryview, *, more: bool) -> None:
         assert self.client is not None, "only admitted requests stream objects"
         size = len(data)
-        sending = self._send({"type": "http.response.body", "body": data, "more_body": more})
-        await self.client.track_transfer(sending, lambda _: size)
+        # The request keeps its permit until a large last chunk has left memory, which ending the response waits for.
+        ends_later = not more and size > limits.SMALL_BODY_BYTES
+        message = {"type": "http.response.body", "body": data, "more_body": more or ends_later}
+        await self.client.track_transfer(self._send(message), lambda _: size)
         self.sent_bytes += self._metrics.count_sent_bytes(size)
+        if ends_later:
+            await self.client.track_transfer(self.end_response(), lambda _: 0)
 
     async def end_response(self) -> None:
         await self._send({"type": "http.response.body", "body": b"", "more_body": False})

@@ -13,6 +13,7 @@ from node.admin_api.access_control import AccessControl, Requester
 from node.admin_api.services import RouteServices, get_request_deadline
 from node.buckets.quota import get_quota, set_quota
 from node.errors import HoldfastError
+from node.model.archives import require_small_archive
 from node.model.bucket_import import ImportOptions
 from node.model.buckets import BucketInfo, BucketUsage, Quota
 from node.model.names import check_bucket_name
@@ -120,6 +121,8 @@ def add_bucket_routes(router: APIRouter, services: RouteServices, access: Access
             all_locked=all_locked,
             partial=partial,
         )
+        if not options.quotas:
+            require_small_archive(archive, "admin:SetBucketQuota")
         buckets = await import_bucket_settings(
             services.data.services,
             request.scope,

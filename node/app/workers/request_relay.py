@@ -21,15 +21,14 @@ from node.errors import HoldfastError, Shed
 from node.guard.bulkhead import Bulkhead
 from node.http.asgi import (
     EVENT_STREAM,
-    STALLED,
     TLS,
     Message,
     Receive,
     Scope,
     Send,
-    with_receive_timeout,
 )
-from node.limits import FORM_CONCURRENCY, FORMS_WAITING
+from node.http.body_buffer import BodyBuffer
+from node.limits import ARCHIVES_WAITING, FORM_CONCURRENCY, FORMS_WAITING, QUERY_BODY_BYTES
 
 RELAY_TIMEOUT_S = 60.0
 _UNAVAILABLE = b"the node is busy, or stopping"
@@ -55,24 +54,38 @@ class RequestRelay:
         self._bulkhead = Bulkhead(
             "requests relayed to the main process", FORM_CONCURRENCY, FORMS_WAITING
         )
+        # Only the main process authenticates, so anyone can make a worker hold a body.
+        self._bodies = BodyBuffer()
+        self._large = Bulkhead("large requests relayed to the main process", 1, ARCHIVES_WAITING)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if not self._max_bytes:
             await _send_response(await self._forward_request(scope, b"", ""), send)
             return
+        is_large = self._max_body_bytes(scope) > QUERY_BODY_BYTES
+        bulkhead = self._large if is_large else self._bulkhead
+        small = None if is_large else await self._bodies.read(receive, self._max_bytes)
         try:
-            await self._bulkhead.acquire()
-        except Shed:
+            async with asyncio.timeout(RELAY_TIMEOUT_S):
+                await bulkhead.acquire()
+        except (Shed, TimeoutError):
             await _send_response(_REFUSED, send)
             return
         try:
-            body, ending = await _read_body(with_receive_timeout(receive), self._max_bytes)
+            body, ending = small or await self._bodies.read(receive, self._max_bytes)
             response = await self._forward_request(scope, body, ending)
-            await _send_response(response, send)
         finally:
-            self._bulkhead.release()
+            bulkhead.release()
+        del body, small
+        await _send_response(response, send)
         if response.stream:  # the main process limits the number of streams
             await send_relayed_stream(self._request, response.stream, receive, send)
+
+    def _max_body_bytes(self, scope: Scope) -> int:
+        headers = dict(scope["headers"])
+        if b"transfer-encoding" in headers:
+            return self._max_bytes
+        return min(int(headers.get(b"content-length", 0)), self._max_bytes)
 
     async def _forward_request(self, scope: Scope, body: bytes, ending: str) -> RelayedResponse:
         relayed = RelayedRequest(
@@ -100,20 +113,6 @@ async def _send_response(response: RelayedResponse, send: Send) -> None:
     await send({"type": "http.response.start", "status": response.status, "headers": headers})
     more = bool(response.stream)
     await send({"type": "http.response.body", "body": response.body, "more_body": more})
-
-
-async def _read_body(receive: Receive, max_bytes: int) -> tuple[bytes, str]:
-    """Returns the body, up to the limit, and the type of the message that ended it early or ""."""
-    body = bytearray()
-    while True:
-        message = await receive()
-        if message["type"] != "http.request":
-            return bytes(body), message["type"]
-        body += message.get("body", b"")
-        if not message.get("more_body", False):
-            return bytes(body), ""
-        if len(body) > max_bytes:
-            return bytes(body), STALLED  # the handler rejects the length before it reads this far
 
 
 async def handle_relayed_request(

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from itertools import product
 
 from iam.decide import combine_policies
 from iam.document import PolicyKind
@@ -17,16 +19,18 @@ from iam.evaluate import (
 )
 from iam.model import Directory, Group, Holder, Principal, PrincipalKind, iam_arn, principal_id
 from iam.principals import account_id_from_arn
+from node.guard.time_slice import iter_in_slices
 from node.iam_api.errors import IamApiError
 from node.iam_api.responses import Element
 from node.iam_api.types import IamRequest, find_identity
 from node.identity.sessions import assumed_role_arn
 
 MAX_SIMULATED_REQUESTS = 500  # combinations of action and resource per call
+_MAX_NAME_CHARACTERS = 2048  # the admin API does not use the IAM API's parameter checks
 
 
 async def simulate_custom_policy(call: IamRequest) -> Element:
-    return _run_simulation(call, [], {}, "")
+    return await _run_simulation(call, [], {}, "")
 
 
 async def simulate_principal_policy(call: IamRequest) -> Element:
@@ -35,14 +39,14 @@ async def simulate_principal_policy(call: IamRequest) -> Element:
     if isinstance(holder, Group):
         policies = [load_policy(directory.policy_index[name].document) for name in holder.policies]
         policies += [load_policy(policy.document) for policy in holder.inline]
-        return _run_simulation(call, policies, {}, "")
+        return await _run_simulation(call, policies, {}, "")
     own = {"aws:PrincipalArn": arn, "aws:PrincipalAccount": directory.account}
     if holder.name in directory.user_index and ":user/" in arn:
         own |= {"aws:username": holder.name, "aws:userid": principal_id(directory.account, holder)}
     boundary = []
     if holder.boundary:
         boundary = [load_policy(directory.policy_index[holder.boundary].document)]
-    return _run_simulation(call, directory.compiled_policies(holder), own, arn, boundary)
+    return await _run_simulation(call, directory.compiled_policies(holder), own, arn, boundary)
 
 
 def _get_identity_by_arn(directory: Directory, arn: str) -> Holder:
@@ -54,7 +58,7 @@ def _get_identity_by_arn(directory: Directory, arn: str) -> Holder:
     raise IamApiError("NoSuchEntity", f"{arn} does not exist in this account.")
 
 
-def _run_simulation(
+async def _run_simulation(
     call: IamRequest,
     policies: Sequence[CompiledPolicy],
     own: Mapping[str, str],
@@ -67,6 +71,11 @@ def _run_simulation(
         raise IamApiError(
             "InvalidInput",
             f"A simulation can evaluate at most {MAX_SIMULATED_REQUESTS} combinations of action and resource.",
+        )
+    if max(map(len, (*actions, *resources))) > _MAX_NAME_CHARACTERS:
+        raise IamApiError(
+            "InvalidInput",
+            f"An action or resource can have at most {_MAX_NAME_CHARACTERS} characters.",
         )
     every = [*policies, *(load_policy(text) for text in call.get("PolicyInputList") or ())]
     of_resource = []
@@ -88,8 +97,7 @@ def _run_simulation(
             "MatchedStatements": [],
             "MissingContextValues": [],
         }
-        for action in actions
-        for resource in resources
+        async for action, resource in iter_in_slices(product(actions, resources), time.monotonic)
     ]
     numbered = [(f"{number:06}", result) for number, result in enumerate(results)]
     found, rest = call.paginate(numbered, lambda row: row[0])

@@ -40,7 +40,8 @@ _CANNED: Mapping[str, tuple[tuple[str, str], ...]] = {
 _GRANT_HEADERS = {
     f"x-amz-grant-{permission.lower().replace('_', '-')}": permission for permission in PERMISSIONS
 }
-_HEADER_GRANTEE = re.compile(r'\s*(id|uri|emailAddress)\s*=\s*"?([^",]*)"?\s*')
+# Possessive, because three of its parts match spaces and backtracking would take cubic time.
+_HEADER_GRANTEE = re.compile(r'\s*(id|uri|emailAddress)\s*=\s*+"?([^",]*+)"?\s*')
 
 
 def grants_permission(text: str, owner_id: str, permission: str, callers: frozenset[str]) -> bool:

@@ -22,6 +22,7 @@ from iam.minio.requests import DEFAULT_ENCRYPTION, STORED_TAG_KEYS
 from iam.model import canonical_id, owner_display_name
 from iam.patterns import OBJECT_TAGS, ObjectTagsNeeded
 from iam.public import is_public
+from iam.sized_cache import SizedDict, estimate_policy_bytes
 from node import limits
 from node.buckets.encryption import default_encryption
 from node.errors import CodedError, IsDeleteMarker, NoSuchKey, NoSuchVersion, Unavailable
@@ -100,7 +101,7 @@ class S3Authorizer:
     def __init__(self, store: ObjectStore, identity: IdentityService) -> None:
         self._store = store
         self._identity = identity
-        self._rules: dict[str, BucketAccessRules] = {}
+        self._rules: SizedDict[BucketAccessRules] = SizedDict()
 
     async def load_access_rules(self, request: Request) -> BucketAccessRules:
         info = await self._store.get_cached_bucket(request.bucket, deadline=request.deadline)
@@ -113,9 +114,11 @@ class S3Authorizer:
             return _default_access_rules(info.owner)
         known = self._rules.get(info.name)
         if known is None or known.generation != info.generation:
-            if len(self._rules) >= limits.BUCKET_CACHE_ENTRIES:
-                self._rules.clear()
-            known = self._rules[info.name] = await self._parse_access_rules(info, deadline)
+            known = await self._parse_access_rules(info, deadline)
+            size = estimate_policy_bytes(
+                info.settings.get(POLICY, "") + info.settings.get(CORS, "")
+            )
+            self._rules.store(info.name, known, size, limits.BUCKET_CACHE_ENTRIES)
         return known
 
     async def _parse_access_rules(self, info: BucketInfo, deadline: float) -> BucketAccessRules:

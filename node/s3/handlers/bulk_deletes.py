@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from iam.errors import AuthError
 from node.errors import ClientError, HoldfastError, NoSuchKey, PreconditionFailed
+from node.guard.time_slice import iter_in_slices
 from node.model import names
 from node.model.notifications import removal_event_name
 from node.model.objects import Conditions, DeleteRequest, DeleteResult
@@ -24,7 +25,7 @@ async def delete_objects(request: Request) -> Reply:
     await request.store.head_bucket(request.bucket, deadline=request.deadline)
     outcomes: dict[int, DeleteResult | AuthError] = {}
     allowed: dict[int, DeleteRequest] = {}
-    for number, entry in enumerate(entries):
+    async for number, entry in iter_in_slices(enumerate(entries), request.services.clock.monotonic):
         try:
             allowed[number] = await _authorize_deletion(request, entry)
         except (AuthError, HoldfastError) as error:

@@ -11,17 +11,21 @@ import re
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from urllib.parse import parse_qsl, quote, urlencode, urlsplit
 
 from iam.post_policy import PostPolicy
 from node import limits, xml_writer
 from node.errors import CodedError, HoldfastError, Shed
+from node.identity.account_shares import get_caller_share
+from node.identity.revocation import while_authorized
 from node.model import names
 from node.model.checksums import Digest, base64_digest, new_digest
 from node.model.listings import CompletedPart
 from node.model.objects import Body, NewObjectMetadata
 from node.protocol.record import Record
 from node.s3.authorization.condition_keys import build_condition_keys
+from node.s3.authorization.reauthorization import check_upload
 from node.s3.handlers.bucket_configuration import TAGGING_GRAMMAR, parse_tags
 from node.s3.handlers.objects import parse_new_object_attributes
 from node.s3.handlers.steps.events import queue_event_notification
@@ -60,7 +64,8 @@ async def post_object(request: Request) -> Reply:
     fields = await form.read_fields()
     policy = await _authorize_form(request, form, fields)
     new = await parse_new_object_attributes(request)
-    record = await _store_uploaded_file(request, form, policy, new)
+    async with while_authorized(request.services.clock, partial(check_upload, request)):
+        record = await _store_uploaded_file(request, form, policy, new)
     await queue_event_notification(request, "ObjectCreated:Post", record)
     return _build_reply(request, fields, record)
 
@@ -77,7 +82,9 @@ async def _authorize_form(
             ArgumentName="key",
         )
     filename = form.filename.replace("\\", "/").rpartition("/")[2]
-    fields["key"] = fields["key"].replace("${filename}", filename)
+    # This many replacements make the key too long, so the others need not be built.
+    most = limits.MAX_KEY_BYTES // len(filename) + 1 if filename else -1
+    fields["key"] = fields["key"].replace("${filename}", filename, most)
     request.key = fields["key"]
     names.check_object_key(request.key)
     request.auth, policy = await request.services.identity.authenticate_form(
@@ -122,15 +129,17 @@ async def _store_uploaded_file(
 ) -> Record:
     """Reads and stores the file while holding a permit, which limits the number of form buffers."""
     permits = request.services.forms
+    assert request.caller is not None
+    share = get_caller_share(request.services.identity, request.caller)
     try:
         async with asyncio.timeout(limits.ADMISSION_WAIT_S):
-            await permits.acquire()
+            await permits.acquire(share)
     except TimeoutError:
         raise Shed("timed out waiting for a form upload permit") from None
     try:
+        if await form.buffer_file(_PART_BYTES):
+            return await _put_in_parts(request, form, policy, new)
         chunk = await form.read_file_chunk(_PART_BYTES)
-        if len(chunk) >= _PART_BYTES:
-            return await _put_in_parts(request, form, policy, new, chunk)
         await form.finish()
         if policy is not None:
             policy.check_size(len(chunk))
@@ -139,7 +148,7 @@ async def _store_uploaded_file(
             request.bucket, request.key, body, new, deadline=request.deadline
         )
     finally:
-        permits.release()
+        permits.release(share)
 
 
 class _PartBody(BytesBody):
@@ -183,7 +192,6 @@ async def _put_in_parts(
     form: FormParser,
     policy: PostPolicy | None,
     new: NewObjectMetadata,
-    chunk: bytes,
 ) -> Record:
     store, bucket, key, deadline = request.store, request.bucket, request.key, request.deadline
     claimed = _parse_form_checksums(request)
@@ -194,7 +202,7 @@ async def _put_in_parts(
     parts: list[CompletedPart] = []
     size = 0
     try:
-        while chunk:
+        while chunk := await form.read_file_chunk(_PART_BYTES):
             size += len(chunk)
             if policy is not None and policy.max_bytes is not None and size > policy.max_bytes:
                 policy.check_size(size)
@@ -209,7 +217,7 @@ async def _put_in_parts(
                 deadline=deadline,
             )
             parts.append(CompletedPart(number=number, etag=part.etag))
-            chunk = await form.read_file_chunk(_PART_BYTES)
+            del chunk  # free it before the next one is read
         await form.finish()
         if policy is not None:
             policy.check_size(size)

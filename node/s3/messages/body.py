@@ -11,6 +11,7 @@ constructed at any time but must be read only after its request was admitted.
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import binascii
 import hashlib
@@ -30,6 +31,7 @@ from node.runtime.buffers import alloc_uninitialized
 from node.s3.messages import headers as wire
 
 _FRAMED_READ_BYTES = 256 * limits.KIB  # stays in the CPU's cache while it is hashed and copied
+_CHUNKS_PER_TURN = 64  # of the event loop
 _FIRST_READ_BYTES = 128 * limits.KIB
 
 
@@ -199,6 +201,8 @@ class RequestBody:
             buffer = memoryview(alloc_uninitialized(_FRAMED_READ_BYTES))
             if filled := await self._read_step(self._into, buffer):
                 self._add_chunks(buffer[:filled])
+                if len(self._chunks) > _CHUNKS_PER_TURN:
+                    await asyncio.sleep(0)  # reads never wait for a client that outruns the decoder
                 return
         await self._receive_message()
 

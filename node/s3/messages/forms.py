@@ -5,6 +5,8 @@ As in S3, fields after the file, such as a submit button, are read and ignored.
 
 from __future__ import annotations
 
+import asyncio
+
 from python_multipart.exceptions import FormParserError
 from python_multipart.multipart import MultipartParser, parse_options_header
 
@@ -14,6 +16,8 @@ from node.model.objects import Body
 
 _BLOCK_BYTES = 64 * limits.KIB
 _MAX_PARTS = 256
+_MAX_BYTES_BEFORE_FILE = 128 * limits.KIB  # with the preamble, boundaries and headers
+_BYTES_PER_TURN = 256 * limits.KIB  # of the event loop
 
 
 class FormParser:
@@ -63,18 +67,25 @@ class FormParser:
     async def read_fields(self) -> dict[str, str]:
         """Returns the fields that precede the file, with lower-case names."""
         while not self._file_begun:
+            if self._body.size - self._left >= _MAX_BYTES_BEFORE_FILE:
+                raise _fields_too_large_error()
             if not await self._parse_next_block():
                 raise CodedError(
                     "InvalidArgument", "POST requires exactly one file upload per request."
                 )
         return self._fields
 
-    async def read_file_chunk(self, max_bytes: int) -> bytes:
-        """Returns the next `max_bytes` bytes of the file, or fewer at its end."""
-        while len(self._file) < max_bytes and not self._file_ended:
+    async def buffer_file(self, size: int) -> bool:
+        """Reads ahead, and returns whether the file has at least `size` more bytes."""
+        while len(self._file) < size and not self._file_ended:
             if not await self._parse_next_block():
                 raise _malformed_form_error()
-        chunk = bytes(self._file[:max_bytes])
+        return len(self._file) >= size
+
+    async def read_file_chunk(self, max_bytes: int) -> bytes:
+        """Returns the next `max_bytes` bytes of the file, or fewer at its end."""
+        await self.buffer_file(max_bytes)
+        chunk = bytes(memoryview(self._file)[:max_bytes])
         del self._file[:max_bytes]
         return chunk
 
@@ -97,6 +108,8 @@ class FormParser:
             self._parser.write(bytes(view))
         except FormParserError:
             raise _malformed_form_error() from None
+        if (self._body.size - self._left) % _BYTES_PER_TURN == 0:
+            await asyncio.sleep(0)  # reads never wait for a client that outruns the parser
         return True
 
     # ---- parser callbacks ------------------------------------------------------------------------
@@ -124,17 +137,19 @@ class FormParser:
         if self._name == "file" and not self._file_begun:
             self._in_file = self._file_begun = True
             self.filename = _decode_text(options.get(b"filename", b""))
+        elif not self._file_begun:
+            self._count_field_bytes(len(self._name))
+
+    def _count_field_bytes(self, count: int) -> None:
+        self._fields_bytes += count
+        if self._fields_bytes > limits.MAX_FORM_FIELDS_BYTES:
+            raise _fields_too_large_error()
 
     def _on_part_data(self, data: bytes, start: int, end: int) -> None:
         if self._in_file:
             self._file += data[start:end]
         elif not self._file_begun:
-            self._fields_bytes += end - start
-            if self._fields_bytes > limits.MAX_FORM_FIELDS_BYTES:
-                raise CodedError(
-                    "MaxPostPreDataLengthExceededError",
-                    "Your POST request fields preceding the upload file were too large.",
-                )
+            self._count_field_bytes(end - start)
             self._text += data[start:end]
 
     def _on_part_end(self) -> None:
@@ -154,6 +169,13 @@ def _decode_text(data: bytes) -> str:
         return data.decode("utf-8")
     except UnicodeDecodeError:
         raise _malformed_form_error() from None
+
+
+def _fields_too_large_error() -> CodedError:
+    return CodedError(
+        "MaxPostPreDataLengthExceededError",
+        "Your POST request fields preceding the upload file were too large.",
+    )
 
 
 def _malformed_form_error() -> CodedError:

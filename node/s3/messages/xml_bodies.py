@@ -1,14 +1,11 @@
-"""Parses XML request bodies. DOCTYPE is rejected, and the depth and number of elements are limited."""
+"""Parses XML request bodies. Their limits are in node.s3.messages.xml_parser."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Set
 from dataclasses import dataclass
-from xml.etree.ElementTree import Element, ParseError, TreeBuilder
-
-from defusedxml.common import DefusedXmlException
-from defusedxml.ElementTree import DefusedXMLParser
+from xml.etree.ElementTree import Element
 
 from node import limits
 from node.config import text_files
@@ -16,33 +13,14 @@ from node.errors import CodedError
 from node.model.checksums import ALGORITHMS
 from node.model.listings import CompletedPart
 from node.s3.messages import codec
+from node.s3.messages.xml_parser import MAX_XML_ELEMENTS, parse_untrusted_xml
 
-MAX_XML_ELEMENTS = 65_536
-MAX_XML_DEPTH = 16
 _BLANKS = b" \t\r\n"
 # A common misspelling of UTF-8.
 _UTF_8 = re.compile(rb"""\s*<\?xml[^>]{1,80}encoding=["']utf8["']""", re.IGNORECASE)
 _OF_DELETED = frozenset({"Key", "VersionId", "ETag"})
 _OF_BUCKET = frozenset({"LocationConstraint", "Tags"})
 _OF_PART = frozenset({f"Checksum{name}" for name in ALGORITHMS})
-
-
-class _SizeLimitedTreeBuilder(TreeBuilder):
-    def __init__(self) -> None:
-        super().__init__()
-        self._count = 0
-        self._depth = 0
-
-    def start(self, tag: str, attrs: dict[str, str], /) -> Element:
-        self._count += 1
-        self._depth += 1
-        if self._count > MAX_XML_ELEMENTS or self._depth > MAX_XML_DEPTH:
-            raise ValueError("more elements or deeper nesting than any valid S3 document")
-        return super().start(tag, attrs)
-
-    def end(self, tag: str, /) -> Element:
-        self._depth -= 1
-        return super().end(tag)
 
 
 def malformed_xml_error(message: str = "") -> CodedError:
@@ -53,7 +31,7 @@ def malformed_xml_error(message: str = "") -> CodedError:
     )
 
 
-def parse_xml(data: bytes, root: str) -> Element:
+def parse_xml(data: bytes, root: str, max_elements: int = MAX_XML_ELEMENTS) -> Element:
     """Returns the document's root element, which must be named `root`. Raises MalformedXML.
 
     A byte order mark overrides the declared encoding, because editors re-encode files without updating the
@@ -61,19 +39,15 @@ def parse_xml(data: bytes, root: str) -> Element:
     """
     mark = text_files.encoding_from_bom(data)
     misspelt = _UTF_8.match(data) is not None
-    parser = DefusedXMLParser(
-        target=_SizeLimitedTreeBuilder(),
-        encoding="utf-8" if mark or misspelt else None,
-        forbid_dtd=True,
-        forbid_entities=True,
-        forbid_external=True,
-    )
     try:
         if mark:
             data = data.decode(mark).encode()
-        parser.feed(data.lstrip(_BLANKS))  # tolerate blank lines before the declaration
-        element: Element = parser.close()
-    except (ParseError, DefusedXmlException, ValueError, LookupError):
+        element = parse_untrusted_xml(
+            data.lstrip(_BLANKS),  # tolerate blank lines before the declaration
+            max_elements=max_elements,
+            encoding="utf-8" if mark or misspelt else None,
+        )
+    except ValueError:
         raise malformed_xml_error() from None
     if strip_namespace(element.tag) != root:
         raise malformed_xml_error()
@@ -125,7 +99,8 @@ class DeleteObjectsEntry:
 
 def parse_delete_entries(data: bytes) -> tuple[bool, list[DeleteObjectsEntry]]:
     """Returns the Quiet flag and the 1 to 1,000 entries of a Delete document."""
-    root = parse_xml(data, "Delete")
+    # Anyone can send this document, because its keys determine the permissions.
+    root = parse_xml(data, "Delete", max_elements=10 * limits.MAX_DELETE_KEYS)
     quiet = any(
         (child.text or "").strip().lower() == "true" for child in find_children(root, "Quiet")
     )

@@ -21,7 +21,11 @@ def zipped(method, zip64=False):
 METHODS = (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED, zipfile.ZIP_BZIP2, zipfile.ZIP_LZMA)
 SEEDS = [*map(zipped, METHODS), zipped(zipfile.ZIP_DEFLATED, zip64=True)]
 TOKENS = [b"PK\1\2", b"PK\3\4", b"PK\5\6", b"PK\6\6", b"PK\6\7", b"\xff" * 4, b"\1\0\x08\0"]
-FINDINGS = {}
+FINDINGS = {
+    "file without a name": SEEDS[0].replace(b"a/users", b"\0/users"),
+    "name that is not UTF-8": SEEDS[0].replace("é".encode(), b"\xff\xff"),
+    "negative offset": SEEDS[0][10:],
+}
 
 
 def check(data):

@@ -28,7 +28,8 @@ SEEDS = [
     HEAD + part(b'name="Key"', "é".encode()) + FILE + part(b"name=submit", b"Go") + END,
 ]
 TOKENS = [b"\r\n", b"\r\n--b", b"--", b"name*=utf-8''", b"name*0=", b"; ", b'\\"', b"file"]
-FINDINGS = {}
+LONG_NAMES = b"".join(part(b"name=%d%s" % (number, b"n" * 4000)) for number in range(6))
+FINDINGS = {"long names": HEAD + LONG_NAMES + FILE + END}
 
 
 class Body:

@@ -13,7 +13,7 @@ FIELDS = {"bucket": "b", "key": "up/a"}
 CONDITIONS = [{"bucket": "b"}, ["starts-with", "$key", "up/"], ["content-length-range", 1, "10"]]
 SEEDS = json_edits.json_seeds({"expiration": "2030-01-01T00:00:00.000Z", "conditions": CONDITIONS})
 TOKENS = [*json_edits.TOKENS, b'"eq"', b"9999-12-31", b"0001", b"+23:59"]
-FINDINGS = {}
+FINDINGS = {"surrogate in the error": rb'{"expiration": "\ud800"}'}
 
 
 def check(data):

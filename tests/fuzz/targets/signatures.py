@@ -16,7 +16,7 @@ SEEDS = [
     b"/b/k?AWSAccessKeyId=key&Expires=1800000060&Signature=c2ln&versionId=%41",
 ]
 TOKENS = [b"\ndate:", b"%ff", b"31 Dec 9999 23:59:59 -2359", b"00000000", b"99991231", b"\xb2"]
-FINDINGS = {}
+FINDINGS = {"date beyond the year 9999 in UTC": V2 + b"31 Dec 9999 23:59:59 -2359"}
 
 
 def check(data):

@@ -1,0 +1,59 @@
+"""Caches that limit their memory as well as their entries, because callers choose how large an entry is.
+
+A cache is emptied when the entries added since it was last empty exceed its size, so a hit needs no bookkeeping.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import lru_cache, wraps
+from typing import Any, TypeVar, cast
+
+CACHE_BYTES = 32 * 1024 * 1024
+
+_F = TypeVar("_F", bound=Callable[..., Any])
+_V = TypeVar("_V")
+
+
+def estimate_policy_bytes(text: str) -> int:
+    """Estimates the memory of a compiled policy, in which each string, wildcard and variable becomes objects."""
+    return 8 * len(text) + 200 * sum(map(text.count, '"*?$\\'))
+
+
+def sized_cache(
+    max_entries: int, size_of: Callable[[Any], int], max_bytes: int = CACHE_BYTES
+) -> Callable[[_F], _F]:
+    """Like `lru_cache`. `size_of` estimates an entry's bytes from the function's first argument."""
+
+    def decorate(function: _F) -> _F:
+        added = 0
+
+        @lru_cache(maxsize=max_entries)
+        @wraps(function)
+        def cached(*args: Any, **named: Any) -> Any:
+            nonlocal added
+            result = function(*args, **named)
+            size = size_of(args[0] if args else named[function.__code__.co_varnames[0]])
+            added += size
+            if added > max_bytes:
+                cached.cache_clear()
+                added = size
+            return result
+
+        return cast(_F, cached)
+
+    return decorate
+
+
+class SizedDict(dict[str, _V]):
+    """A cache that is read as a dictionary and filled with `store`."""
+
+    _added = 0
+
+    def store(self, key: str, value: _V, size_bytes: int, max_entries: int) -> None:
+        self._added += size_bytes
+        # Entries share compiled policies with each other, so their sizes overstate the total.
+        if self._added > 2 * CACHE_BYTES or len(self) >= max_entries:
+            self.clear()
+            self._added = size_bytes
+        self[key] = value
