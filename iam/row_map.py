@@ -66,6 +66,17 @@ class RowMap:
                         return
                     yield row
 
+    def estimate_size_bytes(self, prefix: bytes) -> int:
+        """Returns the size of the leaves that hold the rows with `prefix`, without decoding any."""
+        nodes, end = [self._root], prefix + b"\xff"
+        for _ in range(self._height):
+            inner, nodes = [node for node in nodes if isinstance(node, tuple)], []
+            for lowest, children in inner:
+                nodes += children[
+                    bisect_right(lowest, prefix, 1) - 1 : bisect_right(lowest, end, 1)
+                ]
+        return sum(map(len, nodes))
+
     def update(self, changes: RowChanges) -> RowMap:
         if not changes:
             return self

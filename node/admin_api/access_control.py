@@ -22,8 +22,10 @@ from node import limits
 from node.admin_api import session
 from node.admin_api.errors import LoginRefused, NotLoggedIn, TooManyAttempts
 from node.admin_api.models import LoginRequest
-from node.admin_api.services import RouteServices, get_request_deadline
-from node.errors import CodedError, HoldfastError
+from node.admin_api.services import TRANSFER, RouteServices, get_request_deadline
+from node.errors import CodedError, HoldfastError, Shed
+from node.guard.policy import ADMIN
+from node.guard.shares import SharedLimit
 from node.http.proxies import resolve_client_origin
 from node.iam_api.local_client import AuthorizedDirectory
 from node.identity.callers import Caller, Credential
@@ -51,6 +53,7 @@ class AccessControl:
 
     def __init__(self, services: RouteServices) -> None:
         self._services = services
+        self._transfers = SharedLimit("console transfers", ADMIN["transfer"].max_running)
 
     # ---- sessions --------------------------------------------------------------------------------------
     async def log_in(self, request: Request, given: LoginRequest) -> tuple[Caller, str, str, float]:
@@ -124,6 +127,7 @@ class AccessControl:
         if "authorization" in request.headers:
             found = await self._authenticate_sigv4(request)
             audit.record_caller(found.caller.principal.arn, found.caller.access_key)
+            self._take_transfer_share(request, found.caller)
             return found
         found = await self._authenticate_cookie(request)
         audit.record_caller(found.caller.principal.arn, found.caller.access_key)
@@ -132,7 +136,17 @@ class AccessControl:
             given = request.headers.get("x-csrf-token", csrf)
             if not hmac.compare_digest(given.encode(), found.csrf.encode()):
                 raise CodedError("AccessDenied", "the X-CSRF-Token header is missing or wrong")
+        self._take_transfer_share(request, found.caller)
         return found
+
+    def _take_transfer_share(self, request: Request, caller: Caller) -> None:
+        """Refuses a transfer beyond the account's share. If it waited, it would occupy the slot all the same."""
+        cleanup = request.scope.pop(TRANSFER, None)
+        if cleanup is not None:
+            share = self._services.data.get_share(caller)
+            if not self._transfers.try_acquire(share):
+                raise Shed("the account has used up its share of console transfers")
+            cleanup.callback(self._transfers.release, share)
 
     async def _authenticate_cookie(self, request: Request) -> Requester:
         services = self._services
@@ -145,11 +159,26 @@ class AccessControl:
             raise NotLoggedIn from None
         keys = services.identity.derive_session_keys(session.PURPOSE)
         csrf = session.verify_session(claims, keys, credential.secret, now_s=services.clock.now())
-        if csrf is None or await services.revoked_sessions.is_revoked(
-            claims.session_id, claims.expires_s, deadline=self._get_identity_deadline(request)
+        if csrf is None:
+            raise NotLoggedIn
+        await self._reject_revoked(claims, credential.caller, self._get_identity_deadline(request))
+        return Requester(credential.caller, csrf, credential.secret, claims.session_token)
+
+    async def check_not_logged_out(
+        self, request: Request, requester: Requester, deadline: float
+    ) -> None:
+        """Raises NotLoggedIn if the session of a running request was ended by a logout."""
+        claims = self._read_session_claims(request)
+        if claims is not None and requester.csrf:
+            await self._reject_revoked(claims, requester.caller, deadline)
+
+    async def _reject_revoked(
+        self, claims: session.SessionClaims, caller: Caller, deadline: float
+    ) -> None:
+        if await self._services.revoked_sessions.is_revoked(
+            claims.session_id, claims.expires_s, caller, deadline=deadline
         ):
             raise NotLoggedIn
-        return Requester(credential.caller, csrf, credential.secret, claims.session_token)
 
     async def _lookup_credential(
         self, claims: session.SessionClaims, deadline: float
@@ -168,7 +197,7 @@ class AccessControl:
         if claims is not None and requester.csrf:
             until = self._get_identity_deadline(request)
             await self._services.revoked_sessions.revoke(
-                claims.session_id, claims.expires_s, deadline=until
+                claims.session_id, claims.expires_s, requester.caller, deadline=until
             )
         self._services.log.info("console logout", user=requester.caller.name)
 

@@ -17,6 +17,8 @@ from node.runtime.interfaces import Clock, Rng
 from node.s3.local_client import LocalS3Client
 
 DEADLINE = "holdfast.deadline"  # ASGI scope key, set by the console's middleware
+# ASGI scope key of a long request: an ExitStack that is closed after the response was sent.
+TRANSFER = "holdfast.transfer"
 
 
 @dataclass(frozen=True, kw_only=True)

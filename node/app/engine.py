@@ -38,6 +38,7 @@ from node.cluster.topology import Topology
 from node.config.feature_levels import SCALE
 from node.drives.startup_classification import DriveClassification
 from node.errors import TargetFailed
+from node.identity.account_shares import get_owner_share
 from node.identity.directory_encryption import KeyEncryptionKeys
 from node.identity.interfaces import VersionBroadcaster
 from node.identity.kms.keys import VaultKeyRing
@@ -118,6 +119,7 @@ class NodeEngine:
             keks=keks,
         )
         self.buckets.lister.is_account = lambda owner: self.identity.is_account(owner)
+        self.buckets.get_share = lambda owner: get_owner_share(self.identity, owner)
         self.identity.directory_writer.relabel_buckets = self.buckets.label_for_default_account
         own_keys = MasterKeyRing(lambda: self.identity, node.clock, node.rng)
         self.vault_keys, self.vault_token = build_vault_key_ring(node, cluster, own_keys)

@@ -2,7 +2,7 @@
 
 A target's lines are written as one object when they are ACCESS_LOG_AGE_S old or reach ACCESS_LOG_OBJECT_BYTES.
 Delivery is best effort, as in AWS: a power failure loses the buffer, and while the target is unavailable, lines
-beyond ACCESS_LOG_WAITING_BYTES are dropped and counted. No request waits for its line.
+beyond the account's share of ACCESS_LOG_WAITING_BYTES are dropped and counted. No request waits for its line.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from enum import StrEnum
 import msgspec
 
 from node.errors import HoldfastError, NoSuchBucket
+from node.guard.shares import Share, SharedLimit
 from node.limits import ACCESS_LOG_AGE_S, ACCESS_LOG_OBJECT_BYTES, ACCESS_LOG_WAITING_BYTES
 from node.model.buckets import BucketInfo
 from node.observe.log import Log
@@ -59,6 +60,7 @@ _Destination = tuple[str, LogDestination, str]
 @dataclass(slots=True)
 class _LineBuffer:
     since: float
+    share: Share | None
     lines: list[bytes] = field(default_factory=list)
     size_bytes: int = 0
 
@@ -66,14 +68,23 @@ class _LineBuffer:
 class AccessLog:
     """Buffers and delivers the access log lines of one node."""
 
-    def __init__(self, put: Put, clock: Clock, rng: Rng, observer: BucketMetrics, log: Log) -> None:
+    def __init__(
+        self,
+        put: Put,
+        clock: Clock,
+        rng: Rng,
+        observer: BucketMetrics,
+        log: Log,
+        get_share: Callable[[str], Share | None] = lambda owner: None,
+    ) -> None:
+        self._get_share = get_share
         self._put = put
         self._clock = clock
         self._rng = rng
         self._observer = observer
         self._log = log
         self._buffers: dict[_Destination, _LineBuffer] = {}
-        self._size_bytes = 0
+        self._memory = SharedLimit("access log buffers", ACCESS_LOG_WAITING_BYTES)
 
     def record_request(self, info: BucketInfo, format_line: Callable[[BucketInfo], str]) -> None:
         """Buffers a line. `format_line` is called only if the bucket has logging enabled."""
@@ -81,18 +92,20 @@ class AccessLog:
         if not setting:
             return
         data = format_line(info).encode() + b"\n"
-        if self._size_bytes + len(data) > ACCESS_LOG_WAITING_BYTES:
-            self._observer.count_dropped_log_lines(1)
-            return
         target = _decoder.decode(setting)
         day = ""
         if target.dates is PartitionDateSource.EVENT:
             day = self._format_current_time("%Y/%m/%d")
         destination = info.owner, target, day
-        buffer = self._buffers.setdefault(destination, _LineBuffer(self._clock.monotonic()))
+        buffer = self._buffers.get(destination)
+        if buffer is None:
+            buffer = _LineBuffer(self._clock.monotonic(), self._get_share(info.owner))
+        if not self._memory.try_acquire(buffer.share, len(data)):
+            self._observer.count_dropped_log_lines(1)
+            return
+        self._buffers[destination] = buffer
         buffer.lines.append(data)
         buffer.size_bytes += len(data)
-        self._size_bytes += len(data)
 
     async def flush(self, *, everything: bool = False) -> None:
         """Writes the buffers that are due. Those that cannot be written are kept."""
@@ -123,7 +136,7 @@ class AccessLog:
         del buffer.lines[: len(lines)]
         size_bytes = sum(map(len, lines))
         buffer.size_bytes -= size_bytes
-        self._size_bytes -= size_bytes
+        self._memory.release(buffer.share, size_bytes)
         buffer.since = self._clock.monotonic()
         if not buffer.lines:
             del self._buffers[destination]

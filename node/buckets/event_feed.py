@@ -16,6 +16,7 @@ from dataclasses import dataclass, field
 import msgspec
 
 from node.errors import Shed, Unavailable
+from node.guard.shares import Share, SharedLimit
 from node.limits import KIB, MIB
 from node.model.notifications import matches_event_name, matches_wildcard
 
@@ -60,6 +61,7 @@ class LiveEvent(msgspec.Struct, frozen=True, array_like=True):
 class Subscribe(msgspec.Struct, frozen=True, array_like=True, tag=1):
     listener: str
     wanted: EventFilter
+    share: Share | None = None  # older nodes neither send nor read it
 
 
 class Poll(msgspec.Struct, frozen=True, array_like=True, tag=2):
@@ -83,6 +85,7 @@ _decode_call = msgspec.msgpack.Decoder(Subscribe | Poll | Unsubscribe).decode
 class _Subscription:
     wanted: EventFilter
     lease: asyncio.TimerHandle
+    share: Share | None
     # Each event has the number of bytes that the node had published before it.
     events: deque[tuple[int, LiveEvent]] = field(default_factory=deque)
     confirmed: int = 0
@@ -99,6 +102,7 @@ class EventFeed:
         self._announce = announce
         self._subscriptions: dict[str, _Subscription] = {}
         self._published_bytes = 0
+        self._limit = SharedLimit("event listeners", MAX_LISTENERS)
 
     def publish(self, event: LiveEvent) -> None:
         entry = self._published_bytes, event
@@ -124,10 +128,12 @@ class EventFeed:
 
     async def _subscribe(self, call: Subscribe) -> None:
         if call.listener not in self._subscriptions:
-            if len(self._subscriptions) >= MAX_LISTENERS:
-                raise Shed(f"the cluster already has {MAX_LISTENERS} event listeners")
+            if not self._limit.try_acquire(call.share):
+                raise Shed(
+                    f"the cluster's {MAX_LISTENERS} event listeners, or the account's share of them, are in use"
+                )
             lease = self._start_lease(call.listener)
-            self._subscriptions[call.listener] = _Subscription(call.wanted, lease)
+            self._subscriptions[call.listener] = _Subscription(call.wanted, lease, call.share)
         if not await self._announce_filters():
             raise Unavailable("some workers have not confirmed the new event listener yet")
 
@@ -161,6 +167,7 @@ class EventFeed:
     def _drop(self, listener: str) -> None:
         subscription = self._subscriptions.pop(listener, None)
         if subscription is not None:
+            self._limit.release(subscription.share)
             subscription.lease.cancel()
             subscription.events.clear()
             subscription.changed.set()

@@ -17,6 +17,7 @@ from node.cluster.membership import Membership
 from node.cluster.pools import NEWEST_LEVEL
 from node.config.feature_levels import SCALE
 from node.errors import HoldfastError, Shed, Unavailable
+from node.guard.shares import Share
 from node.observe.log import get_logger
 from node.rpc.client import PeerClient
 from node.rpc.methods import RpcMethod
@@ -63,14 +64,16 @@ class EventListeners:
         """Disconnects this process's listeners, which would otherwise delay its shutdown."""
         self._closed.set()
 
-    async def subscribe(self, listener: str, wanted: EventFilter, *, deadline: float) -> set[str]:
+    async def subscribe(
+        self, listener: str, wanted: EventFilter, share: Share | None, *, deadline: float
+    ) -> set[str]:
         """Subscribes at all online nodes and returns them, for `follow`. Raises Unavailable."""
         nodes = [_THIS_NODE, *filter(self._has_feed, self._peers.peers)]
         if old := [peer for peer in self._membership.online_peers() if peer not in nodes]:
             get_logger("holdfast.events").warning(
                 "event listener misses the requests to nodes of an older version", nodes=old
             )
-        payload = event_feed.encode(Subscribe(listener, wanted))
+        payload = event_feed.encode(Subscribe(listener, wanted, share))
         results = await asyncio.gather(
             *(self._subscribe_at(node, payload, deadline) for node in nodes), return_exceptions=True
         )

@@ -35,6 +35,7 @@ from node.errors import (
     NoSuchBucket,
     QuorumLost,
 )
+from node.guard.shares import Share
 from node.model.buckets import BucketInfo, BucketPage
 from node.model.names import check_dns_labels
 from node.protocol import bucket_labels, drive_ops
@@ -61,6 +62,8 @@ class BucketRegistry:
         self._documents = documents
         self.lister = BucketLister(cluster, documents, keys)
         self._limit = BucketLimit(self.lister, cluster.clock)
+        # A bucket owner's share of limits. The identity service is built later, and replaces this.
+        self.get_share: Callable[[str], Share | None] = lambda owner: None
         self._region = region
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self.cache = cache
@@ -101,12 +104,14 @@ class BucketRegistry:
         self, name: str, owner: str, settings: Mapping[str, str], *, deadline: float
     ) -> BucketInfo:
         check_dns_labels(name)
-        if not await self._limit.admit_bucket(deadline=deadline):
+        share = self.get_share(owner)
+        if not await self._limit.admit_bucket(owner, share, deadline=deadline):
             if await self._documents.read(DOCUMENT_PREFIX + name, deadline=deadline) is not None:
                 raise BucketAlreadyExists(bucket=name)
+            reached = "account has reached its share of the" if share else "cluster has reached its"
             raise CodedError(
                 "TooManyBuckets",
-                f"The cluster has reached its limit of {limits.MAX_BUCKETS:,} buckets.",
+                f"The {reached} limit of {limits.MAX_BUCKETS:,} buckets.",
             )
         stored = StoredBucket(name, self._clock.now(), owner, self._region, settings=dict(settings))
         try:

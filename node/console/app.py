@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import ExitStack
 from importlib.metadata import version
 from typing import Any
 
@@ -18,11 +19,11 @@ from node.admin_api.errors import HttpErrorDetails, NotLoggedIn, translate_error
 from node.admin_api.interfaces import BucketAdmin, ClusterView, IdentityAccess, MigrationControl
 from node.admin_api.revoked_sessions import RevokedSessions
 from node.admin_api.routes import router as api
-from node.admin_api.services import RouteServices
+from node.admin_api.services import TRANSFER, RouteServices
 from node.buckets.system_documents import DocumentStore
 from node.config.settings import Settings
 from node.console.json_api import build_json_router
-from node.console.middleware import RequestMiddleware
+from node.console.middleware import RequestMiddleware, select_request_limits_policy
 from node.console.pages import bucket_pages, cluster_pages, identity_pages
 from node.console.pages.rendering import (
     PageModule,
@@ -56,7 +57,7 @@ class ConsoleApp(FastAPI):
             redoc_url=None,
         )
         self.access = access = AccessControl(services)
-        self._middleware = RequestMiddleware(super().__call__, guard, services, metrics)
+        self._middleware = RequestMiddleware(self._serve, guard, services, metrics)
         navigation = [link for module in PAGES for link in module.NAVIGATION]
         pages = PageRenderer(services, access, navigation)
         _add_error_handlers(self, pages)
@@ -75,6 +76,12 @@ class ConsoleApp(FastAPI):
         if scope["type"] == "http":
             await self._middleware(scope, receive, send)
         else:
+            await super().__call__(scope, receive, send)
+
+    async def _serve(self, scope: Scope, receive: Receive, send: Send) -> None:
+        with ExitStack() as cleanup:
+            if select_request_limits_policy(scope["method"], scope["path"]) == "transfer":
+                scope[TRANSFER] = cleanup
             await super().__call__(scope, receive, send)
 
     def _serve_openapi_schema(self, request: Request) -> Response:

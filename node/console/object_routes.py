@@ -5,6 +5,7 @@ Keys are passed as query parameters, because browsers normalize URL paths.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Annotated
 
 from fastapi import APIRouter, Form, Query, Request
@@ -22,9 +23,15 @@ from node.admin_api.routes.buckets import (
     list_visible_buckets,
 )
 from node.admin_api.services import RouteServices, get_request_deadline
-from node.console.object_transfer import ObjectDownload, require_content_length, transfer_timeout_s
+from node.console.object_transfer import (
+    ObjectDownload,
+    RevocableDownload,
+    require_content_length,
+    transfer_timeout_s,
+)
 from node.console.zip_download import ZipDownload, assign_archive_paths, check_objects_readable
 from node.errors import CodedError
+from node.identity.revocation import Check, while_authorized
 from node.model.objects import MetadataEdit, ObjectReader
 
 Key = Annotated[str, Query(min_length=1)]
@@ -115,6 +122,9 @@ async def list_objects_page(
 def add_object_routes(router: APIRouter, services: RouteServices, access: AccessControl) -> None:
     data, clock = services.data, services.clock
 
+    def logout_check(request: Request, requester: Requester) -> Check:
+        return partial(access.check_not_logged_out, request, requester)
+
     @router.get("/buckets/{bucket}/objects")
     async def list_objects(
         request: Request, bucket: str, prefix: str = "", after: str = "", delimiter: str = "/"
@@ -130,7 +140,7 @@ def add_object_routes(router: APIRouter, services: RouteServices, access: Access
     ) -> Response:
         """Downloads an object, or returns it inline with `show`. A read error aborts the connection."""
         requester = await access.authenticate(request)
-        reading = await data.get_object(
+        reading, check = await data.get_object(
             request.scope,
             requester.caller,
             bucket,
@@ -139,7 +149,10 @@ def add_object_routes(router: APIRouter, services: RouteServices, access: Access
             byte_range=request.headers.get("range", ""),
             deadline=clock.monotonic() + limits.OPEN_TIMEOUT_S,
         )
-        return ObjectDownload(reading, key.rstrip("/").rpartition("/")[2] or "object", shown=show)
+        response = ObjectDownload(
+            reading, key.rstrip("/").rpartition("/")[2] or "object", shown=show
+        )
+        return RevocableDownload(response, clock, logout_check(request, requester), check)
 
     @router.put("/buckets/{bucket}/object", status_code=201)
     async def upload(
@@ -148,16 +161,17 @@ def add_object_routes(router: APIRouter, services: RouteServices, access: Access
         """Streams the request body into an object or a part of a multipart upload."""
         requester = await access.authenticate(request)
         size = require_content_length(request)
-        etag = await data.put_object(
-            request.scope,
-            requester.caller,
-            bucket,
-            key,
-            request.receive,
-            upload_id=upload_id,
-            part=part,
-            deadline=clock.monotonic() + transfer_timeout_s(size),
-        )
+        async with while_authorized(clock, logout_check(request, requester)):
+            etag = await data.put_object(
+                request.scope,
+                requester.caller,
+                bucket,
+                key,
+                request.receive,
+                upload_id=upload_id,
+                part=part,
+                deadline=clock.monotonic() + transfer_timeout_s(size),
+            )
         return models.UploadResult(key=key, size=size, etag=etag)
 
     @router.delete("/buckets/{bucket}/object", status_code=204)
@@ -223,7 +237,7 @@ def add_object_routes(router: APIRouter, services: RouteServices, access: Access
                 f"A zip file must contain 1 to {limits.ZIP_FILES:,} objects. Change the selection.",
             )
 
-        async def open_object(key: str) -> ObjectReader:
+        async def open_object(key: str) -> tuple[ObjectReader, Check]:
             deadline = clock.monotonic() + limits.OPEN_TIMEOUT_S
             return await data.get_object(
                 request.scope, requester.caller, bucket, key, deadline=deadline
@@ -233,4 +247,7 @@ def add_object_routes(router: APIRouter, services: RouteServices, access: Access
             await check_objects_readable(keys, open_object)
             return Response(status_code=204)
         name = chosen.prefix.rstrip("/").rpartition("/")[2] or bucket
-        return ZipDownload(f"{name}.zip", assign_archive_paths(keys, chosen.prefix), open_object)
+        archive = ZipDownload(f"{name}.zip", assign_archive_paths(keys, chosen.prefix), open_object)
+        return RevocableDownload(
+            archive, clock, logout_check(request, requester), archive.check_current_object
+        )

@@ -13,7 +13,9 @@ from fastapi.responses import Response
 from node import limits
 from node.errors import CodedError, DeadlineExceeded, HoldfastError
 from node.http.asgi import Receive, Scope, Send
+from node.identity.revocation import Check, while_authorized
 from node.model.objects import ObjectReader
+from node.runtime.interfaces import Clock
 
 
 class DownloadSizeMismatch(HoldfastError):
@@ -55,6 +57,20 @@ def choose_preview_type(stored: str, name: str) -> str:
         if _PREVIEW_TYPES.fullmatch(found) and found != "text/plain":
             return found
     return "text/plain; charset=utf-8"
+
+
+class RevocableDownload(Response):
+    """Sends a download until one of `checks` fails, which aborts the connection."""
+
+    def __init__(self, download: Response, clock: Clock, *checks: Check) -> None:
+        super().__init__()
+        self._download = download
+        self._clock = clock
+        self._checks = checks
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        async with while_authorized(self._clock, *self._checks):
+            await self._download(scope, receive, send)
 
 
 class ObjectDownload(Response):

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import aclosing
 from zipfile import ZIP_STORED, ZipFile, ZipInfo
 
 from fastapi.responses import Response
@@ -15,9 +16,10 @@ from node.admin_api.errors import translate_error
 from node.console.object_transfer import format_content_disposition, transfer_timeout_s
 from node.errors import ClientError, CodedError, DeadlineExceeded
 from node.http.asgi import Receive, Scope, Send
+from node.identity.revocation import Check
 from node.model.objects import ObjectReader
 
-Open = Callable[[str], Awaitable[ObjectReader]]
+Open = Callable[[str], Awaitable[tuple[ObjectReader, Check]]]
 
 _NAMED = 5  # unreadable objects that an error names; the others are counted
 
@@ -53,10 +55,15 @@ class ZipDownload(Response):
         super().__init__()
         self._keys = keys
         self._open = open_object
+        self._check: Check | None = None
         self._head = [
             (b"content-type", b"application/zip"),
             (b"content-disposition", format_content_disposition(name).encode("ascii")),
         ]
+
+    async def check_current_object(self, deadline: float) -> None:
+        if self._check is not None:
+            await self._check(deadline)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         try:
@@ -69,19 +76,22 @@ class ZipDownload(Response):
 
     async def _stream_archive(self, send: Send, timeout: asyncio.Timeout) -> None:
         started = False
-        async for data in self._generate_chunks(timeout):
-            if not started:
-                await send({"type": "http.response.start", "status": 200, "headers": self._head})
-                started = True
-            await send({"type": "http.response.body", "body": data, "more_body": True})
+        async with aclosing(self._generate_chunks(timeout)) as chunks:
+            async for data in chunks:
+                if not started:
+                    await send(
+                        {"type": "http.response.start", "status": 200, "headers": self._head}
+                    )
+                    started = True
+                await send({"type": "http.response.body", "body": data, "more_body": True})
         await send({"type": "http.response.body", "body": b"", "more_body": False})
 
-    async def _generate_chunks(self, timeout: asyncio.Timeout) -> AsyncIterator[bytes]:
+    async def _generate_chunks(self, timeout: asyncio.Timeout) -> AsyncGenerator[bytes, None]:
         """Yields the archive's bytes, resetting the timeout for each object according to its size."""
         out = _ZipOutputBuffer()
         with ZipFile(out, "w", ZIP_STORED) as archive:
             for key, name in self._keys.items():
-                reader = await self._open(key)
+                reader, self._check = await self._open(key)
                 now = asyncio.get_running_loop().time()
                 timeout.reschedule(now + transfer_timeout_s(reader.record.size))
                 try:
@@ -105,7 +115,8 @@ async def check_objects_readable(keys: list[str], open_object: Open) -> None:
     code, problems = "", []
     for key in keys:
         try:
-            await (await open_object(key)).close()
+            reader, _ = await open_object(key)
+            await reader.close()
         except (AuthError, ClientError) as error:
             fault = translate_error(error)
             assert fault is not None, "both kinds of error have a translation"

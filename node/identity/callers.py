@@ -19,6 +19,8 @@ class Caller:
     is_root: bool = False
     anonymous: bool = False
     principal: Principal = ANONYMOUS
+    # Of its stored access key, or its session's parent key. An open request ends if that is replaced.
+    key_secret: str = field(default="", repr=False, compare=False)
 
     @property
     def owner(self) -> str:

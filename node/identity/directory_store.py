@@ -34,7 +34,7 @@ from node.runtime.interfaces import Clock
 SEGMENT_PREFIX = "config/iam/log/"
 CONVERSION_RETRY_S = 60.0
 # A full directory still accepts a change that is this small, such as the deactivation of a key.
-_UNLIMITED_GROWTH_BYTES = 16
+UNLIMITED_GROWTH_BYTES = 16
 _READ = JOBS["identity_refresh"]
 
 
@@ -146,7 +146,7 @@ class DirectoryStore:
         form, so that a revocation needs no erasure set other than the document's. Raises LimitExceeded.
         """
         old, new = base.directory.rows, directory.rows
-        allowed = max(limits.IDENTITY_DIRECTORY_BYTES, old.size_bytes + _UNLIMITED_GROWTH_BYTES)
+        allowed = max(limits.IDENTITY_DIRECTORY_BYTES, old.size_bytes + UNLIMITED_GROWTH_BYTES)
         if new.size_bytes > allowed:
             raise LimitExceeded("bytes", "directory", limits.IDENTITY_DIRECTORY_BYTES)
         head, now = base.head, self._clock.monotonic()

@@ -6,8 +6,9 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
 from iam import accounts, master_keys, mfa
-from iam.errors import AccessKeyExists, AuthError
+from iam.errors import AccessKeyExists, AuthError, LimitExceeded
 from iam.model import AccessKey, Account, Directory, MasterKey
+from iam.rows import row_key
 from iam.secrets import (
     ACCESS_KEY_ID_RANDOM_BYTES,
     KEY_BYTES,
@@ -15,9 +16,12 @@ from iam.secrets import (
     generate_access_key_id,
     generate_secret_key,
 )
+from node import limits
 from node.errors import HoldfastError
+from node.guard.shares import Share
 from node.identity import directory_copy
 from node.identity.callers import Caller
+from node.identity.directory_store import UNLIMITED_GROWTH_BYTES
 from node.identity.replica import DirectoryReplica
 from node.identity.steps import run_in_steps
 from node.runtime.interfaces import Clock, Rng
@@ -120,10 +124,24 @@ class DirectoryWriter:
     async def modify_account(
         self, account: str, modify: Callable[[Directory], Directory], *, deadline: float
     ) -> Directory:
-        changed = await self._replica.update(
-            lambda directory: accounts.modify_account(directory, account, modify), deadline=deadline
-        )
+        def change(old: Directory) -> Directory:
+            new = accounts.modify_account(old, account, modify)
+            if account != old.account:  # the default account is root's
+                _require_room(account, old, new)
+            return new
+
+        changed = await self._replica.update(change, deadline=deadline)
         return changed.directories_by_account[account]
+
+
+def _require_room(account: str, old: Directory, new: Directory) -> None:
+    """Raises LimitExceeded if the change takes the account beyond its share of the directory."""
+    used, limit = old.rows.size_bytes, limits.IDENTITY_DIRECTORY_BYTES
+    growth = new.rows.size_bytes - used
+    if growth > UNLIMITED_GROWTH_BYTES:
+        held = min(old.rows.estimate_size_bytes(row_key(account, "")), used)
+        if not Share(account).has_room(limit, used=used, held=held, amount=growth):
+            raise LimitExceeded("bytes of all accounts, of which each has a share", account, limit)
 
 
 def _require_root(caller: Caller) -> None:

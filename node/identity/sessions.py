@@ -122,10 +122,10 @@ class SessionTokenService:
         if session.parent:
             return await self._build_credential_from_parent(session, deadline)
         snapshot = await self._replica.get_current_snapshot(deadline=deadline)
-        principal = _find_role_principal(snapshot.directory, session)
+        principal = find_role_principal(snapshot.directory, session)
         if principal is None:  # another node may have just created the role
             snapshot = await self._replica.read_fresh_snapshot(deadline=deadline)
-            principal = _find_role_principal(snapshot.directory, session)
+            principal = find_role_principal(snapshot.directory, session)
         if principal is None:
             raise _invalid_token_error()
         caller = Caller(access_key=access_key, name=principal.name, principal=principal)
@@ -163,7 +163,7 @@ def _invalid_token_error() -> AuthError:
     return AuthError("InvalidToken", "The provided token is malformed or otherwise invalid.")
 
 
-def _find_role_principal(directory: Directory, session: Session) -> Principal | None:
+def find_role_principal(directory: Directory, session: Session) -> Principal | None:
     """Returns the principal of a role session, or None if the role no longer exists."""
     identities = directory.directories_by_account.get(session.account)
     role = identities.role_index.get(session.role) if identities is not None else None

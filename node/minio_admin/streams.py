@@ -8,13 +8,19 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
 import msgspec
 
+from iam.errors import AuthError
 from node import limits
 from node.errors import HoldfastError
+from node.guard.shares import Share, SharedLimit
 from node.http.asgi import EVENT_STREAM, Receive, Send, wait_for_disconnect
+from node.identity.revocation import refresh_caller, while_authorized
+from node.identity.service import IdentityService
+from node.minio_admin.types import MinioAdminRequest, invalid_argument_error
 from node.observe.ring_buffers import RecordPage
 from node.runtime.interfaces import Clock
 
@@ -44,6 +50,7 @@ class RecordStream(Generic[T]):
         clock: Clock,
     ) -> None:
         self.first_lines: list[Any] = []  # sent before the new records
+        self.sent_bytes = 0
         self._nodes = nodes
         self._fetch = fetch
         self._render = render
@@ -68,17 +75,17 @@ class RecordStream(Generic[T]):
         receive: Receive,
         send: Send,
         should_continue: Callable[[], Awaitable[bool]],
-    ) -> int:
-        """Sends records until the client disconnects or `should_continue` is false. Returns the number of bytes."""
+    ) -> None:
+        """Sends records until the client disconnects or `should_continue` is false. The caller ends the body."""
         await send({"type": "http.response.start", "status": 200, "headers": [*headers, *_HEADERS]})
         tasks = [asyncio.ensure_future(wait_for_disconnect(receive))]
         tasks += [asyncio.ensure_future(self._follow(node)) for node in self._nodes]
-        chunk, sent_bytes = _encode_lines(self.first_lines), 0
+        chunk = _encode_lines(self.first_lines)
         try:
             while not any(task.done() for task in tasks) and await should_continue():
                 chunk = chunk or b" "  # a keep-alive, which JSON decoders skip
                 await send({"type": "http.response.body", "body": chunk, "more_body": True})
-                sent_bytes += len(chunk)
+                self.sent_bytes += len(chunk)
                 chunk = b""
                 with suppress(TimeoutError):
                     async with asyncio.timeout(limits.ADMIN_STREAM_KEEPALIVE_S):
@@ -89,8 +96,6 @@ class RecordStream(Generic[T]):
         finally:
             for task in tasks:
                 task.cancel()
-        await send({"type": "http.response.body", "body": b"", "more_body": False})
-        return sent_bytes
 
     async def _follow(self, node: str) -> None:
         while True:
@@ -125,3 +130,49 @@ class RecordStream(Generic[T]):
             text = f"{missed} records were missed because they arrived faster than they were read"
             notices.append(self._render_notice(node, text))
         return page.records
+
+
+@dataclass(frozen=True, slots=True)
+class OpenStream:
+    """A streamed response. It is sent outside the timeout and the concurrency limit of ordinary requests."""
+
+    records: RecordStream[Any]
+    call: MinioAdminRequest
+    identity: IdentityService
+    slots: SharedLimit
+
+    @property
+    def _share(self) -> Share | None:
+        """Only the default account may open these streams, so it gets all but root's reserve."""
+        caller = self.call.caller
+        return None if caller.is_root else Share(caller.principal.account, fraction=1.0)
+
+    def take_slot(self) -> None:
+        if not self.slots.try_acquire(self._share):
+            # Clients retry a 429 or 503 for minutes without showing its message.
+            raise invalid_argument_error(
+                f"this node sends at most {limits.ADMIN_STREAMS} traces and logs, the last ones only "
+                "to root; end one, or use another node"
+            )
+
+    async def send(
+        self, headers: Sequence[tuple[bytes, bytes]], receive: Receive, send: Send
+    ) -> None:
+        """Sends the response and releases the slot. A revoked client reconnects, and is then told the reason."""
+        try:
+            with suppress(AuthError):
+                async with while_authorized(
+                    self.call.services.clock, lambda _: self._may_continue()
+                ):
+                    await self.records.send(headers, receive, send, self._may_continue)
+        finally:
+            self.slots.release(self._share)
+        await send({"type": "http.response.body", "body": b"", "more_body": False})
+
+    async def _may_continue(self) -> bool:
+        """Returns False once the node is stopping. Raises AuthError."""
+        call = self.call
+        call.caller = refresh_caller(self.identity, call.caller, call.services.clock.now())
+        for action in call.cluster_permissions:
+            call.require_cluster_permission(action)
+        return not call.services.is_stopping()

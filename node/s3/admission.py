@@ -16,6 +16,9 @@ Unused memory is lent to downloads for read-ahead, and recalled as soon as a req
 A very slow client still holds a permit. While requests are queued, clients that have been waited on for
 SLOW_CLIENT_S and have transferred less than MIN_CLIENT_BYTES_PER_S in that time are evicted, slowest first. Time
 spent in the node itself does not count against a client.
+
+Once a request is authenticated, its permit counts against its account's share of the class (node.guard.shares). If
+that is used up, the request returns the permit and waits in the account's own queue, where it delays nobody else.
 """
 
 from __future__ import annotations
@@ -30,6 +33,7 @@ from node.errors import Shed
 from node.guard.backpressure import Backpressure
 from node.guard.bulkhead import Bulkhead
 from node.guard.policy import S3_LANES, AdmissionClass
+from node.guard.shares import Share, SharedLimit
 from node.observe.metrics.requests import RequestMetrics
 from node.runtime.interfaces import Clock
 from node.s3.types import BodyKind, Operation
@@ -81,6 +85,7 @@ class AdmissionPermit:
         "lent_bytes",
         "queue",
         "recall",
+        "share",
         "size_bytes",
         "task",
         "transferred_bytes",
@@ -95,6 +100,7 @@ class AdmissionPermit:
         self._since: float | None = None
         self.task: asyncio.Task[object] = task
         self.evicted = False
+        self.share: Share | None = None  # against which `weight` counts
         self.lent_bytes = 0
         self.can_return = False  # nearly all borrowed memory can be returned on demand
         self.recall = _no_op
@@ -177,6 +183,7 @@ class AdmissionQueue:
         self.traffic = traffic
         self.wait_s = lane.wait_s
         self.permits = Bulkhead(f"{traffic} requests", capacity, lane.waiting)
+        self.shares = SharedLimit(f"{traffic} requests", capacity, lane.waiting)
         self.clients: set[AdmissionPermit] = set()
         self._capacity = capacity
         self._least = capacity // lane.max_running
@@ -254,6 +261,26 @@ class AdmissionQueue:
         finally:
             timer.cancel()
 
+    async def wait_for_share(self, share: Share, weight: int) -> None:
+        """Waits until the account may reserve `weight`. Raises Shed."""
+        loop = asyncio.get_running_loop()
+        timer: asyncio.Handle
+
+        def evict_periodically() -> None:
+            nonlocal timer
+            # An account displaces its own slow clients, or anyone's if it has no permit at all.
+            self.evict_slow_clients(1, share if self.shares.count_held(share) else None)
+            timer = loop.call_later(_RATE_WINDOW_S, evict_periodically)
+
+        timer = loop.call_soon(evict_periodically)
+        try:
+            async with self._backpressure.wait_in_queue(self.wait_s):
+                await self.shares.acquire(share, weight)
+        except TimeoutError:
+            raise Shed(f"the account has used up its share of {self.traffic} requests") from None
+        finally:
+            timer.cancel()
+
     # ---- wait estimates --------------------------------------------------------------------------
     def _is_wait_too_long(self, position: int) -> bool:
         is_long = self._estimate_queue_wait_s(position) > self.wait_s
@@ -304,8 +331,9 @@ class AdmissionQueue:
     def _count_pending_evictions(self) -> int:
         return sum(client.evicted for client in self.clients)
 
-    def evict_slow_clients(self, wanted: int) -> int:
-        slow = self.find_slow_clients()[: max(wanted, 0)]
+    def evict_slow_clients(self, wanted: int, share: Share | None = None) -> int:
+        slow = [each for each in self.find_slow_clients() if share in (None, each.share)]
+        del slow[max(wanted, 0) :]
         for client in slow:
             client.evicted = True
             client.task.cancel()
@@ -354,22 +382,52 @@ class AdmissionController:
         self._observer.count_admission_rejection(traffic)
         return Shed(f"no permit for {traffic} requests is expected in time")
 
+    async def charge_to_share(self, client: AdmissionPermit, share: Share) -> None:
+        """Counts an admitted request against its account's share, and waits if that is used up. Raises Shed."""
+        queue, weight = client.queue, client.weight
+        if not queue.shares.try_acquire(share, weight):
+            self.release(client)
+            client.weight = 0
+            await self._reserve_within_share(queue, weight, share)
+            self._observer.adjust_admission_gauge(queue.traffic, "running", 1)
+            client.assign_queue(queue, weight, client.size_bytes)
+            queue.clients.add(client)
+        client.share = share
+
+    async def _reserve_within_share(
+        self, queue: AdmissionQueue, cost_bytes: int, share: Share
+    ) -> int:
+        weight = queue.reservation_size(cost_bytes)
+        if not queue.shares.try_acquire(share, weight):
+            await self._wait_in_queue(queue, weight, share)
+        try:
+            return queue.try_reserve(weight) or await self._wait_in_queue(queue, weight)
+        except BaseException:
+            queue.shares.release(share, weight)
+            raise
+
     async def change_traffic_class(
         self, client: AdmissionPermit, traffic: TrafficClass, cost_bytes: int, size_bytes: int
     ) -> None:
         """Moves a request to another class. It keeps its old permit until it has the new one."""
         queue = self.queues[traffic]
-        weight = queue.try_reserve(cost_bytes) or await self._wait_in_queue(queue, cost_bytes)
+        if client.share is not None:
+            weight = await self._reserve_within_share(queue, cost_bytes, client.share)
+        else:
+            weight = queue.try_reserve(cost_bytes) or await self._wait_in_queue(queue, cost_bytes)
         self._observer.adjust_admission_gauge(traffic, "running", 1)
         self.release(client)
         client.assign_queue(queue, weight, size_bytes)
         queue.clients.add(client)
 
-    async def _wait_in_queue(self, queue: AdmissionQueue, cost_bytes: int) -> int:
+    async def _wait_in_queue(
+        self, queue: AdmissionQueue, cost_bytes: int, share: Share | None = None
+    ) -> int:
+        """Waits for a permit, or for room in `share`."""
         weight = queue.reservation_size(cost_bytes)
         self._observer.adjust_admission_gauge(queue.traffic, "waiting", 1)
         try:
-            await queue.wait_for_permit(weight)
+            await (queue.wait_for_share(share, weight) if share else queue.wait_for_permit(weight))
         except Shed:
             self._observer.count_admission_rejection(queue.traffic)
             raise
@@ -378,6 +436,10 @@ class AdmissionController:
         return weight
 
     def release(self, client: AdmissionPermit) -> None:
+        if not client.weight:  # it was waiting for its account's share
+            return
+        if client.share is not None:
+            client.queue.shares.release(client.share, client.weight)
         if client.lent_bytes:
             client.shrink_loan_to(0)
         client.queue.clients.discard(client)

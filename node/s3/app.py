@@ -16,10 +16,10 @@ from starlette.routing import Route
 
 from node import limits
 from node.config.settings import Settings
-from node.guard.bulkhead import Bulkhead
 from node.guard.guard import Guard
 from node.guard.memory_budget import split_memory_limit
 from node.guard.policy import S3_OPERATIONS
+from node.guard.shares import SharedLimit
 from node.http.asgi import Receive, Scope, Send
 from node.identity.service import IdentityService
 from node.objects.store import ObjectStore
@@ -160,7 +160,7 @@ def create_app(
         get_store=store,
         get_identity=identity,
         make_authorizer=S3Authorizer,
-        forms=Bulkhead("forms", limits.FORM_CONCURRENCY, limits.FORMS_WAITING),
+        forms=SharedLimit("forms", limits.FORM_CONCURRENCY, limits.FORMS_WAITING),
         clock=clock,
         rng=rng,
         region=settings.region,

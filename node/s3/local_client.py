@@ -15,9 +15,12 @@ from typing import TypeVar
 from iam.claim import Authentication, AuthKind
 from iam.errors import AuthError
 from node.errors import CodedError, HoldfastError
+from node.guard.shares import Share
 from node.http.asgi import Message, Receive, Scope, with_receive_timeout
 from node.http.proxies import resolve_client_origin
+from node.identity.account_shares import get_caller_share
 from node.identity.callers import AuthenticatedRequest, Caller
+from node.identity.revocation import Check, refresh_caller, while_authorized
 from node.limits import CONSOLE_PAGE
 from node.model.buckets import BucketInfo, BucketPage
 from node.model.encryption import master_key_name
@@ -28,6 +31,7 @@ from node.observe.log import request_id as request_ids
 from node.s3 import errors
 from node.s3.access_log import format_log_line
 from node.s3.authorization import acl
+from node.s3.authorization.reauthorization import check_download, check_upload
 from node.s3.handlers import bucket_listing, buckets, objects, self_copy
 from node.s3.handlers.steps.events import publishing_bucket_event
 from node.s3.handlers.steps.object_records import read_object_record
@@ -56,6 +60,9 @@ class LocalS3Client:
 
     def __init__(self, services: S3Services) -> None:
         self.services = services
+
+    def get_share(self, caller: Caller) -> Share | None:
+        return get_caller_share(self.services.identity, caller)
 
     # ---- buckets --------------------------------------------------------------------------------------
     async def list_buckets(
@@ -191,15 +198,18 @@ class LocalS3Client:
         version: str = "",
         byte_range: str = "",
         deadline: float,
-    ) -> ObjectReader:
-        """Opens an object for reading. `byte_range` has the syntax of a Range header."""
+    ) -> tuple[ObjectReader, Check]:
+        """Opens an object, and returns it with the check for `while_authorized`. `byte_range` is a Range header."""
+        # A zip download opens objects long after its caller was authenticated.
+        now_s = self.services.clock.now()
+        caller = refresh_caller(self.services.identity, caller, now_s, is_transfer=True)
         request = self._build_request("GetObject", scope, caller, bucket, key, deadline=deadline)
         request.query = {"versionId": version} if version else {}
         if byte_range:
             request.headers["range"] = byte_range
         reply = await self._authorize_and_run(request, objects.get_object)
         assert reply.reading is not None, "a successful GET returns an open object"
-        return reply.reading
+        return reply.reading, partial(check_download, request, reply.reading.record)
 
     async def put_object(
         self,
@@ -221,7 +231,8 @@ class LocalS3Client:
         if condition := headers_to_dict(scope["headers"]).get("if-none-match"):
             request.headers["if-none-match"] = condition
         request.receive = with_receive_timeout(receive)
-        reply = await self._authorize_and_run(request, _OPERATIONS[operation].handler)
+        async with while_authorized(self.services.clock, partial(check_upload, request)):
+            reply = await self._authorize_and_run(request, _OPERATIONS[operation].handler)
         return dict(reply.headers)[b"ETag"].decode().strip('"')
 
     async def copy_onto_itself(

@@ -33,7 +33,9 @@ from node.http.asgi import (
     with_receive_timeout,
 )
 from node.http.proxies import resolve_client_origin
+from node.identity.account_shares import get_caller_share
 from node.identity.callers import SigningScope
+from node.identity.revocation import while_authorized
 from node.model.objects import ObjectReader
 from node.observe import audit
 from node.observe.log import Log, get_logger
@@ -43,6 +45,7 @@ from node.observe.ring_buffers import RingBuffer, TracedRequest
 from node.s3 import errors
 from node.s3.access_log import format_log_line
 from node.s3.admission import AdmissionController, AdmissionPermit, TrafficClass, classify_request
+from node.s3.authorization.reauthorization import check_download, check_upload
 from node.s3.errors import SERVER_HEADER, XML_HEADER, ErrorResponse
 from node.s3.handlers.cors_preflight import build_cors_headers
 from node.s3.handlers.steps.run_handler import authorize_operation, run_handler
@@ -188,10 +191,10 @@ class S3Pipeline:
         responder.client = client
         try:
             time_limit = self._set_deadline(request, operation, size_bytes, began)
-            serving = self._authenticate_and_run(request, operation)
+            serving = self._authenticate_and_run(request, operation, client)
             work = self._guard.run_request("s3", operation.name, serving, deadline=time_limit)
             reply = await (responder.run_with_keepalive(work) if operation.slow else work)
-            await self._send_reply(responder, reply)
+            await self._send_reply(request, responder, reply)
             return reply
         except asyncio.CancelledError:
             if not client.evicted:
@@ -235,7 +238,9 @@ class S3Pipeline:
             return began + limits.OPEN_TIMEOUT_S
         return request.deadline
 
-    async def _authenticate_and_run(self, request: Request, operation: Operation) -> Reply:
+    async def _authenticate_and_run(
+        self, request: Request, operation: Operation, client: AdmissionPermit
+    ) -> Reply:
         request.store = self._services.store
         if operation.method == "OPTIONS":
             return await operation.handler(request)
@@ -253,32 +258,39 @@ class S3Pipeline:
             deadline=request.deadline,
             scope=self._signing_scope,
         )
-        request.caller = request.auth.caller
+        caller = request.caller = request.auth.caller
+        if not caller.is_root and (share := get_caller_share(self._services.identity, caller)):
+            await self.admission.charge_to_share(client, share)
         if operation.conditions is not None:  # policy conditions may refer to the body
-            request.document = await self._read_xml_body(request)
+            request.document = await self._read_xml_body(request, operation)
         await authorize_operation(request, operation)
         if operation.body is BodyKind.XML and operation.conditions is None:
-            request.document = await self._read_xml_body(request)
+            request.document = await self._read_xml_body(request, operation)
         if expected := request.headers.get("x-amz-expected-bucket-owner"):
             await request.services.authorizer.check_expected_owner(
                 request, request.bucket, expected
             )
+        if client.size_bytes > limits.MIB and operation.body is BodyKind.PAYLOAD and request.key:
+            async with while_authorized(self._services.clock, partial(check_upload, request)):
+                return await run_handler(request, operation.handler)
         return await run_handler(request, operation.handler)
 
-    async def _read_xml_body(self, request: Request) -> bytes:
+    async def _read_xml_body(self, request: Request, operation: Operation) -> bytes:
         assert request.auth is not None
         headers = request.headers
         if "content-length" not in headers and "transfer-encoding" not in headers:
             return b""
         if "uploadId" in request.query:  # CompleteMultipartUpload's checksums describe the object
             headers = {name: headers[name] for name in headers if name not in CHECKSUM_HEADERS}
+        # A body that conditions need is read before authorization. None may exceed what admission has reserved.
+        most = limits.MAX_CONFIGURATION_BYTES if operation.conditions else limits.MAX_XML_BYTES
         try:
             body = open_body(
                 request.receive,
                 headers,
                 request.auth.auth,
                 request.auth.verification,
-                max_bytes=limits.MAX_XML_BYTES,
+                max_bytes=min(most, _declared_body_size(request)),
                 wanted_algorithm=parse_checksum_algorithm(headers, "x-amz-sdk-checksum-algorithm"),
             )
         except CodedError as error:
@@ -287,7 +299,7 @@ class S3Pipeline:
             raise CodedError(
                 "MaxMessageLengthExceeded",
                 "Your request was too big.",
-                MaxMessageLengthBytes=str(limits.MAX_XML_BYTES),
+                MaxMessageLengthBytes=str(most),
             ) from None
         data = bytearray(body.size)
         with memoryview(data) as view:
@@ -297,7 +309,7 @@ class S3Pipeline:
         return bytes(data)
 
     # ---- response --------------------------------------------------------------------------------
-    async def _send_reply(self, responder: ResponseWriter, reply: Reply) -> None:
+    async def _send_reply(self, request: Request, responder: ResponseWriter, reply: Reply) -> None:
         reading = reply.reading
         if reading is None:
             responder.first_byte_at = self._services.clock.monotonic()
@@ -322,8 +334,9 @@ class S3Pipeline:
                 await reading.close()
             return
         time_limit = asyncio.timeout(_transfer_timeout_s(size))
+        check = partial(check_download, request, reading.record)
         try:
-            async with time_limit:
+            async with time_limit, while_authorized(self._services.clock, check):
                 await self._stream_object(responder, reply, reading)
         except TimeoutError:
             if not time_limit.expired():

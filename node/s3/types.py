@@ -8,7 +8,7 @@ from enum import StrEnum
 from functools import cached_property
 from typing import Any, Protocol
 
-from node.guard.bulkhead import Bulkhead
+from node.guard.shares import SharedLimit
 from node.http.asgi import Headers, Receive, ReceiveInto
 from node.identity.callers import AuthenticatedRequest, Caller
 from node.identity.service import IdentityService
@@ -79,7 +79,7 @@ class S3Services:
     get_store: Callable[[], ObjectStore]
     get_identity: Callable[[], IdentityService]
     make_authorizer: Callable[[ObjectStore, IdentityService], Authorizer]
-    forms: Bulkhead
+    forms: SharedLimit
     clock: Clock
     rng: Rng
     region: str

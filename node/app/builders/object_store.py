@@ -10,6 +10,7 @@ from node.buckets.access_log import AccessLog
 from node.buckets.emptiness import EmptinessChecker
 from node.buckets.encryption import DataKeyManager, KeyRing
 from node.buckets.event_outbox import EventOutbox
+from node.buckets.notification_outbox import NotificationOutbox
 from node.buckets.quota import QuotaEnforcer
 from node.buckets.resync_progress import ResyncScanStore
 from node.buckets.usage import UsageReader
@@ -128,7 +129,7 @@ def build_object_store(
         object_lock=object_lock,
         multipart=multipart,
         uploads=uploads,
-        outbox=EventOutbox(cluster, path.documents, node.rng),
+        outbox=NotificationOutbox(cluster, path.documents, node.rng),
         access_events=AccessEventQueue(cluster, path.documents, node.rng, node.metrics.webhooks),
         listeners=node.listeners,
         listener_format=minio_format,
@@ -137,5 +138,7 @@ def build_object_store(
             cluster, EventOutbox(cluster, path.documents, node.rng, event_outbox.REPLICATION)
         ),
         resync_scans=ResyncScanStore(path.documents, node.clock),
-        access_log=AccessLog(deliver, node.clock, node.rng, node.metrics.buckets, log),
+        access_log=AccessLog(
+            deliver, node.clock, node.rng, node.metrics.buckets, log, buckets.get_share
+        ),
     )

@@ -58,7 +58,9 @@ def add_openid_pages(router: PageRouter, pages: PageRenderer) -> None:
         credential, token = await _assume_login_role(request, services, login)
         cookie, _, _ = access.start_session(credential.caller, credential.secret, token)
         services.log.info("console login succeeded", user=credential.caller.name, issuer=name)
-        response = pages.render(request, "openid.html", None, then=login.then)
+        # A node of an older version may have issued the ticket.
+        then = login.then if is_local_path(login.then) else "/"
+        response = pages.render(request, "openid.html", None, then=then)
         access.set_session_cookies(request, response, cookie)
         _set_login_state_cookie(request, response, access, "")
         return response

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -161,8 +162,11 @@ class PageRenderer:
 
 
 def is_local_path(address: str) -> bool:
-    """Returns whether `address` is a path on this host, and so a safe redirect target."""
-    return address.startswith("/") and not address.startswith(("//", "/\\"))
+    """Returns whether `address` is a path on this host, and so a safe redirect target.
+
+    Browsers remove tabs and line breaks from a URL, and read a backslash as a slash.
+    """
+    return re.fullmatch(r"/(?![/\\])[^\x00-\x1f\x7f]*", address) is not None
 
 
 def redirect_to_login(request: Request) -> Response:

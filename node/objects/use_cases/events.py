@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from node.buckets.access_events import AccessEventQueue
 from node.buckets.event_feed import LiveEvent
 from node.buckets.event_listeners import EventListeners
-from node.buckets.event_outbox import EventOutbox
+from node.buckets.notification_outbox import NotificationOutbox
 from node.buckets.resync_progress import ResyncScanStore
 from node.errors import HoldfastError, NoSuchBucket, NoSuchVersion
 from node.limits import EVENTS_WRITE_S
@@ -36,7 +36,7 @@ from node.quorum.lookup import LookupResult
 class EventOperations(MetadataOperations):
     """Queues notifications and replication after a write. node.object_jobs.event_delivery sends them."""
 
-    outbox: EventOutbox  # for notifications
+    outbox: NotificationOutbox
     access_events: AccessEventQueue
     listeners: EventListeners
     listener_format: MinioEventFormat
@@ -73,7 +73,7 @@ class EventOperations(MetadataOperations):
         if NOTIFICATION in info.settings:
             now_s = self.cluster.clock.now()
             events = build_events(info, key, event, record, origin, now_s, self.webhook_format)
-            await self.outbox.add(tuple(events))
+            await self.outbox.add(tuple(events), self.buckets.get_share(info.owner))
 
     def publish_read(
         self, info: BucketInfo, key: str, event: str, record: Record, origin: RequestOrigin
@@ -123,10 +123,11 @@ class EventOperations(MetadataOperations):
         except HoldfastError as error:
             return dict.fromkeys(written, error)
         now_s = self.cluster.clock.now()
+        share = self.buckets.get_share(info.owner)
         kept = await asyncio.gather(
             *(
                 self.outbox.add(
-                    tuple(build_events(info, *what, origin, now_s, self.webhook_format))
+                    tuple(build_events(info, *what, origin, now_s, self.webhook_format)), share
                 )
                 for what in written.values()
             ),

@@ -6,7 +6,6 @@ policy ends it. It never ends cleanly: clients reconnect silently after a clean 
 
 from __future__ import annotations
 
-from copy import copy
 from functools import partial
 from urllib.parse import parse_qs
 
@@ -15,14 +14,17 @@ from node import limits
 from node.buckets.event_feed import EventFilter, LiveEvent
 from node.buckets.event_listeners import run_until_first_ends
 from node.errors import CodedError, NoSuchBucket
+from node.identity.account_shares import get_caller_share
+from node.identity.revocation import while_authorized
 from node.model import minio_events, notifications
 from node.s3.authorization import disclosure
 from node.s3.authorization.condition_keys import build_condition_keys
+from node.s3.authorization.reauthorization import refresh_request
 from node.s3.messages import codec
 from node.s3.types import Reply, Request, Write
 
 KEEPALIVE_S = 10  # at most; writing is also how the server notices that a client has left
-_CHECK_S = 15.0  # for checking the permissions again
+_CHECK_S = 15.0  # for authorizing one batch of events
 _EVENTS = notifications.KNOWN | {"s3:BucketCreated:*", "s3:BucketRemoved:*"}
 _ALL_BUCKETS = "s3:ListenNotification"
 _HEADERS = (
@@ -40,13 +42,16 @@ async def listen(request: Request) -> Reply:
     if request.bucket:
         await request.store.head_bucket(request.bucket, deadline=request.deadline)
     listeners, name = request.store.listeners, request.request_id
-    nodes = await listeners.subscribe(name, wanted, deadline=request.deadline)
+    assert request.caller is not None
+    share = get_caller_share(request.services.identity, request.caller)
+    nodes = await listeners.subscribe(name, wanted, share, deadline=request.deadline)
 
     async def stream(write: Write) -> None:
-        await run_until_first_ends(
-            listeners.follow(name, nodes, partial(_send_events, request, write)),
-            _send_keepalives(request, write, ping_s),
-        )
+        async with while_authorized(request.services.clock, partial(_authorize_again, request)):
+            await run_until_first_ends(
+                listeners.follow(name, nodes, partial(_send_events, request, write)),
+                _send_keepalives(request, write, ping_s),
+            )
 
     return Reply(headers=list(_HEADERS), stream=stream)
 
@@ -74,21 +79,19 @@ async def _authorize(request: Request) -> None:
     assert request.operation is not None
     if request.bucket:
         await request.authorize(request.operation.action, request.bucket)
+        prefix = request.query.get("prefix", "")
+        if not await disclosure.may_watch_names(request, request.bucket, prefix):
+            raise AuthError("AccessDenied", "Access Denied")
     else:
         await request.services.authorizer.authorize_without_bucket(request, _ALL_BUCKETS, "")
 
 
-async def _authorize_again(original: Request) -> Request:
+async def _authorize_again(original: Request, deadline: float) -> Request:
     """Returns a copy of the request with the present time, key and policies. Raises AuthError."""
-    request, services = copy(original), original.services
-    assert request.auth is not None and request.caller is not None
+    request, services = refresh_request(original, deadline, is_transfer=False), original.services
+    assert request.caller is not None
     if request.caller.is_root:
         return request
-    request.deadline, request.cached_bucket = services.clock.monotonic() + _CHECK_S, None
-    request.common_headers = []  # they have been sent
-    if not request.caller.anonymous:
-        # This fails for a key that was disabled or has expired.
-        await services.identity.get_secret_key(request.auth.auth, deadline=request.deadline)
     request.context = build_condition_keys(request)
     try:
         await _authorize(request)
@@ -102,12 +105,11 @@ async def _authorize_again(original: Request) -> Request:
 async def _send_keepalives(request: Request, write: Write, ping_s: int) -> None:
     while True:
         await request.services.clock.sleep(min(ping_s or KEEPALIVE_S, KEEPALIVE_S))
-        await _authorize_again(request)
         await write(b'{"Records":null}\n' if ping_s else b" ")
 
 
 async def _send_events(original: Request, write: Write, events: list[LiveEvent]) -> None:
-    request = await _authorize_again(original)
+    request = await _authorize_again(original, original.services.clock.monotonic() + _CHECK_S)
     records = [await _select_visible_record(request, event) for event in events]
     await write(b"".join(b'{"Records":[%b]}\n' % record for record in records if record))
 
@@ -118,6 +120,9 @@ async def _select_visible_record(request: Request, event: LiveEvent) -> bytes:
     if request.caller.is_root:
         return event.record
     if not request.bucket and not await _may_see_bucket(request, event):
+        return b""
+    name = event.key or request.query.get("prefix", "")  # an event of the bucket has no key
+    if not await disclosure.may_watch_names(request, event.bucket, name):
         return b""
     if not event.name.startswith(("ObjectCreated:", "ObjectAccessed:")):
         return event.record

@@ -1,0 +1,42 @@
+"""Queues webhook notifications so that one account's backlog does not fail the writes of the others.
+
+All accounts share one outbox, which batches best. While it is full, each falls back on a small reserve. The number of
+reserves is fixed, because the delivery job holds all documents in memory, so two accounts may have the same one.
+"""
+
+from __future__ import annotations
+
+from zlib import crc32
+
+from node.buckets.event_outbox import EVENTS, EventOutbox
+from node.buckets.system_documents import DocumentStore
+from node.errors import Shed
+from node.guard.shares import Share
+from node.limits import EVENTS_TRIES
+from node.model.notifications import NotificationEvent
+from node.quorum.erasure_sets import Cluster
+from node.runtime.interfaces import Rng
+
+RESERVES = 16  # and one for root
+
+
+class NotificationOutbox:
+    def __init__(self, cluster: Cluster, documents: DocumentStore, rng: Rng) -> None:
+        self._cluster = cluster
+        self._documents = documents
+        self._rng = rng
+        self._shared = EventOutbox(cluster, documents, rng)
+        self._reserves: dict[str, EventOutbox] = {}
+
+    async def add(self, events: tuple[NotificationEvent, ...], share: Share | None) -> None:
+        """Stores events durably. Raises Unavailable or Shed."""
+        try:
+            await self._shared.add(events)
+        except Shed:
+            name = "root" if share is None else crc32(share.account.encode()) % RESERVES
+            prefix = f"{EVENTS}reserve-{name}/"
+            if prefix not in self._reserves:
+                self._reserves[prefix] = EventOutbox(
+                    self._cluster, self._documents, self._rng, prefix, EVENTS_TRIES
+                )
+            await self._reserves[prefix].add(events)

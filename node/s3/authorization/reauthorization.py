@@ -1,0 +1,55 @@
+"""Authorizes an upload or download again while it runs, as a check for node.identity.revocation.
+
+The condition keys stay those of the request's start, so the passing of time alone ends no transfer.
+"""
+
+from __future__ import annotations
+
+from copy import copy
+
+from iam.errors import AuthError
+from node.errors import IsDeleteMarker, NoSuchKey, NoSuchVersion
+from node.identity.revocation import refresh_caller
+from node.protocol.record import Record
+from node.s3.response_fields import parse_version_id
+from node.s3.types import Request
+
+_MISSING = (NoSuchKey, NoSuchVersion, IsDeleteMarker)
+
+
+def refresh_request(original: Request, deadline: float, *, is_transfer: bool) -> Request:
+    """Returns a copy of the request with its caller as it is now, and nothing cached. Raises AuthError."""
+    request, services = copy(original), original.services
+    assert request.caller is not None
+    request.caller = refresh_caller(
+        services.identity, request.caller, services.clock.now(), is_transfer=is_transfer
+    )
+    request.deadline, request.cached_bucket = deadline, None
+    request.common_headers = []  # authorization may add to them
+    return request
+
+
+async def check_upload(original: Request, deadline: float) -> None:
+    request = refresh_request(original, deadline, is_transfer=True)
+    await request.authorize("s3:PutObject", request.bucket, request.key)
+
+
+async def check_download(original: Request, opened: Record, deadline: float) -> None:
+    request = refresh_request(original, deadline, is_transfer=True)
+    assert request.operation is not None
+    bucket, key, action = request.bucket, request.key, "s3:GetObject"
+    if "versionId" in request.query:
+        action = request.operation.version_action or action
+    version = parse_version_id(request.query.get("versionId"))
+    may_read = request.services.authorizer.may_read_object
+    if await may_read(request, action, bucket, key, version, None):
+        return
+    # The tags and the ACL of an object that was since replaced or deleted are those with which it was opened.
+    if await may_read(request, action, bucket, key, version, opened):
+        try:
+            current = await request.store.head(bucket, key, version=version, deadline=deadline)
+        except _MISSING:
+            return
+        if (current.etag, current.mtime_ns) != (opened.etag, opened.mtime_ns):
+            return
+    raise AuthError("AccessDenied", "Access Denied")
