@@ -298,9 +298,8 @@ def _get_cached_policies(directory: Directory, principal: Principal) -> Principa
     if found is None:
         found = _collect_policies(directory, principal)
         if found is not None:
-            if len(directory.principal_policies_cache) >= OWN_KEPT:
-                directory.principal_policies_cache.clear()
-            directory.principal_policies_cache[name] = found
+            size = sum(policy.size_bytes for policy in (*found.policies, *found.boundary))
+            directory.principal_policies_cache.store(name, found, size, OWN_KEPT)
     return found
 
 

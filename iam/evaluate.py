@@ -12,7 +12,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
-from functools import lru_cache
 
 from .aliases import add_policy_aliases, expand_admin_actions
 from .conditions import CompiledCondition, compile_condition
@@ -30,6 +29,7 @@ from .patterns import (
     parse_wildcards,
 )
 from .principals import CompiledPrincipals
+from .sized_cache import estimate_policy_bytes, sized_cache
 
 COMPILED_KEPT = 4096
 
@@ -166,11 +166,12 @@ class CompiledStatement:
 
 
 class CompiledPolicy:
-    __slots__ = ("_allows", "_denies", "minio")
+    __slots__ = ("_allows", "_denies", "minio", "size_bytes")
 
     def __init__(self, document: Document) -> None:
         trust = document.kind is PolicyKind.TRUST
         self.minio = document.minio
+        self.size_bytes = estimate_policy_bytes(document.text)
         allows: list[CompiledStatement | MinioStatement] = []
         denies: list[CompiledStatement | MinioStatement] = []
         for statement in document.statements:
@@ -190,12 +191,12 @@ class CompiledPolicy:
         return any(statement.applies(action, request, context) for statement in self._allows)
 
 
-@lru_cache(maxsize=COMPILED_KEPT)
+@sized_cache(COMPILED_KEPT, lambda document: estimate_policy_bytes(document.text))
 def compile_policy(document: Document) -> CompiledPolicy:
     return CompiledPolicy(document)
 
 
-@lru_cache(maxsize=COMPILED_KEPT)
+@sized_cache(COMPILED_KEPT, estimate_policy_bytes)
 def load_policy(text: str, kind: PolicyKind = PolicyKind.IDENTITY) -> CompiledPolicy:
     """Parses and compiles a policy's text, with caching. Raises MalformedPolicy."""
     return compile_policy(parse(text, kind))

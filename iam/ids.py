@@ -13,7 +13,6 @@ import json
 import re
 from collections.abc import Iterator
 from dataclasses import replace
-from functools import lru_cache
 from typing import Any, NamedTuple
 
 import msgspec
@@ -35,9 +34,11 @@ from .model import (
 from .principals import parse_account_principal
 from .row_map import Steps, run_steps
 from .rows import SEPARATOR, Index, RowEditor, iter_entity_changes, scan_table
+from .sized_cache import estimate_policy_bytes, sized_cache
 
 LOADED_KEPT = 4096
 
+_UNKNOWN_ID = "AIDA" + "A" * 17
 _HOLDER = re.compile(r"arn:aws:iam::([0-9]{12}):(user|role)/(?:.*/)?([^/]+)")
 _SESSION = re.compile(r"arn:aws:sts::([0-9]{12}):assumed-role/([^/]+)/([^/]+)")
 
@@ -119,7 +120,7 @@ def bind_principal_ids(document: Document, ids: Ids) -> Document:
     return replace(document, statements=statements)
 
 
-@lru_cache(maxsize=LOADED_KEPT)
+@sized_cache(LOADED_KEPT, estimate_policy_bytes)
 def load_trust_policy(text: str, ids: Ids) -> CompiledPolicy:
     return compile_policy(bind_principal_ids(parse(text, PolicyKind.TRUST), ids))
 
@@ -187,7 +188,7 @@ def _has_unique_owner_name(user: User) -> bool:
 
 def refresh_principal_names(directory: Directory, text: str, ids: Ids) -> str:
     """Returns the policy with its principals' current names, and with ids for those that were deleted."""
-    names = {old: _find_current_principal_name(directory, old, each) for old, each in ids if each}
+    names = {old: _find_current_principal_name(directory, old, each) for old, each in ids}
     names = {old: name for old, name in names.items() if name != old}
     if not names:
         return text
@@ -206,6 +207,10 @@ def refresh_principal_names(directory: Directory, text: str, ids: Ids) -> str:
 
 
 def _find_current_principal_name(directory: Directory, old: str, identifier: str) -> str:
+    if not identifier:
+        # It was already gone when the policy was bound. Saving the text again must not name its successor.
+        kind = "AWS" if old.startswith("arn:") else "CanonicalUser"
+        return _UNKNOWN_ID if _find_principal_id(directory, kind, old) else old
     whole, _, session = identifier.partition(":")
     arn = directory.arns_by_principal_id.get(whole)
     if arn is None:

@@ -180,6 +180,13 @@ def test_renamed_or_moved_user_keeps_grants() -> None:
     assert gone["Statement"]["Principal"]["AWS"].startswith("AIDA")
 
 
+def test_principal_that_was_never_bound_does_not_read_back_as_its_successor():
+    document = text("Allow", "Principal", ANN)
+    bound = ids.resolve_principals(Directory(), parse(document, PolicyKind.RESOURCE)).ids
+    assert ids.refresh_principal_names(Directory(), document, bound) == document
+    assert "user/ann" not in ids.refresh_principal_names(with_users("ann"), document, bound)
+
+
 def trusting(name: str) -> str:
     statement = {
         "Effect": "Allow", "Principal": {"AWS": f"{HOME}:user/{name}"}, "Action": "sts:AssumeRole"
