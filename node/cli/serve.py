@@ -11,6 +11,7 @@ from typing import Annotated
 
 import typer
 
+from node.config.file_modes import use_private_umask
 from node.config.minio_arguments import MinioArguments
 from node.config.sources import ResolvedSettings, get_os_environ, resolve_settings
 from node.errors import ConfigError
@@ -137,6 +138,7 @@ def serve_like_minio(
 
 
 def _run_node(resolved: ResolvedSettings) -> None:
+    use_private_umask()
     gc.disable()  # start-up creates no garbage; the node enables collection again afterwards
     # These are imported late, so that errors appear and other commands start quickly.
     from node.app.launch.prepare import prepare_launch

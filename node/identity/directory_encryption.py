@@ -111,6 +111,11 @@ def kek_id(kek: bytes) -> bytes:
     return hmac.digest(kek, b"holdfast kek id 1", "sha256")[:8]
 
 
+def read_current_kek_id(local_copy: bytes) -> bytes:
+    """Returns the id of the KEK that was current when a local copy was written. Raises CorruptDirectory."""
+    return _decode_directory(_decode_local_copy(local_copy).document).wraps[0].kek_id
+
+
 class DirectoryCipher:
     def __init__(self, keks: KeyEncryptionKeys, cluster_id: bytes, rng: Rng) -> None:
         self._own = {kek_id(kek): kek for kek in keks.own}

@@ -69,6 +69,7 @@ def open_drive(
     catalog_path = os.path.join(path, layout.CATALOG)
     directory = _lock_directory(path)
     try:
+        layout.make_drive_private(path)
         is_new = not RocksDatabase.exists(catalog_path)
         if is_new and not fresh:
             # A new catalog under the same drive id would have lost every promise.
@@ -89,6 +90,8 @@ def open_drive(
         engine = ballast.shrink_until_catalog_opens(
             lambda: RocksDatabase(catalog_path, options.cache_bytes, sizes)
         )
+        if is_new:  # a default ACL overrides the umask
+            layout.make_drive_private(path)
         found = engine.latest_sequence_number()
         try:
             _raise_if_acked_writes_lost(engine, ack_record)

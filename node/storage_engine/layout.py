@@ -15,6 +15,7 @@ import time
 import msgspec
 
 from node.config.drive_reserve import DriveReserve
+from node.config.file_modes import make_private
 from node.limits import DRIVE_MESSAGE_BYTES
 from node.protocol import drive_ops
 from node.protocol.drive_ops import DriveFault
@@ -39,7 +40,10 @@ RETIRED = "retired"
 FORMAT_VERSION = 3
 # The generated secrets of a single node (node.app.launch.stored_secrets).
 SECRETS_NAME = "holdfast.env"
-_OWN_FILES = frozenset({FORMAT_TEMPORARY, CHECK_NAME, RETIRED, SECRETS_NAME, f"{SECRETS_NAME}.new"})
+# Empty files that record which root credentials were used (node.app.launch.credential_history).
+DEFAULT_CREDENTIALS, CONFIGURED_CREDENTIALS = "root_is_default", "root_is_configured"
+CREDENTIAL_FILES = frozenset({SECRETS_NAME, DEFAULT_CREDENTIALS, CONFIGURED_CREDENTIALS})
+_OWN_FILES = CREDENTIAL_FILES | {FORMAT_TEMPORARY, CHECK_NAME, RETIRED, f"{SECRETS_NAME}.new"}
 _FILE_NAMES = frozenset({FORMAT_NAME, IDENTITY_NAME})  # a folder of this name would be in the way
 OWN_NAMES = _OWN_FILES | _FILE_NAMES | {CATALOG, SHARDS, SEGMENTS, QUARANTINE, IDENTITY_LOG}
 # File systems, version control and file managers leave these in an otherwise empty folder.
@@ -304,6 +308,15 @@ def create_shard_directories(path: str) -> None:
         sync_directory(path)
     except OSError as error:
         raise from_os_error(error, "creating directories", writing=True) from error
+
+
+def make_drive_private(path: str) -> None:
+    """Closes Holdfast's entries in the drive's folder to other users, which puts all files below them out of reach.
+
+    The folder itself keeps its mode: if its group lost access, Kubernetes would apply `fsGroup` to every file again.
+    """
+    for name in OWN_NAMES:
+        make_private(os.path.join(path, name))
 
 
 def sync_directory(path: str) -> None:

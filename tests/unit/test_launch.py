@@ -84,7 +84,7 @@ def test_configured_credentials_replace_generated_ones_and_keep_the_cluster_secr
     later = serve("data", **OWN)
     assert (later.settings.root_user, later.credentials_file) == ("operator", "")
     assert later.settings.cluster_secret == first.cluster_secret
-    rotated = serve("data", HOLDFAST_CLUSTER_SECRET="another-cluster-secret").settings
+    rotated = serve("data", HOLDFAST_CLUSTER_SECRET="another-cluster-secret", **OWN).settings
     assert rotated.previous_cluster_secret == first.cluster_secret
 
 

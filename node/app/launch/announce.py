@@ -30,7 +30,9 @@ async def announce(launch: Launch, node: Node) -> None:
     console_url = build_local_url(settings.console_listen, tls=settings.tls is not None)
     if settings.url_file:
         try:
-            await node.cpu.run(Path(settings.url_file).write_text, f"{s3_url}\n{console_url}\n")
+            await node.cpu.run(
+                _write_url_file, Path(settings.url_file), f"{s3_url}\n{console_url}\n"
+            )
         except OSError as error:
             node.log.warning("URL file cannot be written", reason=str(error))
     if len(settings.node_names) > 1:
@@ -60,6 +62,12 @@ async def announce(launch: Launch, node: Node) -> None:
             "file": launch.credentials_file,
         }
         _print(json.dumps(line) + "\n")
+
+
+def _write_url_file(path: Path, text: str) -> None:
+    path.write_text(text)
+    with contextlib.suppress(OSError):
+        path.chmod(0o644)  # it has no secret, and a health check may run as another user
 
 
 async def _wait_until_ready(node: Node) -> None:

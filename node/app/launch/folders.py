@@ -5,14 +5,17 @@ from __future__ import annotations
 import os
 import threading
 import time
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import TypeVar
 
 from node.drives.format_file import MAX_FORMAT_BYTES, FormatError, decode_format
 from node.errors import ConfigError
 from node.model.names import is_valid_bucket_name
 from node.storage_engine import layout
+
+_T = TypeVar("_T")
 
 INSPECTION_TIMEOUT_S = 5.0
 _OTHER_SERVERS = {".minio.sys": "MinIO", ".rustfs.sys": "RustFS"}
@@ -27,6 +30,7 @@ class Folder:
     path: str
     is_formatted: bool = False
     problem: str = ""
+    credential_files: frozenset[str] = frozenset()  # those of layout.CREDENTIAL_FILES that it has
 
 
 def check_folders(paths: Sequence[str]) -> tuple[Folder, ...]:
@@ -34,7 +38,7 @@ def check_folders(paths: Sequence[str]) -> tuple[Folder, ...]:
 
     A new node needs every folder. An existing one starts with any usable drive and reports the others as offline.
     """
-    folders = _inspect_concurrently(paths)
+    folders = inspect_folders(paths)
     problems = [folder.problem for folder in folders if folder.problem]
     if problems and not any(each.is_formatted and not each.problem for each in folders):
         raise ConfigError("\n".join(dict.fromkeys(problems)))
@@ -66,23 +70,33 @@ def list_bucket_folders(path: str) -> list[str]:
     ]
 
 
-def _inspect_concurrently(paths: Sequence[str]) -> tuple[Folder, ...]:
-    """Uses a thread for each folder, because a hung mount blocks its caller for ever."""
-    found = {
-        path: Folder(path=path, problem=f"{path} does not respond: check its drive and its mount")
-        for path in paths
-    }
+def inspect_folders(paths: Sequence[str]) -> tuple[Folder, ...]:
+    def inspect(path: str) -> Folder:
+        names = (each for each in layout.CREDENTIAL_FILES if os.path.exists(Path(path, each)))
+        return replace(_inspect(path), credential_files=frozenset(names))
 
-    def inspect(path: str) -> None:
-        found[path] = _inspect(path)
+    found = run_on_each_folder(paths, inspect)
+    return tuple(
+        found.get(path)
+        or Folder(path=path, problem=f"{path} does not respond: check its drive and its mount")
+        for path in dict.fromkeys(paths)
+    )
 
-    threads = [threading.Thread(target=inspect, args=(path,), daemon=True) for path in paths]
+
+def run_on_each_folder(paths: Sequence[str], work: Callable[[str], _T]) -> dict[str, _T]:
+    """Returns the results that arrive in time. Uses a thread for each folder, because a hung mount blocks for ever."""
+    found: dict[str, _T] = {}
+
+    def run(path: str) -> None:
+        found[path] = work(path)
+
+    threads = [threading.Thread(target=run, args=(path,), daemon=True) for path in paths]
     deadline = time.monotonic() + INSPECTION_TIMEOUT_S
     for thread in threads:
         thread.start()
     for thread in threads:
         thread.join(max(0.0, deadline - time.monotonic()))
-    return tuple(found.values())
+    return dict(found)
 
 
 def _inspect(path: str) -> Folder:

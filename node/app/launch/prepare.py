@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import contextlib
 from dataclasses import dataclass
 
 from node.app.launch import stored_secrets
-from node.app.launch.folders import check_folders, create_missing_folders
+from node.app.launch.credential_history import check_fallback, record_credentials
+from node.app.launch.folders import check_folders, create_missing_folders, inspect_folders
 from node.config.settings import Settings, build_settings, parse_setting_values
 from node.config.sources import ResolvedSettings
 from node.config.volumes import LOCAL_HOST
+from node.errors import ConfigError
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -28,25 +31,21 @@ def prepare_launch(resolved: ResolvedSettings) -> Launch:
     HOLDFAST_VOLUMES is a drive that is not mounted yet, and the node waits for it.
     """
     if not resolved.values["volumes"].entries and not resolved.is_minio_start:
-        return Launch(settings=build_settings(resolved))
+        return _prepare_configured_volumes(resolved)
     volumes = parse_setting_values(resolved, [])["volumes"] or ()
     stored = stored_secrets.StoredSecrets()
-    folders, had_credentials = None, False
+    folders = None
     if volumes and volumes[0].host == LOCAL_HOST:
         folders = check_folders([volume.path for volume in volumes])
         stored = stored_secrets.load_or_generate_secrets(resolved, folders)
-        had_credentials = (
-            any(folder.is_formatted for folder in folders)
-            and not stored.values
-            and resolved.values["cluster_secret"].text is None
-        )
     completed = stored_secrets.apply_secrets(resolved, stored)
     uses_file = completed.values["root_password"] != resolved.values["root_password"]
-    if not had_credentials:  # a lost variable must not open existing data to a well-known password
-        completed = stored_secrets.apply_minio_default_credentials(completed)
-    settings = build_settings(completed)
+    settings = build_settings(stored_secrets.apply_minio_default_credentials(completed))
     folders = folders or check_folders(settings.local_drive_paths)
+    if resolved.values["root_password"].text is None:
+        check_fallback(settings, folders, is_generated=uses_file)
     create_missing_folders(folders)
+    settings = record_credentials(settings, stored, folders)
     stored_secrets.write_missing_copies(stored, folders)
     return Launch(
         settings=settings,
@@ -54,3 +53,14 @@ def prepare_launch(resolved: ResolvedSettings) -> Launch:
         is_minio_start=resolved.is_minio_start,
         credentials_file=stored.path if uses_file else "",
     )
+
+
+def _prepare_configured_volumes(resolved: ResolvedSettings) -> Launch:
+    """This way of starting has no default credentials, but the same drives may later be started in another."""
+    settings = build_settings(resolved)
+    folders = inspect_folders(settings.local_drive_paths)
+    drives = [folder for folder in folders if folder.is_formatted or folder.credential_files]
+    stored = stored_secrets.StoredSecrets()
+    with contextlib.suppress(ConfigError):  # this start does not need the file
+        stored = stored_secrets.load_or_generate_secrets(resolved, drives)
+    return Launch(settings=record_credentials(settings, stored, drives))

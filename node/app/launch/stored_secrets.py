@@ -20,7 +20,7 @@ from node.storage_engine import layout
 
 _CREDENTIALS = ("root_user", "root_password")
 _NAMES = (*_CREDENTIALS, "cluster_secret")
-_MINIO_DEFAULT = "minioadmin"
+MINIO_DEFAULT = "minioadmin"
 _HEADER = (
     "# The secrets of this node. Back them up: its users and keys cannot be read without them.\n"
 )
@@ -82,10 +82,10 @@ def apply_minio_default_credentials(resolved: ResolvedSettings) -> ResolvedSetti
     if not resolved.is_minio_start or _has_credentials(resolved):
         return resolved
     warning = (
-        f"no credentials are set, so the root user and password are both {_MINIO_DEFAULT}, which "
+        f"no credentials are set, so the root user and password are both {MINIO_DEFAULT}, which "
         "everybody knows: set MINIO_ROOT_USER and MINIO_ROOT_PASSWORD"
     )
-    filled = _fill_in(resolved, dict.fromkeys(_CREDENTIALS, _MINIO_DEFAULT), "MinIO's default")
+    filled = _fill_in(resolved, dict.fromkeys(_CREDENTIALS, MINIO_DEFAULT), "MinIO's default")
     return replace(filled, warnings=(*filled.warnings, warning))
 
 
