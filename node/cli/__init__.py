@@ -7,7 +7,7 @@ import sys
 from node.cli.app import app
 from node.cli.client import RequestFailed
 from node.cli.serve import normalize_minio_command_line
-from node.cli.terminal_output import enable_output_escaping
+from node.cli.terminal_output import enable_output_escaping, print_line
 from node.config.settings import InvalidConfig
 from node.errors import ConfigError
 
@@ -21,13 +21,15 @@ def main() -> None:
     try:
         app(normalize_minio_command_line(sys.argv[1:]))
     except InvalidConfig as error:
-        print("holdfast: invalid configuration:", file=sys.stderr)
+        print_line("holdfast: invalid configuration:", err=True)
         for problem in error.problems:
-            print(f"  - {problem}", file=sys.stderr)
+            print_line(f"  - {problem}", err=True)
         sys.exit(EXIT_CONFIG)
     except ConfigError as error:
-        print(f"holdfast: {error}", file=sys.stderr)
+        # Each problem in the operator's input has its own line.
+        for line in f"holdfast: {error}".split("\n"):
+            print_line(line, err=True)
         sys.exit(EXIT_CONFIG)
     except RequestFailed as error:
-        print(f"holdfast: {error}", file=sys.stderr)
+        print_line(f"holdfast: {error}", err=True)
         sys.exit(EXIT_FAILED)

@@ -18,6 +18,7 @@ from node.cli.admin_requests import (
     quote_path_segment,
 )
 from node.cli.client import RequestFailed
+from node.cli.terminal_output import print_line
 from node.errors import ConfigError
 
 _UNIT_SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
@@ -65,16 +66,16 @@ def _create_access_key(
     if as_json:
         print_json(response)
         return
-    typer.echo(f"access key  {response.get('access_key')}")
-    typer.echo(f"secret key  {response.get('secret_key')}")
+    print_line(f"access key  {response.get('access_key')}")
+    print_line(f"secret key  {response.get('secret_key')}")
     if expires is not None:
-        typer.echo(f"expires     {_format_time(response['expires_s'])}")
+        print_line(f"expires     {_format_time(response['expires_s'])}")
 
 
 def _remove_access_key(api: AdminApi, user: str, access_key: str) -> None:
     """Remove an access key of a user."""
     api.request("DELETE", f"{_keys_path(user)}/{quote_path_segment(access_key)}")
-    typer.echo(f"removed access key {access_key}")
+    print_line(f"removed access key {access_key}")
 
 
 def parse_expiry(text: str, now: datetime) -> int:

@@ -36,7 +36,7 @@ from node.cli.logs import show_logs, show_recent_requests
 from node.cli.rewrap import rewrap_objects, show_key_usage
 from node.cli.status_output import print_drives, print_status
 from node.cli.support_bundle import write_support_bundle
-from node.cli.terminal_output import make_plain_console
+from node.cli.terminal_output import make_plain_console, print_line
 from node.config import text_files
 from node.errors import ConfigError
 
@@ -118,13 +118,13 @@ def _add_account(api: AdminApi, name: str, as_json: AsJson = False) -> None:
         return
     for member in ("id", "account_id", "display_name", "access_key", "secret_key"):
         title = "canonical id" if member == "id" else member.replace("_", " ")
-        typer.echo(f"{title:<13} {response.get(member)}")
+        print_line(f"{title:<13} {response.get(member)}")
 
 
 def _remove_account(api: AdminApi, name: str) -> None:
     """Remove an account that has no users, groups, roles or policies. Its buckets are kept."""
     api.request("DELETE", f"/accounts/{quote_path_segment(name)}")
-    typer.echo(f"removed account {name}")
+    print_line(f"removed account {name}")
 
 
 # ---- users ---------------------------------------------------------------------------------------------
@@ -138,13 +138,13 @@ def _list_users(api: AdminApi, as_json: AsJson = False) -> None:
 def _add_user(api: AdminApi, name: str) -> None:
     """Create a user. Use `holdfast key create` to add an access key."""
     api.request("POST", "/users", {"name": name})
-    typer.echo(f"created user {name}")
+    print_line(f"created user {name}")
 
 
 def _remove_user(api: AdminApi, name: str) -> None:
     """Remove a user and its access keys."""
     api.request("DELETE", f"/users/{quote_path_segment(name)}")
-    typer.echo(f"removed user {name}")
+    print_line(f"removed user {name}")
 
 
 # ---- policies ------------------------------------------------------------------------------------------
@@ -163,27 +163,27 @@ def _put_policy(api: AdminApi, name: str, document: Path) -> None:
         raise ConfigError(f"{document} is not a valid policy document: {error}") from error
     body = {"name": name, "document": content}
     api.request("POST", "/policies", body)
-    typer.echo(f"saved policy {name}")
+    print_line(f"saved policy {name}")
     for warning in policy_text_warnings(json.dumps(content)):
-        typer.echo(f"warning: {warning}", err=True)
+        print_line(f"warning: {warning}", err=True)
 
 
 def _remove_policy(api: AdminApi, name: str) -> None:
     """Remove a policy."""
     api.request("DELETE", f"/policies/{quote_path_segment(name)}")
-    typer.echo(f"removed policy {name}")
+    print_line(f"removed policy {name}")
 
 
 def _attach_policy(api: AdminApi, policy: str, user: User = "", group: Group = "") -> None:
     """Attach a policy to a user or a group."""
     api.request("PUT", _attachment_path(policy, user, group))
-    typer.echo(f"attached policy {policy} to {user or f'group {group}'}")
+    print_line(f"attached policy {policy} to {user or f'group {group}'}")
 
 
 def _detach_policy(api: AdminApi, policy: str, user: User = "", group: Group = "") -> None:
     """Detach a policy from a user or a group."""
     api.request("DELETE", _attachment_path(policy, user, group))
-    typer.echo(f"detached policy {policy} from {user or f'group {group}'}")
+    print_line(f"detached policy {policy} from {user or f'group {group}'}")
 
 
 def _attachment_path(policy: str, user: str, group: str) -> str:
@@ -209,13 +209,13 @@ def _list_master_keys(api: AdminApi, as_json: AsJson = False) -> None:
 def _create_master_key(api: AdminApi, name: str) -> None:
     """Create a named master key for SSE-KMS."""
     api.request("POST", "/master-keys", {"name": name})
-    typer.echo(f"master key {name} is available")
+    print_line(f"master key {name} is available")
 
 
 def _rotate_master_key(api: AdminApi, name: str) -> None:
     """Add a new version of a master key for new objects. Existing objects stay readable."""
     response = api.request("POST", "/master-keys/rotate", {"name": name})
-    typer.echo(f"rotated master key {name}; it now has {response['versions']} versions")
+    print_line(f"rotated master key {name}; it now has {response['versions']} versions")
 
 
 # ---- locks, drives -----------------------------------------------------------------------------
@@ -231,7 +231,7 @@ def _release_lock(api: AdminApi, resource: str) -> None:
     """Force the release of a lock. This cannot corrupt data, because commits do not rely on locks."""
     query = (("resource", resource),)
     api.request("DELETE", "/locks", query=query)
-    typer.echo(f"released {resource}")
+    print_line(f"released {resource}")
 
 
 def _list_drives(api: AdminApi, as_json: AsJson = False) -> None:
@@ -258,7 +258,7 @@ def _accept_drive(api: AdminApi, drive: Drive) -> None:
     """
     node, path = parse_drive_address(drive)
     api.request("POST", "/drives/accept", {"node": node, "path": path})
-    typer.echo(f"{node} accepted {path}; repair will restore its missing shards")
+    print_line(f"{node} accepted {path}; repair will restore its missing shards")
 
 
 def _rebuild_drive(api: AdminApi, drive: Drive) -> None:
@@ -268,7 +268,7 @@ def _rebuild_drive(api: AdminApi, drive: Drive) -> None:
     """
     node, path = parse_drive_address(drive)
     api.request("POST", "/drives/rebuild", {"node": node, "path": path})
-    typer.echo(
+    print_line(
         f"{node} is rebuilding {path}. The old contents are in {path}/retired. Delete that "
         "directory when `holdfast heal --scan` reports that all objects are healthy, or "
         "earlier if you need the space."

@@ -13,7 +13,7 @@ from urllib.parse import quote
 import typer
 
 from node.cli.client import AdminClient, ClientConfig, RequestFailed, load_client_config
-from node.cli.terminal_output import make_plain_console, make_table
+from node.cli.terminal_output import make_plain_console, make_table, print_document
 from node.config.sources import get_os_environ
 from node.limits import ADMIN_PAGE
 
@@ -96,7 +96,7 @@ def get_response_list(answer: Any, member: str) -> list[dict[str, Any]]:
 
 
 def print_json(answer: Any) -> None:
-    typer.echo(json.dumps(answer, indent=2))
+    print_document(json.dumps(answer, indent=2) + "\n")
 
 
 def print_rows(as_json: Any, columns: tuple[str, ...], rows: list[dict[str, Any]]) -> None:

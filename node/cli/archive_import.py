@@ -8,6 +8,7 @@ from typing import Annotated, Any
 import typer
 
 from node.cli.admin_requests import AdminApi, Query
+from node.cli.terminal_output import print_line
 from node.errors import ConfigError
 from node.limits import ARCHIVE_BYTES, MIB
 
@@ -35,7 +36,7 @@ def import_archive(
     print_section("permissions that differ from MinIO's", found.get("differences", []))
     print_section("conflicts with existing items", found["conflicts"])
     if found["conflicts"]:
-        typer.echo(
+        print_line(
             "Nothing was changed. Rename or remove the conflicting items in this cluster or at the source.",
             err=True,
         )
@@ -43,17 +44,19 @@ def import_archive(
     if dry_run:
         print_section("would be created", found["done"])
     elif found["lost"] and not partial:
-        typer.echo("Nothing was changed. Use --partial to import the rest.", err=True)
+        print_line("Nothing was changed. Use --partial to import the rest.", err=True)
         raise typer.Exit(1)
     else:
         print_section("created", send(changes=True)["done"])
     if not found["done"]:
-        typer.echo("Everything else already exists.")
+        print_line("Everything else already exists.")
 
 
 def print_section(title: str, lines: list[str]) -> None:
     if lines:
-        typer.echo("\n".join((f"{title}:", *(f"  {line}" for line in lines))))
+        print_line(f"{title}:")
+        for line in lines:
+            print_line(f"  {line}")
 
 
 def read_archive(path: Path) -> bytes:

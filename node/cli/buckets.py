@@ -7,7 +7,6 @@ from pathlib import Path
 from typing import Annotated, Any
 
 import typer
-from rich.text import Text
 
 from node.cli.admin_requests import AdminApi, AsJson, Command, print_json, quote_path_segment
 from node.cli.archive_import import DryRun, Partial, import_archive
@@ -15,7 +14,7 @@ from node.cli.bucket_emptying import empty_bucket
 from node.cli.client import RequestFailed
 from node.cli.declare.bucket_settings import BucketClient
 from node.cli.status_output import format_bytes
-from node.cli.terminal_output import make_plain_console, make_table
+from node.cli.terminal_output import make_plain_console, make_table, make_text, print_line
 from node.config.sizes import parse_binary_size
 from node.errors import ConfigError
 from node.model.names import is_valid_bucket_name
@@ -31,7 +30,7 @@ def _list_buckets(api: AdminApi, as_json: AsJson = False) -> None:
         return
     shown = make_table("bucket", "objects", "size", "noncurrent versions", "quota")
     for row in rows:
-        shown.add_row(Text(row["name"]), *_format_usage(row), _format_quota(row))
+        shown.add_row(make_text(row["name"]), *_format_usage(row), _format_quota(row))
     make_plain_console().print(shown)
 
 
@@ -61,15 +60,15 @@ def _create_bucket(
     if client.has_bucket(bucket):
         raise RequestFailed(f"bucket {bucket} already exists")
     client.create_bucket(bucket, object_lock=object_lock)
-    typer.echo(f"created bucket {bucket}")
+    print_line(f"created bucket {bucket}")
     try:
         if versioning and not object_lock:
             client.put_setting(bucket, "versioning", {"Status": "Enabled"})
         if versioning or object_lock:
-            typer.echo(f"enabled versioning{' and object lock' if object_lock else ''}")
+            print_line(f"enabled versioning{' and object lock' if object_lock else ''}")
         if any(limits.values()):
             response = api.request("PUT", f"/buckets/{quote_path_segment(bucket)}/quota", limits)
-            typer.echo(f"set the quota to {_format_quota(response)}")
+            print_line(f"set the quota to {_format_quota(response)}")
     except RequestFailed as error:
         raise RequestFailed(f"bucket {bucket} exists, but a setting is missing: {error}") from error
 
@@ -95,11 +94,11 @@ def _delete_bucket(
         if not yes:
             _require_confirmation(bucket)
         _delete_bucket_with_contents(client, bucket)
-    typer.echo(f"deleted bucket {bucket}")
+    print_line(f"deleted bucket {bucket}")
 
 
 def _require_confirmation(bucket: str) -> None:
-    typer.echo(f"This permanently deletes all objects and versions in {bucket}.", err=True)
+    print_line(f"This permanently deletes all objects and versions in {bucket}.", err=True)
     if not sys.stdin.isatty():
         raise RequestFailed("nothing was deleted; to confirm, add --yes")
     if typer.prompt("Type the name of the bucket to confirm", err=True) != bucket:
@@ -108,7 +107,7 @@ def _require_confirmation(bucket: str) -> None:
 
 def _delete_bucket_with_contents(client: BucketClient, bucket: str) -> None:
     result = empty_bucket(client, bucket)
-    typer.echo(f"deleted object versions and delete markers: {result.deleted:,}")
+    print_line(f"deleted object versions and delete markers: {result.deleted:,}")
     if result.refused:
         raise RequestFailed(
             f"bucket {bucket} remains, because {result.refused:,} of its versions could not be deleted. "
@@ -157,7 +156,7 @@ def _set_quota(
     path = f"/buckets/{quote_path_segment(bucket)}/quota"
     response = api.request("PUT", path, body)
     count, used, _ = _format_usage(response)
-    typer.echo(
+    print_line(
         f"quota of {bucket}: {_format_quota(response) or 'unlimited'}; current usage: {count} objects, {used}"
     )
 

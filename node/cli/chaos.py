@@ -20,6 +20,7 @@ from chaos.lab import LabError, find_missing_requirement
 from chaos.runner import ScenarioResult, ScenarioRunner
 from chaos.running_clusters import ComposeCluster, RunningDevCluster
 from chaos.scenario import InvalidScenario, Scenario
+from node.cli.terminal_output import make_plain_console, print_line
 from node.config import text_files
 from node.errors import ConfigError
 
@@ -49,13 +50,14 @@ def list_scenarios() -> None:
             for against, environment in _ENVIRONMENTS.items()
             if not find_unsupported_faults(environment, parsed.fault)
         ]
-        typer.echo(f"{name:<20} {parsed.title} ({', '.join(supported)})")
-    typer.echo("\nFault types for scenario files:")
+        print_line(f"{name:<20} {parsed.title} ({', '.join(supported)})")
+    print_line()
+    print_line("Fault types for scenario files:")
     for kind, text in FAULTS.items():
         supported = [
             against.value for against, each in _ENVIRONMENTS.items() if kind in ACTIONS[each]
         ]
-        typer.echo(f"{kind:<20} {text} ({', '.join(supported)})")
+        print_line(f"{kind:<20} {text} ({', '.join(supported)})")
 
 
 @app.command("validate")
@@ -66,7 +68,7 @@ def validate_scenarios(
 ) -> None:
     """Check scenarios for errors without running them."""
     for name, parsed in _load_scenarios(scenario):
-        typer.echo(f"{name}: valid: {parsed.title}")
+        print_line(f"{name}: valid: {parsed.title}")
 
 
 @app.command("run")
@@ -123,7 +125,8 @@ def run_chaos_tests(
             )
             results += _run_scenarios(environment, some)
     write_reports(results, out, environment_type.description)
-    typer.echo(f"\nresults saved in {out}: report.html, table.md, results.json")
+    print_line()
+    print_line(f"results saved in {out}: report.html, table.md, results.json")
     if len(results) < len(chosen) or not all(result.passed for result in results):
         raise typer.Exit(1)
 
@@ -147,7 +150,7 @@ def _run_scenarios(
     """Runs the scenarios in order. Stops if the cluster does not recover, since later results would be meaningless."""
     results: list[ScenarioResult] = []
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # so that `finally` stops the cluster
-    typer.echo(f"four nodes; {environment.description}")
+    print_line(f"four nodes; {environment.description}")
     with tempfile.TemporaryDirectory(prefix="holdfast-chaos-") as folder:
         try:
             environment.set_up()
@@ -156,8 +159,9 @@ def _run_scenarios(
         try:
             cluster = ClusterHarness(environment, Path(folder))
             for name, parsed in chosen:
-                typer.echo(f"\n{name}: {parsed.title}")
-                runner = ScenarioRunner(cluster, name, parsed, typer.echo)
+                print_line()
+                print_line(f"{name}: {parsed.title}")
+                runner = ScenarioRunner(cluster, name, parsed, print_line)
                 try:
                     runner.run()
                 except (OSError, LabError) as error:
@@ -173,8 +177,6 @@ def _run_scenarios(
 
 def _print_result(result: ScenarioResult) -> None:
     for problem in result.problems:
-        typer.echo(f"  {problem}")
-    typer.secho(
-        f"{result.name}: {'passed' if result.passed else 'FAILED'}",
-        fg="green" if result.passed else "red",
-    )
+        print_line(f"  {problem}")
+    outcome, style = ("passed", "green") if result.passed else ("FAILED", "red")
+    make_plain_console().print(f"{result.name}: {outcome}", style=style)

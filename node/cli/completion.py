@@ -14,6 +14,8 @@ from typing import Annotated, Any
 
 import typer
 
+from node.cli.terminal_output import print_document
+
 
 class Shell(StrEnum):
     BASH = "bash"
@@ -114,7 +116,7 @@ def print_completion_script(
         lists = (each.words, each.options, each.options_with_value)
         cases.append(case.format(quote(each.command), *(quote(" ".join(one)) for one in lists)))
     names = separator.join(quote(each.command) for each in found[1:])
-    typer.echo(script.substitute(names=names, cases="\n".join(cases)))
+    print_document(script.substitute(names=names, cases="\n".join(cases)) + "\n")
 
 
 def _find_completions(context: typer.Context, name: str, command: Any) -> Iterator[_Completions]:

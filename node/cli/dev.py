@@ -24,8 +24,9 @@ from rich.table import Table
 from chaos.running_clusters import HOLD_FILE, PERMIT_FILE
 from node.cli.client import probe_http_status
 from node.cli.local_commands import assign_sites_evenly
-from node.cli.terminal_output import make_plain_console
+from node.cli.terminal_output import make_plain_console, print_document, print_line
 from node.config.drive_reserve import DriveReserve
+from node.config.file_modes import make_private
 from node.config.settings import InvalidConfig, load_settings, parse_setting_values
 from node.config.sources import SettingValue, get_os_environ, resolve_settings
 from node.config.workers import recommended_memory_bytes
@@ -261,7 +262,7 @@ def describe_ignored_settings(environ: Mapping[str, str]) -> list[str]:
 
 
 def _warn(text: str) -> None:
-    print(f"holdfast dev: {text}", file=sys.stderr, flush=True)
+    print_line(f"holdfast dev: {text}", err=True)
 
 
 def check_matches_existing_cluster(
@@ -417,6 +418,7 @@ class LocalCluster:
 
     async def _start_node(self, member: LocalNode) -> None:
         with member.log_path.open("ab") as log:
+            make_private(log.fileno())
             self._processes[member.name] = await asyncio.create_subprocess_exec(
                 *self._command, stdin=asyncio.subprocess.DEVNULL, stdout=log, stderr=log,
                 env=dict(member.environment),
@@ -503,11 +505,11 @@ class LocalCluster:
             table.add_row(member.name, member.s3, member.console)
         self._console.print(table)
         self._print(f"logs are in {self._members[0].directory.parent}/node*/log")
-        self._console.print(
-            format_ready_message(self._members[0].s3, self._credentials, self._members)
+        print_document(
+            format_ready_message(self._members[0].s3, self._credentials, self._members) + "\n"
         )
         # Scripts wait for this exact line.
-        print("ready", flush=True)
+        print_line("ready")
 
 
 def _find_program() -> str:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import typer
-
 from node.cli.admin_requests import (
     AdminApi,
     AsJson,
@@ -13,6 +11,7 @@ from node.cli.admin_requests import (
     quote_path_segment,
 )
 from node.cli.client import RequestFailed
+from node.cli.terminal_output import print_line
 
 
 def _list_groups(api: AdminApi, as_json: AsJson = False) -> None:
@@ -24,13 +23,13 @@ def _list_groups(api: AdminApi, as_json: AsJson = False) -> None:
 def _add_group(api: AdminApi, name: str) -> None:
     """Create a group. Use `holdfast policy attach --group` to grant permissions to its members."""
     api.request("POST", "/groups", {"name": name})
-    typer.echo(f"created group {name}")
+    print_line(f"created group {name}")
 
 
 def _remove_group(api: AdminApi, name: str) -> None:
     """Remove a group that has no members."""
     api.request("DELETE", f"/groups/{quote_path_segment(name)}")
-    typer.echo(f"removed group {name}")
+    print_line(f"removed group {name}")
 
 
 def _list_members(api: AdminApi, group: str, as_json: AsJson = False) -> None:
@@ -44,19 +43,19 @@ def _list_members(api: AdminApi, group: str, as_json: AsJson = False) -> None:
         print_json({"members": found["members"]})
         return
     for member in found["members"]:
-        typer.echo(member)
+        print_line(member)
 
 
 def _add_member(api: AdminApi, group: str, user: str) -> None:
     """Add a user to a group."""
     api.request("PUT", _member_path(group, user))
-    typer.echo(f"added {user} to group {group}")
+    print_line(f"added {user} to group {group}")
 
 
 def _remove_member(api: AdminApi, group: str, user: str) -> None:
     """Remove a user from a group."""
     api.request("DELETE", _member_path(group, user))
-    typer.echo(f"removed {user} from group {group}")
+    print_line(f"removed {user} from group {group}")
 
 
 def _member_path(group: str, user: str) -> str:

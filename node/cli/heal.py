@@ -26,7 +26,8 @@ from node.cli.admin_requests import (
 )
 from node.cli.client import RequestFailed
 from node.cli.scrub import run_scrub
-from node.cli.terminal_output import make_plain_console, make_table
+from node.cli.terminal_output import make_plain_console, make_table, make_text
+from node.observe.escaping import escape_line
 
 SCAN_POLL_INTERVAL_S = 0.5
 SCAN_STALL_TIMEOUT_S = 60.0  # the command gives up on a scan that makes no progress for this long
@@ -120,9 +121,9 @@ def _wait_for_redundancy_scan(api: AdminApi, before: dict[str, Any]) -> dict[str
         TimeElapsedColumn(),
         TextColumn("elapsed, remaining at most"),
         TimeRemainingColumn(),
-        TextColumn("{task.fields[problem]}"),
+        TextColumn("{task.fields[problem]}", markup=False),
     )
-    with Progress(*columns, console=Console(stderr=True), transient=True) as progress:
+    with Progress(*columns, console=make_plain_console(err=True), transient=True) as progress:
         task = progress.add_task("census", total=None, rate=0.0, problem="")
         while True:
             response: dict[str, Any] = api.request("GET", "/heal/census/progress")
@@ -135,7 +136,7 @@ def _wait_for_redundancy_scan(api: AdminApi, before: dict[str, Any]) -> dict[str
                 completed=response.get("counted", 0),
                 total=max(response.get("expected", 0), response.get("counted", 0)) or None,
                 rate=response.get("rate_per_s", 0.0),
-                problem=problem,
+                problem=escape_line(problem),
             )
             now = time.monotonic()
             stalled_since = (stalled_since or now) if problem or not running else None
@@ -225,7 +226,7 @@ def print_redundancy_scan(scan: dict[str, Any], terminal: Console) -> None:
 
 def _format_shard_health(shards: int, n: int, k: int) -> Text:
     if shards >= n:
-        return Text("healthy", style="green")
+        return make_text("healthy", style="green")
     if shards >= k:
-        return Text(f"degraded, spare shards: {shards - k}", style="yellow")
-    return Text("currently unreadable", style="red")
+        return make_text(f"degraded, spare shards: {shards - k}", style="yellow")
+    return make_text("currently unreadable", style="red")

@@ -11,6 +11,7 @@ from node.cli.admin_requests import AdminApi, Command
 from node.cli.archive_import import DryRun, Partial, import_archive, print_section, read_archive
 from node.cli.policy_audit import audit_policies
 from node.cli.policy_corrections import extract_bucket_policies, fix_imported_bucket_policies
+from node.cli.terminal_output import print_line
 
 
 def _import_identities(
@@ -57,7 +58,7 @@ def _fix_imported_policies(
     print_section("differs from the archive and was left unchanged", found["conflicts"])
     print_section("to review", found["differences"])
     if not found["done"]:
-        typer.echo("No policy in this archive needs to be corrected.")
+        print_line("No policy in this archive needs to be corrected.")
 
 
 COMMANDS: dict[str, Command] = {

@@ -16,7 +16,7 @@ from node.cli.admin_requests import (
     quote_path_segment,
 )
 from node.cli.status_output import format_bytes, format_duration
-from node.cli.terminal_output import make_plain_console, make_table
+from node.cli.terminal_output import make_plain_console, make_table, print_line
 
 JobName = Annotated[str, typer.Argument(metavar="JOB", help="A name from `holdfast jobs`.")]
 
@@ -112,4 +112,4 @@ def _update_job(api: AdminApi, name: str, change: dict[str, object]) -> None:
     response = api.request("POST", f"/jobs/{quote_path_segment(name)}", change)
     for job in get_response_list(response, "jobs"):
         if job["name"] == name.lower():
-            typer.echo(f"{job['name']}: {job['state']}, share {_format_share(job)}")
+            print_line(f"{job['name']}: {job['state']}, share {_format_share(job)}")

@@ -12,6 +12,7 @@ from typing import Annotated, Any
 import typer
 
 from node.cli.admin_requests import AdminApi, AsJson, Query, get_response_list, print_json
+from node.cli.terminal_output import print_line
 from node.limits import FOLLOW_INTERVAL_S
 
 FOLLOW_TIMEOUT_S = 3600.0
@@ -49,7 +50,7 @@ def show_logs(
             head = (_format_log_field(line.get(key, "-")) for key in _COMMON_FIELDS[:3])
             event = str(line.get("event", ""))
             shown = event if event.isprintable() else _format_log_field(event)
-            typer.echo(" ".join((*head, shown, *more)))
+            print_line(" ".join((*head, shown, *more)))
 
     query = (("level", str(level)), ("node", node))
     for response in _poll_recent_entries(api, "/logs", "lines", query, follow):
@@ -72,7 +73,7 @@ def show_recent_requests(
             ended = finished.isoformat(timespec="milliseconds")
             fields = ("bucket", "code", "client", "request_id")
             words = (_format_log_field(row[name] or "-") for name in fields)
-            typer.echo(
+            print_line(
                 f"{ended} {row['status'] or '-':>3} {row['seconds']:8.3f} s {row['operation']} "
                 + " ".join(words)
             )

@@ -8,7 +8,6 @@ from typing import Annotated, Any
 
 import typer
 from rich.console import Console
-from rich.markup import escape
 
 from node.cli.admin_requests import AdminApi, AsJson, Command, print_json, quote_path_segment
 from node.cli.client import RequestFailed
@@ -20,7 +19,7 @@ from node.cli.migrate_start import (
     start_migration,
 )
 from node.cli.status_output import format_bytes, format_duration
-from node.cli.terminal_output import make_plain_console, make_table
+from node.cli.terminal_output import make_plain_console, make_table, make_text, print_line
 
 MIGRATION_POLL_S = 2.0
 MIGRATION_STALL_TIMEOUT_S = 120.0  # the command gives up on a task that is blocked for this long
@@ -49,9 +48,9 @@ def _select_buckets(api: AdminApi, bucket: str, every: bool) -> Iterator[str]:
         one for one in api.request("GET", "/migrations")["migrations"] if one["state"] != "ending"
     ]
     if not rows:
-        typer.echo("no bucket is being migrated")
+        print_line("no bucket is being migrated")
     for row in rows:
-        typer.echo(f"{row['source']} -> {row['bucket']}")
+        print_line(f"{row['source']} -> {row['bucket']}")
         yield row["bucket"]
 
 
@@ -158,13 +157,13 @@ def _format_source_totals(totals: dict[str, int] | None) -> str:
 def pause_migration(api: AdminApi, bucket: Bucket) -> None:
     """Pause copying on every node. Client requests are not affected."""
     api.request("POST", _migration_url_path(bucket, "/pause"), {"paused": True})
-    typer.echo(f"{bucket}: paused")
+    print_line(f"{bucket}: paused")
 
 
 def resume_migration(api: AdminApi, bucket: Bucket) -> None:
     """Resume copying."""
     api.request("POST", _migration_url_path(bucket, "/pause"), {"paused": False})
-    typer.echo(f"{bucket}: resumed")
+    print_line(f"{bucket}: resumed")
 
 
 # ---- tasks that the command waits for ----
@@ -241,11 +240,13 @@ def _run_migration_task(
         is_running = row["task"] == task and row["state"] in ("working", "waiting")
         return task in row.get("wanted", ()) or is_running or row["reports"].get(task) == before
 
-    terminal = Console(stderr=True)
+    terminal = make_plain_console(err=True)
     progressed_at, pause_s = time.monotonic(), _FIRST_POLL_S
     with terminal.status("", spinner="line") as line:
         while is_pending():
-            line.update(escape(f"{row['task']}: {', '.join(_format_progress(row))} {row['waits']}"))
+            line.update(
+                make_text(f"{row['task']}: {', '.join(_format_progress(row))} {row['waits']}")
+            )
             time.sleep(pause_s)
             pause_s = min(pause_s * 1.5, MIGRATION_POLL_S)
             row = api.request("GET", _migration_url_path(bucket))
@@ -276,7 +277,7 @@ def finish_migration(
     """End the migration and stop reading from the source. This cannot be undone."""
     for name in _select_buckets(api, bucket, every):
         api.request("POST", _migration_url_path(name, "/finish"), {"force": force})
-        typer.echo(f"{name}: finishing; the migration's state is removed in the background")
+        print_line(f"{name}: finishing; the migration's state is removed in the background")
 
 
 COMMANDS: dict[str, Command] = {

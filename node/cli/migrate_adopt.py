@@ -11,6 +11,7 @@ from node.cli.admin_requests import AdminApi, quote_path_segment
 from node.cli.client import RequestFailed
 from node.cli.declare.bucket_settings import BucketClient, bucket_path
 from node.cli.migrate_start import AcceptLoss, Source, split_accept_loss_options, start_buckets
+from node.cli.terminal_output import print_line
 
 
 def adopt_node(
@@ -39,7 +40,7 @@ def adopt_node(
     export = base64.b64decode(old.request("POST", "/identities/export")["data"])
     counts = api.request("POST", "/identities/copy", export)
     listed = ", ".join(f"{kind.replace('_', ' ')} {count:,}" for kind, count in counts.items())
-    typer.echo(f"identities copied: {listed}")
+    print_line(f"identities copied: {listed}")
     # Unlike ListBuckets, the admin API also lists the buckets of additional accounts.
     names = [bucket["name"] for bucket in old.fetch_all_pages("buckets")]
     if "acl" not in split_accept_loss_options(accept_loss):

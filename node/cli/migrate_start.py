@@ -8,7 +8,7 @@ import typer
 
 from node.cli.admin_requests import AdminApi, AsJson, print_json, quote_path_segment
 from node.cli.client import RequestFailed
-from node.cli.terminal_output import make_plain_console
+from node.cli.terminal_output import make_plain_console, print_line
 
 Source = Annotated[
     str, typer.Argument(help="Name of the remote target in HOLDFAST_REPLICATION_TARGETS.")
@@ -108,7 +108,7 @@ def start_buckets(
         consent = {"accept": accept, "accept_losses": accepted}
         begun = api.request("POST", "/migrations", body | consent | {"paused": paused})
         doing = "paused, reading" if begun.get("state") == "paused" else "copying"
-        typer.echo(f"{begun['bucket']}: {doing} from {begun['source']}")
+        print_line(f"{begun['bucket']}: {doing} from {begun['source']}")
 
 
 def split_accept_loss_options(options: list[str] | None) -> list[str]:

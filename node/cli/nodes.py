@@ -14,6 +14,7 @@ import typer
 
 from node.cli.admin_requests import AdminApi, Command
 from node.cli.client import RequestFailed
+from node.cli.terminal_output import print_line
 from node.errors import ConfigError
 from node.limits import (
     NODE_POLL_INTERVAL_S,
@@ -71,7 +72,7 @@ def _replace_node(
 ) -> None:
     """Replace a failed node with a new one, and rebuild its drives."""
     api.request("POST", "/nodes/replace", {"old": old, "new": new})
-    typer.echo(f"{new} has replaced {old}. Its drives are being rebuilt; see `holdfast status`")
+    print_line(f"{new} has replaced {old}. Its drives are being rebuilt; see `holdfast status`")
 
 
 class NodeController:
@@ -98,7 +99,7 @@ class NodeController:
                 if len(names) == 1:
                     raise
                 raise RequestFailed(
-                    f"{error}\n{number} of {len(names)} nodes were restarted. When the "
+                    f"{error}; {number} of {len(names)} nodes were restarted. When the "
                     "cluster is healthy again, continue with: holdfast node restart "
                     f"{' '.join(names[number:])}"
                 ) from error
@@ -117,7 +118,7 @@ class NodeController:
             return "node is finishing its requests" if is_running else ""
 
         self._poll_until_no_wait_reason(blocker, NODE_STOP_TIMEOUT_S, f"{name} is still running")
-        typer.echo(f"{name}: stopped")
+        print_line(f"{name}: stopped")
 
     # ---- steps -------------------------------------------------------------------------------------
     def _request_stop_or_restart(self, action: str, name: str, *, wait: bool) -> int:
@@ -138,7 +139,7 @@ class NodeController:
         self._poll_until_no_wait_reason(
             blocker, NODE_RESTART_TIMEOUT_S, f"{name} cannot be stopped safely"
         )
-        typer.echo(f"{name}: {action} requested")
+        print_line(f"{name}: {action} requested")
         return incarnation
 
     def _wait_for_restart(self, name: str, before: int) -> None:
@@ -156,7 +157,7 @@ class NodeController:
         self._poll_until_no_wait_reason(
             blocker, NODE_RESTART_TIMEOUT_S, f"{name} does not accept writes"
         )
-        typer.echo(f"{name}: accepts writes again after {time.monotonic() - began:.1f} s")
+        print_line(f"{name}: accepts writes again after {time.monotonic() - began:.1f} s")
 
     def _wait_for_repair(self) -> None:
         """Waits until repair has restored the shards that the previous node missed while it was offline.
@@ -191,7 +192,7 @@ class NodeController:
             if time.monotonic() >= end:
                 raise RequestFailed(f"{failure} after {timeout_s:.0f} s: {reason}")
             if reason != last_reason:
-                typer.echo(f"  waiting: {reason}")
+                print_line(f"  waiting: {reason}")
             last_reason = reason
             time.sleep(NODE_POLL_INTERVAL_S)
 

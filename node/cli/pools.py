@@ -12,7 +12,7 @@ from erasure.sites import default_pool_parity
 from erasure.survival import combine_tolerances
 from node.cli.admin_requests import AdminApi, AsJson, Command, print_json
 from node.cli.status_output import format_bytes, format_duration
-from node.cli.terminal_output import make_plain_console, make_table
+from node.cli.terminal_output import make_plain_console, make_table, print_line
 
 Number = Annotated[int, typer.Argument(help="Pool number, as shown by `holdfast pool list`.")]
 
@@ -67,11 +67,12 @@ def _check_new_pool_fault_tolerance(
     except ErasureError as error:
         raise typer.BadParameter(str(error)) from error
     if not then.is_less_than(now):
-        typer.echo(f"The cluster tolerates: {then}.")
+        print_line(f"The cluster tolerates: {then}.")
         return
-    typer.echo(f"The cluster now tolerates: {now}.\nWith the new pool: {then}.")
+    print_line(f"The cluster now tolerates: {now}.")
+    print_line(f"With the new pool: {then}.")
     if not weaker:
-        typer.echo(
+        print_line(
             "Nothing was changed. Give the pool more nodes or more parity, or add it with --weaker.",
             err=True,
         )
@@ -104,7 +105,7 @@ def _drain_pool(
 def _remove_pool(api: AdminApi, number: Number) -> None:
     """Remove a drained pool from the cluster. Its nodes can then be shut down permanently."""
     api.request("DELETE", f"/pools/{number}")
-    typer.echo(f"removed pool {number}; stop its nodes and remove them from HOLDFAST_VOLUMES")
+    print_line(f"removed pool {number}; stop its nodes and remove them from HOLDFAST_VOLUMES")
 
 
 def print_pools(answer: dict[str, Any], console: Console) -> None:

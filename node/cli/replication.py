@@ -7,7 +7,7 @@ from typing import Any
 
 from node.cli.admin_requests import AdminApi, AsJson, Command, print_json, quote_path_segment
 from node.cli.status_output import format_duration
-from node.cli.terminal_output import make_plain_console
+from node.cli.terminal_output import make_plain_console, make_text
 
 RESYNC_POLL_S = 2.0
 RESYNC_STALL_TIMEOUT_S = 60.0  # the command stops following a resync that is blocked for this long
@@ -33,7 +33,7 @@ def _start_resync(api: AdminApi, bucket: str, as_json: AsJson = False) -> None:
         progressed_at = time.monotonic()
         with terminal.status("", spinner="line") as line:
             while not response["resync"]["finished_s"] or _count_pending_versions(response):
-                line.update(_format_resync_progress(response))
+                line.update(make_text(_format_resync_progress(response)))
                 time.sleep(RESYNC_POLL_S)
                 response = api.request("GET", _replication_url_path(bucket))
                 if not response.get("problem"):

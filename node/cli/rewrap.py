@@ -12,6 +12,7 @@ import typer
 
 from node.cli.admin_requests import AdminApi, AsJson, print_json
 from node.cli.client import RequestFailed
+from node.cli.terminal_output import print_line
 
 KeyId = Annotated[str, typer.Argument(metavar="vault/NAME", help="The master key.")]
 
@@ -51,10 +52,10 @@ def rewrap_objects(api: AdminApi, name: KeyId, as_json: AsJson = False) -> None:
             break
     totals.rewrapped, totals.failed = rewrapped, max(done.failed, totals.failed)
     if not as_json:
-        typer.echo(f"rewrapped {rewrapped}, failed {totals.failed}")
+        print_line(f"rewrapped {rewrapped}, failed {totals.failed}")
     _print_key_usage(name, totals, as_json)
     if not totals.is_fully_rewrapped:
-        typer.echo(f"Some objects are not under the newest version of {name}.", err=True)
+        print_line(f"Some objects are not under the newest version of {name}.", err=True)
         raise typer.Exit(1)
 
 
@@ -70,7 +71,7 @@ def _scan_all_objects(api: AdminApi, route: str, name: str) -> _KeyUsageTotals:
         for each in step["failures"]:
             path = f"{each['bucket']}/{each['key']}"
             kind = "upload" if each["is_upload"] else "version"
-            typer.echo(f"{path!r}, {kind} {each['id']}: {each['reason']}", err=True)
+            print_line(f"{path!r}, {kind} {each['id']}: {each['reason']}", err=True)
         if (after := step["next"]) is None:
             return total
 
@@ -92,7 +93,7 @@ def _print_key_usage(name: str, totals: _KeyUsageTotals, as_json: bool) -> None:
     in_use = dict(sorted(totals.in_use.items()))
     safe = min([totals.newest_version, *in_use])
     if totals.older_nodes:
-        typer.echo(
+        print_line(
             "warning: some nodes are below feature level 4. Older nodes write under the previous key version "
             "for five minutes after a rotation, and longer while they cannot reach Vault. Upgrade them and "
             "run this again before you raise min_decryption_version.",
@@ -110,10 +111,10 @@ def _print_key_usage(name: str, totals: _KeyUsageTotals, as_json: bool) -> None:
             }
         )
         return
-    typer.echo(f"{name}: the newest version is {totals.newest_version}")
+    print_line(f"{name}: the newest version is {totals.newest_version}")
     for version, count in in_use.items():
-        typer.echo(f"version {version}: {count} in use")
+        print_line(f"version {version}: {count} in use")
     if safe == totals.newest_version:
-        typer.echo(f"min_decryption_version can be raised to {safe}")
+        print_line(f"min_decryption_version can be raised to {safe}")
     else:
-        typer.echo(f"min_decryption_version must not exceed {safe}")
+        print_line(f"min_decryption_version must not exceed {safe}")

@@ -6,14 +6,13 @@ import time
 from typing import Any
 
 import typer
-from rich.console import Console
 from rich.progress import BarColumn, Progress, TaskID, TextColumn, TimeElapsedColumn
-from rich.text import Text
 
 from node.cli.admin_requests import AdminApi, AsJson, print_json
 from node.cli.client import RequestFailed
 from node.cli.status_output import format_bytes
-from node.cli.terminal_output import make_plain_console, make_table
+from node.cli.terminal_output import make_plain_console, make_table, make_text
+from node.observe.escaping import escape_line
 
 SCRUB_POLL_INTERVAL_S = 1.0
 SCRUB_STALL_TIMEOUT_S = 120.0  # the command gives up after this long without progress
@@ -40,8 +39,12 @@ def _wait_for_scrub(api: AdminApi, before: dict[str, Any]) -> dict[str, Any]:
     """Polls until each drive has finished a scrub newer than `before`. Shows progress bars on a terminal."""
     ended = {drive["drive"]: drive.get("finished_s") for drive in before["drives"]}
     moved_at, seen = time.monotonic(), 0
-    columns = (TextColumn("{task.description}"), BarColumn(), TextColumn("{task.fields[read]}"))
-    shown = Console(stderr=True)
+    columns = (
+        TextColumn("{task.description}", markup=False),
+        BarColumn(),
+        TextColumn("{task.fields[read]}"),
+    )
+    shown = make_plain_console(err=True)
     with Progress(*columns, TimeElapsedColumn(), console=shown, transient=True) as progress:
         tasks: dict[str, TaskID] = {}
         while True:
@@ -50,7 +53,7 @@ def _wait_for_scrub(api: AdminApi, before: dict[str, Any]) -> dict[str, Any]:
             for drive in drives:
                 name, keys = drive["drive"], drive.get("keys", 0)
                 if name not in tasks:
-                    tasks[name] = progress.add_task(name, total=None, read="")
+                    tasks[name] = progress.add_task(escape_line(name), total=None, read="")
                 total = max(drive.get("expected", 0), keys, 1)
                 read = format_bytes(drive.get("size_bytes", 0))
                 progress.update(tasks[name], completed=keys, total=total, read=read)
@@ -81,7 +84,7 @@ def _print_scrub_result(response: dict[str, Any], faults: int, *, can_repair: bo
     unread = [drive["drive"] for drive in response["drives"] if not drive.get("online")]
     for drive in response["drives"]:
         shown.add_row(
-            Text(drive["drive"]),
+            make_text(drive["drive"]),
             f"{drive.get('keys', 0):,}",
             format_bytes(drive.get("size_bytes", 0)),
             str(drive.get("faults", 0)),

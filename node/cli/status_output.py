@@ -8,7 +8,7 @@ from typing import Any
 from rich.console import Console
 from rich.text import Text
 
-from node.cli.terminal_output import make_table
+from node.cli.terminal_output import make_table, make_text
 
 _BAD = frozenset({"offline", "condemned", "hung", "foreign", "wrong", "corrupt"})
 # Display names of the admin API's node states.
@@ -89,7 +89,7 @@ def _print_nodes(nodes: list[dict[str, Any]], console: Console) -> None:
         round_trip = node.get("rtt_ms")
         is_slow = node.get("slow") and node["state"] == "up"
         shown.add_row(
-            Text(str(node.get("name", "?")) + (" (this)" if node.get("self") else "")),
+            make_text(str(node.get("name", "?")) + (" (this)" if node.get("self") else "")),
             _format_state("slow" if is_slow else node.get("state", "?")),
             format_duration(node.get("since_s")),
             "" if round_trip is None else f"{round_trip:.1f} ms",
@@ -107,7 +107,7 @@ def print_drives(nodes: list[dict[str, Any]], console: Console) -> None:
     for node in nodes:
         for drive in node.get("drives", []):
             shown.add_row(
-                Text(f"{node.get('name', '?')}{drive.get('path', '')}"),
+                make_text(f"{node.get('name', '?')}{drive.get('path', '')}"),
                 "" if drive.get("set") is None else str(drive["set"]),
                 _format_drive_state(drive),
                 format_bytes(drive.get("free_bytes")) + (", full" if drive.get("full") else ""),
@@ -136,7 +136,7 @@ def _format_drive_state(drive: dict[str, Any]) -> Text:
     if state != "online" or not (delay_s or drive.get("saturated")):
         return _format_state(state)
     load = "saturated" if drive.get("saturated") else "slow"
-    return Text(f"{load} ({delay_s or 0:.1f} s)", style="yellow")
+    return make_text(f"{load} ({delay_s or 0:.1f} s)", style="yellow")
 
 
 def _format_full_drive_outlook(drive: dict[str, Any]) -> str:
@@ -195,13 +195,19 @@ def _print_erasure_sets(sets: list[dict[str, Any]], console: Console) -> None:
 
 def _format_state(state: str) -> Text:
     name = _STATES.get(state.lower(), state.lower())
-    return Text(name, style="green" if name == "online" else "red" if name in _BAD else "yellow")
+    return make_text(
+        name, style="green" if name == "online" else "red" if name in _BAD else "yellow"
+    )
 
 
 def _format_circuit_breakers(breakers: dict[str, str]) -> Text:
     """Lists only the circuit breakers that are not closed, to keep a healthy row short."""
     other = [f"{name} {state}" for name, state in sorted(breakers.items()) if state != "closed"]
-    return Text(", ".join(other), style="red") if other else Text("closed" if breakers else "")
+    return (
+        make_text(", ".join(other), style="red")
+        if other
+        else make_text("closed" if breakers else "")
+    )
 
 
 def format_duration(seconds: float | None) -> str:

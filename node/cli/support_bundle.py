@@ -14,6 +14,8 @@ import typer
 
 from node.cli.admin_requests import AdminApi, Query
 from node.cli.client import RequestFailed
+from node.cli.terminal_output import print_line
+from node.config.file_modes import make_private
 from node.errors import ConfigError
 from node.runtime.system_resources import SystemClock
 
@@ -63,9 +65,9 @@ def write_support_bundle(
     if problems:
         files["problems.json"] = json.dumps(problems, indent=2)
     _write_archive(file, {f"{name}/{each}": text for each, text in files.items()}, now_s)
-    typer.echo(f"{file}: {len(files)} files")
+    print_line(f"{file}: {len(files)} files")
     for what, problem in problems.items():
-        typer.echo(f"{what} is missing: {problem}", err=True)
+        print_line(f"{what} is missing: {problem}", err=True)
     raise typer.Exit(1 if problems else 0)
 
 
@@ -76,6 +78,7 @@ def _write_archive(path: Path, files: dict[str, str], now_s: float) -> None:
             open(path, "wb", opener=lambda name, flags: os.open(name, flags, 0o600)) as out,
             tarfile.open(fileobj=out, mode="w:gz") as archive,
         ):
+            make_private(out.fileno())  # it may have existed
             for name, text in files.items():
                 data = text.encode()
                 member = tarfile.TarInfo(name)

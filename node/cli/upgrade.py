@@ -9,6 +9,7 @@ import typer
 
 from node.cli.admin_requests import AdminApi, AsJson, Command, print_json
 from node.cli.status_output import format_upgrade_status
+from node.cli.terminal_output import print_line
 
 _WARNING = (
     "Finalizing is irreversible: the drives are converted to a format that older versions cannot "
@@ -22,7 +23,7 @@ def _show_upgrade(api: AdminApi, as_json: AsJson = False) -> None:
     if as_json:
         print_json(response)
     else:
-        typer.echo(format_upgrade_status(response))
+        print_line(format_upgrade_status(response))
 
 
 def _finalize_upgrade(
@@ -36,16 +37,16 @@ def _finalize_upgrade(
     if not yes:
         before = api.request("GET", "/upgrade")
         if before.get("finalized") or before.get("blockers"):
-            typer.echo(format_upgrade_status(before), err=not before["finalized"])
+            print_line(format_upgrade_status(before), err=not before["finalized"])
             raise typer.Exit(0 if before["finalized"] else 1)
         _require_confirmation()
-    typer.echo(format_upgrade_status(api.request("POST", "/upgrade/finalize")))
+    print_line(format_upgrade_status(api.request("POST", "/upgrade/finalize")))
 
 
 def _require_confirmation() -> None:
-    typer.echo(_WARNING, err=True)
+    print_line(_WARNING, err=True)
     if not sys.stdin.isatty():  # as with `kubectl exec`, where nobody could answer
-        typer.echo("Nothing was changed. To confirm, add --yes.", err=True)
+        print_line("Nothing was changed. To confirm, add --yes.", err=True)
         raise typer.Exit(1)
     typer.confirm("Finalize the upgrade?", abort=True, err=True)
 

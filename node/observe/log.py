@@ -19,6 +19,7 @@ import msgspec
 import structlog
 
 from node.limits import LOG_VALUE_CHARACTERS, MIB, RECENT_LOG_LINES
+from node.observe.escaping import escape_document
 from node.observe.ring_buffers import LogBuffer
 
 RECENT_LOG_BYTES = 2 * MIB  # size limit of the in-memory log
@@ -172,7 +173,9 @@ class _LogSink:
     def msg(self, message: str) -> None:
         recent.add(message.encode(errors="replace"))
         try:
-            self._stream.write((_convert_to_text(message) if self._as_text else message) + "\n")
+            self._stream.write(
+                (_convert_to_text(message) if self._as_text else escape_document(message)) + "\n"
+            )
             self._stream.flush()
         except (OSError, ValueError):
             pass  # there is nowhere to report this

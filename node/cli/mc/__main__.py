@@ -9,7 +9,7 @@ import typer
 
 from node.cli.client import RequestFailed
 from node.cli.mc import admin, aliases, anonymous, buckets, objects
-from node.cli.terminal_output import enable_output_escaping
+from node.cli.terminal_output import enable_output_escaping, print_line
 from node.config.sources import get_os_environ
 from node.errors import ConfigError
 
@@ -69,10 +69,11 @@ def main() -> None:
     try:
         _build_app()(words, prog_name="mc", obj=known)
     except (RequestFailed, ConfigError, OSError) as error:
-        sys.exit(f"mc: <ERROR> {error}")
+        print_line(f"mc: <ERROR> {error}", err=True)
+        sys.exit(1)
     except SystemExit as end:
         if end.code == _EXIT_USAGE:
-            print(_SCOPE, file=sys.stderr)
+            print_line(_SCOPE, err=True)
         raise
 
 

@@ -11,6 +11,7 @@ import typer
 from node.cli.admin_requests import Command
 from node.cli.client import RequestFailed
 from node.cli.mc.aliases import read_json_object, resolve_server
+from node.cli.terminal_output import print_document, print_line
 
 
 def add_user(context: typer.Context, alias: str, user: str, secret: str) -> None:
@@ -18,35 +19,38 @@ def add_user(context: typer.Context, alias: str, user: str, secret: str) -> None
     body = {"secretKey": secret, "status": "enabled"}
     server = resolve_server(context, alias)
     server.call_admin_encrypted("PUT", "add-user", (("accessKey", user),), body)
-    typer.echo(f"Added user `{user}` successfully.")
+    print_line(f"Added user `{user}` successfully.")
 
 
 def show_user(context: typer.Context, alias: str, user: str) -> None:
     """Show a user's status and policies."""
     server = resolve_server(context, alias)
     found = json.loads(server.call_admin("GET", "user-info", (("accessKey", user),)))
-    typer.echo(f"AccessKey: {user}\nStatus: {found['status']}")
-    typer.echo(f"PolicyName: {found.get('policyName', '')}")
+    print_line(f"AccessKey: {user}")
+    print_line(f"Status: {found['status']}")
+    print_line(f"PolicyName: {found.get('policyName', '')}")
 
 
 def add_group(context: typer.Context, alias: str, group: str, members: list[str]) -> None:
     """Add users to a new or existing group."""
     body = json.dumps({"group": group, "members": members, "isRemove": False}).encode()
     resolve_server(context, alias).call_admin("PUT", "update-group-members", data=body)
-    typer.echo(f"Added {', '.join(members)} to the group `{group}`.")
+    print_line(f"Added {', '.join(members)} to the group `{group}`.")
 
 
 def create_policy(context: typer.Context, alias: str, name: str, file: Path) -> None:
     """Create or replace a policy."""
     body = json.dumps(read_json_object(file)).encode()
     resolve_server(context, alias).call_admin("PUT", "add-canned-policy", (("name", name),), body)
-    typer.echo(f"Created policy `{name}` successfully.")
+    print_line(f"Created policy `{name}` successfully.")
 
 
 def show_policy(context: typer.Context, alias: str, name: str) -> None:
     """Show a policy."""
     query = (("name", name), ("v", "2"))
-    typer.echo(resolve_server(context, alias).call_admin("GET", "info-canned-policy", query))
+    found = resolve_server(context, alias).call_admin("GET", "info-canned-policy", query)
+    # In JSON, a literal tab or carriage return can only be white space.
+    print_document(found.decode(errors="replace").replace("\r", "").expandtabs(4) + "\n")
 
 
 def attach_policies(
@@ -66,7 +70,7 @@ def attach_policies(
     except RequestFailed as error:
         if "XMinioAdminPolicyChangeAlreadyApplied:" not in str(error):
             raise
-    typer.echo(f"Attached {', '.join(policies)} to `{user or group}`.")
+    print_line(f"Attached {', '.join(policies)} to `{user or group}`.")
 
 
 def create_access_key(
@@ -91,21 +95,23 @@ def create_access_key(
         body["policy"] = read_json_object(policy)
     server = resolve_server(context, alias)
     key = server.call_admin_encrypted("PUT", "add-service-account", body=body)["credentials"]
-    typer.echo(f"Access Key: {key['accessKey']}\nSecret Key: {key['secretKey']}")
+    print_line(f"Access Key: {key['accessKey']}")
+    print_line(f"Secret Key: {key['secretKey']}")
 
 
 def show_access_key(context: typer.Context, alias: str, access_key: str) -> None:
     """Show an access key's user and status."""
     server = resolve_server(context, alias)
     found = server.call_admin_encrypted("GET", "info-service-account", (("accessKey", access_key),))
-    typer.echo(f"AccessKey: {access_key}\nParentUser: {found['parentUser']}")
-    typer.echo(f"Status: {found['accountStatus']}")
+    print_line(f"AccessKey: {access_key}")
+    print_line(f"ParentUser: {found['parentUser']}")
+    print_line(f"Status: {found['accountStatus']}")
 
 
 def show_servers(context: typer.Context, alias: str) -> None:
     """Show the state of each node."""
     for node in json.loads(resolve_server(context, alias).call_admin("GET", "info"))["servers"]:
-        typer.echo(f"{node['endpoint']}: {node['state']}")
+        print_line(f"{node['endpoint']}: {node['state']}")
 
 
 COMMANDS: dict[str, Command] = {

@@ -17,6 +17,7 @@ import typer
 from node.cli.admin_requests import Command
 from node.cli.client import ClientConfig, RequestFailed, find_local_endpoint, probe_http_status
 from node.cli.mc.server import POLL_S, STARTUP_WAIT_S, Server
+from node.cli.terminal_output import print_line
 from node.config import text_files
 from node.config.options import Secret
 from node.errors import ConfigError
@@ -144,7 +145,7 @@ def set_alias(
         if "AccessDenied:" not in str(error):  # the credentials are valid, but may not list
             raise
     context.obj.save(name, entry)
-    typer.echo(f"Added `{name}` successfully.")
+    print_line(f"Added `{name}` successfully.")
 
 
 def wait_until_ready(
@@ -156,7 +157,7 @@ def wait_until_ready(
     """Wait until the server accepts writes."""
     check = "cluster/read" if cluster_read else "cluster"
     _wait_for_health(context.obj, alias, check + ("?maintenance=true" if maintenance else ""))
-    typer.echo(f"The cluster '{alias}' is ready")
+    print_line(f"The cluster '{alias}' is ready")
 
 
 def ping(
@@ -167,7 +168,7 @@ def ping(
 ) -> None:
     """Wait until the server responds. The command always ends with the first response."""
     _wait_for_health(context.obj, alias, "live")
-    typer.echo(f"{alias}: status=ok")
+    print_line(f"{alias}: status=ok")
 
 
 def _wait_for_health(aliases: Aliases, alias: str, check: str) -> None:

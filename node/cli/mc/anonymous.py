@@ -12,6 +12,7 @@ from iam.foreign_policies import as_list
 from node.cli.admin_requests import Command
 from node.cli.declare.bucket_settings import Table
 from node.cli.mc.aliases import read_json_object, resolve_bucket, resolve_target
+from node.cli.terminal_output import print_line
 from node.errors import ConfigError
 
 _READ = ("s3:GetObject",)
@@ -53,7 +54,7 @@ def set_permission(context: typer.Context, permission: str, path: str) -> None:
     target.server.put_setting(target.bucket, "policy", policy)
     if statements and not _OBJECT_ACTIONS[permission]:
         permission = "custom"  # the remaining statements may still allow access
-    typer.echo(f"Access permission for `{path}` is set to `{permission}`")
+    print_line(f"Access permission for `{path}` is set to `{permission}`")
 
 
 def set_policy(context: typer.Context, file: Path, bucket: str) -> None:
@@ -62,7 +63,7 @@ def set_policy(context: typer.Context, file: Path, bucket: str) -> None:
     if not policy:  # saving it would delete the bucket's policy
         raise ConfigError(f"{file} contains no policy")
     target.server.put_setting(target.bucket, "policy", policy)
-    typer.echo(f"Access permission for `{bucket}` is set from `{file}`")
+    print_line(f"Access permission for `{bucket}` is set from `{file}`")
 
 
 def _replace_grants(

@@ -13,6 +13,7 @@ from node.cli.client import RequestFailed
 from node.cli.declare.bucket_settings import Table, produce_same_xml
 from node.cli.mc.aliases import Target, resolve_bucket, resolve_target
 from node.cli.mc.objects import object_path
+from node.cli.terminal_output import print_line
 from node.config.sizes import parse_decimal_or_binary_size
 
 IgnoreExisting = Annotated[bool, typer.Option("--ignore-existing", "-p")]
@@ -45,7 +46,7 @@ def make_buckets(
             target.server.put_setting(target.bucket, "versioning", {"Status": "Enabled"})
         if target.key:
             target.server.request("PUT", object_path(target.bucket, f"{target.key.rstrip('/')}/"))
-        typer.echo(f"Bucket created successfully `{text}`.")
+        print_line(f"Bucket created successfully `{text}`.")
     if failures:
         raise RequestFailed("; ".join(failures))
 
@@ -54,7 +55,7 @@ def enable_versioning(context: typer.Context, bucket: str) -> None:
     """Enable versioning."""
     target = resolve_bucket(context, bucket)
     target.server.put_setting(target.bucket, "versioning", {"Status": "Enabled"})
-    typer.echo(f"{bucket} versioning is enabled")
+    print_line(f"{bucket} versioning is enabled")
 
 
 def set_default_retention(
@@ -72,7 +73,7 @@ def set_default_retention(
     setting = {"ObjectLockEnabled": "Enabled", "Rule": {"DefaultRetention": retention}}
     target = resolve_bucket(context, bucket)
     target.server.put_setting(target.bucket, "object_lock", setting)
-    typer.echo(f"{bucket} retains new objects for {validity} in {mode} mode")
+    print_line(f"{bucket} retains new objects for {validity} in {mode} mode")
 
 
 def set_quota(context: typer.Context, bucket: str, size: Annotated[str, typer.Option()]) -> None:
@@ -84,7 +85,7 @@ def set_quota(context: typer.Context, bucket: str, size: Annotated[str, typer.Op
     target = resolve_bucket(context, bucket)
     quota = json.dumps({"quota": limit, "size": limit, "quotatype": "hard"}).encode()
     target.server.call_admin("PUT", "set-bucket-quota", (("bucket", target.bucket),), quota)
-    typer.echo(f"{bucket} has a quota of {size}")
+    print_line(f"{bucket} has a quota of {size}")
 
 
 def add_lifecycle_rule(
@@ -106,7 +107,7 @@ def add_lifecycle_rule(
     )
     rule = {"Status": "Enabled", "Filter": _omit_unset(Prefix=prefix or target.key), **actions}
     _add_rule(target, "lifecycle", "Rule", rule)
-    typer.echo(f"{bucket} has the lifecycle rule")
+    print_line(f"{bucket} has the lifecycle rule")
 
 
 def add_event_rule(
@@ -129,7 +130,7 @@ def add_event_rule(
     is_new = _add_rule(resolve_bucket(context, bucket), "notifications", "QueueConfiguration", rule)
     if not is_new and not ignore_existing:
         raise RequestFailed(f"{bucket} already has this event rule")
-    typer.echo(f"Successfully added {arn}")
+    print_line(f"Successfully added {arn}")
 
 
 def _omit_unset(**members: object) -> Table:

@@ -22,6 +22,7 @@ from node.cli.declare.bucket_settings import bucket_path, table_to_xml
 from node.cli.mc.aliases import Target, resolve_target
 from node.cli.mc.server import Server
 from node.cli.status_output import format_bytes
+from node.cli.terminal_output import print_line
 from node.errors import ConfigError
 from node.limits import GIB, MIB
 
@@ -52,7 +53,7 @@ def list_names(context: typer.Context, path: str, recursive: Recursive = False) 
         # Scripts select the name by its column, so the columns are those of MinIO's client.
         time = f"{modified:%Y-%m-%d %H:%M:%S}" if modified else "---------- --------"
         name = ("STANDARD " if modified else "") + (key[prefix.rfind("/") + 1 :] or "/")
-        typer.echo(f"[{time} UTC] {format_bytes(size).replace(' ', ''):>8} {name}")
+        print_line(f"[{time} UTC] {format_bytes(size).replace(' ', ''):>8} {name}")
 
 
 def copy_files(
@@ -92,7 +93,7 @@ def mirror_folder(
             if overwrite:
                 _upload(file, target, key)
             else:
-                typer.echo(f"mc: {file} has changed; --overwrite would upload it", err=True)
+                print_line(f"mc: {file} has changed; --overwrite would upload it", err=True)
 
 
 def _require_local_sources(context: typer.Context, sources: list[str]) -> None:
@@ -162,7 +163,7 @@ def _upload(file: Path, target: Target, key: str) -> None:
             target.server.request("PUT", path, (), stream.read(), headers)
         else:
             _upload_parts(stream, target.server, path, headers)
-    typer.echo(f"`{file}` -> `{target.bucket}/{key}`")
+    print_line(f"`{file}` -> `{target.bucket}/{key}`")
 
 
 def _upload_parts(stream: BinaryIO, server: Server, path: str, headers: dict[str, str]) -> None:
