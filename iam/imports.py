@@ -306,8 +306,8 @@ class _ImportPlanner:
                 continue
             policies = self._map_policy_names(self._export.attached.get(name, ()))
             here = self._users[name]
-            if name in self._blocked and user.enabled:
-                reason = self._blocked[name]
+            if name in self._blocked if user.enabled else here.enabled:
+                reason = self._blocked[name] if user.enabled else "the archive has them disabled"
                 if here.enabled:
                     self._skipped.add(name)
                     self.surplus.append(f"the user {name!r} is enabled here, although {reason}")
@@ -453,6 +453,8 @@ class _ImportPlanner:
                 self.outdated.append(OutdatedPolicy(identifier, policy, owner.name))
             elif existing.secret != key.secret or not are_equivalent(existing.policy, key.policy):
                 self.conflicts.append(f"{what} already exists with a different secret or policy")
+            elif _outlasts(existing, key):
+                self.surplus.append(f"{what} is disabled or expires earlier in the archive")
             return
         if self._is_key_taken(identifier):
             self.conflicts.append(f"{what} already exists and belongs to another user")
@@ -515,6 +517,14 @@ class _ImportPlanner:
                 description = f"{member} in the group {name}"
                 self._add_step(description, "AddUserToGroup", GroupName=name, UserName=member)
         self._groups[name] = msgspec.structs.replace(existing, members=tuple(members))
+
+
+def _outlasts(key: AccessKey, other: AccessKey) -> bool:
+    # Archives have whole seconds.
+    expires_later = other.expires_s > 0 and not 0 < key.expires_s < other.expires_s + 1
+    return key.status is KeyStatus.ACTIVE and (
+        other.status is not KeyStatus.ACTIVE or expires_later
+    )
 
 
 def _check_name_and_key(name: str, key: AccessKey) -> None:

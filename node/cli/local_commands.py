@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+import sys
 from importlib.metadata import version as distribution_version
 from pathlib import Path
 from typing import Annotated
@@ -15,9 +16,10 @@ from erasure.sites import SiteLoss, compute_site_losses, default_pool_parity
 from node.cli import serve
 from node.cli.admin_requests import add_commands
 from node.cli.client import find_local_endpoint, probe_http_status
-from node.cli.declare import commands
+from node.cli.declare.apply import apply_config
+from node.cli.declare.export import export_config
 from node.cli.status_output import format_bytes
-from node.cli.terminal_output import make_plain_console, make_table
+from node.cli.terminal_output import make_plain_console, make_table, print_line
 from node.config.settings import InvalidConfig, build_settings, check_pool_geometry
 from node.config.sizes import parse_decimal_or_binary_size
 from node.config.sources import get_os_environ, resolve_settings
@@ -59,7 +61,7 @@ def _build_config_app() -> typer.Typer:
         pretty_exceptions_enable=False,
     )
     app.callback()(show_config)
-    add_commands(app, {"apply": commands.apply_config, "export": commands.export_config})
+    add_commands(app, {"apply": apply_config, "export": export_config})
     return app
 
 
@@ -82,7 +84,7 @@ def show_config(
         shown.add_row(value.option.env_variable, value.display_value, origin)
     make_plain_console().print(shown)
     for warning in resolved.warnings:
-        typer.echo(f"warning: {warning}", err=True)
+        print_line(f"warning: {warning}", err=True)
     if problem is not None:
         raise problem
 
@@ -120,7 +122,7 @@ def plan_capacity(
     drive = format_bytes(size)
     if drive.replace(" ", "") != drive_size.replace(" ", ""):
         drive = f"{drive_size} ({drive})"
-    typer.echo(
+    print_line(
         f"{_format_count(nodes, 'node')} with {_format_count(drives, 'drive')} of {drive}: "
         f"{_format_count(default.sets, 'erasure set')} of {_format_count(n, 'drive')}, {format_bytes(raw)} raw"
     )
@@ -148,16 +150,16 @@ def plan_capacity(
     make_plain_console().print(shown)
     chosen_one = default if parity is None else rows[0]
     for line in _describe_site_losses(compute_site_losses(chosen_one.geometry, drives, node_sites)):
-        typer.echo(line)
+        print_line(line)
     if not all(loss.writable for loss in compute_site_losses(default.geometry, drives, node_sites)):
-        typer.echo(
+        print_line(
             "With three sites of equal size, both reads and writes would tolerate the failure of any one site."
         )
 
 
 def print_version() -> None:
     """Show the version."""
-    typer.echo(f"holdfast {distribution_version('holdfast')}")
+    print_line(f"holdfast {distribution_version('holdfast')}")
 
 
 def handle_version_flag(wanted: bool) -> None:
@@ -172,7 +174,7 @@ def healthcheck(
     """Check the health of the node on this machine, for use in containers. Exits with code 0 if it is healthy."""
     endpoint = find_local_endpoint(get_os_environ())
     status = probe_http_status(endpoint, path)
-    typer.echo(f"{endpoint}{path}: {status or 'no response'}")
+    print_line(f"{endpoint}{path}: {status or 'no response'}")
     raise typer.Exit(0 if status == 200 else 1)
 
 
@@ -186,7 +188,7 @@ def print_bundled_file(
     ],
 ) -> None:
     """Print a bundled file: alert rules, dashboard or pip constraints."""
-    typer.echo((_STATIC_DIR / _FILES[what]).read_bytes(), nl=False)
+    sys.stdout.buffer.write((_STATIC_DIR / _FILES[what]).read_bytes())
 
 
 def assign_sites_evenly(nodes: int, sites: int) -> tuple[str, ...]:

@@ -7,6 +7,7 @@ aborts the connection if a response fails after it has started.
 from __future__ import annotations
 
 import asyncio
+import re
 
 import msgspec
 from starlette.types import ASGIApp
@@ -18,6 +19,8 @@ from node.errors import CodedError, Shed
 from node.guard.guard import Guard
 from node.guard.policy import ADMIN
 from node.http.asgi import ABORT, Message, Receive, Scope, Send
+from node.http.body_buffer import BodyBuffer
+from node.identity.declarations import MAX_APPLY_BYTES
 from node.observe import audit
 from node.observe.log import request_id as request_ids
 from node.observe.metrics.requests import RequestMetrics
@@ -57,6 +60,7 @@ _ARCHIVES = (
     "/admin/v1/identities/copy",
     "/admin/v1/buckets/import",
 )
+_S3_OPERATION = re.compile("/api/buckets/[^/]+/operations/[^/]+")
 # S3 operations whose duration grows with the object size.
 _LONG = ("/operations/CopyObject", "/operations/CompleteMultipartUpload")
 
@@ -68,6 +72,8 @@ def select_request_limits_policy(method: str, path: str) -> str:
             return "transfer"
         if path.endswith(("/zip", "/rewrite", *_LONG)):
             return "transfer"
+    if path in _ARCHIVES or path == "/admin/v1/identities/apply":
+        return "archive"
     if path == "/admin/v1/heal/census" and method in _SAFE_METHODS:
         return "census"
     return "DEFAULT" if method in _SAFE_METHODS else "change"
@@ -102,6 +108,7 @@ class RequestMiddleware:
     ) -> None:
         self._app = app
         self._guard = guard
+        self._bodies = BodyBuffer()
         self._clock = services.clock
         self._rng = services.rng
         self._metrics = metrics
@@ -116,11 +123,15 @@ class RequestMiddleware:
 
         async def attempt(until: float) -> None:
             scope[DEADLINE] = until
-            upload = policy_name == "transfer" and scope["method"] == "PUT"
-            receive_body = receive if upload else _limit_body_size(scope, receive)
-            await self._app(scope, receive_body, reply.send)
+            await self._app(scope, receive, reply.send)
 
         try:
+            if policy_name != "transfer" or scope["method"] != "PUT":  # not an upload
+                max_bytes = _max_body_bytes(scope["path"])
+                receive = _limit_body_size(scope, receive, max_bytes)
+                # FastAPI reads JSON and forms before authentication. Routes with larger bodies authenticate first.
+                if max_bytes == limits.ADMIN_BODY_BYTES and scope["method"] not in _SAFE_METHODS:
+                    receive = await self._bodies.prefetch(receive, max_bytes)
             policy = ADMIN[policy_name]
             await self._guard.run_with_retries(
                 "console", policy_name, policy, None, attempt, deadline=began + policy.total_s
@@ -172,12 +183,18 @@ class RequestMiddleware:
             abort()
 
 
-def _limit_body_size(scope: Scope, receive: Receive) -> Receive:
-    path, max_bytes = scope["path"], limits.ADMIN_BODY_BYTES
+def _max_body_bytes(path: str) -> int:
+    max_bytes = limits.ADMIN_BODY_BYTES
     if path in _ARCHIVES:
         max_bytes = limits.ARCHIVE_BYTES
-    elif "/operations/" in path:
+    elif path == "/admin/v1/identities/apply":
+        max_bytes = MAX_APPLY_BYTES
+    elif _S3_OPERATION.fullmatch(path):
         max_bytes = limits.MAX_XML_BYTES
+    return max_bytes
+
+
+def _limit_body_size(scope: Scope, receive: Receive, max_bytes: int) -> Receive:
     announced = next((v for n, v in scope["headers"] if n == b"content-length"), b"0")
     if not announced.isdigit() or int(announced) > max_bytes:
         raise _body_too_large_error(max_bytes)

@@ -48,6 +48,17 @@ class AuthorizedDirectory:
         if not self.is_allowed(action, **given):
             raise AuthError("AccessDenied", f"Access Denied: {action} is not allowed")
 
+    def require_allowed_in(
+        self, directory: Directory, action: str, given: Mapping[str, Any]
+    ) -> None:
+        """Authorizes one step of a change, on the paths, tags and boundaries that earlier steps left in `directory`.
+        `given` has BoundaryName instead of PermissionsBoundary.
+        """
+        if boundary := given.get("BoundaryName"):
+            given = {**given, "PermissionsBoundary": _policy_arn(directory, boundary)}
+        if not _is_action_allowed(replace(self._call, directory=directory), action, given):
+            raise AuthError("AccessDenied", f"Access Denied: {action} is not allowed")
+
     def new_access_key(self, access_key: str, secret: str) -> AccessKey:
         """Returns a new, unassigned access key. An empty id or secret is generated randomly."""
         return self._call.identity.directory_writer.new_access_key(access_key, secret)

@@ -21,8 +21,18 @@ from iam.canonical import format_iso_date
 from iam.errors import DirectoryError
 from iam.foreign_policies import inherits_user_policy, render_built_in_policy
 from iam.imports import SAME, ForeignGroup, ForeignKey, ForeignUser, IamExport
-from iam.model import BUILT_IN_POLICIES, AccessKey, Directory, Holder, InlinePolicy, KeyStatus, User
+from iam.model import (
+    BUILT_IN_POLICIES,
+    AccessKey,
+    Directory,
+    Holder,
+    InlinePolicy,
+    KeyStatus,
+    Policy,
+    User,
+)
 from iam.row_map import Steps
+from node.identity.portable_policies import describe_restricted_id, find_restricted_id
 from node.model.archives import InvalidArchive, unpack_archive
 
 FOLDER = "iam-assets"
@@ -154,7 +164,7 @@ def _parse_access_key(name: str, key: _ArchivedAccessKey) -> ForeignKey:
     if isinstance(policy, str) and policy:
         try:
             policy = json.loads(policy)
-        except ValueError:
+        except (ValueError, RecursionError):
             raise InvalidArchive(f"the policy of the access key {name!r} is not JSON") from None
     return ForeignKey(
         owner=key.parent,
@@ -173,7 +183,7 @@ def _parse_expiration(name: str, when: str | list[int] | None) -> float:
         return 0.0
     try:
         if isinstance(when, str):  # RustFS may put a space before the offset
-            found = datetime.fromisoformat(re.sub(r"\s+(?=[+-][\d:]+$)", "", when.strip()))
+            found = datetime.fromisoformat(re.sub(r"(?<!\s)\s++(?=[+-][\d:]+$)", "", when.strip()))
         else:  # or a list: year, day of the year, hours, minutes, seconds, nanoseconds, offset
             year, days, hours, minutes, seconds, _ns, *offset = when
             found = datetime(year, 1, 1, tzinfo=UTC) + timedelta(
@@ -197,13 +207,14 @@ def write_archive(directory: Directory) -> Steps[bytes]:
     files[_HOLDFAST_MARKER] = {"version": "1"}
     policies = files[_POLICIES]
     for policy in directory.custom_policy_index.iter_after():
-        policies[policy.name] = _reformat_json(policy.document)
+        _require_exportable(policy)
+        policies[policy.name] = json.dumps(_export_document(policy.name, policy.document))
         yield
     for user in directory.user_index.iter_after():
         _export_attachments(policies, user, files[_OF_USERS])
         files[_USERS][user.name] = json.dumps(_export_user(user))
         for key in user.access_keys:
-            if key.id != user.name:
+            if not _is_password(user, key):
                 files[_KEYS][key.id] = json.dumps(_export_access_key(user, key))
         yield
     for group in directory.group_index.iter_after():
@@ -232,6 +243,7 @@ def _reformat_json(text: str) -> str:
 
 
 def _export_attachments(policies: dict[str, str], holder: Holder, mapping: dict[str, str]) -> None:
+    _require_exportable(holder)
     attached = dict.fromkeys(_MINIO_POLICY_NAMES.get(each, each) for each in holder.policies)
     names = [*attached, *(_export_inline_policy(policies, holder, each) for each in holder.inline)]
     if names:
@@ -247,21 +259,50 @@ _MINIO_POLICY_NAMES = {"admin": "consoleAdmin", "AdministratorAccess": "consoleA
 
 def _export_inline_policy(policies: dict[str, str], holder: Holder, inline: InlinePolicy) -> str:
     """Adds an inline policy under a name that no other policy has, and returns that name."""
-    name = f"{holder.name}-{inline.name}"
+    name = f"{holder.name}-{inline.name}".replace(",", "-")
     while name in policies or name in BUILT_IN_POLICIES:
         name += "-inline"
-    policies[name] = _reformat_json(inline.document)
+    policies[name] = json.dumps(_export_document(name, inline.document))
     return name
 
 
-def _export_user(user: User) -> dict[str, str]:
-    if user.boundary:
+def _require_exportable(entity: Holder | Policy) -> None:
+    """A Deny can select by path or tag, also in a bucket policy, which this export does not see."""
+    if isinstance(entity, User) and entity.boundary:
+        what = "a permissions boundary"
+    elif isinstance(entity, User) and entity.tags:
+        what = "tags"
+    elif entity.path != "/":
+        what = "a path"
+    elif not isinstance(entity, Policy) and any("," in name for name in entity.policies):
+        what = "a policy with a comma in its name"
+    else:
+        return
+    raise DirectoryError(
+        type(entity).__name__.lower(),
+        entity.name,
+        f"{entity.name!r} has {what}, which this archive format cannot store: use "
+        "`holdfast config export --with-keys`",
+    )
+
+
+def _export_document(name: str, text: str) -> Any:
+    document = json.loads(text)
+    if identifier := find_restricted_id(document):
         raise DirectoryError(
-            "user",
-            user.name,
-            f"{user.name!r} has a permissions boundary, which this archive format cannot store",
+            "policy", name, describe_restricted_id(f"the policy {name!r}", identifier)
         )
-    secret = next((key.secret for key in user.access_keys if key.id == user.name), "")
+    return document
+
+
+def _is_password(user: User, key: AccessKey) -> bool:
+    """A user's entry has only a secret, so a restricted key of that name is written as a service account."""
+    is_restricted = key.policy or key.expires_s or key.status is not KeyStatus.ACTIVE
+    return key.id == user.name and not is_restricted
+
+
+def _export_user(user: User) -> dict[str, str]:
+    secret = next((key.secret for key in user.access_keys if _is_password(user, key)), "")
     return {"secretKey": secret, "status": "enabled" if user.enabled else "disabled"}
 
 
@@ -273,7 +314,7 @@ def _export_access_key(user: User, key: AccessKey) -> dict[str, Any]:
         "secretKey": key.secret,
         "groups": None,
         "claims": {"accessKey": key.id, "parent": user.name, "sa-policy": own},
-        "sessionPolicy": json.loads(key.policy) if key.policy else None,
+        "sessionPolicy": _export_document(key.id, key.policy) if key.policy else None,
         "status": "on" if key.status is KeyStatus.ACTIVE else "off",
         "name": key.title,
         "description": key.description,

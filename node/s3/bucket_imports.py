@@ -17,6 +17,7 @@ from node.buckets.quota import get_quota, set_quota
 from node.errors import ClientError, CodedError, NoSuchBucket
 from node.http.asgi import Scope
 from node.identity.callers import Caller
+from node.identity.steps import iter_in_steps
 from node.model.archives import InvalidArchive, unpack_archive
 from node.model.bucket_import import ImportOptions
 from node.model.buckets import NO_SETTINGS, BucketInfo, Quota
@@ -34,6 +35,7 @@ SETTING_FILES = (
     (_VERSIONING, foreign.VERSIONING, "versions"),
     (_LOCK, foreign.OBJECT_LOCK, "object lock"),
     ("public-access-block.xml", foreign.PUBLIC_ACCESS_BLOCK, "public access block"),
+    ("request-payment.xml", foreign.PAYMENT, "Requester Pays"),  # it refuses anonymous requests
     ("policy.json", foreign.POLICY, "policy"),
     ("lifecycle.xml", foreign.LIFECYCLE, "lifecycle rules"),
     ("tagging.xml", foreign.TAGS, "tags"),
@@ -141,7 +143,7 @@ def _buckets_with_unknown_object_lock(buckets: Mapping[str, Mapping[str, str]]) 
 def _has_aws_policy(files: Mapping[str, str]) -> bool:
     try:
         marker = msgspec.json.decode(files.get(HOLDFAST_MARKER, "{}"), type=dict[str, object])
-    except msgspec.DecodeError as error:
+    except (msgspec.DecodeError, RecursionError) as error:
         raise InvalidArchive(f"{HOLDFAST_MARKER} in the archive is not valid: {error}") from None
     return marker.get(AWS_POLICY) is True
 
@@ -161,7 +163,7 @@ def parse_quota(files: Mapping[str, str]) -> Quota:
     """Returns the bucket's quota. Raises CodedError if it is malformed or unsupported."""
     try:
         quota = msgspec.json.decode(files.get(QUOTA_FILE, "{}"), type=_MinioQuota)
-    except msgspec.DecodeError as error:
+    except (msgspec.DecodeError, RecursionError) as error:
         raise CodedError("InvalidArchive", f"the file is not in MinIO's format: {error}") from None
     if quota.rate or quota.requests:
         raise CodedError(
@@ -213,7 +215,7 @@ class BucketImporter:
         buckets = read_bucket_settings(archive)
         all_locked = self._options.all_locked
         ambiguous = set() if all_locked else _buckets_with_unknown_object_lock(buckets)
-        for bucket, files in buckets.items():
+        async for bucket, files in iter_in_steps(buckets.items()):
             await self._ensure_bucket(bucket)
             kept = self._without_object_lock_files(bucket, files) if bucket in ambiguous else files
             await self._stage_setting_files(bucket, kept)

@@ -9,9 +9,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass
-from xml.etree.ElementTree import Element, ParseError
-
-from defusedxml.ElementTree import fromstring
+from xml.etree.ElementTree import Element
 
 from iam import master_keys
 from iam.errors import InvalidName, MalformedPolicy, NodesTooOld
@@ -20,6 +18,7 @@ from iam.model import Directory
 from node.errors import ClientError
 from node.model.encryption import master_key_name
 from node.s3.messages import xml_bodies, xml_schema
+from node.s3.messages.xml_parser import parse_untrusted_xml
 
 # Performs an S3 operation, such as PutBucketCors, with a document on the bucket being configured.
 Put = Callable[[str, bytes], Awaitable[object]]
@@ -160,8 +159,8 @@ def describe_unsupported(setting: SettingKind, reason: object) -> UnsupportedSet
 def parse_xml(data: bytes) -> Element:
     """Returns the root of an XML document, without namespaces and comments. Raises MalformedXML."""
     try:
-        root: Element = fromstring(data)
-    except (ParseError, ValueError):  # ValueError: entities, or an unknown encoding
+        root = parse_untrusted_xml(data)
+    except ValueError:
         raise xml_bodies.malformed_xml_error("the document is not well-formed XML") from None
     for element in root.iter():
         element.tag = xml_bodies.strip_namespace(element.tag)

@@ -319,6 +319,8 @@ ACTIONS = {
     "POST /admin/v1/master-keys/rotate": ("kms:RotateKeyOnDemand", "*"),
     "POST /admin/v1/identities/import": ("iam:ListUsers", "*"),
     "POST /admin/v1/identities/correct": ("iam:ListUsers", "*"),
+    "GET /admin/v1/identities/declarations": ("iam:ListUsers", "*"),
+    "POST /admin/v1/identities/apply": ("iam:ListUsers", "*"),
     "GET /users": ("iam:ListUsers", "*"),
     "GET /users/{name}": ("iam:GetUser", ANN),
     "GET /groups": ("iam:ListGroups", "*"),

@@ -23,6 +23,7 @@ from iam.tables import Table
 from node import limits
 from node.admin_api import models
 from node.admin_api.access_control import AccessControl
+from node.admin_api.routes.declarations import add_declaration_routes
 from node.admin_api.services import RouteServices, get_request_deadline
 from node.errors import CodedError
 from node.iam_api.local_client import AuthorizedDirectory
@@ -46,6 +47,7 @@ def add_identity_routes(router: APIRouter, services: RouteServices, access: Acce
     _add_access_key_routes(router, services, access)
     _add_policy_routes(router, access)
     _add_identity_import_routes(router, access)
+    add_declaration_routes(router, services, access)
 
 
 # ---- conversion to JSON models ----------------------------------------------------------------------

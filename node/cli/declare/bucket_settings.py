@@ -18,12 +18,14 @@ Table = dict[str, Any]
 
 _NAMESPACE = "http://s3.amazonaws.com/doc/2006-03-01/"
 _POLICY = "policy"
-# (name in the file, S3 subresource, XML root element). A setting comes after the settings that it depends on.
+# (name in the file, S3 subresource, XML root element). A setting comes after the settings that it depends on,
+# and the policy after those that limit what it grants.
 _SETTINGS = (
     ("versioning", "versioning", "VersioningConfiguration"),
     ("object_lock", "object-lock", "ObjectLockConfiguration"),
     ("ownership", "ownershipControls", "OwnershipControls"),
     ("public_access", "publicAccessBlock", "PublicAccessBlockConfiguration"),
+    ("request_payment", "requestPayment", "RequestPaymentConfiguration"),
     (_POLICY, "policy", ""),
     ("tags", "tagging", "Tagging"),
     ("encryption", "encryption", "ServerSideEncryptionConfiguration"),
@@ -32,7 +34,6 @@ _SETTINGS = (
     ("website", "website", "WebsiteConfiguration"),
     ("notifications", "notification", "NotificationConfiguration"),
     ("logging", "logging", "BucketLoggingStatus"),
-    ("request_payment", "requestPayment", "RequestPaymentConfiguration"),
     ("replication", "replication", "ReplicationConfiguration"),
 )
 SETTINGS = tuple(name for name, *_ in _SETTINGS)
@@ -70,10 +71,11 @@ class BucketClient:
             if not token:
                 return found
 
-    def has_bucket(self, bucket: str) -> bool:
-        """Returns whether the bucket exists and the caller may list it."""
+    def has_bucket(self, bucket: str, *, account: str = "") -> bool:
+        """Returns whether the bucket exists, in `account` if that is given, and the caller may list it."""
+        headers = {"x-amz-expected-bucket-owner": account} if account else None
         try:
-            self.request("HEAD", bucket_path(bucket))
+            self.request("HEAD", bucket_path(bucket), headers=headers)
         except RequestFailed as error:
             if 400 <= error.status < 500:
                 return False

@@ -1,4 +1,4 @@
-"""Parses and validates the TOML file that declares a cluster's policies, users, access keys and buckets.
+"""Parses and validates the TOML file that declares a cluster's policies, groups, users, access keys and buckets.
 
 Anything that the file omits is left unchanged. Nothing is deleted, except settings that the file declares empty.
 """
@@ -18,10 +18,19 @@ from node.cli.declare.bucket_settings import SETTINGS
 from node.config import text_files
 from node.config.sizes import parse_binary_size
 from node.errors import ConfigError
+from node.identity.declarations import (
+    Declarations,
+    DeclaredGroup,
+    DeclaredKey,
+    DeclaredPolicy,
+    DeclaredUser,
+)
 
 Table = dict[str, Any]
 T = TypeVar("T")
+_SECTIONS = ("policies", "groups", "users", "buckets")
 _TOML_TYPES = {
+    "datetime": "a date and time",
     "int": "a whole number",
     "float": "a fraction",
     "str": "a string",
@@ -29,23 +38,6 @@ _TOML_TYPES = {
     "array": "an array",
     "object": "a table",
 }
-
-
-class DeclaredKey(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
-    """An access key. A new key needs `secret` or `secret_file`."""
-
-    id: str
-    secret: str = ""
-    secret_file: str = ""
-    enabled: bool = True
-
-
-class DeclaredUser(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
-    """A user. `policies` is the complete list of attached policies; None leaves them unchanged."""
-
-    enabled: bool = True
-    policies: list[str] | None = None
-    keys: list[DeclaredKey] = []
 
 
 class DeclaredQuota(msgspec.Struct, omit_defaults=True):
@@ -67,8 +59,10 @@ class DeclaredBucket(msgspec.Struct):
 
 
 class DesiredState(msgspec.Struct):
-    policies: dict[str, Table]
-    users: dict[str, DeclaredUser]
+    """`account` is the account that the file was exported from, if its policies name it."""
+
+    account: str
+    identities: Declarations
     buckets: dict[str, DeclaredBucket]
 
 
@@ -88,17 +82,28 @@ def read_config_file(path: Path) -> DesiredState:
 
 def parse_desired_state(tables: Table) -> DesiredState:
     """Validates the parsed TOML. Raises ValueError with the name of the invalid table."""
-    _reject_unknown_keys("the file", tables, DesiredState.__struct_fields__)
-    given = {
-        name: _require_table_of_tables(name, tables.get(name, {}))
-        for name in DesiredState.__struct_fields__
-    }
+    _reject_unknown_keys("the file", tables, (*_SECTIONS, "policy_paths", "account"))
+    given = {name: _require_table_of_tables(name, tables.get(name, {})) for name in _SECTIONS}
+    paths = _convert_table_to_struct("policy_paths", tables.get("policy_paths", {}), dict[str, str])
+    if unknown := paths.keys() - given["policies"].keys():
+        raise ValueError(f"policy_paths names {min(unknown)!r}, which is not a policy in the file")
+
+    def convert(section: str, kind: type[T]) -> dict[str, T]:
+        return {
+            name: _convert_table_to_struct(f"{section}.{name}", each, kind)
+            for name, each in given[section].items()
+        }
+
     return DesiredState(
-        policies=given["policies"],
-        users={
-            name: _convert_table_to_struct(f"users.{name}", each, DeclaredUser)
-            for name, each in given["users"].items()
-        },
+        account=_convert_table_to_struct("account", tables.get("account", ""), str),
+        identities=Declarations(
+            policies={
+                name: DeclaredPolicy(each, paths.get(name))
+                for name, each in given["policies"].items()
+            },
+            groups=convert("groups", DeclaredGroup),
+            users=convert("users", DeclaredUser),
+        ),
         buckets={
             name: _parse_bucket(f"buckets.{name}", each) for name, each in given["buckets"].items()
         },

@@ -1,0 +1,156 @@
+"""Implements `holdfast config apply`.
+
+Steps are generated only for differences, so applying a file is idempotent and an interrupted run can be repeated.
+Their order ensures that, wherever a run stops, every right existed before it or is in the file.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from iam.document import DIALECT
+from iam.foreign_policies import as_list
+from node.cli.admin_requests import AdminApi, quote_path_segment
+from node.cli.archive_import import DryRun
+from node.cli.client import RequestFailed
+from node.cli.declare.bucket_settings import BucketClient, Table, produce_same_xml
+from node.cli.declare.config_file import DeclaredQuota, DesiredState, read_config_file
+from node.cli.declare.identities import PlannedChange, fetch_identities, plan_identity_changes
+from node.cli.terminal_output import print_line
+from node.errors import ConfigError
+from node.identity.declarations import KINDS
+from node.identity.portable_policies import drop_deleted_principals
+
+_POLICY_LIMITS = {"ownership", "public_access", "request_payment"}  # limit what a policy grants
+
+
+def apply_config(
+    api: AdminApi,
+    file: Annotated[Path, typer.Argument(help='TOML file, or "-" for standard input.')],
+    dry_run: DryRun = False,
+) -> None:
+    """Create or update the users, groups, keys, policies and buckets in a file. Everything else is left unchanged."""
+    changes = plan_changes(api, read_config_file(file), file)
+    done, total = 0, sum(len(change.descriptions) for change in changes)
+    for change in changes:
+        if not dry_run:
+            try:
+                change.apply()
+            except RequestFailed as error:
+                first, *others = change.descriptions
+                what = f"{first}, and {len(others)} more" if others else first
+                left = (
+                    f"{done} of {total} steps were applied; fix the error and apply the file again"
+                )
+                raise RequestFailed(f"{what}: {error} ({left})", error.status) from error
+        for description in change.descriptions:
+            print_line(description)
+        done += len(change.descriptions)
+    if not changes:
+        print_line("No changes are needed.")
+    elif dry_run:
+        print_line(f"Dry run: nothing was changed. These {total} steps would be applied.")
+
+
+def plan_changes(api: AdminApi, wanted: DesiredState, file: Path) -> list[PlannedChange]:
+    """Returns the requests in a safe order. New keys come last, when everything that restricts them is in place."""
+    kinds = [kind for kind in KINDS if getattr(wanted.identities, kind)]
+    current = fetch_identities(api, kinds or (["policies"] if wanted.account else []))
+    if wanted.account not in ("", current.account):
+        raise ConfigError(
+            f"{file}: its policies name the account {wanted.account}, so they would not restrict "
+            f"the users of this one: replace that number with {current.account} in the whole file"
+        )
+    identities = plan_identity_changes(api, wanted.identities, current.declarations, file)
+    client = BucketClient(api.load_config())
+    names = set(client.list_buckets())
+    has_quotas = any(bucket.limits != DeclaredQuota() for bucket in wanted.buckets.values())
+    quotas = {each["name"]: each for each in api.fetch_all_pages("buckets")} if has_quotas else {}
+    restrictions, settings = list[PlannedChange](), list[PlannedChange]()
+    for name, bucket in wanted.buckets.items():
+        new = bucket.settings
+        old = {each: client.get_setting(name, each) if name in names else {} for each in new}
+        changed = {each for each in new if not produce_same_xml(old[each], new[each])}
+        is_staged = identities.updates or (old.get("policy") and changed & _POLICY_LIMITS)
+        if name not in names:
+            create = PlannedChange((f"create bucket {name}",), partial(client.create_bucket, name))
+            restrictions.append(create)
+        if is_staged:
+            both = _intersect_access(name, old, {each: new[each] for each in changed})
+            restrictions += _plan_settings(client, name, old, both, "restrict")
+            old |= both
+        settings += _plan_settings(client, name, old, new, "set")
+        settings += _plan_quota(api, name, bucket.limits, quotas.get(name, {}))
+    return [
+        *identities.creations,
+        *restrictions,
+        *identities.updates,
+        *settings,
+        *identities.new_keys,
+    ]
+
+
+def _intersect_access(
+    bucket: str, old: dict[str, Table], new: dict[str, Table]
+) -> dict[str, Table]:
+    """Returns settings that allow only what the old and the new ones both allow.
+
+    A bucket has them while something else that decides access changes, because the two cannot change at once.
+    """
+    both = {}
+    if "policy" in new:
+        try:
+            both["policy"] = _intersect_policies(
+                drop_deleted_principals(old["policy"]), new["policy"]
+            )
+        except ValueError as error:
+            raise ConfigError(f"the current policy of {bucket}: {error}") from None
+    if "public_access" in new:
+        blocked = {k: True for k, v in new["public_access"].items() if produce_same_xml(v, True)}
+        both["public_access"] = old["public_access"] | blocked
+    return both
+
+
+def _intersect_policies(old: Table, new: Table) -> Table:
+    before, after = (as_list(each.get("Statement", [])) for each in (old, new))
+    denials = [each for each in before if not _is_allow(each)]
+    if old and new and any(old.get(each) != new.get(each) for each in (DIALECT, "Version")):
+        if denials:
+            raise ValueError("it has another version or dialect: first apply the new policy alone")
+        before = []
+    kept = [each for each in after if each in before or not _is_allow(each)]
+    # Statement ids must be unique.
+    kept += [{k: v for k, v in each.items() if k != "Sid"} for each in denials if each not in after]
+    return (new or old) | {"Statement": kept} if kept else {}
+
+
+def _is_allow(statement: object) -> bool:
+    return isinstance(statement, dict) and statement.get("Effect") == "Allow"
+
+
+def _plan_settings(
+    client: BucketClient, bucket: str, old: dict[str, Table], new: dict[str, Table], verb: str
+) -> Iterator[PlannedChange]:
+    for setting, table in new.items():
+        if not produce_same_xml(table, old[setting]):
+            yield PlannedChange(
+                (f"{verb if table else 'remove'} {setting} of bucket {bucket}",),
+                partial(client.put_setting, bucket, setting, table),
+            )
+
+
+def _plan_quota(
+    api: AdminApi, bucket: str, wanted: DeclaredQuota, row: Table
+) -> Iterator[PlannedChange]:
+    before = (row.get("quota_bytes") or 0, row.get("quota_objects") or 0)
+    size, objects = wanted.size_bytes, wanted.max_objects
+    after = (before[0] if size is None else size, before[1] if objects is None else objects)
+    if after != before:
+        path = f"/buckets/{quote_path_segment(bucket)}/quota"
+        put = partial(api.request, "PUT", path, {"size_bytes": after[0], "objects": after[1]})
+        yield PlannedChange((f"set quota of bucket {bucket}",), put)

@@ -1,0 +1,230 @@
+"""`holdfast config export` and `apply` between real nodes give nobody a new right, even if they stop halfway."""
+
+from __future__ import annotations
+
+import json
+import tomllib
+from dataclasses import replace
+from datetime import UTC, datetime
+
+import pytest
+import tomli_w
+from botocore.exceptions import ClientError
+
+from iam.document import DIALECT, MINIO
+from node.cli import client
+from node.cli.admin_requests import AdminApi
+from node.cli.declare.apply import plan_changes
+from node.cli.declare.config_file import parse_desired_state
+from node.limits import ADMIN_PAGE
+from node.s3.bucket_imports import read_bucket_settings
+from tests.cluster.dev_cluster import run_cli
+from tests.servers.holdfast import PASSWORD, USER, Holdfast
+
+SECRET, ARN = "a-long-secret", "arn:aws:iam::000000000000:user/"
+
+
+@pytest.fixture(scope="module")
+def source(servers):
+    return Holdfast(servers)
+
+
+@pytest.fixture(scope="module")
+def target(servers):
+    return Holdfast(servers)
+
+
+def statement(effect, bucket="*", **more):
+    return {
+        "Effect": effect,
+        "Action": ["s3:DeleteObject"],
+        "Resource": [f"arn:aws:s3:::{bucket}/*"],
+        **more,
+    }
+
+
+def policy(*statements):
+    return {"Version": "2012-10-17", "Statement": list(statements)}
+
+
+def writer(name, key=None, **more):
+    return {
+        name: {
+            "policies": ["readwrite"],
+            "keys": [{"id": name, "secret": SECRET, **(key or {})}],
+            **more,
+        }
+    }
+
+
+def apply(node, tables, code=0):
+    (node.servers.dir / "file.toml").write_text(tomli_w.dumps(tables))
+    return node.command("config", "apply", "file.toml", code=code)
+
+
+def who_can_delete(node, bucket, names):
+    found = set()
+    for name in names:
+        try:
+            node.client(keys=(name, SECRET)).delete_object(Bucket=bucket, Key="key")
+            found.add(name)
+        except ClientError as error:
+            assert error.response["ResponseMetadata"]["HTTPStatusCode"] < 500
+    return found
+
+
+@pytest.fixture
+def apply_stepwise(target, monkeypatch, tmp_path):
+    """Yields after each request."""
+    monkeypatch.setenv("HOLDFAST_ROOT_USER", USER)
+    monkeypatch.setenv("HOLDFAST_ROOT_PASSWORD", PASSWORD)
+    target.command("status")  # waits for the console
+
+    def run(tables):
+        for change in plan_changes(
+            AdminApi(target.url, None), parse_desired_state(tables), tmp_path
+        ):
+            change.apply()
+            yield change.descriptions
+
+    return run
+
+
+def test_a_restore_keeps_every_restriction_at_every_step(source, target, apply_stepwise):
+    deny = policy(statement("Deny"))
+    read = policy(statement("Allow", Action=["s3:GetObject"]))
+    users = {
+        **writer("free"),
+        **writer("expired", {"expires": datetime(2001, 1, 1, tzinfo=UTC)}),
+        **writer("epoch", {"expires": datetime(1970, 1, 1, tzinfo=UTC)}),
+        **writer("reader", {"policy": read}),
+        **writer("inactive", {"enabled": False}),
+        **writer("disabled", enabled=False),
+        **writer("inline", inline_policies={"keep": deny}),
+        **writer("member", groups=["staff"]),
+        **writer("bounded", boundary="read"),
+        **writer("tagged", tags={"kind": "guest"}),
+        **writer("placed", path="/guests/"),
+        **writer("named"),
+        "namesake": {},
+    }
+    statements = (
+        statement("Deny", "data", Principal={"AWS": ARN + "named"}),
+        statement(
+            "Deny",
+            "data",
+            Principal="*",
+            Condition={"StringEquals": {"aws:PrincipalTag/kind": "guest"}},
+        ),
+        statement(
+            "Deny",
+            "data",
+            Principal="*",
+            Condition={"ArnLike": {"aws:PrincipalArn": ARN + "guests/*"}},
+        ),
+        statement("Allow", "data", Principal={"AWS": ARN + "namesake"}),
+    )
+    apply(
+        source,
+        {
+            "policies": {"read": {DIALECT: MINIO, **read}},
+            "policy_paths": {"read": "/limits/"},
+            "groups": {"staff": {"inline_policies": {"keep": deny}}},
+            "users": users,
+            "buckets": {
+                "data": {"policy": policy(*statements), "public_access": {"IgnorePublicAcls": True}}
+            },
+        },
+    )
+    source.iam.delete_user(UserName="namesake")
+    apply(source, {"users": writer("namesake", policies=[])})
+    assert who_can_delete(source, "data", users) == {"free"}
+
+    backup = tomllib.loads(source.command("config", "export", "--with-keys"))
+    assert backup["policies"]["read"][DIALECT] == MINIO
+    for step in apply_stepwise(backup):
+        assert who_can_delete(target, "data", users) <= {"free"}, step
+    assert who_can_delete(target, "data", users) == {"free"}
+    assert not list(apply_stepwise(backup))
+    assert "replace that number" in apply(target, backup | {"account": "1" * 12}, code=2)
+
+
+def test_a_restriction_that_moves_is_never_absent(target, apply_stepwise):
+    def state(denied_by_bucket, denied_inline):
+        statements = (
+            statement("Deny", "moving", Sid="a", Principal={"AWS": ARN + denied_by_bucket}),
+            statement("Allow", "moving", Sid="b", Principal={"AWS": ARN + denied_inline}),
+        )
+        users = writer(denied_by_bucket, inline_policies={})
+        users |= writer(denied_inline, inline_policies={"keep": policy(statement("Deny"))})
+        return {"users": users, "buckets": {"moving": {"policy": policy(*statements)}}}
+
+    for tables in (state("ann", "bob"), state("bob", "ann")):
+        for step in apply_stepwise(tables):
+            assert not who_can_delete(target, "moving", ["ann", "bob"]), step
+        stored = json.loads(target.s3.get_bucket_policy(Bucket="moving")["Policy"])
+        assert stored == tables["buckets"]["moving"]["policy"]
+
+
+def test_a_restriction_that_cannot_be_restored_stops_the_export(target):
+    identifier = target.iam.create_user(UserName="by-id")["User"]["UserId"]
+    denial = statement("Deny", Condition={"StringEquals": {"aws:userid": identifier}})
+    apply(target, {"users": {"by-id": {"inline_policies": {"keep": policy(denial)}}}})
+    assert identifier in target.command("config", "export", code=1)
+    denial["Condition"] = {"StringEquals": {"aws:username": "by-id"}}
+    apply(target, {"users": {"by-id": {"inline_policies": {"keep": policy(denial)}}}})
+    assert "by-id" in tomllib.loads(target.command("config", "export"))["users"]
+
+
+def test_an_older_node_gets_no_change(apply_stepwise, monkeypatch):
+    monkeypatch.setattr(client, "_send_request", lambda *_: (404, b"{}"))
+    with pytest.raises(client.RequestFailed, match="upgrade"):
+        next(apply_stepwise({"users": writer("late")}))
+
+
+def export_bucket_archive(node):
+    settings = {"HOLDFAST_ROOT_USER": USER, "HOLDFAST_ROOT_PASSWORD": PASSWORD}
+    config = replace(client.load_client_config(settings, endpoint=node.url), region="")
+    status, archive = client.send_signed_request(
+        config, node.url, "GET", "/minio/admin/v3/export-bucket-metadata"
+    )
+    assert status == 200
+    return archive
+
+
+def test_a_bucket_archive_keeps_requester_pays(servers, target):
+    apply(target, {"buckets": {"paid": {"request_payment": {"Payer": "Requester"}}}})
+    (servers.dir / "buckets.zip").write_bytes(export_bucket_archive(target))
+    target.s3.delete_bucket(Bucket="paid")
+    target.command("bucket", "import", "buckets.zip")
+    assert target.s3.get_bucket_request_payment(Bucket="paid")["Payer"] == "Requester"
+
+
+def test_each_account_exports_only_its_own_buckets(source, tmp_path):
+    def run(keys, *words):
+        settings = dict(zip(("HOLDFAST_ROOT_USER", "HOLDFAST_ROOT_PASSWORD"), keys, strict=True))
+        done = run_cli(settings | {"HOLDFAST_ENDPOINT": source.url}, "config", *words)
+        assert done.returncode == 0, done.stderr
+        return done
+
+    account = json.loads(source.command("account", "add", "east", "--json"))
+    keys, file = (account["access_key"], account["secret_key"]), tmp_path / "east.toml"
+    file.write_text(tomli_w.dumps({"users": writer("eastern"), "buckets": {"theirs": {}}}))
+    run(keys, "apply", str(file))
+    source.s3.create_bucket(Bucket="ours")
+    own = tomllib.loads(run(keys, "export").stdout)
+    assert ([*own["users"]], [*own["buckets"]]) == (["eastern"], ["theirs"])
+    roots = run((USER, PASSWORD), "export")
+    assert "theirs" in roots.stderr
+    for buckets in (
+        tomllib.loads(roots.stdout)["buckets"],
+        read_bucket_settings(export_bucket_archive(source)),
+    ):
+        assert buckets.keys() & {"ours", "theirs"} == {"ours"}
+
+
+def test_more_users_than_fit_into_one_request_or_page(target):
+    names = [f"many-{number}" for number in range(ADMIN_PAGE + 1)]
+    apply(target, {"users": {name: writer(name)[name] for name in names}})
+    users = tomllib.loads(target.command("config", "export"))["users"]
+    assert all(users[name]["keys"] == [{"id": name}] for name in names)
