@@ -11,6 +11,7 @@ from typing import Protocol
 
 from iam.entities import AccountRecord
 from iam.model import Account, Directory, MasterKey
+from iam.session import Session
 from iam.sigv4 import RequestParts
 from iam.tables import Table
 from node.admin_api.models import (
@@ -68,9 +69,12 @@ class AccountsAndMasterKeys(Protocol):
     def master_keys(self) -> tuple[MasterKey, ...]: ...
 
 
-class TemporaryCredentialValidator(Protocol):
-    """Validates a temporary (STS) access key with its session token, and returns its credential."""
+class TemporaryCredentials(Protocol):
+    """Issues and validates temporary (STS) access keys with their session tokens."""
 
+    async def issue_for_caller(
+        self, caller: Caller, duration_s: int, *, deadline: float
+    ) -> tuple[Session, str]: ...
     async def verify_token(self, access_key: str, token: str, *, deadline: float) -> Credential: ...
 
 
@@ -82,7 +86,7 @@ class IdentityAccess(Protocol):
     @property
     def directory_writer(self) -> AccountAndKeyAdmin: ...
     @property
-    def token_service(self) -> TemporaryCredentialValidator: ...
+    def token_service(self) -> TemporaryCredentials: ...
     @property
     def directory_error_message(self) -> str: ...
     @property

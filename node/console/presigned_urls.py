@@ -1,6 +1,7 @@
 """Creates presigned S3 URLs for direct browser uploads and for sharing objects.
 
 A URL is signed with the session's credentials. It has their permissions and stops working when they do.
+Root's download URLs use a temporary key instead, because a signature lets its holder test guesses of the secret.
 """
 
 from __future__ import annotations
@@ -78,18 +79,26 @@ def add_presign_route(router: APIRouter, services: RouteServices, access: Access
             query.append(("response-content-type", "application/pdf"))
         if origin := request.headers.get("origin"):
             query.append((_ORIGIN, origin))
+        caller = requester.caller
+        access_key, secret, token = caller.access_key, requester.secret, requester.session_token
+        if wanted.method == "GET" and caller.is_root and not token:
+            # The key outlives the URL, so that a late visitor is told that the URL has expired.
+            session, token = await services.identity.token_service.issue_for_caller(
+                caller, wanted.expires_s + MAX_EXPIRY_S, deadline=get_request_deadline(request)
+            )
+            access_key, secret = session.access_key_id, session.secret
         now_s = services.clock.now()
         path = presign(
             wanted.method,
             s3.netloc,
             f"/{bucket}/{quote(wanted.key, safe='/~')}",
             query,
-            requester.caller.access_key,
-            requester.secret,
+            access_key,
+            secret,
             services.settings.region,
             now_s,
             wanted.expires_s,
-            session_token=requester.session_token,
+            session_token=token,
         )
         return PresignedUrl(
             url=f"{s3.scheme}://{s3.netloc}{path}", expires_s=now_s + wanted.expires_s

@@ -110,6 +110,16 @@ async def test_presigned_url_allows_only_the_console_origin(console: Console) ->
         assert answer.status_code == 403 and "access-control-allow-origin" not in answer.headers
 
 
+async def test_shared_link_is_not_signed_with_the_root_password(console: Console) -> None:
+    client = await console.logged_in()
+    await put(client, "a", b"x")
+    url = httpx.URL(await link(client, key="a"))
+    assert url.params["X-Amz-Credential"].startswith("HT") and url.params["X-Amz-Security-Token"]
+    async with s3_of(console) as s3:
+        assert (await s3.get(url)).status_code == 200
+        assert (await s3.delete(url)).status_code == 403
+
+
 async def test_sharing_an_object_requires_read_permission(console: Console) -> None:
     client = await console.logged_in()
     await put(client, "a", b"x")
