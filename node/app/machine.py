@@ -20,7 +20,7 @@ from node.runtime.interfaces import (
     Clock,
     CpuExecutor,
     HeartbeatSender,
-    PeerStream,
+    InboundPeerStream,
     PeerTransport,
     Rng,
 )
@@ -74,7 +74,7 @@ class AsgiServer(Protocol):
 
 
 # `Accept` is called with the kind of each incoming stream. `HeartbeatHandler` responds to a heartbeat.
-Accept = Callable[[str, PeerStream], Awaitable[None]]
+Accept = Callable[[str, InboundPeerStream], Awaitable[None]]
 HeartbeatHandler = Callable[[bytes], bytes]
 App = Callable[[Scope, Receive, Send], Awaitable[None]]  # an ASGI application
 

@@ -326,6 +326,7 @@ class Membership:
             versions=self._versions,
             rtt_ms=int(1000 * rtt_s),
             data_ports=self.data_ports,
+            proves_first=True,
         )
         body = beat.SerializeToString()
         sealed = pb.Sealed(body=body, macs=self._me.keys.sign_heartbeat(body))
@@ -411,6 +412,8 @@ class Membership:
         elif beat.sequence <= peer.sequence:
             return  # out of order, or replayed
         peer.sequence = beat.sequence
+        if not beat.proves_first:
+            self._roster.record_legacy_heartbeat(beat.node, beat.incarnation, now)
         peer.last_seen_at = now
         peer.versions = dict(beat.versions)
         self._links.set_data_ports(peer.name, beat.data_ports)

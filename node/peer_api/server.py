@@ -38,7 +38,7 @@ from node.rpc.errors import (
 from node.rpc.link import NodeCredentials
 from node.rpc.methods import RpcMethod
 from node.rpc.wire.holdfast import peer_pb2 as pb
-from node.runtime.interfaces import Clock, PeerStream, Rng
+from node.runtime.interfaces import Clock, InboundPeerStream, Rng
 from node.runtime.scheduling import call_after_pending_io, resolve_if_pending
 
 T = TypeVar("T")
@@ -48,6 +48,9 @@ STANDSTILL_S = 1.0
 OVERTIME_S = 1.0
 # 10 % less than the caller's timeout, so that a handler's own error arrives first.
 _DEADLINE_S_PER_MS = 0.0009
+# A legacy peer's Hello may overtake its heartbeat. It waits 2 s for the response.
+LEGACY_HEARTBEAT_WAIT_S = 1.5
+_LEGACY_POLL_S = 0.05
 
 
 class CallContext(msgspec.Struct, frozen=True, kw_only=True):
@@ -96,7 +99,7 @@ class PeerServer:
         self._download = download
         self._sessions: dict[bytes, _InboundSession] = {}
 
-    async def accept(self, kind: str, stream: PeerStream) -> None:
+    async def accept(self, kind: str, stream: InboundPeerStream) -> None:
         """Serves one stream until it ends. Raises TargetFailed or PeerRefused to end it with a message."""
         try:
             if kind == "frames":
@@ -125,7 +128,7 @@ class PeerServer:
                 session.close()
 
     # ---- links --------------------------------------------------------------------------------------
-    async def _serve_rpc_connection(self, stream: PeerStream) -> None:
+    async def _serve_rpc_connection(self, stream: InboundPeerStream) -> None:
         try:
             async with asyncio.timeout(limits.SLOWEST_PEER_S):
                 session = await self._authenticate_caller(stream)
@@ -138,7 +141,7 @@ class PeerServer:
             self._sessions.pop(session.name, None)
             session.mark_closed()
 
-    async def _authenticate_caller(self, stream: PeerStream) -> _InboundSession:
+    async def _authenticate_caller(self, stream: InboundPeerStream) -> _InboundSession:
         hello = pb.Hello.FromString(await _receive_handshake_message(stream))
         challenge = pb.Challenge(
             node=self.me.node,
@@ -152,7 +155,9 @@ class PeerServer:
             challenge.error, challenge.detail = encode_error(error)
             await stream.send(challenge.SerializeToString())
             raise self.record_rejected_caller(error) from None
-        challenge.proofs.extend(auth.build_callee_proofs(self.me.keys, hello, challenge))
+        # Without proofs, a caller of any version reports that the secrets differ.
+        if await self._may_receive_proofs(hello):
+            challenge.proofs.extend(auth.build_callee_proofs(self.me.keys, hello, challenge))
         await stream.send(challenge.SerializeToString())
         proof = pb.Proof.FromString(await _receive_handshake_message(stream))
         try:
@@ -164,9 +169,21 @@ class PeerServer:
             verdict = pb.Verdict(accepted=False, error=name, detail=detail)
             await stream.send(verdict.SerializeToString())
             raise self.record_rejected_caller(error) from None
+        stream.mark_authenticated()
         self.close_stale_sessions(hello.node)
         await stream.send(pb.Verdict(accepted=True).SerializeToString())
         return _InboundSession(self, stream, hello.node, hello.incarnation, challenge.session, key)
+
+    async def _may_receive_proofs(self, hello: pb.Hello) -> bool:
+        if hello.proofs:
+            return auth.verify_hello(self.me.keys, hello)
+        now = self.clock.monotonic
+        deadline = now() + LEGACY_HEARTBEAT_WAIT_S
+        while not self.roster.is_running_legacy_peer(hello.node, hello.incarnation, now()):
+            if now() >= deadline:
+                return False
+            await self.clock.sleep(_LEGACY_POLL_S)
+        return True
 
     def _validate_hello_message(self, hello: pb.Hello) -> None:
         if hello.protocol != auth.PROTOCOL:
@@ -198,13 +215,16 @@ class PeerServer:
 
     # ---- byte streams -----------------------------------------------------------------------------------
     async def _read_stream_header(
-        self, stream: PeerStream
+        self, stream: InboundPeerStream
     ) -> tuple[_InboundSession, CallContext, bytes]:
         try:
             async with asyncio.timeout(limits.SLOWEST_PEER_S):
                 opening = pb.Opening.FromString(await _receive_handshake_message(stream))
         except TimeoutError:
             raise TargetFailed("timed out waiting for the stream header") from None
+        except DecodeError:
+            refusal = PeerRefused(BAD_MESSAGE, "malformed stream header")
+            raise self.record_rejected_caller(refusal) from None
         session = self._sessions.get(opening.session)
         try:
             if session is None:
@@ -213,6 +233,7 @@ class PeerServer:
             session.openings.verify(opening)
         except PeerRefused as error:
             raise self.record_rejected_caller(error) from None
+        stream.mark_authenticated()
         context = CallContext(
             peer=session.peer,
             incarnation=session.incarnation,
@@ -222,7 +243,7 @@ class PeerServer:
         self.set_request_id(opening.request_id)
         return session, context, opening.header
 
-    async def _serve_upload(self, stream: PeerStream) -> None:
+    async def _serve_upload(self, stream: InboundPeerStream) -> None:
         ending = pb.Ending()
         try:
             session, context, header = await self._read_stream_header(stream)
@@ -237,7 +258,7 @@ class PeerServer:
             ending.error, ending.detail = encode_error(error)
         await stream.send(ending.SerializeToString())
 
-    async def _serve_download(self, stream: PeerStream) -> None:
+    async def _serve_download(self, stream: InboundPeerStream) -> None:
         try:
             session, context, header = await self._read_stream_header(stream)
             source = self._download(context, header)
@@ -268,7 +289,7 @@ class _InboundTransfer:
 
     __slots__ = ("_clock", "_moved_at", "_session", "_stream")
 
-    def __init__(self, session: _InboundSession, stream: PeerStream) -> None:
+    def __init__(self, session: _InboundSession, stream: InboundPeerStream) -> None:
         self._session = session
         self._stream = stream
         self._clock = session.inbound.clock
@@ -313,7 +334,7 @@ class _InboundSession:
     def __init__(
         self,
         inbound: PeerServer,
-        stream: PeerStream,
+        stream: InboundPeerStream,
         peer: str,
         incarnation: int,
         name: bytes,
@@ -470,7 +491,7 @@ async def _as_coroutine(response: Awaitable[bytes]) -> bytes:
     return await response
 
 
-async def _receive_handshake_message(stream: PeerStream) -> bytes:
+async def _receive_handshake_message(stream: InboundPeerStream) -> bytes:
     message = await stream.receive()
     if message is None:
         raise TargetFailed("the caller closed the connection during the handshake")

@@ -1,9 +1,12 @@
 """Mutual authentication of peers by challenge and response, and MACs for the messages of a session.
 
-Both ends derive keys from the cluster secret. The caller sends its name, target, lane and a nonce (Hello). The
-callee returns its name, incarnation, nonce, a session id, and a proof for each secret that it has (Challenge). The
-caller verifies one, sends its own (Proof), and both derive the session key from the transcript. Replay is
-impossible because the transcript has both nonces and every batch has an authenticated counter per direction.
+Both ends derive keys from the cluster secret. The caller sends its name, target, lane, a nonce and a proof for each
+secret that it has (Hello). The callee returns its name, incarnation, nonce, a session id and its own proofs
+(Challenge). The caller verifies one and answers it (Proof), and both derive the session key from the transcript.
+Replay is impossible because the transcript has both nonces and every batch has an authenticated counter per direction.
+
+A proof lets its holder test guesses of the secret offline, so the callee gives none to a caller that has not shown
+one. The exception is a running legacy peer (before 0.3.0), whose Hello has no proofs (docs/decisions/0036).
 
 The MAC covers the counter, the length and the first SEALED_BYTES of a batch: all of a control message, and the
 start of a large one, whose shards have their own checksums. Use TLS against an attacker who can modify packets.
@@ -29,6 +32,7 @@ MAC_BYTES = 16
 HEAD_BYTES = COUNTER_BYTES + MAC_BYTES
 OPENINGS_KEPT = 4096
 MAX_SECRETS = 2  # the current one and, during a rotation, the previous one
+LEGACY_PEER_S = 15.0  # a legacy peer counts as running for this long after a heartbeat
 
 TO_CALLEE = b"to callee"
 TO_CALLER = b"to caller"
@@ -51,11 +55,11 @@ class ClusterKeys:
         return [hmac.digest(key, body, "sha256") for key in self._beats]
 
     def verify_heartbeat(self, body: bytes, macs: Sequence[bytes]) -> bool:
-        return any(
-            hmac.compare_digest(expected, mac)
-            for expected in self.sign_heartbeat(body)
-            for mac in macs[:MAX_SECRETS]
-        )
+        return _any_match(self.sign_heartbeat(body), macs)
+
+
+def _any_match(expected: Sequence[bytes], offered: Sequence[bytes]) -> bool:
+    return any(hmac.compare_digest(own, mac) for own in expected for mac in offered[:MAX_SECRETS])
 
 
 def _derive_key(secret: bytes, purpose: bytes) -> bytes:
@@ -79,6 +83,16 @@ def _hash_handshake(hello: pb.Hello, challenge: pb.Challenge) -> bytes:
         digest.update(len(part).to_bytes(4, "big"))
         digest.update(part)
     return digest.digest()
+
+
+def build_hello_proofs(keys: ClusterKeys, hello: pb.Hello) -> list[bytes]:
+    """Returns one proof per secret, for Hello.proofs. They can be replayed, so they open no session."""
+    transcript = _hash_handshake(hello, pb.Challenge())
+    return [hmac.digest(key, b"hello" + transcript, "sha256") for key in keys.links]
+
+
+def verify_hello(keys: ClusterKeys, hello: pb.Hello) -> bool:
+    return _any_match(build_hello_proofs(keys, hello), hello.proofs)
 
 
 def build_callee_proofs(keys: ClusterKeys, hello: pb.Hello, challenge: pb.Challenge) -> list[bytes]:
@@ -195,10 +209,21 @@ class StreamHeaderAuthenticator:
 class IncarnationTable:
     """Records each node's latest incarnation (start number), to reject messages from its earlier processes."""
 
-    __slots__ = ("_highest",)
+    __slots__ = ("_highest", "_legacy")
 
     def __init__(self) -> None:
         self._highest: dict[str, int] = {}
+        self._legacy: dict[str, tuple[int, float]] = {}  # incarnation and time of a heartbeat
+
+    def record_legacy_heartbeat(self, node: str, incarnation: int, now: float) -> None:
+        """Records a new, authenticated heartbeat of a peer whose Hello has no proofs."""
+        self._legacy[node] = incarnation, now
+
+    def is_running_legacy_peer(self, node: str, incarnation: int, now: float) -> bool:
+        if node not in self._legacy:
+            return False
+        seen, at = self._legacy[node]
+        return incarnation == seen == self.highest_seen(node) and now - at < LEGACY_PEER_S
 
     def highest_seen(self, node: str) -> int:
         """Returns the node's highest known incarnation, or 0."""

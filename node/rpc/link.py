@@ -357,6 +357,7 @@ class PeerLink:
             lane=self.lane,
             nonce=self._rng.bytes(auth.NONCE_BYTES),
         )
+        hello.proofs.extend(auth.build_hello_proofs(self._me.keys, hello))
         await stream.send(hello.SerializeToString())
         challenge = pb.Challenge.FromString(await self._receive_handshake_message(stream))
         if challenge.error:

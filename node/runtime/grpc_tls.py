@@ -60,26 +60,25 @@ class ServerCredentials:
         except IndexError:
             return None
 
-    async def activate_renewed_certificate(self, host: str, port: int) -> None:
-        """Makes the server at this address use the current certificates. Raises OSError if it should be retried."""
+    async def activate_renewed_certificate(self, socket_path: str) -> None:
+        """Makes the server on this socket use the current certificates. Raises OSError if it should be retried."""
         bundle = self._certificates.bundle
         if bundle is self._active:
             return
-        async with _hold_tls_handshake_open(host, port):
+        async with _hold_tls_handshake_open(socket_path):
             self._renewed.append(bundle)
             with contextlib.suppress(OSError):
-                async with _hold_tls_handshake_open(
-                    host, port
-                ):  # makes gRPC fetch the new credentials
+                # This makes gRPC fetch the new credentials.
+                async with _hold_tls_handshake_open(socket_path):
                     self._active = bundle
             self._renewed.clear()
             await asyncio.sleep(KEPT_S)
         if bundle is not self._active:
-            raise ConnectionAbortedError(f"{host}:{port} did not respond to a handshake")
+            raise ConnectionAbortedError("the gRPC server did not respond to a handshake")
 
 
 @contextlib.asynccontextmanager
-async def _hold_tls_handshake_open(host: str, port: int) -> AsyncIterator[None]:
+async def _hold_tls_handshake_open(socket_path: str) -> AsyncIterator[None]:
     """Starts a TLS handshake and leaves it unfinished, so that gRPC holds a reference to its credentials."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # no data is sent
@@ -88,12 +87,12 @@ async def _hold_tls_handshake_open(host: str, port: int) -> AsyncIterator[None]:
     with contextlib.suppress(ssl.SSLWantReadError):
         context.wrap_bio(answer, hello).do_handshake()
     async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
-        reader, writer = await asyncio.open_connection(host, port)
+        reader, writer = await asyncio.open_unix_connection(socket_path)
     try:
         writer.write(hello.read())
         async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
             if await reader.read(1) != _HANDSHAKE:
-                raise ConnectionAbortedError(f"{host}:{port} refused a handshake")
+                raise ConnectionAbortedError("the gRPC server refused a handshake")
         yield
     finally:
         writer.close()

@@ -20,6 +20,7 @@ from grpc import aio
 
 from node import limits
 from node.errors import HoldfastError, TargetFailed
+from node.runtime.grpc_relay import GrpcRelay
 from node.runtime.grpc_tls import ServerCredentials, client_credentials
 from node.runtime.tcp_streams import (
     CONNECT_S,
@@ -85,7 +86,9 @@ _SERVER_OPTIONS: Options = [
     # Otherwise frequent pings get GOAWAY.
     ("grpc.http2.min_recv_ping_interval_without_data_ms", 500),
     ("grpc.http2.max_ping_strikes", 0),
-    ("grpc.so_reuseport", 0),
+    # Peers never compress, and a stranger's few bytes could expand a thousandfold.
+    ("grpc.compression_enabled_algorithms_bitset", 1),
+    ("grpc.per_message_decompression", 0),
 ]
 
 
@@ -228,12 +231,16 @@ def _parse_host(peer: str) -> str:
 class GrpcServerStream:
     """A PeerStream over an incoming gRPC call."""
 
-    __slots__ = ("_context", "_task", "aborted")
+    __slots__ = ("_context", "_relay", "_task", "aborted")
 
-    def __init__(self, context: Any) -> None:
+    def __init__(self, context: Any, relay: GrpcRelay) -> None:
         self._context = context
+        self._relay = relay
         self._task = asyncio.current_task()
         self.aborted = False
+
+    def mark_authenticated(self) -> None:
+        self._relay.mark_authenticated(self._context.peer())
 
     async def send(self, message: bytes | memoryview) -> None:
         try:
@@ -262,16 +269,22 @@ Accept = Callable[[str, GrpcServerStream | InboundTcpStream], Awaitable[None]]
 
 class _GrpcMethodTable(grpc.GenericRpcHandler):
     def __init__(
-        self, accept: Accept, beat: Callable[[bytes], bytes], place: Callable[[], bytes]
+        self,
+        accept: Accept,
+        beat: Callable[[bytes], bytes],
+        place: Callable[[], bytes],
+        relay: GrpcRelay,
     ) -> None:
         self.streams: set[GrpcServerStream] = set()  # open streams
 
         async def on_beat(request: bytes, context: Any) -> bytes:
             try:
-                return beat(request)
+                response = beat(request)
             except HoldfastError as error:
                 await context.abort(grpc.StatusCode.PERMISSION_DENIED, str(error))
                 raise AssertionError("abort must not return") from error
+            relay.mark_authenticated(context.peer())
+            return response
 
         async def on_bytes(_request: bytes, _context: Any) -> bytes:
             return place()
@@ -279,7 +292,7 @@ class _GrpcMethodTable(grpc.GenericRpcHandler):
         self._methods = {BEAT: _unary_handler(on_beat), BYTES: _unary_handler(on_bytes)}
         for kind in STREAM_KINDS:
             self._methods[SERVICE + kind] = _streams_handler(
-                _make_stream_handler(kind, accept, self.streams)
+                _make_stream_handler(kind, accept, self.streams, relay)
             )
 
     def service(self, handler_call_details: Any) -> Any:
@@ -287,10 +300,10 @@ class _GrpcMethodTable(grpc.GenericRpcHandler):
 
 
 def _make_stream_handler(
-    kind: str, accept: Accept, streams: set[GrpcServerStream]
+    kind: str, accept: Accept, streams: set[GrpcServerStream], relay: GrpcRelay
 ) -> Callable[[Any, Any], Awaitable[None]]:
     async def handle(_requests: Any, context: Any) -> None:
-        stream = GrpcServerStream(context)
+        stream = GrpcServerStream(context, relay)
         streams.add(stream)
         try:
             await accept(kind, stream)
@@ -318,32 +331,33 @@ class GrpcServer:
         """With `certificates`, clients need a certificate from the same CA."""
         self._proof = None if certificates is None else ServerCredentials(certificates)
         self.listener = TcpStreamListener(accept, certificates)
-        self._handlers = _GrpcMethodTable(accept, beat, lambda: self.listener.advertised_address)
+        self._relay = GrpcRelay(has_tls=certificates is not None)
+        self._handlers = _GrpcMethodTable(
+            accept, beat, lambda: self.listener.advertised_address, self._relay
+        )
         self._server: Any = None
-        self._address = ("", 0)
         self.data_port = 0
 
     async def start(self, host: str, port: int, data_port: int | None = 0) -> int:
         """Starts listening and returns the bound port. Raises RuntimeError or OSError if a port is unavailable."""
         self._server = aio.server(options=_SERVER_OPTIONS)
         self._server.add_generic_rpc_handlers((self._handlers,))
-        name = f"[{host}]" if ":" in host else host
-        address = f"{name}:{port}"
+        address = self._relay.grpc_address
         if self._proof is None:
-            bound = int(self._server.add_insecure_port(address))
+            self._server.add_insecure_port(address)
         else:
-            bound = int(self._server.add_secure_port(address, self._proof.build_grpc_credentials()))
+            self._server.add_secure_port(address, self._proof.build_grpc_credentials())
         await self._server.start()
+        bound = self._relay.acceptor.start(host, port)
         if data_port is not None:
             self.data_port = await self.listener.start(host, data_port)
-        self._address = (host, bound)
         return bound
 
     async def reload_certificate(self) -> None:
         """Switches to renewed certificates, if any. Raises OSError if it should be retried."""
         await self.listener.reload_certificate()
         if self._proof is not None:
-            await self._proof.activate_renewed_certificate(*self._address)
+            await self._proof.activate_renewed_certificate(self._relay.socket_path)
 
     async def stop(self, grace_s: float = 0.0) -> None:
         """Stops the server. Peer links never end, so they are aborted; other calls get `grace_s`.
@@ -352,12 +366,14 @@ class GrpcServer:
         """
         if self._server is None:
             return
+        self._relay.acceptor.close_port()
         await self.listener.stop()
         stopping = asyncio.ensure_future(self._server.stop(grace_s))
         await asyncio.sleep(0)  # lets the server stop accepting
         for stream in list(self._handlers.streams):
             stream.abort()
         await stopping
+        await self._relay.acceptor.stop()
         if calls := [task for task in asyncio.all_tasks() if _is_grpc_handler_task(task)]:
             await asyncio.wait(calls, timeout=STOP_S)
 

@@ -85,6 +85,12 @@ class PeerStream(Protocol):
         ...
 
 
+class InboundPeerStream(PeerStream, Protocol):
+    """A stream that a caller opened. Its connection is limited in bytes and time until the caller authenticates."""
+
+    def mark_authenticated(self) -> None: ...
+
+
 class PeerConnection(Protocol):
     """One connection to one peer. If it breaks, so do all its streams."""
 

@@ -21,6 +21,9 @@ from node.runtime.scheduling import resolve_if_pending
 _HEAD = struct.Struct(">BI")
 # One read takes a header and this much of what follows. The rest of a larger frame is read in place.
 _READ_AHEAD_BYTES = 16 * limits.KIB
+# For one frame, and for all that are unread. The opening of an upload to 16 drives takes 4.5 KiB.
+UNAUTHENTICATED_BYTES = 8 * limits.KIB
+UNAUTHENTICATED_FRAMES = 16
 
 
 class FrameKind(enum.IntEnum):
@@ -36,13 +39,12 @@ _KINDS = tuple(FrameKind)
 class FramedConnection(asyncio.BufferedProtocol):
     """Sends and receives frames on one TCP connection. Supports one reader and one writer at a time."""
 
-    def __init__(self, made: Callable[[FramedConnection], None] | None = None) -> None:
+    def __init__(self, read_ahead_bytes: int = _READ_AHEAD_BYTES) -> None:
         self.lost = False
         self.on_lost: Callable[[], None] | None = None  # called if no reader or writer is waiting
         self.spare_since = 0.0
-        self._made = made
         self._transport: asyncio.Transport | None = None
-        self._ahead = memoryview(bytearray(_READ_AHEAD_BYTES))
+        self._ahead = memoryview(bytearray(read_ahead_bytes))
         self._kind = FrameKind.DATA
         self._body: bytearray | memoryview | None = None  # of a frame that is partly received
         self._room = self._ahead
@@ -63,8 +65,6 @@ class FramedConnection(asyncio.BufferedProtocol):
         # Otherwise the kernel's buffer for a slow reader grows with the link speed.
         ahead = limits.PEER_STREAM_AHEAD_BYTES
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_WINDOW_CLAMP, ahead)
-        if self._made is not None:
-            self._made(self)
 
     def enable_keepalive(self) -> None:
         """Ends the connection if it breaks silently. Not for transfers, whose reader may pause for longer."""
@@ -128,10 +128,21 @@ class FramedConnection(asyncio.BufferedProtocol):
                 self._reader = None
         frame = self._frames.popleft()
         # Resume even without a reader, because a close is detected only by reading.
-        if self._paused and not self._frames and not self.lost and self._transport is not None:
-            self._paused = False
-            self._transport.resume_reading()
+        if self._paused and not self._frames and self._has_room():
+            self._set_paused(False)
         return frame
+
+    def _has_room(self) -> bool:
+        return self._got < len(self._room)
+
+    def _set_paused(self, paused: bool) -> None:
+        if paused == self._paused or self.lost or self._transport is None:
+            return
+        self._paused = paused
+        if paused:
+            self._transport.pause_reading()
+        else:
+            self._transport.resume_reading()
 
     def get_buffer(self, sizehint: int) -> memoryview:
         return self._room[self._got :]
@@ -147,9 +158,8 @@ class FramedConnection(asyncio.BufferedProtocol):
             return
         if self._reader is not None and not self._reader.done():
             self._reader.set_result(None)
-        elif not self._paused and self._transport is not None:
-            self._paused = True  # until the reader has taken these frames
-            self._transport.pause_reading()
+        else:
+            self._set_paused(True)  # until the reader has taken these frames
 
     def _split_frames(self) -> None:
         """Queues the complete frames that were read ahead, and prepares to receive the rest of the last one."""
@@ -171,3 +181,58 @@ class FramedConnection(asyncio.BufferedProtocol):
         self._got = end - at
         if self._got:
             data[: self._got] = data[at:end]
+
+
+class AcceptedConnection(FramedConnection):
+    """The listening side, which allocates nothing on a caller's word until `mark_authenticated`.
+
+    A peer sends large frames right behind the one that authenticates it. Frames are therefore parsed, and refused,
+    only when the reader asks for them.
+    """
+
+    def __init__(self, on_authenticated: Callable[[], None]) -> None:
+        super().__init__(UNAUTHENTICATED_BYTES)
+        self._on_authenticated = on_authenticated
+        self._is_authenticated = False
+        self._frames_left = UNAUTHENTICATED_FRAMES
+
+    def mark_authenticated(self) -> None:
+        if self._is_authenticated:
+            return
+        self._is_authenticated = True
+        self._on_authenticated()
+        unread = self._ahead[: self._got]
+        self._room = self._ahead = memoryview(bytearray(_READ_AHEAD_BYTES))
+        self._ahead[: self._got] = unread
+        self._split_frames()
+        self._set_paused(bool(self._frames))
+
+    async def receive(self) -> tuple[FrameKind, bytes]:
+        if not self._is_authenticated and not self._frames:
+            self._take_one_frame()
+        return await super().receive()
+
+    def buffer_updated(self, nbytes: int) -> None:
+        if self._is_authenticated:
+            super().buffer_updated(nbytes)
+            return
+        self._got += nbytes
+        if self._reader is not None and not self._reader.done():
+            self._take_one_frame()
+            if self._frames:
+                self._reader.set_result(None)
+        if not self._has_room():
+            self._set_paused(True)
+
+    def _take_one_frame(self) -> None:
+        if self._got < _HEAD.size:
+            return
+        kind, length = _HEAD.unpack_from(self._ahead)
+        end = _HEAD.size + length
+        if kind >= len(_KINDS) or end > UNAUTHENTICATED_BYTES or not self._frames_left:
+            self.abort()
+        elif end <= self._got:
+            self._frames_left -= 1
+            self._frames.append((_KINDS[kind], self._ahead[_HEAD.size : end].tobytes()))
+            self._ahead[: self._got - end] = self._ahead[end : self._got]
+            self._got -= end

@@ -22,17 +22,18 @@ from collections.abc import Awaitable, Callable
 
 from node import limits
 from node.errors import HoldfastError, TargetFailed
-from node.runtime.tcp_frames import FramedConnection, FrameKind
+from node.runtime.peer_acceptor import PeerAcceptor
+from node.runtime.tcp_frames import AcceptedConnection, FramedConnection, FrameKind
 from node.runtime.tls import CertificateBundle, CertificateStore
 
 CONNECT_S = 2.0  # if connecting takes longer, later streams use gRPC
 PROBE_INTERVAL_S = 30.0  # between attempts to reach a data port again
-OPENING_S = limits.SLOWEST_PEER_S  # for a new connection to open its first stream
 IDLE_S = 60.0  # the listener closes connections idle for this long
 SPARE_S = 30.0  # callers reuse only younger connections, to avoid racing with that
 SPARE = 8  # idle connections kept per peer
 ACCEPTED = 4096  # limit for all peers; further connections are closed and use gRPC
-STOP_S = 1.0  # wait for cancelled handlers at shutdown
+# Unauthenticated connections of unknown hosts. Every worker has a port, and a TLS handshake can hold 400 KiB.
+STRANGERS = 64
 ENDING_S = 30.0  # for the caller to read what is still in transit and end the stream
 
 _CALLS = "frames"  # the kind of stream that carries a link
@@ -52,11 +53,14 @@ def _payload_or_raise(kind: FrameKind, data: bytes) -> bytes | None:
 class InboundTcpStream:
     """A PeerStream that a peer opened. Aborting it also cancels its handler."""
 
-    def __init__(self, pipe: FramedConnection) -> None:
+    def __init__(self, pipe: AcceptedConnection) -> None:
         self.aborted = False
         self._pipe = pipe
         self._task = asyncio.current_task()
         self._ended = False
+
+    def mark_authenticated(self) -> None:
+        self._pipe.mark_authenticated()
 
     async def send(self, message: bytes | memoryview) -> None:
         await self._pipe.send(FrameKind.DATA, message)
@@ -90,83 +94,55 @@ class TcpStreamListener:
         self._accept = accept
         self._certificates = certificates
         self._shown: CertificateBundle | None = None
-        self._socket: socket.socket | None = None
+        self._tls: ssl.SSLContext | None = None
         self._greeting = secrets.token_bytes(_GREETING_BYTES)
-        self._server: asyncio.Server | None = None
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._acceptor = PeerAcceptor(self._serve_connection, STRANGERS)
         self.advertised_address = b""  # the port and greeting, as sent to peers
 
     async def start(self, host: str, port: int = 0) -> int:
         """Starts listening and returns the bound port, or 0. Raises OSError if a given `port` is unavailable."""
-        # As in gRPC, either wildcard address stands for both IPv4 and IPv6.
-        dualstack = host in ("0.0.0.0", "::") and socket.has_dualstack_ipv6()
-        family = socket.AF_INET6 if dualstack or ":" in host else socket.AF_INET
-        address = ("" if dualstack else host, port)
+        await self.reload_certificate()
         try:
-            self._socket = socket.create_server(address, family=family, dualstack_ipv6=dualstack)
+            port = self._acceptor.start(host, port)
         except OSError:
             if port:
                 raise
-            return 0  # gRPC accepts more kinds of addresses, and peers then use only that
-        await self._start_server(self._socket)
-        port = int(self._socket.getsockname()[1])
+            return 0  # peers then use only gRPC
         self.advertised_address = port.to_bytes(_PORT_BYTES, "big") + self._greeting
         return port
 
     async def reload_certificate(self) -> None:
         """Switches to renewed certificates, keeping the port and its connections."""
-        changed = self._certificates is not None and self._certificates.bundle is not self._shown
-        if changed and self._socket is not None:
-            await self._start_server(self._socket)
-
-    async def _start_server(self, listening: socket.socket) -> None:
-        material = None if self._certificates is None else self._certificates.bundle
-        context = (
-            None if material is None else material.build_peer_tls_context(ssl.PROTOCOL_TLS_SERVER)
-        )
-        server = await asyncio.get_running_loop().create_server(
-            lambda: FramedConnection(self._on_connection), sock=listening.dup(), ssl=context
-        )
-        if self._server is not None:
-            self._server.close()
-        self._server, self._shown = server, material
+        if self._certificates is not None and self._certificates.bundle is not self._shown:
+            bundle = self._certificates.bundle
+            self._tls, self._shown = bundle.build_peer_tls_context(ssl.PROTOCOL_TLS_SERVER), bundle
 
     async def stop(self) -> None:
         self.advertised_address = b""
-        for listening in (self._server, self._socket):
-            if listening is not None:
-                listening.close()
-        self._server = self._socket = None
-        for task in self._tasks:
-            task.cancel()
-        if self._tasks:
-            await asyncio.wait(self._tasks, timeout=STOP_S)
+        await self._acceptor.stop()
 
-    def _on_connection(self, pipe: FramedConnection) -> None:
-        if len(self._tasks) >= ACCEPTED:
-            pipe.abort()
+    async def _serve_connection(
+        self, connection: socket.socket, on_authenticated: Callable[[], None]
+    ) -> None:
+        if self._acceptor.connections > ACCEPTED:
+            connection.close()
             return
-        task = asyncio.get_running_loop().create_task(self._serve_connection(pipe))
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-
-    async def _serve_connection(self, pipe: FramedConnection) -> None:
-        timeout_s = OPENING_S
+        loop, pipe = asyncio.get_running_loop(), AcceptedConnection(on_authenticated)
         try:
+            await loop.connect_accepted_socket(lambda: pipe, connection, ssl=self._tls)
             pipe.send_nowait(FrameKind.DATA, self._greeting)
             while True:
-                async with asyncio.timeout(timeout_s):
+                async with asyncio.timeout(IDLE_S):
                     frame, kind = await pipe.receive()
                 if frame is not FrameKind.OPEN:
                     return
                 await self._serve_stream(pipe, bytes(kind).decode("ascii", "replace"))
-                timeout_s = IDLE_S
-        except (HoldfastError, TimeoutError):
+        except (HoldfastError, OSError):  # OSError: a timeout, or a failed TLS handshake
             return  # the stream's user has already seen the error
         finally:
             pipe.abort()
 
-    async def _serve_stream(self, pipe: FramedConnection, kind: str) -> None:
+    async def _serve_stream(self, pipe: AcceptedConnection, kind: str) -> None:
         stream = InboundTcpStream(pipe)
         pipe.on_lost = stream.abort
         if kind == _CALLS:
@@ -208,7 +184,7 @@ class TcpConnectionPool:
         """Tests the listener at `address` and starts using it. Raises TargetFailed if it is unreachable."""
         port, self._greeting = int.from_bytes(address[:_PORT_BYTES], "big"), address[_PORT_BYTES:]
         if port:
-            # Not pooled: the listener closes a connection on which no stream begins within OPENING_S.
+            # Not pooled: the listener closes a connection that does not authenticate in time.
             (await self._connect(port, CONNECT_S)).abort()
             self._port = port
 

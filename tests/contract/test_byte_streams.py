@@ -25,6 +25,7 @@ MIB = 1 << 20
 
 
 async def echo(_kind: str, stream: GrpcServerStream | InboundTcpStream) -> None:
+    stream.mark_authenticated()
     while message := await stream.receive():
         await stream.send(message)
 

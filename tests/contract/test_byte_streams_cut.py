@@ -40,6 +40,10 @@ class CutPipe(tcp_streams.FramedConnection):
         super().buffer_updated(nbytes)
 
 
+class AcceptedCutPipe(CutPipe, tcp_streams.AcceptedConnection):
+    pass
+
+
 async def upload(peers, name):
     transfer = await peers.open_upload(name, b"", deadline=deadline_in(30))
     for message in MESSAGES:
@@ -54,6 +58,7 @@ async def download(peers, name):
 @pytest.mark.parametrize("transfer", [upload, download])
 async def test_cut_transfer_is_never_truncated_and_the_next_succeeds(transfer, monkeypatch):
     monkeypatch.setattr(tcp_streams, "FramedConnection", CutPipe)
+    monkeypatch.setattr(tcp_streams, "AcceptedConnection", AcceptedCutPipe)
     monkeypatch.setattr(CutPipe, "left", None)
     stored = []
 

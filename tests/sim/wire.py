@@ -308,6 +308,9 @@ class Stream:
             raise TargetFailed(str(self._broken))
         return None
 
+    def mark_authenticated(self) -> None:
+        """The simulated network has no limits to lift."""
+
     async def half_close(self) -> None:
         if self._broken is not None:
             raise TargetFailed(str(self._broken))

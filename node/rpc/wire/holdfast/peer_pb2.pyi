@@ -7,20 +7,22 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Hello(_message.Message):
-    __slots__ = ("protocol", "node", "target", "incarnation", "lane", "nonce")
+    __slots__ = ("protocol", "node", "target", "incarnation", "lane", "nonce", "proofs")
     PROTOCOL_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     TARGET_FIELD_NUMBER: _ClassVar[int]
     INCARNATION_FIELD_NUMBER: _ClassVar[int]
     LANE_FIELD_NUMBER: _ClassVar[int]
     NONCE_FIELD_NUMBER: _ClassVar[int]
+    PROOFS_FIELD_NUMBER: _ClassVar[int]
     protocol: int
     node: str
     target: str
     incarnation: int
     lane: str
     nonce: bytes
-    def __init__(self, protocol: _Optional[int] = ..., node: _Optional[str] = ..., target: _Optional[str] = ..., incarnation: _Optional[int] = ..., lane: _Optional[str] = ..., nonce: _Optional[bytes] = ...) -> None: ...
+    proofs: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, protocol: _Optional[int] = ..., node: _Optional[str] = ..., target: _Optional[str] = ..., incarnation: _Optional[int] = ..., lane: _Optional[str] = ..., nonce: _Optional[bytes] = ..., proofs: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class Challenge(_message.Message):
     __slots__ = ("node", "incarnation", "nonce", "session", "proofs", "error", "detail")
@@ -117,7 +119,7 @@ class Ending(_message.Message):
     def __init__(self, payload: _Optional[bytes] = ..., error: _Optional[str] = ..., detail: _Optional[str] = ...) -> None: ...
 
 class Beat(_message.Message):
-    __slots__ = ("node", "target", "incarnation", "sequence", "lag_ms", "heard_ms", "versions", "rtt_ms", "data_ports")
+    __slots__ = ("node", "target", "incarnation", "sequence", "lag_ms", "heard_ms", "versions", "rtt_ms", "data_ports", "proves_first")
     class VersionsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -134,6 +136,7 @@ class Beat(_message.Message):
     VERSIONS_FIELD_NUMBER: _ClassVar[int]
     RTT_MS_FIELD_NUMBER: _ClassVar[int]
     DATA_PORTS_FIELD_NUMBER: _ClassVar[int]
+    PROVES_FIRST_FIELD_NUMBER: _ClassVar[int]
     node: str
     target: str
     incarnation: int
@@ -143,7 +146,8 @@ class Beat(_message.Message):
     versions: _containers.ScalarMap[str, int]
     rtt_ms: int
     data_ports: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, node: _Optional[str] = ..., target: _Optional[str] = ..., incarnation: _Optional[int] = ..., sequence: _Optional[int] = ..., lag_ms: _Optional[int] = ..., heard_ms: _Optional[int] = ..., versions: _Optional[_Mapping[str, int]] = ..., rtt_ms: _Optional[int] = ..., data_ports: _Optional[_Iterable[int]] = ...) -> None: ...
+    proves_first: bool
+    def __init__(self, node: _Optional[str] = ..., target: _Optional[str] = ..., incarnation: _Optional[int] = ..., sequence: _Optional[int] = ..., lag_ms: _Optional[int] = ..., heard_ms: _Optional[int] = ..., versions: _Optional[_Mapping[str, int]] = ..., rtt_ms: _Optional[int] = ..., data_ports: _Optional[_Iterable[int]] = ..., proves_first: _Optional[bool] = ...) -> None: ...
 
 class Sealed(_message.Message):
     __slots__ = ("body", "macs")
