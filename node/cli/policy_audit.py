@@ -5,10 +5,9 @@ from __future__ import annotations
 from itertools import groupby
 from typing import Any
 
-import typer
-
 from node.cli.admin_requests import AdminApi, AsJson, get_response_list, print_json
 from node.cli.archive_import import print_section
+from node.cli.terminal_output import print_line
 
 _FAULTS = {
     "allowed": "also allowed",
@@ -38,12 +37,12 @@ def audit_policies(api: AdminApi, as_json: AsJson = False) -> None:
     for resource, found in groupby(statements, lambda each: each["resource"]):
         print_section(resource, [_describe_statement(each) for each in found])
     affected = len({each["resource"] for each in statements})
-    typer.echo(
+    print_line(
         f"Bucket policies: {checked['buckets']}. Trust policies: {checked['roles']}. "
         f"Affected before 0.3.0: {affected}."
     )
     if affected:
-        typer.echo('For the next steps, see "Audit policies after an upgrade" in docs/SECURITY.md.')
+        print_line('For the next steps, see "Audit policies after an upgrade" in docs/SECURITY.md.')
 
 
 def _describe_statement(found: dict[str, Any]) -> str:
