@@ -83,6 +83,7 @@ MAX_HEADER_BYTES = 32 * KIB
 MAX_HEADERS = 256
 MAX_PIPELINED_REQUESTS = 32  # the connection closes after these, and the client repeats the others
 WAITING_INPUT_BYTES = 16 * MIB  # unfinished heads and pipelined requests of one port and process
+IDLE_TLS_BYTES = 96 * MIB  # handshakes and TLS connections without a request, per process
 HEADER_TIMEOUT_S = 10.0
 BODY_PROGRESS_TIMEOUT_S = 30.0  # a client that is idle for this long is disconnected
 BUFFERED_BODY_S = 15.0  # to receive a body that is read before authentication

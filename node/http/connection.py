@@ -65,6 +65,7 @@ _KEEPALIVE = (
 
 IDLE_CLOSE_BATCH = 64  # idle connections closed at a time at the connection limit
 _HEADER_OVERHEAD_BYTES, _REQUEST_OVERHEAD_BYTES = 160, 2048  # of their Python objects
+_TLS_STATE_BYTES, _TLS_READ_BYTES = 64 * limits.KIB, 256 * limits.KIB
 _ASGI = {"version": "3.0", "spec_version": "2.3"}
 
 
@@ -86,7 +87,12 @@ class HttpConnection(asyncio.Protocol):
     flow: FlowControl
 
     def __init__(
-        self, app: App, refusal: ErrorResponder, state: ConnectionRegistry, budget: InputBudget
+        self,
+        app: App,
+        refusal: ErrorResponder,
+        state: ConnectionRegistry,
+        budget: InputBudget,
+        tls_budget: InputBudget,
     ) -> None:
         self.loop = asyncio.get_running_loop()
         self._app = app
@@ -97,6 +103,8 @@ class HttpConnection(asyncio.Protocol):
         self._connections = state.connections
         self._tasks = state.tasks
         self._budget = budget
+        self._tls_budget = tls_budget
+        self._largest_read = 0
         self._held_bytes = 0  # as last reported to the budget
         self._parser = self._new_parser()
         self._timer: asyncio.TimerHandle | None = None
@@ -141,6 +149,8 @@ class HttpConnection(asyncio.Protocol):
             for level, option, value in _KEEPALIVE:
                 connection.setsockopt(level, option, value)
         self._opened_at = self.loop.time()
+        if self._tls:
+            self._report_tls_memory()
         if len(self._connections) > limits.MAX_CONNECTIONS and not self._close_idle_connections():
             self._reject_malformed_request(Shed())
         else:
@@ -178,6 +188,8 @@ class HttpConnection(asyncio.Protocol):
         self._latest = self._parser = None  # breaks the reference cycles
         if self._held_bytes:
             self._budget.hold(self.transport, 0)
+        if self._tls:
+            self._report_tls_memory()
 
     def shutdown(self) -> None:
         """Closes the connection once the requests in progress have finished."""
@@ -205,6 +217,9 @@ class HttpConnection(asyncio.Protocol):
 
     # ---- input -----------------------------------------------------------------------------------
     def data_received(self, data: bytes) -> None:
+        if self._tls and len(data) > self._largest_read:
+            self._largest_read = len(data)
+            self._report_tls_memory()
         if self._lingering:
             return
         latest = self._latest
@@ -264,6 +279,12 @@ class HttpConnection(asyncio.Protocol):
         self._held_bytes = held
         self._budget.hold(self.transport, held)
 
+    def _report_tls_memory(self, _: object = None) -> None:
+        """Reports the memory of a TLS connection without a request. Its two receive buffers never shrink."""
+        is_busy = self._pending and not self._pending[0][0].responded
+        size = _TLS_STATE_BYTES + 2 * self._largest_read
+        self._tls_budget.hold(self.transport, 0 if is_busy or self._parser is None else size)
+
     def _stop_parsing(self) -> None:
         """Discards all further input, and frees the unfinished head, part of which is inside the parser."""
         self._lingering, self._in_header = True, False
@@ -296,6 +317,7 @@ class HttpConnection(asyncio.Protocol):
 
     def open_body_reader(self, on_buffer_full: Callable[[], None]) -> DirectBodyReader:
         """Switches to reading the rest of the request body directly, bypassing the parser."""
+        self._largest_read = max(self._largest_read, _TLS_READ_BYTES)
         return DirectBodyReader(self.loop, self.transport, self.flow, self, on_buffer_full)
 
     def close_body_reader(self) -> None:
@@ -404,6 +426,9 @@ class HttpConnection(asyncio.Protocol):
         task = self.loop.create_task(exchange.run(self._app, scope))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
+        if self._tls:
+            self._report_tls_memory()
+            task.add_done_callback(self._report_tls_memory)
 
     def _try_reject_upload_early(self, exchange: RequestResponseCycle, scope: Scope) -> bool:
         """Rejects an upload that cannot be admitted. Runs inline, because a new task would wait behind all others."""

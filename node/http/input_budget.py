@@ -12,9 +12,10 @@ class Holder(Protocol):
 
 
 class InputBudget:
-    """Counts the bytes of unfinished or pipelined requests. Above the limit, it aborts the oldest."""
+    """Counts the bytes that connections or requests hold. Above the limit, it aborts the oldest."""
 
-    def __init__(self) -> None:
+    def __init__(self, max_bytes: int = limits.WAITING_INPUT_BYTES) -> None:
+        self._max_bytes = max_bytes
         self._held: dict[Holder, int] = {}  # oldest first
         self._total = 0
 
@@ -24,7 +25,7 @@ class InputBudget:
         self._held[holder] = size_bytes
         if not size_bytes:
             del self._held[holder]
-        while self._total > limits.WAITING_INPUT_BYTES:
+        while self._total > self._max_bytes:
             oldest = next(iter(self._held))
             self._total -= self._held.pop(oldest)
             oldest.abort()

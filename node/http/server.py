@@ -9,10 +9,12 @@ from typing import Any, cast
 
 from uvicorn import Config, Server
 
+from node import limits
 from node.errors import CannotListen
 from node.http.asgi import App, ErrorResponder
-from node.http.connection import ConnectionRegistry, HttpConnection
+from node.http.connection import HttpConnection
 from node.http.input_budget import InputBudget
+from node.http.tls_acceptor import TlsAcceptor
 
 _CANCEL_TIMEOUT_S = 0.5
 _BACKLOG = 1024
@@ -64,19 +66,23 @@ class HttpServer:
         *,
         refusal: ErrorResponder,
         tls: ssl.SSLContext | None = None,
+        tls_budget: InputBudget | None = None,
         backlog: int = _BACKLOG,
         listener: socket.socket | None = None,
     ) -> None:
-        """`listener` is a socket that another process has already bound."""
+        """`listener` is a socket that another process has already bound. Servers can share a `tls_budget`."""
         self._host = host
         self._port = port
         self._backlog = backlog
         self._listener = listener
         self._sockets: list[socket.socket] = []  # duplicates of one socket
+        self._tls = tls
+        self._tls_budget = tls_budget or InputBudget(limits.IDLE_TLS_BYTES)
+        self._acceptor: TlsAcceptor | None = None
         budget = InputBudget()
 
-        def connect(*, server_state: ConnectionRegistry, **_: Any) -> HttpConnection:
-            return HttpConnection(app, refusal, server_state, budget)
+        def connect(**_: Any) -> HttpConnection:
+            return HttpConnection(app, refusal, self._server.server_state, budget, self._tls_budget)
 
         config = Config(
             app,
@@ -89,8 +95,8 @@ class HttpServer:
             backlog=backlog,
         )
         config.load()
-        config.ssl = tls
-        self._server = Server(config)
+        self._connect = connect
+        self._server: Server = Server(config)
         self._server.lifespan = config.lifespan_class(config)
 
     @property
@@ -104,6 +110,13 @@ class HttpServer:
         """Starts listening. Raises CannotListen if the address cannot be bound."""
         listener = self._listener or await open_listener(self._host, self._port, self._backlog)
         listener.listen(self._backlog)
+        if self._tls is not None:
+            self._sockets = [listener]
+            await self._server.startup(sockets=[])
+            self._acceptor = TlsAcceptor(
+                listener, self._tls, self._connect, self._tls_budget, _ACCEPT_BATCH
+            )
+            return
         self._sockets = [listener, *(listener.dup() for _ in range(_ACCEPT_BATCH - 1))]
         await self._server.startup(sockets=self._sockets)
 
@@ -111,6 +124,9 @@ class HttpServer:
         """Stops accepting connections, waits up to `grace_s` for requests to finish, then aborts the rest."""
         if not self._sockets:
             return
+        if self._acceptor is not None:
+            self._acceptor.stop()
+            self._acceptor = None
         self._server.config.timeout_graceful_shutdown = grace_s  # type: ignore[assignment]
         state = self._server.server_state
         await self._server.shutdown(sockets=self._sockets)

@@ -44,14 +44,19 @@ async def export_archive(call: MinioAdminRequest) -> bytes:
 
 
 async def _list_buckets(call: MinioAdminRequest) -> list[str]:
-    """Returns the buckets of the caller's account, because the caller cannot read those of other accounts."""
+    """Returns the buckets of the caller's account. An import would hand those of other accounts to its users."""
     names: list[str] = []
     after = ""
     while True:
         page = await call.services.s3.list_buckets(
             call.scope, call.caller, after, deadline=call.deadline
         )
-        names += (info.name for info, _ in page.buckets)
+        account_of = call.services.s3.services.identity.get_account_id
+        names += (
+            info.name
+            for info, _ in page.buckets
+            if account_of(info.owner) == call.caller.principal.account
+        )
         if not page.next_after:
             return names
         after = page.next_after

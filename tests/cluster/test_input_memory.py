@@ -8,6 +8,7 @@ import io
 import json
 import resource
 import socket
+import ssl
 import threading
 import time
 import zipfile
@@ -27,6 +28,8 @@ from tests.servers.capped import BUCKET, CappedNode
 from tests.servers.holdfast import PASSWORD, USER
 from tests.servers.process import Servers
 
+pytestmark = pytest.mark.timeout(300)
+
 ROOT = (USER, PASSWORD)
 RESET = 0  # in place of a status
 FORM = {"content-type": "application/x-www-form-urlencoded"}
@@ -36,16 +39,15 @@ IMPORT = "/minio/admin/v3/import-iam"
 
 
 @pytest.fixture(scope="module")
-def servers():
+def open_files():
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    with Servers() as servers:
-        yield servers
 
 
 @pytest.fixture(scope="module")
-def node(servers):
-    return CappedNode(servers)
+def node(open_files):
+    with Servers() as servers:
+        yield CappedNode(servers)
 
 
 def create_user(node, name, policy=""):
@@ -143,6 +145,33 @@ def test_slow_bodies_hold_no_slots(node):
             assert "Users" in node.iam.list_users()
         with held_connections(node.port + 1, login[:-1], 100):
             assert send(node.port + 1, login) == 200
+
+
+@pytest.mark.usefixtures("open_files")
+def test_tls_connections_without_a_request():
+    hello = b"\x01\x02\0\0" + bytes(112_000 - 4)  # the start of a ClientHello of 128 KiB
+    records = b"".join(
+        b"\x16\x03\x01\x3e\x80" + hello[at : at + 16_000] for at in range(0, len(hello), 16_000)
+    )
+    with Servers() as servers, contextlib.ExitStack() as clients:
+        node = CappedNode(servers, tls=True)
+        context = ssl.create_default_context(cafile=node.ca)
+
+        def connect():
+            return clients.enter_context(socket.create_connection(("127.0.0.1", node.port), 60))
+
+        with node.survives(growth_mib=250):
+            for _ in range(2000):
+                with contextlib.suppress(ConnectionError):
+                    connect().sendall(records)
+            for _ in range(300):
+                client = clients.enter_context(
+                    context.wrap_socket(connect(), server_hostname="localhost")
+                )
+                client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                client.sendall(message("POST", "/", bytes(250 * KIB), FORM))
+                assert client.recv(12) == b"HTTP/1.1 400"
+        assert "Traceback" not in node.log()
 
 
 def test_header_that_makes_a_pattern_backtrack(node):
@@ -354,16 +383,18 @@ def test_compressed_response_of_an_identity_provider(node):
     assert requested == ["identity"]
 
 
-# ---- transfers, last because the memory that they leave free would hide the growth of other tests ----
+# ---- transfers -----------------------------------------------------------------------------------
 def test_responses_that_nobody_reads(node):
-    with node.survives(growth_mib=200):
-        node.s3.put_object(Bucket=BUCKET, Key="unread", Body=bytes(MIB))
+    node.restart()  # transfers may take the whole budget, and the other tests have filled the caches
+    with node.survives():
+        node.s3.put_object(Bucket=BUCKET, Key="unread", Body=bytes(250 * KIB))
         data = message("GET", f"/{BUCKET}/unread", keys=ROOT)
-        with held_connections(node.port, data, 600):
+        with held_connections(node.port, data, 2500):
             pass
 
 
 def test_large_forms(node):
+    node.restart()
     with node.survives():
         fields = node.s3.generate_presigned_post(BUCKET, "form")["fields"]
         fields = [forms.part(f"name={n}".encode(), v.encode()) for n, v in fields.items()]

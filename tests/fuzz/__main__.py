@@ -37,7 +37,16 @@ def fuzz(name, seconds):
         escaped = ("".join(f"\\x{byte:02x}" for byte in token) for token in tokens)
         (folder / "tokens").write_text("".join(f'"{token}"\n' for token in escaped))
         options.append(f"-dict={folder}/tokens")
-    atheris.Setup([name, *options, str(folder / "corpus")], target.check)
+
+    def check(data):
+        try:
+            target.check(data)
+        except Exception:
+            (folder / "failed").write_bytes(data)
+            print(f"the input is in {folder / 'failed'}", flush=True)
+            raise
+
+    atheris.Setup([name, *options, str(folder / "corpus")], check)
     atheris.Fuzz()
 
 

@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import Any
 
 from tests.cluster.dev_cluster import wait_for_console
-from tests.servers.holdfast import Holdfast
-from tests.servers.process import Servers, request, until
+from tests.servers.holdfast import PROGRAM, Holdfast
+from tests.servers.process import Servers, request
 
 CAP_MIB = 512
 BUCKET = "capped"
@@ -49,18 +49,40 @@ def _peak_kib(pid: int) -> int:
 class CappedNode(Holdfast):
     """A node with four drives and the bucket `BUCKET`. Send it load inside `with node.survives():`."""
 
-    def __init__(self, servers: Servers, **env: Any) -> None:
+    def __init__(self, servers: Servers, *, tls: bool = False, **env: Any) -> None:
+        self.ca = servers.tls.ca if tls else None
+        if tls:
+            env |= {
+                "HOLDFAST_TLS_CERTIFICATE": servers.tls.crt,
+                "HOLDFAST_TLS_KEY": servers.tls.key,
+            }
         super().__init__(servers, **{"HOLDFAST_MEMORY_LIMIT": f"{CAP_MIB}MiB", **env})
-        wait_for_console(self.console)
         self.s3.create_bucket(Bucket=BUCKET)
         self.peak_mib = 0
+
+    def start(self) -> None:
+        if self.ca:
+            self.url, self.console = (
+                url.replace("http:", "https:") for url in (self.url, self.console)
+            )
+        self.process = self.servers.start(self.name, [PROGRAM, "serve"], **self.env)
+        self._wait_until_ready()
+        wait_for_console(self.console, self.ca)
+
+    def client(self, *arguments: Any, **config: Any) -> Any:
+        return super().client(*arguments, ca=self.ca, **config)
+
+    def _wait_until_ready(self) -> None:
+        health = f"{self.url}/health/ready/write"
+        self.servers.wait(
+            self.name, self.process, lambda: request("GET", health, ca=self.ca).status == 200
+        )
 
     @contextlib.contextmanager
     def survives(self, growth_mib: int = CAP_MIB) -> Iterator[None]:
         """Requires that the node stays under the cap, grows by at most `growth_mib`, and serves afterwards."""
         if self.process.poll() is not None:  # an earlier test exceeded the cap
             self.start()
-            wait_for_console(self.console)
         processes = set(_process_tree(self.process.pid))
         for pid in processes:
             with contextlib.suppress(FileNotFoundError, ProcessLookupError):
@@ -87,11 +109,7 @@ class CappedNode(Holdfast):
         assert self.peak_mib - before_mib <= growth_mib
 
     def check_serves(self) -> None:
-        def is_ready() -> bool:
-            assert self.process.poll() is None, "the node has exited"
-            return request("GET", f"{self.url}/health/ready/write").status == 200
-
-        until("the node to accept writes", is_ready)
+        self._wait_until_ready()
         data = os.urandom(1000)
         self.s3.put_object(Bucket=BUCKET, Key="probe", Body=data)
         assert self.s3.get_object(Bucket=BUCKET, Key="probe")["Body"].read() == data

@@ -1,6 +1,5 @@
 """multipart/form-data uploads. The input is a byte for the size of a read, the Content-Type line, and the body."""
 
-import asyncio
 import io
 import logging
 
@@ -66,4 +65,5 @@ async def compare(data):
 def check(data):
     logging.getLogger("python_multipart").setLevel(logging.ERROR)
     if data:
-        asyncio.run(compare(data))
+        for _ in compare(data).__await__():  # it never waits, so it needs no event loop
+            pass

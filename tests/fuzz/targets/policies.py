@@ -53,7 +53,10 @@ SEEDS = [
     *(seeds(ALLOW | {"Condition": each})[n] for each in CONDITIONS for n in (0, -1)),
 ]
 TOKENS = [*json_edits.TOKENS, b'"Dialect":"MinIO",', b"Not", b"${*}", b"9999", b"0001"]
-FINDINGS = {"surrogate in the error": seeds(ALLOW | {"Condition": {"\ud800": {}}})[0]}
+FINDINGS = {
+    "repeated key": SEEDS[0].replace(b'"Effect"', b'"Effect": "Deny", "Effect"', 1),
+    "surrogate in the error": seeds(ALLOW | {"Condition": {"\ud800": {}}})[0],
+}
 
 
 def check(data):
