@@ -82,7 +82,13 @@ class ConsoleApp(FastAPI):
         with ExitStack() as cleanup:
             if select_request_limits_policy(scope["method"], scope["path"]) == "transfer":
                 scope[TRANSFER] = cleanup
-            await super().__call__(scope, receive, send)
+            try:
+                await super().__call__(scope, receive, send)
+            except RuntimeError as error:
+                # Starlette wraps an expected error, such as a revocation, if the response has started.
+                if isinstance(error.__cause__, HoldfastError | IamError):
+                    raise error.__cause__ from None
+                raise
 
     def _serve_openapi_schema(self, request: Request) -> Response:
         """Not a coroutine, so that it runs in a thread: the first call takes half a second."""

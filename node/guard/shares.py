@@ -41,6 +41,9 @@ class SharedLimit:
         self._held: Counter[str] = Counter()
         self._queues: dict[Share | None, dict[asyncio.Future[None], int]] = {}
 
+    def is_available(self, share: Share | None, amount: int) -> bool:
+        return share not in self._queues and self._fits(share, amount)
+
     def try_acquire(self, share: Share | None, amount: int = 1) -> bool:
         return share not in self._queues and self._take(share, amount)
 
@@ -75,14 +78,17 @@ class SharedLimit:
     def count_held(self, share: Share | None) -> int:
         return 0 if share is None else self._held.get(share.account, 0)
 
+    def _fits(self, share: Share | None, amount: int) -> bool:
+        if share is None:
+            return self._used + amount <= self._limit
+        held = self.count_held(share)
+        return share.has_room(self._limit, used=self._used, held=held, amount=amount)
+
     def _take(self, share: Share | None, amount: int) -> bool:
-        if self._used + amount > self._limit:
+        if not self._fits(share, amount):
             return False
         if share is not None:
-            held = self.count_held(share)
-            if not share.has_room(self._limit, used=self._used, held=held, amount=amount):
-                return False
-            self._held[share.account] = held + amount
+            self._held[share.account] += amount
         self._used += amount
         return True
 

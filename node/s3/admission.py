@@ -129,6 +129,10 @@ class AdmissionPermit:
     def borrow(self, nbytes: int, recall: Callable[[], None]) -> bool:
         if not self.queue.try_lend_memory(nbytes):
             return False
+        # A stalled client cannot return all of a loan, so loans count against the share too.
+        if self.share is not None and not self.queue.shares.try_acquire(self.share, nbytes):
+            self.queue.permits.release(nbytes)
+            return False
         self.lent_bytes += nbytes
         self.can_return = True
         self.recall = recall
@@ -140,6 +144,8 @@ class AdmissionPermit:
         if surplus > 0:
             self.lent_bytes = nbytes
             self.queue.permits.release(surplus)
+            if self.share is not None:
+                self.queue.shares.release(self.share, surplus)
 
     @property
     def waiting_for_client_since(self) -> float:
@@ -201,7 +207,7 @@ class AdmissionQueue:
         """Reserves memory without waiting. Returns the reserved weight, or 0 if the request does not fit."""
         weight = self.reservation_size(cost_bytes)
         if self.permits.running + weight > self._capacity:
-            self._recall_lent_memory(weight)
+            self._recall_lent_memory(lambda: self.permits.free_permits >= weight)
         if not self.permits.try_acquire(weight):
             return 0
         if self._counts and self.permits.free_permits >= weight:
@@ -211,12 +217,12 @@ class AdmissionQueue:
     def try_lend_memory(self, nbytes: int) -> bool:
         return self._clock.monotonic() >= self._lends_from and self.permits.try_acquire(nbytes)
 
-    def _recall_lent_memory(self, wanted: int) -> None:
-        """Recalls lent memory until `wanted` bytes are free, starting with the longest-stalled clients."""
+    def _recall_lent_memory(self, is_enough: Callable[[], bool]) -> None:
+        """Recalls lent memory until `is_enough`, starting with the longest-stalled clients."""
         self._lends_from = self._clock.monotonic() + LEND_AFTER_S
         borrowers = [client for client in self.clients if client.can_return]
         for client in sorted(borrowers, key=lambda each: each.waiting_for_client_since):
-            if self.permits.free_permits >= wanted:
+            if is_enough():
                 return
             client.recall()
 
@@ -263,6 +269,9 @@ class AdmissionQueue:
 
     async def wait_for_share(self, share: Share, weight: int) -> None:
         """Waits until the account may reserve `weight`. Raises Shed."""
+        self._recall_lent_memory(lambda: self.shares.is_available(share, weight))
+        if self.shares.try_acquire(share, weight):
+            return
         loop = asyncio.get_running_loop()
         timer: asyncio.Handle
 

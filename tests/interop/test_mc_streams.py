@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+import http.client
 import itertools
 import json
-from urllib.parse import parse_qs, urlsplit
+import socket
+from contextlib import ExitStack
+from urllib.parse import parse_qs, urlencode, urlsplit
 
+import httpx
 import pytest
 from botocore.exceptions import ClientError
 
-from tests.cluster.dev_cluster import DevCluster
+from tests.cluster.dev_cluster import DevCluster, wait_for_console
+from tests.interop.event_watchers import Listener
 from tests.interop.minio_identities import SECRET, policy
 from tests.servers import minio
-from tests.servers.process import find_program, request, stop, until
+from tests.servers.process import aws_client, find_program, request, stop, until
 
 numbers = itertools.count()
 
@@ -171,6 +176,60 @@ def test_a_stream_needs_minio_s_action_and_ends_with_it(cluster, follow):
     assert "admin:GetLogs is not allowed" in mc(cluster, "admin logs s", 1, ("ann", SECRET))
     mc(cluster, "admin user disable s ann")
     assert trace.process.wait(60) == 1
+
+
+def start_download(stack, port, request_line, headers="", body=""):
+    """Returns a response of which only the head has been read."""
+    connection = stack.enter_context(socket.socket())
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 65536)
+    connection.settimeout(60)
+    connection.connect(("127.0.0.1", port))
+    head = f"{request_line}\r\nHost: 127.0.0.1:{port}\r\nContent-Length: {len(body)}\r\n{headers}"
+    connection.sendall(f"{head}\r\n{body}".encode())
+    response = stack.enter_context(http.client.HTTPResponse(connection))
+    response.begin()
+    assert response.status == 200
+    return response
+
+
+def test_a_replaced_secret_ends_streams_and_fails_downloads(cluster, follow):
+    keys, url = ("bob", SECRET), cluster.s3_url(2)
+    port = urlsplit(url).port
+    console = f"http://127.0.0.1:{port + 1}"
+    mc(cluster, f"admin user add s bob {SECRET}")
+    mc(cluster, "admin policy attach s consoleAdmin --user bob")
+    cluster.client().put_object(Bucket="data", Key="large", Body=bytes(32 << 20))
+    trace = follow("admin trace s", 2, keys)
+    trace.wait_until_tracing(2)
+    wait_for_console(console)
+    login = httpx.post(
+        f"{console}/api/login", json={"access_key": "bob", "secret_key": SECRET}, timeout=60
+    )
+    headers = f"Cookie: holdfast_session={login.cookies['holdfast_session']}\r\n"
+    headers += "Content-Type: application/x-www-form-urlencoded\r\n"
+    form = urlencode({"chosen": '{"keys": ["large"]}', "csrf": login.json()["csrf"]})
+    link = aws_client("s3", url, keys).generate_presigned_url(
+        "get_object", {"Bucket": "data", "Key": "large"}
+    )
+    with ExitStack() as stack:
+        listener = stack.enter_context(Listener(target(cluster, 2, keys), "data"))
+        downloads = [start_download(stack, port, f"GET {link.removeprefix(url)} HTTP/1.1")]
+        for version in (
+            "1.1",
+            "1.0",
+        ):  # nginx defaults to 1.0, in which the archive has no end marker
+            line = f"POST /api/buckets/data/zip HTTP/{version}"
+            downloads.append(start_download(stack, port + 1, line, headers, form))
+        mc(cluster, "admin user add s bob another-secret")
+        assert trace.process.wait(60) == 1
+        assert listener.wait_for_abort() == []
+        for download in downloads:
+            request_id = download.getheader("x-amz-request-id") or download.getheader(
+                "x-request-id"
+            )
+            until("the log line of the interruption", lambda it=request_id: it in cluster.log(2))
+            with pytest.raises((http.client.IncompleteRead, ConnectionError)):
+                download.read()
 
 
 def test_mistakes_are_explained(cluster, follow):

@@ -133,7 +133,7 @@ class Client:
             return Response(status=0, error="refused")
         proc, app = served
         exchange = _Trickle(body) if trickles else _Exchange(body, bytes_per_s)
-        scope = self._scope(method, path, query, headers or {}, body, box.name, service)
+        scope = self.build_scope(method, path, query, headers or {}, body, box.name, service)
         scope["extensions"] = {ABORT: exchange.abort}
         task = proc.spawn(app(scope, exchange.receive, exchange.send), "request")
         try:
@@ -158,7 +158,7 @@ class Client:
             status=exchange.status, headers=exchange.headers, body=b"".join(exchange.parts)
         )
 
-    def _scope(
+    def build_scope(
         self,
         method: str,
         path: str,
@@ -175,8 +175,9 @@ class Client:
         now_s = self._world.true_wall_s()
         digest = hashlib.sha256(body).hexdigest()
         key, secret = self._access_key, self.secret
+        region = "" if path.startswith("/minio/admin/") else REGION  # as `mc admin` signs
         signed = service and sign_headers(
-            method, raw, query, named, key, secret, REGION, now_s, digest, service=service
+            method, raw, query, named, key, secret, region, now_s, digest, service=service
         )
         return {
             "type": "http",

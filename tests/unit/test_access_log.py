@@ -14,6 +14,7 @@ from node.buckets.access_log import (
     encode_log_destination,
 )
 from node.errors import NoSuchBucket, QuorumLost
+from node.guard.shares import Share
 from node.model.buckets import BucketInfo
 from tests.fakes.in_process_cluster import InProcessCluster, NullMetrics, simulate
 from tests.fakes.virtual_time import LoopClock, SeededRng, run_virtual
@@ -145,3 +146,21 @@ def test_node_delivers_lines_to_target_bucket() -> None:
         assert await world.keys(bucket="logs") == []
 
     simulate(scenario)
+
+
+def test_one_account_cannot_fill_the_buffer() -> None:
+    async def scenario() -> None:
+        written = set()
+
+        async def put(owner, *_):
+            written.add(owner)
+
+        log = AccessLog(put, LoopClock(), SeededRng(1), NullMetrics(), NullMetrics(), Share)
+        settings = {TARGET: encode_log_destination(LogDestination("logs", ""))}
+        for owner in (*["greedy"] * 20, "other"):
+            info = BucketInfo(name=owner, created_s=0, generation=1, owner=owner, settings=settings)
+            log.record_request(info, lambda _: "x" * (limits.MIB - 1))
+        await log.flush(everything=True)
+        assert written == {"greedy", "other"}
+
+    run_virtual(scenario())

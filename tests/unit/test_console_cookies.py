@@ -98,3 +98,22 @@ async def test_logout_is_503_if_revocation_cannot_be_stored() -> None:
     console.identities.store.reachable = False
     assert (await client.post("/api/logout")).status_code == 503
     assert (await client.get("/api/buckets")).status_code == 200  # the session is still valid
+
+
+async def test_the_logouts_of_one_account_end_no_session_of_another(monkeypatch):
+    monkeypatch.setattr(revoked_sessions, "MAX_SESSIONS", 3)
+    console = Console()
+    writer, deadline = (
+        console.identities.identity(1).directory_writer,
+        console.clock.monotonic() + 60,
+    )
+    greedy, other = [
+        (await writer.create_account(name, deadline=deadline)).access_keys[0]
+        for name in ("greedy", "other")
+    ]
+    kept = [await console.logged_in(), await console.logged_in(other.id, other.secret)]
+    for key in (other, *[greedy] * 6):
+        console.clock.shift_s += 1
+        client = await console.logged_in(key.id, key.secret)
+        assert (await client.post("/api/logout")).status_code == 204
+    assert [(await each.get("/api/buckets")).status_code for each in kept] == [200, 200]

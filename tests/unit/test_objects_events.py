@@ -14,6 +14,7 @@ from node import limits
 from node.app.engine import NodeEngine
 from node.config.options import Secret
 from node.errors import QuorumLost, Unavailable
+from node.guard.shares import Share
 from node.model.notifications import NOTIFICATION
 from node.quorum.erasure_sets import SYSTEM_BUCKET
 from tests.fakes.event_cluster import EventCluster
@@ -287,5 +288,27 @@ def test_full_outbox_refuses_writes_and_loses_nothing(monkeypatch: pytest.Monkey
         await world.run_delivery()
         assert {f"k{n}" for n in range(taken)} == set(world.delivered_keys)
         await put(world, "again")
+
+    run(scenario)
+
+
+def test_the_backlog_of_one_account_fails_no_write_of_another(monkeypatch) -> None:
+    monkeypatch.setattr("node.buckets.event_outbox.EVENTS_DOCUMENT_BYTES", 1500)
+    monkeypatch.setattr("node.buckets.event_outbox.EVENTS_DOCUMENTS", 4)
+
+    async def scenario(world: WebhookCluster) -> None:
+        await world.make("bucket", **{NOTIFICATION: RULE})
+        share = Share("greedy")
+        for node in world.nodes.values():
+            node.engine.buckets.get_share = lambda _: share
+        with pytest.raises(Unavailable, match="too many events"):
+            for number in range(100):
+                await put(world, f"k{number}")
+        share = Share("other")
+        await put(world, "other")
+        share = None
+        await put(world, "root")
+        await world.run_delivery()
+        assert {"other", "root"} <= set(world.delivered_keys)
 
     run(scenario)

@@ -97,6 +97,16 @@ async def test_wrong_tokens_are_refused(
         assert (await client.get("/buckets")).status_code == (303 if why else 200)
 
 
+async def test_login_does_not_continue_to_another_site(
+    console: Console, issuer: FakeIssuer
+) -> None:
+    async with console.client() as client:
+        asked = await begin(client, next="/\t/example.org")
+        issuer.id_token = issuer.token(nonce=asked["nonce"], exp=console.clock.now() + 300)
+        answer = await client.get(f"{START}/back", params={"code": "c", "state": asked["state"]})
+        assert 'content="0; url=/"' in answer.text
+
+
 async def test_invalid_callback_is_rejected(console: Console) -> None:
     async with console.client() as client:
         state = (await begin(client))["state"]
