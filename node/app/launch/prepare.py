@@ -59,6 +59,8 @@ def _prepare_configured_volumes(resolved: ResolvedSettings) -> Launch:
     """This way of starting has no default credentials, but the same drives may later be started in another."""
     settings = build_settings(resolved)
     folders = inspect_folders(settings.local_drive_paths)
+    if not any(folder.credential_files for folder in folders):  # there are none to supersede
+        return Launch(settings=settings)
     drives = [folder for folder in folders if folder.is_formatted or folder.credential_files]
     stored = stored_secrets.StoredSecrets()
     with contextlib.suppress(ConfigError):  # this start does not need the file
