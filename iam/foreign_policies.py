@@ -90,7 +90,7 @@ def translate_policy_text(source: str) -> TranslatedPolicy:
     marked = source.replace("{", "{" + _MARK, 1)
     if DIALECT in document or json.loads(marked) != json.loads(found.text):
         return found
-    return found._replace(text=marked)
+    return found._replace(text=parse(marked).text)  # the source may repeat a key, or be too long
 
 
 def encode_native_policy(document: Any) -> TranslatedPolicy:
