@@ -86,8 +86,8 @@ _SERVER_OPTIONS: Options = [
     # Otherwise frequent pings get GOAWAY.
     ("grpc.http2.min_recv_ping_interval_without_data_ms", 500),
     ("grpc.http2.max_ping_strikes", 0),
-    # Peers never compress, and a stranger's few bytes could expand a thousandfold.
-    ("grpc.compression_enabled_algorithms_bitset", 1),
+    # Peers never compress, and a stranger's few bytes could expand a thousandfold. Left compressed, they are
+    # refused as malformed. Disabling the algorithms instead would log an error for each call.
     ("grpc.per_message_decompression", 0),
 ]
 

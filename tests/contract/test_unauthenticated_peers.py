@@ -114,12 +114,16 @@ async def test_only_unauthenticated_connections_time_out(connect, callee, monkey
         assert peers.links[callee.name, Lane.BULK].session is session
 
 
-async def test_valid_heartbeat_lifts_the_limits_but_compression_stays_refused(callee):
+async def test_valid_heartbeat_lifts_the_limits_but_nothing_is_decompressed():
     assert grpc_heartbeats.HEARTBEATS_IN_FLIGHT <= grpc_relay.UNAUTHENTICATED_CALLS
-    async with grpc.aio.insecure_channel(callee.name, CLIENT_OPTIONS) as channel:
-        beat = channel.unary_unary(BEAT)
-        for size in (1, *[MIB] * 2 * grpc_relay.UNAUTHENTICATED_CALLS):
-            assert await beat(bytes(size), timeout=30) == b""
-        with pytest.raises(grpc.RpcError) as refused:
-            await beat(bytes(MIB), compression=grpc.Compression.Gzip, timeout=30)
-        assert refused.value.code() is grpc.StatusCode.UNIMPLEMENTED
+    server = GrpcServer(None, lambda beat: b"%d" % len(beat))
+    port = await server.start("127.0.0.1", 0)
+    try:
+        async with grpc.aio.insecure_channel(f"127.0.0.1:{port}", CLIENT_OPTIONS) as channel:
+            beat = channel.unary_unary(BEAT)
+            for size in (1, *[MIB] * 2 * grpc_relay.UNAUTHENTICATED_CALLS):
+                assert int(await beat(bytes(size), timeout=30)) == size
+            for algorithm in (grpc.Compression.Gzip, grpc.Compression.Deflate):
+                assert int(await beat(bytes(MIB), compression=algorithm, timeout=30)) < MIB // 100
+    finally:
+        await server.stop()
