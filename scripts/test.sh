@@ -21,5 +21,5 @@ pytest tests/smoke || failed=$?
 wait "$lint" || failed=$?
 
 pytest -m "not full and not system" -n auto --dist loadfile --durations=10 \
-  tests/unit tests/conformance tests/model tests/sim tests/crash || failed=$?
+  tests/unit tests/conformance tests/authorization tests/model tests/sim tests/crash || failed=$?
 exit "$failed"

@@ -14,7 +14,7 @@ settings.register_profile("explore", UNTIMED, derandomize=False)
 settings.load_profile("holdfast")
 
 ROOT = Path(__file__).parent
-CORE = {"unit", "conformance", "model", "smoke"}
+CORE = {"unit", "conformance", "authorization", "model", "smoke"}
 SYSTEM = {"cluster", "interop", "browser", "compat", "contract", "property"}
 MIXED = {"sim", "crash"}  # core, except for the tests that are marked `system`
 
