@@ -5,8 +5,8 @@ import itertools
 import secrets
 import sys
 import time
-import traceback
 from collections import Counter
+from concurrent.futures import BrokenExecutor, ProcessPoolExecutor
 
 from tests.authorization.reference import Rule
 from tests.authorization.run import check_seed, property_of
@@ -20,11 +20,15 @@ def main():
     args = parser.parse_args()
     first = secrets.randbelow(1 << 31) if args.seed is None else args.seed
     began, by_rule, failed = time.monotonic(), Counter(), []
+    # A stopped node leaves memory and descriptors to the exit of its process, so the process is replaced regularly.
+    pool = ProcessPoolExecutor(1, max_tasks_per_child=8)
     for seed in itertools.count(first):
         try:
-            counts = check_seed(seed)
-        except Exception:
-            traceback.print_exc()
+            counts = pool.submit(check_seed, seed).result()
+        except BrokenExecutor:
+            raise
+        except Exception as error:
+            print(error.__cause__ or error, file=sys.stderr)  # the cause is the original traceback
             failed.append(seed)
         else:
             by_rule.update(rule for _, rule in counts.elements())
@@ -33,6 +37,7 @@ def main():
             )
         if args.seed is not None or time.monotonic() - began >= args.budget:
             break
+    pool.shutdown()
     for rule in Rule:
         print(f"{by_rule[rule]:9} {rule.value}")
     allowed = sum(count for rule, count in by_rule.items() if rule.allows)
