@@ -10,7 +10,9 @@ from typing import Protocol
 from node.config.tls import TlsFiles
 from node.drives.monitored_drive import DriveProcessClient
 from node.http.asgi import Receive, Scope, Send
+from node.http.input_budget import InputBudget
 from node.http.server import HttpServer
+from node.limits import IDLE_TLS_BYTES
 from node.runtime.arena import Arena
 from node.runtime.drive_client import DriveProcess, DriveProcessOptions
 from node.runtime.grpc_heartbeats import GrpcHeartbeatSender
@@ -129,7 +131,12 @@ def build_real_machine(files: TlsFiles | None = None) -> Machine:
         drive=DriveProcess,
         peer_server=partial(GrpcServer, certificates=for_peers),
         data_server=partial(TcpStreamListener, certificates=for_peers),
-        web_server=partial(HttpServer, refusal=bad_request_response, tls=for_clients),
+        web_server=partial(
+            HttpServer,
+            refusal=bad_request_response,
+            tls=for_clients,
+            tls_budget=InputBudget(IDLE_TLS_BYTES),
+        ),
         may_be_taken=may_auto_format_drive,
         certificates=certificates,
         smart=smart_predicts_failure,

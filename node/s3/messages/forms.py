@@ -32,6 +32,8 @@ class FormParser:
             )
         self.filename = ""
         self._body = body
+        self._first_boundary = b"\n--" + options[b"boundary"]
+        self._preamble = b"\n"  # empty once the first boundary has arrived
         self._left = body.size
         self._block = memoryview(bytearray(block_bytes))
         self._fields: dict[str, str] = {}
@@ -105,12 +107,23 @@ class FormParser:
         await self._body.readinto(view)
         self._left -= len(view)
         try:
-            self._parser.write(bytes(view))
+            self._parser.write(self._skip_preamble(bytes(view)))
         except FormParserError:
             raise _malformed_form_error() from None
         if (self._body.size - self._left) % _BYTES_PER_TURN == 0:
             await asyncio.sleep(0)  # reads never wait for a client that outruns the parser
         return True
+
+    def _skip_preamble(self, block: bytes) -> bytes:
+        """Drops what precedes the first boundary. The library's result would depend on where a block ends."""
+        if not self._preamble:
+            return block
+        text = self._preamble[-len(self._first_boundary) :] + block
+        start = text.find(self._first_boundary)
+        if start < 0 and not self._left:
+            raise _malformed_form_error()
+        self._preamble = text if start < 0 else b""
+        return b"" if start < 0 else text[start + 1 :]
 
     # ---- parser callbacks ------------------------------------------------------------------------
     def _on_part_begin(self) -> None:

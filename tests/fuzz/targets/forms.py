@@ -28,7 +28,10 @@ SEEDS = [
 ]
 TOKENS = [b"\r\n", b"\r\n--b", b"--", b"name*=utf-8''", b"name*0=", b"; ", b'\\"', b"file"]
 LONG_NAMES = b"".join(part(b"name=%d%s" % (number, b"n" * 4000)) for number in range(6))
-FINDINGS = {"long names": HEAD + LONG_NAMES + FILE + END}
+FINDINGS = {
+    "preamble across two blocks": HEAD + b"\r\na preamble\r\n" + FILE + END,
+    "long names": HEAD + LONG_NAMES + FILE + END,
+}
 
 
 class Body:
@@ -59,7 +62,8 @@ async def parse(content_type, body, step):
 
 async def compare(data):
     content_type, _, body = data[1:].partition(b"\n")
-    assert await parse(content_type, body, data[0] + 1) == await parse(content_type, body, 65536)
+    step = data[0] + 1 + len(body) // 256  # long inputs in tiny blocks would slow the fuzzer
+    assert await parse(content_type, body, step) == await parse(content_type, body, 65536)
 
 
 def check(data):
