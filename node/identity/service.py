@@ -209,7 +209,12 @@ class IdentityService:
             if credential is None:
                 return None
             principal = credential.principal
-            caller = Caller(access_key=access_key, name=principal.name, principal=principal)
+            caller = Caller(
+                access_key=access_key,
+                name=principal.name,
+                principal=principal,
+                key_secret=credential.secret,
+            )
             found = Credential(caller, credential.secret, credential.expires_s)
             if len(self._callers) >= CREDENTIALS_KEPT:
                 self._callers.clear()
