@@ -102,13 +102,24 @@ def test_passing_the_generated_credentials_does_not_replace_them():
     assert serve("data").settings.root_password == first.root_password
 
 
-def test_drives_without_a_record_need_the_default_to_be_named_once():
+@pytest.mark.parametrize("upgraded_with", [{}, OWN])
+def test_a_node_of_0_2_keeps_the_default_until_it_starts_with_a_password(upgraded_with):
     mark_formatted(server("data"))
     os.unlink("data/root_is_default")
-    with pytest.raises(ConfigError, match="set both to minioadmin"):
+    user = server("data", **upgraded_with).settings.root_user
+    assert user == ("operator" if upgraded_with else "minioadmin")
+    server("data", **OWN)
+    with pytest.raises(ConfigError):
         server("data")
-    server("data", **DEFAULT)
-    assert server("data").settings.root_user == "minioadmin"
+
+
+def test_drives_without_any_evidence_need_the_default_to_be_named_once():
+    mark_formatted(server("data", **SECRET))
+    os.unlink("data/root_is_default")
+    with pytest.raises(ConfigError, match="set both to minioadmin"):
+        server("data", **SECRET)
+    server("data", **DEFAULT, **SECRET)
+    assert server("data", **SECRET).settings.root_user == "minioadmin"
 
 
 def test_a_cluster_keeps_the_default_until_it_gets_a_password(cluster):

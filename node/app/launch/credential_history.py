@@ -1,7 +1,7 @@
 """Records on the drives whether root credentials were ever configured, so that weaker ones never return.
 
 The record is the name of an empty file, which a full drive can still change. MinIO's default needs evidence in its
-favour, so a lost record leads to a refusal.
+favour.
 """
 
 from __future__ import annotations
@@ -55,6 +55,9 @@ def _find_doubt_about_default(settings: Settings, folders: Sequence[Folder]) -> 
     if not is_cluster and 2 * len(drives) < len(folders):
         return "most drives are missing, and they may have been used with a password"
     if any(DEFAULT_CREDENTIALS in drive.credential_files for drive in drives):
+        return ""
+    # Version 0.2.0 kept no record, but wrote this file only if a single node's first start had no credentials.
+    if not is_cluster and any(layout.SECRETS_NAME in drive.credential_files for drive in drives):
         return ""
     if is_cluster and _are_identities_under_default(drives):
         return ""
