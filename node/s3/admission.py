@@ -18,7 +18,7 @@ SLOW_CLIENT_S and have transferred less than MIN_CLIENT_BYTES_PER_S in that time
 spent in the node itself does not count against a client.
 
 Once a request is authenticated, its permit counts against its account's share of the class (node.guard.shares). If
-that is used up, the request returns the permit and waits in the account's own queue, where it delays nobody else.
+that is used up, the request returns the permit and waits in the account's own queue, where it delays no other.
 """
 
 from __future__ import annotations

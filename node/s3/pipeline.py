@@ -35,7 +35,7 @@ from node.http.asgi import (
 from node.http.proxies import resolve_client_origin
 from node.identity.account_shares import get_caller_share
 from node.identity.callers import SigningScope
-from node.identity.revocation import while_authorized
+from node.identity.revocation import CHECK_INTERVAL_S, while_authorized
 from node.model.objects import ObjectReader
 from node.observe import audit
 from node.observe.log import Log, get_logger
@@ -45,7 +45,12 @@ from node.observe.ring_buffers import RingBuffer, TracedRequest
 from node.s3 import errors
 from node.s3.access_log import format_log_line
 from node.s3.admission import AdmissionController, AdmissionPermit, TrafficClass, classify_request
-from node.s3.authorization.reauthorization import check_download, check_upload
+from node.s3.authorization.reauthorization import (
+    check_download,
+    check_late_input,
+    check_upload,
+    refresh_request,
+)
 from node.s3.errors import SERVER_HEADER, XML_HEADER, ErrorResponse
 from node.s3.handlers.cors_preflight import build_cors_headers
 from node.s3.handlers.steps.run_handler import authorize_operation, run_handler
@@ -191,7 +196,7 @@ class S3Pipeline:
         responder.client = client
         try:
             time_limit = self._set_deadline(request, operation, size_bytes, began)
-            serving = self._authenticate_and_run(request, operation, client)
+            serving = self._authenticate_and_run(request, operation, client, began)
             work = self._guard.run_request("s3", operation.name, serving, deadline=time_limit)
             reply = await (responder.run_with_keepalive(work) if operation.slow else work)
             await self._send_reply(request, responder, reply)
@@ -239,7 +244,7 @@ class S3Pipeline:
         return request.deadline
 
     async def _authenticate_and_run(
-        self, request: Request, operation: Operation, client: AdmissionPermit
+        self, request: Request, operation: Operation, client: AdmissionPermit, began: float
     ) -> Reply:
         request.store = self._services.store
         if operation.method == "OPTIONS":
@@ -270,9 +275,16 @@ class S3Pipeline:
             await request.services.authorizer.check_expected_owner(
                 request, request.bucket, expected
             )
-        if client.size_bytes > limits.MIB and operation.body is BodyKind.PAYLOAD and request.key:
-            async with while_authorized(self._services.clock, partial(check_upload, request)):
-                return await run_handler(request, operation.handler)
+        if operation.body is BodyKind.PAYLOAD and request.key and not caller.is_root:
+            if client.size_bytes > limits.MIB:
+                async with while_authorized(self._services.clock, partial(check_upload, request)):
+                    return await run_handler(request, operation.handler)
+            check_late_input(request)
+        elif request.document and self._services.clock.monotonic() - began > CHECK_INTERVAL_S:
+            # The client may have held the body back until after a revocation.
+            fresh = refresh_request(request, request.deadline, is_transfer=True)
+            await authorize_operation(fresh, operation)
+            request.caller, request.cached_bucket = fresh.caller, fresh.cached_bucket
         return await run_handler(request, operation.handler)
 
     async def _read_xml_body(self, request: Request, operation: Operation) -> bytes:

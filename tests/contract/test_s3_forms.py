@@ -15,7 +15,7 @@ from node.limits import MIB
 from node.s3.authorization.acl import ALL_USERS
 from tests.contract.test_s3_policies import put, statement
 from tests.fakes.checksums import checksum
-from tests.fakes.s3_server import HTTP, S3TestServer, error_of, make_s3_client
+from tests.fakes.s3_server import GUEST_ARN, HTTP, S3TestServer, error_of, make_s3_client
 
 
 @pytest.fixture(scope="module")
@@ -155,6 +155,8 @@ def test_form_permissions(world: S3TestServer, s3: Any, bucket: str) -> None:
     guest = make_s3_client(world, *world.guest_key)
     assert code_of(send(guest, bucket, b"x")) == (403, "AccessDenied")
     put(s3, bucket, statement(bucket, "s3:PutObject", {"AWS": "000000000000"}))
+    assert code_of(send(guest, bucket, b"x")) == (403, "AccessDenied")  # it only delegates
+    put(s3, bucket, statement(bucket, "s3:PutObject", {"AWS": GUEST_ARN}))
     assert send(guest, bucket, b"x").status_code == 204
     url = f"{s3.meta.endpoint_url}/{bucket}"
     assert code_of(post(url, {"key": "k"}, b"x")) == (403, "AccessDenied")

@@ -32,12 +32,12 @@ def policy(*statements):
 class OpenRequest:
     """A request whose client stalls in the middle of a large request body, or of the response, until `resume`."""
 
-    def __init__(self, world, port, scope, body, stalls):
+    def __init__(self, world, port, scope, body, stalls, chunk=512 * KIB):
         self.status, self.body, self.outcome = 0, b"", "open"
         self.resume = asyncio.Event()
         if not stalls:
             self.resume.set()
-        self.unsent = [body[at : at + 512 * KIB] for at in range(0, len(body) or 1, 512 * KIB)]
+        self.unsent = [body[at : at + chunk] for at in range(0, len(body) or 1, chunk)]
         self.is_upload = len(self.unsent) > 1
         scope["extensions"] = {ABORT: self.abort}
         process, app = world.boxes[NODE].served(port)

@@ -2,18 +2,23 @@
 
 import asyncio
 import json
+from base64 import b64encode
 from datetime import UTC, datetime
 from functools import partial
+from hashlib import md5
 from types import SimpleNamespace
 
 import pytest
 
 from node.minio_admin.body_encryption import encrypt_body
+from tests.sim.client import S3_PORT
 from tests.sim.open_requests import (
     LARGE,
+    NODE,
     STREAMS,
     TRANSFERS,
     Actor,
+    OpenRequest,
     policy,
     run_branches,
     start_as_root,
@@ -161,6 +166,27 @@ async def check(change, it, *, who="user", kinds=ALL, ends=None, bucket="private
     assert outcomes(surviving) == dict.fromkeys(surviving, "complete")
 
 
+async def finish_small_bodies_late(change, expected, it):
+    tags = b"<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>"
+    keys = b"<Delete><Object><Key>other</Key></Object></Delete>"
+    requests, host = [], it.world.boxes[NODE].name
+    for method, path, query, body in (
+        ("PUT", "/private/small", [], bytes(100)),
+        ("PUT", "/private/large", [("tagging", "")], tags),
+        ("POST", "/private", [("delete", "")], keys),
+    ):
+        headers = {"content-md5": b64encode(md5(body).digest()).decode()}
+        scope = it.user.client.build_scope(method, path, query, headers, body, host, "s3")
+        requests.append(OpenRequest(it.world, S3_PORT, scope, body, stalls=True, chunk=30))
+    await asyncio.sleep(0.5)
+    await change(it)
+    await asyncio.sleep(2.5)
+    for each in requests:
+        each.resume.set()
+    await it.world.until(lambda: all(each.status for each in requests), 60)
+    assert [each.status for each in requests] == [expected] * 3
+
+
 def case(change, **how):
     return partial(check, change, **how)
 
@@ -206,6 +232,8 @@ CASES = {
         lambda it: it.root.call("DELETE", "/data/large", query=[("tagging", "")]), **BY_TAG
     ),
     "object replaced": case(lambda it: it.root.call("PUT", "/data/large"), ends=(), **BY_TAG),
+    "small bodies after a revocation": partial(finish_small_bodies_late, replace_secret, 403),
+    "small bodies after another change": partial(finish_small_bodies_late, delete_role, 200),
     "node lost": case(lose_node, ends=()),
     "quorum lost": case(lose_quorum_briefly, kinds=("get", "download", "zip", "log"), ends=()),
 }

@@ -25,7 +25,7 @@ async def may_watch_names(request: Request, bucket: str, prefix: str) -> bool:
     try:
         info = await request.store.get_cached_bucket(bucket, deadline=request.deadline)
         rules = await services.authorizer.access_rules_from_info(info, deadline=request.deadline)
-    except NoSuchBucket:  # its last events may still be under way
+    except NoSuchBucket:  # its last events may still be in flight
         info, rules = None, NO_RULES
 
     def evaluate(asked: Request, action: str) -> Decision:

@@ -5,11 +5,15 @@ The condition keys stay those of the request's start, so the passing of time alo
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from copy import copy
+from functools import partial
+from typing import Any
 
 from iam.errors import AuthError
-from node.errors import IsDeleteMarker, NoSuchKey, NoSuchVersion
-from node.identity.revocation import refresh_caller
+from node.errors import IsDeleteMarker, NoSuchKey, NoSuchVersion, Unavailable
+from node.identity.revocation import CHECK_INTERVAL_S, CHECK_TIMEOUT_S, refresh_caller
 from node.protocol.record import Record
 from node.s3.response_fields import parse_version_id
 from node.s3.types import Request
@@ -32,6 +36,25 @@ def refresh_request(original: Request, deadline: float, *, is_transfer: bool) ->
 async def check_upload(original: Request, deadline: float) -> None:
     request = refresh_request(original, deadline, is_transfer=True)
     await request.authorize("s3:PutObject", request.bucket, request.key)
+
+
+def check_late_input(request: Request) -> None:
+    """Checks an upload whenever its data arrives late. A small one cannot afford the task of `while_authorized`."""
+    now = request.services.clock.monotonic
+    checked_at = now()
+
+    async def read_and_check(read: Callable[..., Awaitable[Any]], *into: memoryview) -> Any:
+        nonlocal checked_at
+        result = await read(*into)
+        if now() - checked_at > CHECK_INTERVAL_S:
+            with suppress(Unavailable):
+                await check_upload(request, now() + CHECK_TIMEOUT_S)
+            checked_at = now()
+        return result
+
+    request.receive = partial(read_and_check, request.receive)
+    if request.receive_into is not None:
+        request.receive_into = partial(read_and_check, request.receive_into)
 
 
 async def check_download(original: Request, opened: Record, deadline: float) -> None:
