@@ -134,6 +134,7 @@ class Request:
     deadline: float = 0.0
     auth: AuthenticatedRequest | None = None
     caller: Caller | None = None
+    key_actions: tuple[str, ...] = ()  # allowed on `key`; an open upload continues to need them
     document: bytes = b""
     context: dict[str, Any] = field(default_factory=dict)
     common_headers: Headers = field(default_factory=list)  # for any response, including errors
@@ -157,6 +158,8 @@ class Request:
     ) -> None:
         """Raises AuthError unless the caller may perform `action`. If `version` is None, the query's is used."""
         await self.services.authorizer.authorize(self, action, bucket, key, version)
+        if key == self.key and action not in self.key_actions:
+            self.key_actions += (action,)
 
 
 Write = Callable[[bytes], Awaitable[None]]

@@ -187,6 +187,16 @@ async def finish_small_bodies_late(change, expected, it):
     assert [each.status for each in requests] == [expected] * 3
 
 
+async def deny_tagging_during_an_upload(it):
+    it.user.headers = {"x-amz-tagging": "a=b"}
+    await check(
+        lambda it: it.root.put_bucket_policy("private", "Deny", "s3:PutObjectTagging"),
+        it,
+        kinds=("put", "upload"),
+        ends=("put",),
+    )
+
+
 def case(change, **how):
     return partial(check, change, **how)
 
@@ -234,6 +244,7 @@ CASES = {
     "object replaced": case(lambda it: it.root.call("PUT", "/data/large"), ends=(), **BY_TAG),
     "small bodies after a revocation": partial(finish_small_bodies_late, replace_secret, 403),
     "small bodies after another change": partial(finish_small_bodies_late, delete_role, 200),
+    "tagging denied": deny_tagging_during_an_upload,
     "node lost": case(lose_node, ends=()),
     "quorum lost": case(lose_quorum_briefly, kinds=("get", "download", "zip", "log"), ends=()),
 }

@@ -35,7 +35,8 @@ def refresh_request(original: Request, deadline: float, *, is_transfer: bool) ->
 
 async def check_upload(original: Request, deadline: float) -> None:
     request = refresh_request(original, deadline, is_transfer=True)
-    await request.authorize("s3:PutObject", request.bucket, request.key)
+    for action in original.key_actions:
+        await request.authorize(action, request.bucket, request.key)
 
 
 def check_late_input(request: Request) -> None:
