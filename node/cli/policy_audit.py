@@ -7,6 +7,7 @@ from typing import Any
 
 from node.cli.admin_requests import AdminApi, AsJson, get_response_list, print_json
 from node.cli.archive_import import print_section
+from node.cli.client import RequestFailed
 from node.cli.terminal_output import print_line
 
 _FAULTS = {
@@ -27,7 +28,7 @@ def audit_policies(api: AdminApi, as_json: AsJson = False) -> None:
     for kind in checked:
         after: str | None = ""
         while after is not None:
-            page = api.request("GET", f"/policy-audit/{kind}", query=(("after", after),))
+            page = _fetch_page(api, kind, after)
             statements += get_response_list(page, "statements")
             checked[kind] += page["policies"]
             after = page["next_after"]
@@ -43,6 +44,17 @@ def audit_policies(api: AdminApi, as_json: AsJson = False) -> None:
     )
     if affected:
         print_line('For the next steps, see "Audit policies after an upgrade" in docs/SECURITY.md.')
+
+
+def _fetch_page(api: AdminApi, kind: str, after: str) -> Any:
+    try:
+        return api.request("GET", f"/policy-audit/{kind}", query=(("after", after),))
+    except RequestFailed as error:
+        if error.status != 404:
+            raise
+        raise RequestFailed(
+            "the node is older than 0.3.0: upgrade it, or select an upgraded node with --endpoint"
+        ) from error
 
 
 def _describe_statement(found: dict[str, Any]) -> str:

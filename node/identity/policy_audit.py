@@ -51,12 +51,7 @@ class PolicyAuditor:
     ) -> Iterator[AffectedStatement]:
         if bound is None:
             bound = ids.resolve_principals(self._directory, document).ids
-        # A deleted principal keeps the name that the policy has for it.
-        arns = {
-            each: self._directory.arns_by_principal_id.get(each, text)
-            for text, each in bound
-            if each
-        }
+        arns = {each: self._describe_principal(text, each) for text, each in bound if each}
         delegating = self._list_account_entries(account, document)
         for number, statement in enumerate(ids.bind_principal_ids(document, bound).statements, 1):
             principals, allows = statement.principals, statement.effect is Effect.ALLOW
@@ -70,6 +65,13 @@ class PolicyAuditor:
                 yield AffectedStatement(*at, fault, tuple(sorted(arns[each] for each in others)))
             if allows and delegating.intersection(principals.entries):
                 yield AffectedStatement(*at, "account", (account,))
+
+    def _describe_principal(self, text: str, identifier: str) -> str:
+        holder, _, session = identifier.partition(":")
+        arn = self._directory.arns_by_principal_id.get(holder)
+        if arn is None:
+            return f"{text} (deleted)"  # another user may have the name now
+        return text if session else arn
 
     def _list_account_entries(self, account: str, document: Document) -> set[tuple[str, str]]:
         """Returns the entries that granted access to the account's members without a policy of their own."""

@@ -83,6 +83,7 @@ def test_upgrade_corrects_stored_policies_and_the_audit_names_them(servers, tmp_
     issued = assume()["Credentials"]
     session = [issued[name] for name in ("AccessKeyId", "SecretAccessKey", "SessionToken")]
 
+    assert "0.3.0" in node.command("iam", "audit", code=1)
     node.stop()
     del node.env["PYTHONPATH"]
     node.start()
@@ -106,6 +107,8 @@ def test_upgrade_corrects_stored_policies_and_the_audit_names_them(servers, tmp_
     }
     printed = node.command("iam", "audit")
     assert role in printed and "unaffected" not in printed
+    node.command("user", "remove", "bob")
+    assert f"{BOB} (deleted)" in node.command("iam", "audit")
 
     # The manual's way to end a session that should never have been issued.
     assert list_readable(node, session)
