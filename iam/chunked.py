@@ -34,8 +34,6 @@ from .errors import AuthError
 
 MAX_CHUNK_BYTES = 5 * 1024**3
 MAX_CHUNK_HEADER_BYTES = 128  # 16 digits, ";chunk-signature=" and 64 digits, plus a margin
-# Tiny chunks cost far more than their data. S3 requires 8 KiB of every chunk but the last.
-FREE_CHUNKS, MIN_AVERAGE_CHUNK_BYTES = 4096, 64
 MAX_TRAILER_BYTES = 8192
 MAX_TRAILERS = 16
 TRAILER_SIGNATURE = "x-amz-trailer-signature"
@@ -110,7 +108,6 @@ class ChunkedDecoder:
         self._expected_trailers = frozenset(name.lower() for name in trailer_names)
         self._length = decoded_length
         self._received = 0
-        self._credit = FREE_CHUNKS * MIN_AVERAGE_CHUNK_BYTES
         self._left = 0  # bytes of the current chunk still to come
         self._line = bytearray()  # the start of an incomplete line
         self._state = _DecoderState.HEADER
@@ -132,12 +129,18 @@ class ChunkedDecoder:
 
     def feed(self, data: bytes | memoryview) -> list[memoryview]:
         """Consumes the next bytes of the body and returns their payload as slices of ``data``."""
+        return self.feed_some(data, len(data))[0]
+
+    def feed_some(
+        self, data: bytes | memoryview, max_slices: int
+    ) -> tuple[list[memoryview], memoryview]:
+        """Like ``feed``, but stops after ``max_slices``, and also returns the rest of ``data``."""
         view = memoryview(data)
         out: list[memoryview] = []
         position = 0
         end = len(view)
         try:
-            while position < end:
+            while position < end and len(out) < max_slices:
                 if self._state is _DecoderState.DATA:
                     take = min(self._left, end - position)
                     chunk = view[position : position + take]
@@ -149,7 +152,7 @@ class ChunkedDecoder:
         except AuthError:
             self._state = _DecoderState.FAILED
             raise
-        return out
+        return out, view[position:]
 
     def finish(self) -> dict[str, str]:
         """Checks that the body is complete and returns its trailers (lower-case names). Raises AuthError."""
@@ -225,12 +228,6 @@ class ChunkedDecoder:
         if size > self._length - self._received:
             raise _incomplete_error(f"the chunks hold more than {self._length} bytes")
         if size:
-            most = FREE_CHUNKS * MIN_AVERAGE_CHUNK_BYTES
-            self._credit = min(self._credit + size - MIN_AVERAGE_CHUNK_BYTES, most)
-            if self._credit < 0:
-                raise _framing_error(
-                    f"too many chunks are smaller than {MIN_AVERAGE_CHUNK_BYTES} bytes"
-                )
             self._left = size
             self._state = _DecoderState.DATA
             return

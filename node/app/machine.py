@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from functools import partial
@@ -117,8 +118,15 @@ class Machine:
     utilization: Callable[[], float] = lambda: 1.0  # of the busiest resource since the last call
 
 
-def build_real_machine(files: TlsFiles | None = None) -> Machine:
-    """Returns the production machine. Raises ConfigError if the certificate in `files` is unusable."""
+def build_real_machine(
+    files: TlsFiles | None = None,
+    process_memory_bytes: int = 0,
+    listener: socket.socket | None = None,
+) -> Machine:
+    """Returns the production machine. Raises ConfigError if the certificate in `files` is unusable.
+
+    `listener` is the S3 socket that a worker has inherited.
+    """
     certificates = CertificateStore(files) if files is not None else None
     for_peers = certificates if certificates is not None and certificates.has_peer_tls else None
     for_clients = certificates.context if certificates is not None else None
@@ -135,7 +143,8 @@ def build_real_machine(files: TlsFiles | None = None) -> Machine:
             HttpServer,
             refusal=bad_request_response,
             tls=for_clients,
-            tls_budget=InputBudget(IDLE_TLS_BYTES),
+            listener=listener,
+            tls_budget=InputBudget(max(IDLE_TLS_BYTES, process_memory_bytes // 6)),
         ),
         may_be_taken=may_auto_format_drive,
         certificates=certificates,

@@ -110,7 +110,9 @@ class Node:
         """
         self.settings = settings
         self.shutdown = ending or ShutdownSignal()
-        self.machine = machine = machine or build_real_machine(settings.tls)
+        self.machine = machine = machine or build_real_machine(
+            settings.tls, settings.memory_limit_bytes // settings.workers
+        )
         self.clock = machine.clock
         self.rng = machine.rng
         self.cpu = machine.cpu

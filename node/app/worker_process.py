@@ -20,14 +20,12 @@ from node.app.workers.ipc_channel import SocketChannel
 from node.app.workers.shared_tables import SharedTables
 from node.config.settings import Settings
 from node.errors import HoldfastError
-from node.http.server import HttpServer
 from node.limits import DRAIN_S
 from node.observe.log import configure, get_logger
 from node.runtime.arena import Arena
 from node.runtime.drive_client import WorkerDriveClient
 from node.runtime.shutdown import exit_process
 from node.runtime.system_resources import freeze_gc, raise_open_file_limit, tune_malloc
-from node.s3.errors import bad_request_response
 
 
 def run_worker(settings: Settings, message: bytes, descriptors: list[int]) -> None:
@@ -88,14 +86,12 @@ def _build_worker_machine(
     arena: int,
 ) -> Machine:
     """Uses the inherited sockets and memory. A worker never starts the heartbeat sender or the gRPC server."""
-    system = build_real_machine(settings.tls)
-    for_clients = None if system.certificates is None else system.certificates.context
+    system = build_real_machine(
+        settings.tls, settings.memory_limit_bytes // settings.workers, listener
+    )
     return replace(
         system,
         drive=lambda path, _arena, _settings: drives[settings.local_drive_paths.index(path)],
-        web_server=lambda app, host, port: HttpServer(
-            app, host, port, refusal=bad_request_response, tls=for_clients, listener=listener
-        ),
         arena=partial(Arena, owner=start.number, descriptor=arena),
     )
 

@@ -15,7 +15,7 @@ class InputBudget:
     """Counts the bytes that connections or requests hold. Above the limit, it aborts the oldest."""
 
     def __init__(self, max_bytes: int = limits.WAITING_INPUT_BYTES) -> None:
-        self._max_bytes = max_bytes
+        self.max_bytes = max_bytes
         self._held: dict[Holder, int] = {}  # oldest first
         self._total = 0
 
@@ -25,7 +25,7 @@ class InputBudget:
         self._held[holder] = size_bytes
         if not size_bytes:
             del self._held[holder]
-        while self._total > self._max_bytes:
+        while self._total > self.max_bytes:
             oldest = next(iter(self._held))
             self._total -= self._held.pop(oldest)
             oldest.abort()

@@ -11,10 +11,10 @@ from contextlib import suppress
 from node import limits
 from node.http.input_budget import InputBudget
 
-_HANDSHAKE_BYTES = (
-    320 * limits.KIB
-)  # OpenSSL accepts a ClientHello of 128 KiB, and it is buffered on the way
-_RETRY_S = 0.1
+# OpenSSL accepts a ClientHello of 128 KiB, and it is buffered on the way.
+_HANDSHAKE_BYTES = 320 * limits.KIB
+_RETRY_S = 0.02
+BURST_S = 5.0
 
 
 class _Handshake:
@@ -45,6 +45,7 @@ class TlsAcceptor:
         self._batch = batch
         self._handshakes: dict[asyncio.Task[None], _Handshake] = {}
         self._retry: asyncio.TimerHandle | None = None
+        self._full_since = self._last_full_at = float("-inf")
         listener.setblocking(False)
         self._listen()
 
@@ -58,15 +59,31 @@ class TlsAcceptor:
     def _listen(self) -> None:
         self._loop.add_reader(self._listener.fileno(), self._accept)
 
+    def _pause(self) -> None:
+        self._loop.remove_reader(self._listener.fileno())
+        self._retry = self._loop.call_later(_RETRY_S, self._listen)
+
+    def _should_defer(self) -> bool:
+        """A burst of clients waits in the kernel's backlog. If it lasts, new handshakes displace stalled ones."""
+        if 2 * len(self._handshakes) * _HANDSHAKE_BYTES < self._budget.max_bytes:
+            return False
+        now = self._loop.time()
+        if now - self._last_full_at > BURST_S:
+            self._full_since = now
+        self._last_full_at = now
+        return now - self._full_since < BURST_S
+
     def _accept(self) -> None:
         for _ in range(self._batch):
+            if self._should_defer():
+                self._pause()
+                return
             try:
                 client, _ = self._listener.accept()
             except (BlockingIOError, ConnectionError):
                 return
             except OSError:  # out of descriptors; the listener stays readable
-                self._loop.remove_reader(self._listener.fileno())
-                self._retry = self._loop.call_later(_RETRY_S, self._listen)
+                self._pause()
                 return
             task = self._loop.create_task(self._shake_hands(client))
             handshake = self._handshakes[task] = _Handshake(client)

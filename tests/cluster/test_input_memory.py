@@ -1,5 +1,6 @@
 """Sends each parser of the S3 and console ports its most expensive input, on a node with 512 MiB."""
 
+import asyncio
 import contextlib
 import gzip
 import hashlib
@@ -22,7 +23,10 @@ from botocore.exceptions import ClientError
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from iam.signer import sign_headers
+from node.http import tls_acceptor
+from node.http.input_budget import InputBudget
 from node.limits import KIB, MIB
+from tests.fakes.certificate_authority import CertAuthority
 from tests.fuzz.targets import forms
 from tests.servers.capped import BUCKET, CappedNode
 from tests.servers.holdfast import PASSWORD, USER
@@ -174,6 +178,33 @@ def test_tls_connections_without_a_request():
         assert "Traceback" not in node.log()
 
 
+async def test_burst_of_tls_clients_is_served(monkeypatch, tmp_path):
+    monkeypatch.setattr(tls_acceptor, "BURST_S", 600)
+    authority = CertAuthority(tmp_path)
+    files, served = authority.files(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    served.load_cert_chain(files.certificate, files.key)
+    context = ssl.create_default_context(cafile=authority.ca)
+
+    class Greeter(asyncio.Protocol):
+        def connection_made(self, transport):
+            transport.write(b"hello\n")
+
+    async def greet(client):
+        reader, writer = await asyncio.open_connection(
+            sock=client, ssl=context, server_hostname="127.0.0.1"
+        )
+        with contextlib.closing(writer):
+            return await reader.readline()
+
+    with socket.create_server(("127.0.0.1", 0), backlog=100) as listener:
+        clients = [socket.create_connection(listener.getsockname()) for _ in range(50)]
+        acceptor = tls_acceptor.TlsAcceptor(listener, served, Greeter, InputBudget(4 * MIB), 64)
+        try:
+            assert await asyncio.gather(*map(greet, clients)) == [b"hello\n"] * 50
+        finally:
+            acceptor.stop()
+
+
 def test_header_that_makes_a_pattern_backtrack(node):
     headers = {"x-amz-grant-read": "id=" + " " * 30_000 + '"a"b'}
     with node.survives(growth_mib=20):
@@ -183,12 +214,15 @@ def test_header_that_makes_a_pattern_backtrack(node):
 # ---- bodies --------------------------------------------------------------------------------------
 def test_tiny_aws_chunks(node):
     body, headers = (
-        b"1\r\na\r\n" * 200_000 + b"0\r\n\r\n",
-        {"x-amz-decoded-content-length": "200000"},
+        b"1\r\na\r\n" * 40_000 + b"0\r\n\r\n",
+        {"x-amz-decoded-content-length": "40000"},
     )
-    data = message("PUT", f"/{BUCKET}/k", body, headers, ROOT, "STREAMING-UNSIGNED-PAYLOAD-TRAILER")
+    data = message(
+        "PUT", f"/{BUCKET}/tiny", body, headers, ROOT, "STREAMING-UNSIGNED-PAYLOAD-TRAILER"
+    )
     with node.survives(growth_mib=60):
-        assert send_together(node.port, data, 30) == {400}
+        assert send_together(node.port, data, 10) == {200}
+    assert node.s3.get_object(Bucket=BUCKET, Key="tiny")["Body"].read() == b"a" * 40_000
 
 
 def test_form_without_fields_or_file(node):

@@ -200,9 +200,7 @@ class RequestBody:
         if self._into is not None and self._decoder is not None:
             buffer = memoryview(alloc_uninitialized(_FRAMED_READ_BYTES))
             if filled := await self._read_step(self._into, buffer):
-                self._add_chunks(buffer[:filled])
-                if len(self._chunks) > _CHUNKS_PER_TURN:
-                    await asyncio.sleep(0)  # reads never wait for a client that outruns the decoder
+                await self._add_chunks(buffer[:filled])
                 return
         await self._receive_message()
 
@@ -216,20 +214,26 @@ class RequestBody:
         data = message.get("body", b"")
         self._ended = not message.get("more_body", False)
         if data:
-            self._add_chunks(data)
+            await self._add_chunks(data)
 
-    def _add_chunks(self, data: bytes | memoryview) -> None:
+    async def _add_chunks(self, data: bytes | memoryview) -> None:
         if self._decoder is None:
             self._received += len(data)
             if self._received > self.size:
                 raise _body_too_long_error(self.size)
             self._chunks.append(memoryview(data))
             return
-        try:
-            chunks = self._decoder.feed(data)
-        except AuthError as error:
-            raise _as_client_error(error) from None
-        self._chunks.extend(chunks)
+        while data:
+            try:
+                chunks, data = self._decoder.feed_some(data, _CHUNKS_PER_TURN)
+            except AuthError as error:
+                raise _as_client_error(error) from None
+            if (
+                len(chunks) == _CHUNKS_PER_TURN
+            ):  # tiny ones cost far more memory and time than their data
+                chunks = [memoryview(b"".join(chunks))]
+                await asyncio.sleep(0)
+            self._chunks.extend(chunks)
         self._received = self._decoder.received
 
 
