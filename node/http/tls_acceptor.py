@@ -14,6 +14,7 @@ from node.http.input_budget import InputBudget
 # OpenSSL accepts a ClientHello of 128 KiB, and it is buffered on the way.
 _HANDSHAKE_BYTES = 320 * limits.KIB
 _RETRY_S = 0.02
+_HANDSHAKE_TIMEOUT_S = 30.0  # a busy client may be opening hundreds of connections
 BURST_S = 5.0
 
 
@@ -98,5 +99,5 @@ class TlsAcceptor:
                 self._connect,
                 client.dup(),
                 ssl=self._context,
-                ssl_handshake_timeout=limits.HEADER_TIMEOUT_S,
+                ssl_handshake_timeout=_HANDSHAKE_TIMEOUT_S,
             )
