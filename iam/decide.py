@@ -53,6 +53,7 @@ from .model import (
     principal_id,
 )
 from .patterns import ContextValue
+from .public import ANONYMOUS_ACCOUNT
 from .session import Session
 
 OWN_KEPT = 4096  # principals whose policies and condition keys are cached per directory
@@ -306,7 +307,8 @@ def _get_cached_policies(directory: Directory, principal: Principal) -> Principa
 def _collect_policies(directory: Directory, principal: Principal) -> PrincipalPolicies | None:
     kind = principal.kind
     if kind is PrincipalKind.ANONYMOUS:
-        return PrincipalPolicies((), {"aws:PrincipalType": kind.value, **_BY_NO_SERVICE})
+        own = {"aws:PrincipalType": kind.value, "aws:PrincipalAccount": ANONYMOUS_ACCOUNT}
+        return PrincipalPolicies((), {**own, **_BY_NO_SERVICE})
     identities = directory.directories_by_account.get(principal.account)
     if identities is None:
         return None

@@ -13,6 +13,8 @@ import re
 from .document import Condition, Document, Effect, Statement
 from .patterns import normalize_condition_key
 
+ANONYMOUS_ACCOUNT = "anonymous"  # aws:PrincipalAccount of an unsigned request
+
 _FIXED_KEYS = frozenset(
     {
         "aws:principalarn",
@@ -47,5 +49,7 @@ def _limits_to_fixed_callers(condition: Condition) -> bool:
         networks = (ipaddress.ip_network(value, strict=False) for value in condition.values)
         return all(net.prefixlen >= _NARROWEST_PREFIX[net.version] for net in networks)
     if key not in _FIXED_KEYS or not _FIXING.fullmatch(condition.operator):
+        return False
+    if key == "aws:principalaccount" and ANONYMOUS_ACCOUNT in map(str.casefold, condition.values):
         return False
     return not any(set("*?$") & set(value) for value in condition.values)

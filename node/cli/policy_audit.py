@@ -11,10 +11,11 @@ from node.cli.client import RequestFailed
 from node.cli.terminal_output import print_line
 
 _FAULTS = {
-    "allowed": "also allowed",
-    "denied": "also denied",
-    "exempted": "did not deny",
-    "account": "allowed users or roles without a policy of their own in account",
+    "allowed": "also allowed {}",
+    "denied": "also denied {}",
+    "exempted": "did not deny {}",
+    "account": "allowed users or roles without a policy of their own in account {}",
+    "anonymous": "misjudged aws:PrincipalAccount for anonymous requests",
 }
 
 
@@ -60,4 +61,4 @@ def _fetch_page(api: AdminApi, kind: str, after: str) -> Any:
 def _describe_statement(found: dict[str, Any]) -> str:
     sid = f" ({found['sid']!r})" if found["sid"] else ""
     principals = ", ".join(found["principals"])
-    return f"statement {found['number']}{sid} {_FAULTS[found['fault']]} {principals}"
+    return f"statement {found['number']}{sid} {_FAULTS[found['fault']].format(principals)}"

@@ -6,12 +6,15 @@ from collections.abc import Iterator
 from typing import Literal, NamedTuple
 
 from iam import ids
-from iam.document import Document, Effect, PolicyKind, parse
+from iam.conditions import compile_condition
+from iam.document import Document, Effect, PolicyKind, Statement, parse
 from iam.model import ROOT, Directory, Ids, canonical_id
+from iam.patterns import Context
 from iam.principals import select_bound_ids
+from iam.public import ANONYMOUS_ACCOUNT
 from iam.rows import Index, scan_table
 
-Fault = Literal["allowed", "denied", "exempted", "account"]
+Fault = Literal["allowed", "denied", "exempted", "account", "anonymous"]
 _ROLE_ID_PREFIX = "AROA"
 
 
@@ -55,9 +58,14 @@ class PolicyAuditor:
         delegating = self._list_account_entries(account, document)
         for number, statement in enumerate(ids.bind_principal_ids(document, bound).statements, 1):
             principals, allows = statement.principals, statement.effect is Effect.ALLOW
-            if principals is None or principals.everyone:
-                continue
+            assert principals is not None, "bucket and trust policies require them"
             at = (resource, number, statement.sid)
+            if principals.everyone != principals.negated and _misjudged_anonymous(
+                document, statement
+            ):
+                yield AffectedStatement(*at, "anonymous", ("*",))
+            if principals.everyone:
+                continue
             if others := arns.keys() - select_bound_ids(principals).values():
                 fault: Fault = (
                     "allowed" if allows else "exempted" if principals.negated else "denied"
@@ -80,3 +88,17 @@ class PolicyAuditor:
         if document.kind is PolicyKind.RESOURCE:
             entries |= {("AWS", account), ("AWS", f"arn:aws:iam::{account}:root")}
         return entries
+
+
+def _misjudged_anonymous(document: Document, statement: Statement) -> bool:
+    """Earlier versions gave unsigned requests no aws:PrincipalAccount."""
+    if document.kind is not PolicyKind.RESOURCE or document.minio:
+        return False
+    before, now = Context({}), Context({"aws:PrincipalAccount": ANONYMOUS_ACCOUNT})
+    allows = statement.effect is Effect.ALLOW
+    conditions = (
+        compile_condition(each.operator, each.key, each.values, variables=document.variables)
+        for each in statement.conditions
+        if each.key.lower() == "aws:principalaccount"
+    )
+    return any(each.holds(before, allows) != each.holds(now, allows) for each in conditions)

@@ -15,6 +15,7 @@ from iam.errors import MalformedPolicy
 from iam.evaluate import CompiledPolicy, Decision, Request, compile_policy
 from iam.model import (
     ACCOUNT_ID,
+    ANONYMOUS,
     AccessKey,
     Directory,
     InlinePolicy,
@@ -24,7 +25,9 @@ from iam.model import (
     canonical_id,
     owner_display_name,
 )
+from iam.public import is_public
 from iam.session import Session
+from node.identity.policy_audit import PolicyAuditor
 
 GET = Request("s3:GetObject", "arn:aws:s3:::b/k")
 ALLOW, DENY, NOTHING = Decision.ALLOW, Decision.EXPLICIT_DENY, Decision.IMPLICIT_DENY
@@ -153,6 +156,25 @@ def test_resource_account_of_assume_role_is_that_of_the_role():
     role = Role(name="backup", trust=trusting("ann").replace("user/ann", "root"), created_s=1.0)
     assert may_assume_role(directory, who(directory, "ann"), ACCOUNT_ID, role, {})
     assert not may_assume_role(directory, who(directory, "ann"), "111111111111", role, {})
+
+
+@pytest.mark.parametrize(
+    ("condition", "expected", "changed"),
+    [
+        ({"StringEqualsIfExists": {"aws:PrincipalAccount": ACCOUNT_ID}}, NOTHING, True),
+        ({"StringEquals": {"aws:PrincipalAccount": ACCOUNT_ID}}, NOTHING, False),
+        ({"StringEquals": {"aws:PrincipalAccount": "anonymous"}}, ALLOW, True),
+        ({"Null": {"aws:PrincipalAccount": "false"}}, ALLOW, True),
+        ({"Null": {"aws:PrincipalArn": "false"}}, NOTHING, False),
+    ],
+)
+def test_account_of_an_unsigned_request_is_anonymous(condition, expected, changed):
+    statement = json.loads(text("Allow", "Principal", "*"))["Statement"] | {"Condition": condition}
+    policy = parse(json.dumps({"Statement": statement}), PolicyKind.RESOURCE)
+    assert authorize(Directory(), ANONYMOUS, GET, resource_policy=policy) is expected
+    assert is_public(policy) or expected is NOTHING
+    found = PolicyAuditor(Directory()).audit_bucket("b", "root", policy.text, ())
+    assert [each.fault for each in found] == ["anonymous"] * changed
 
 
 # ---- ids --------------------------------------------------------------------------------------------

@@ -18,7 +18,7 @@ PAGE_PRINCIPALS = 5000  # one policy can yield its statements times its principa
 
 
 class AuditedStatement(ApiModel):
-    """A statement that wrongly allowed, denied or exempted `principals`, or allowed the members of an account."""
+    """A statement that earlier versions misapplied to `principals`. docs/SECURITY.md explains each `fault`."""
 
     resource: str
     number: int
