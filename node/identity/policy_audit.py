@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from typing import Literal, NamedTuple
 
@@ -16,6 +17,7 @@ from iam.rows import Index, scan_table
 
 Fault = Literal["allowed", "denied", "exempted", "account", "anonymous"]
 _ROLE_ID_PREFIX = "AROA"
+_ACCOUNT_VARIABLE = re.compile(r"\$\{\s*aws:PrincipalAccount\s*[,}]", re.IGNORECASE)
 
 
 class AffectedStatement(NamedTuple):
@@ -94,6 +96,12 @@ def _misjudged_anonymous(document: Document, statement: Statement) -> bool:
     """Earlier versions gave unsigned requests no aws:PrincipalAccount."""
     if document.kind is not PolicyKind.RESOURCE or document.minio:
         return False
+    texts = (
+        *statement.resources,
+        *(text for each in statement.conditions for text in each.values),
+    )
+    if document.variables and any(map(_ACCOUNT_VARIABLE.search, texts)):
+        return True
     before, now = Context({}), Context({"aws:PrincipalAccount": ANONYMOUS_ACCOUNT})
     allows = statement.effect is Effect.ALLOW
     conditions = (

@@ -166,14 +166,26 @@ def test_resource_account_of_assume_role_is_that_of_the_role():
         ({"StringEquals": {"aws:PrincipalAccount": "anonymous"}}, ALLOW, True),
         ({"Null": {"aws:PrincipalAccount": "false"}}, ALLOW, True),
         ({"Null": {"aws:PrincipalArn": "false"}}, NOTHING, False),
+        ({"StringNotEquals": {"aws:PrincipalType": "${aws:principalaccount}"}}, ALLOW, True),
+        ({"StringEquals": {"aws:PrincipalType": "${aws:PrincipalAccount, 'x'}"}}, NOTHING, True),
     ],
 )
 def test_account_of_an_unsigned_request_is_anonymous(condition, expected, changed):
     statement = json.loads(text("Allow", "Principal", "*"))["Statement"] | {"Condition": condition}
-    policy = parse(json.dumps({"Statement": statement}), PolicyKind.RESOURCE)
+    source = json.dumps({"Version": "2012-10-17", "Statement": statement})
+    policy = parse(source, PolicyKind.RESOURCE)
     assert authorize(Directory(), ANONYMOUS, GET, resource_policy=policy) is expected
     assert is_public(policy) or expected is NOTHING
     found = PolicyAuditor(Directory()).audit_bucket("b", "root", policy.text, ())
+    assert [each.fault for each in found] == ["anonymous"] * changed
+
+
+@pytest.mark.parametrize(("version", "changed"), [("2012-10-17", True), ("2008-10-17", False)])
+def test_audit_finds_the_account_as_a_variable_in_a_resource(version, changed):
+    statement = json.loads(text("Allow", "Principal", "*"))["Statement"]
+    statement["Resource"] = "arn:aws:s3:::b/${aws:PrincipalAccount}/*"
+    source = json.dumps({"Version": version, "Statement": statement})
+    found = PolicyAuditor(Directory()).audit_bucket("b", "root", source, ())
     assert [each.fault for each in found] == ["anonymous"] * changed
 
 
