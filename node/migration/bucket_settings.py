@@ -78,9 +78,10 @@ async def plan_settings(
             if setting is foreign.POLICY:
                 text = _parse_policy(response)
                 if text:
-                    return await foreign.apply_policy(
-                        text, put, source_name, bucket, of_minio=of_minio
-                    )
+                    async with draft.without_new_policy_block(bucket, None, deadline):
+                        return await foreign.apply_policy(
+                            text, put, source_name, bucket, of_minio=of_minio
+                        )
             elif (root := _parse_setting(setting, response)) is not None:
                 return await foreign.apply_setting(setting, root, put)
         except ClientError as error:

@@ -6,7 +6,8 @@ problem is known before anything changes, and each bucket then changes once.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 
@@ -25,6 +26,7 @@ from node.model.encryption import DEFAULT_ENCRYPTION
 from node.model.object_lock_rules import OBJECT_LOCK
 from node.objects.store import ObjectStore
 from node.s3 import imported_settings as foreign
+from node.s3.authorization.authorizer import PUBLIC_ACCESS_BLOCK, parse_public_access_block
 from node.s3.imported_settings import SettingKind, UnsupportedSetting
 from node.s3.local_client import LocalS3Client
 from node.s3.types import S3Services
@@ -102,6 +104,24 @@ class DryRunStore(ObjectStore):
         change(settings)
         self.drafts[bucket] = replace(info, settings=settings, generation=info.generation + 1)
         return self.drafts[bucket]
+
+    @asynccontextmanager
+    async def without_new_policy_block(
+        self, bucket: str, before: BucketInfo | None, deadline: float
+    ) -> AsyncIterator[None]:
+        """Lifts a BlockPublicPolicy that the bucket did not have `before`: the imported policy may predate it."""
+        block = self.drafts[bucket].settings.get(PUBLIC_ACCESS_BLOCK, "")
+        previous = before.settings.get(PUBLIC_ACCESS_BLOCK, "") if before else ""
+        added = parse_public_access_block(block) - parse_public_access_block(previous)
+        if "BlockPublicPolicy" not in added:
+            yield
+            return
+        configure = partial(self.configure_bucket, bucket, deadline=deadline)
+        await configure(lambda settings: settings.update({PUBLIC_ACCESS_BLOCK: ""}))
+        try:
+            yield
+        finally:
+            await configure(lambda settings: settings.update({PUBLIC_ACCESS_BLOCK: block}))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -284,7 +304,9 @@ class BucketImporter:
             await run(operation, bucket, document=document, deadline=self._deadline)
 
         if setting is foreign.POLICY:
-            return await foreign.apply_policy(text, put, bucket, bucket, of_minio=of_minio)
+            before = self._before[bucket]
+            async with self._draft.without_new_policy_block(bucket, before, self._deadline):
+                return await foreign.apply_policy(text, put, bucket, bucket, of_minio=of_minio)
         root = foreign.parse_xml(text)
         losses = []
         if foreign.document_has_settings(setting, root):

@@ -6,6 +6,7 @@ import json
 import tomllib
 from dataclasses import replace
 from datetime import UTC, datetime
+from functools import partial
 
 import pytest
 import tomli_w
@@ -182,11 +183,11 @@ def test_an_older_node_gets_no_change(apply_stepwise, monkeypatch):
         next(apply_stepwise({"users": writer("late")}))
 
 
-def export_bucket_archive(node):
+def export_bucket_archive(node, bucket=""):
     settings = {"HOLDFAST_ROOT_USER": USER, "HOLDFAST_ROOT_PASSWORD": PASSWORD}
     config = replace(client.load_client_config(settings, endpoint=node.url), region="")
     status, archive = client.send_signed_request(
-        config, node.url, "GET", "/minio/admin/v3/export-bucket-metadata"
+        config, node.url, "GET", "/minio/admin/v3/export-bucket-metadata", (("bucket", bucket),)
     )
     assert status == 200
     return archive
@@ -198,6 +199,29 @@ def test_a_bucket_archive_keeps_requester_pays(servers, target):
     target.s3.delete_bucket(Bucket="paid")
     target.command("bucket", "import", "buckets.zip")
     assert target.s3.get_bucket_request_payment(Bucket="paid")["Payer"] == "Requester"
+
+
+@pytest.mark.parametrize("route", ["config", "archive"])
+def test_a_public_policy_that_predates_its_block_is_restored(servers, source, target, route):
+    bucket = f"closed-{route}"
+    public = policy(statement("Allow", bucket, Principal="*"))
+    block = {"BlockPublicPolicy": True, "RestrictPublicBuckets": True}
+    apply(source, {"buckets": {bucket: {"policy": public}}})
+    source.s3.put_public_access_block(Bucket=bucket, PublicAccessBlockConfiguration=block)
+    if route == "config":
+        exported = tomllib.loads(source.command("config", "export"))["buckets"][bucket]
+        restore = partial(apply, target, {"buckets": {bucket: exported}})
+    else:
+        (servers.dir / "closed.zip").write_bytes(export_bucket_archive(source, bucket))
+        restore = partial(target.command, "bucket", "import", "closed.zip")
+    restore()
+    assert json.loads(target.s3.get_bucket_policy(Bucket=bucket)["Policy"]) == public
+    restored = target.s3.get_public_access_block(Bucket=bucket)["PublicAccessBlockConfiguration"]
+    assert block.items() <= restored.items()
+
+    # A block that the bucket already has does refuse the policy.
+    target.s3.delete_bucket_policy(Bucket=bucket)
+    assert "BlockPublicPolicy" in restore(code=1)
 
 
 def test_each_account_exports_only_its_own_buckets(source, tmp_path):

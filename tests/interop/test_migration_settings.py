@@ -232,3 +232,15 @@ def test_verify_and_copy_back_with_other_servers(others, node, source):
         assert there.head_object(Bucket=bucket, Key="sealed")["ServerSideEncryption"] == "AES256"
     else:
         assert "sealed" in output and "was not copied back" in output
+
+
+def test_a_public_policy_that_predates_its_block_is_carried(servers):
+    source = Holdfast(servers)
+    source.s3.create_bucket(Bucket="closed")
+    source.s3.put_bucket_policy(Bucket="closed", Policy=policy("closed"))
+    block = {"BlockPublicPolicy": True, "RestrictPublicBuckets": True}
+    source.s3.put_public_access_block(Bucket="closed", PublicAccessBlockConfiguration=block)
+    target = source.url.replace("://", f"://{USER}:{PASSWORD}@")
+    found = plan(Holdfast(servers, HOLDFAST_REPLICATION_TARGETS=f"old={target}"), "old", "closed")
+    assert found["lost"] == []
+    assert {"public access block", "policy"} <= set(found["carried"])

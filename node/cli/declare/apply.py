@@ -27,6 +27,7 @@ from node.identity.declarations import KINDS
 from node.identity.portable_policies import drop_deleted_principals
 
 _POLICY_LIMITS = {"ownership", "public_access", "request_payment"}  # limit what a policy grants
+_BLOCK_PUBLIC_POLICY = "BlockPublicPolicy"  # refuses new policies, but limits no stored one
 
 
 def apply_config(
@@ -84,7 +85,9 @@ def plan_changes(api: AdminApi, wanted: DesiredState, file: Path) -> list[Planne
             both = _intersect_access(name, old, {each: new[each] for each in changed})
             restrictions += _plan_settings(client, name, old, both, "restrict")
             old |= both
-        settings += _plan_settings(client, name, old, new, "set")
+        first = _defer_public_policy_block(old, new)
+        settings += _plan_settings(client, name, old, first, "set")
+        settings += _plan_settings(client, name, first, new, "complete")
         settings += _plan_quota(api, name, bucket.limits, quotas.get(name, {}))
     return [
         *identities.creations,
@@ -112,8 +115,21 @@ def _intersect_access(
             raise ConfigError(f"the current policy of {bucket}: {error}") from None
     if "public_access" in new:
         blocked = {k: True for k, v in new["public_access"].items() if produce_same_xml(v, True)}
+        blocked.pop(_BLOCK_PUBLIC_POLICY, None)
         both["public_access"] = old["public_access"] | blocked
     return both
+
+
+def _defer_public_policy_block(old: dict[str, Table], new: dict[str, Table]) -> dict[str, Table]:
+    """Returns `new` without a newly enabled BlockPublicPolicy, which would refuse a policy that predates it."""
+
+    def blocks(settings: dict[str, Table]) -> bool:
+        return produce_same_xml(settings.get("public_access", {}).get(_BLOCK_PUBLIC_POLICY), True)
+
+    sets_policy = new.get("policy") and not produce_same_xml(old["policy"], new["policy"])
+    if not sets_policy or blocks(old) or not blocks(new):
+        return new
+    return new | {"public_access": new["public_access"] | {_BLOCK_PUBLIC_POLICY: False}}
 
 
 def _intersect_policies(old: Table, new: Table) -> Table:
