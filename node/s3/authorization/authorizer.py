@@ -16,7 +16,7 @@ from typing import Any
 from iam.decide import POLICY_ACTIONS
 from iam.document import PolicyKind, parse
 from iam.errors import AuthError, MalformedPolicy
-from iam.evaluate import Decision, compile_policy, load_policy
+from iam.evaluate import CompiledPolicy, Decision, compile_policy, load_policy
 from iam.ids import bind_principal_ids
 from iam.minio.requests import DEFAULT_ENCRYPTION, STORED_TAG_KEYS
 from iam.model import canonical_id, owner_display_name
@@ -263,20 +263,59 @@ class S3Authorizer:
         caller, owner = request.caller, rules.owner
         assert caller is not None
         acls_enabled = rules.acls_enabled
-        if acls_enabled and action in _BY_OBJECT_ACL and not _is_object_write(request):
+        if acls_enabled and action in _BY_OBJECT_ACL and not _describes_new_object(request, action):
             record = await self._find_object_record(target, request.deadline)
-            owner = owner if record is None else record.owner or owner
+            if record is not None:
+                owner, target = record.owner or owner, replace(target, record=record)
         decision = await self._evaluate_policies(request, rules, action, target, owner)
+        if (
+            decision is Decision.ALLOW
+            and owner != rules.owner
+            and self._is_outside_owner_account(caller, rules.owner)
+            and not self._is_outside_owner_account(caller, owner)
+        ):
+            # Another account's bucket policy cannot give a caller the objects of the caller's own account.
+            own = replace(rules, policy=None)
+            decision = await self._evaluate_policies(request, own, action, target, owner)
         if decision is Decision.ALLOW:
             restricted = rules.policy_is_public and "RestrictPublicBuckets" in rules.blocked
             return not (restricted and self._is_outside_owner_account(caller, rules.owner))
         if decision is not Decision.IMPLICIT_DENY or not acls_enabled:
             return False
-        if not await self._is_granted_by_acl(request, rules, action, target):
-            return False
-        # Permissions boundaries and session policies also limit ACL grants.
-        granted = replace(rules, policy=_ACL_AS_POLICY)
-        return await self._evaluate_policies(request, granted, action, target, "") is Decision.ALLOW
+        return await self._is_allowed_by_acl(request, rules, action, target, owner)
+
+    async def _is_allowed_by_acl(
+        self,
+        request: Request,
+        rules: BucketAccessRules,
+        action: str,
+        target: TargetResource,
+        owner: str,
+    ) -> bool:
+        """Evaluates an ACL grant like the equivalent bucket policy, so that the caller's own policies still count."""
+        caller = request.caller
+        assert caller is not None
+
+        async def allows(
+            grantees: frozenset[str], policy: CompiledPolicy | None, resource_owner: str
+        ) -> bool:
+            if not await self._is_granted_by_acl(request, rules, action, target, grantees):
+                return False
+            granted = replace(rules, policy=policy)
+            decision = await self._evaluate_policies(
+                request, granted, action, target, resource_owner
+            )
+            return decision is Decision.ALLOW
+
+        if not caller.anonymous:
+            # A grant to an account reaches its users and roles only through their own policies.
+            policy = _ACL_AS_POLICY if caller.owns_created_objects else None
+            if await allows(frozenset({canonical_id(request.owner)}), policy, ""):
+                return True
+        groups = frozenset({acl.ALL_USERS}) if caller.anonymous else acl.PUBLIC
+        return "IgnorePublicAcls" not in rules.blocked and await allows(
+            groups, _ACL_AS_POLICY, owner
+        )
 
     def _is_outside_owner_account(self, caller: Caller, owner: str) -> bool:
         """Returns whether the caller is anonymous or belongs to an account other than the owner's."""
@@ -316,14 +355,18 @@ class S3Authorizer:
         return evaluate(caller, action, arn, context, resource_policy=policy, owner=owner)
 
     async def _is_granted_by_acl(
-        self, request: Request, rules: BucketAccessRules, action: str, target: TargetResource
+        self,
+        request: Request,
+        rules: BucketAccessRules,
+        action: str,
+        target: TargetResource,
+        callers: frozenset[str],
     ) -> bool:
-        callers = _grantees_matching_caller(
-            request, ignore_public="IgnorePublicAcls" in rules.blocked
-        )
         owner_id = canonical_id(rules.owner)
+        if action == "s3:DeleteObjectVersion":  # versions protect the owner from other writers
+            callers &= {owner_id}
         permission = _BY_BUCKET_ACL.get(action, "")
-        if action in ("s3:PutObjectAcl", "s3:PutObjectTagging") and _is_object_write(request):
+        if _describes_new_object(request, action):
             permission = "WRITE"  # the writer owns the new object and may set its ACL and tags
         if permission:
             return acl.grants_permission(rules.acl, owner_id, permission, callers)
@@ -347,18 +390,13 @@ class S3Authorizer:
         )
 
 
-def _grantees_matching_caller(request: Request, *, ignore_public: bool) -> frozenset[str]:
-    caller = request.caller
-    assert caller is not None
-    if caller.anonymous:
-        return frozenset() if ignore_public else frozenset({acl.ALL_USERS})
-    # A grant to an account reaches its users and roles only through the account's own policies.
-    mine = frozenset({canonical_id(request.owner)} if caller.owns_created_objects else ())
-    return mine if ignore_public else mine | acl.PUBLIC
-
-
 def _is_object_write(request: Request) -> bool:
     return request.operation is not None and request.operation.action == "s3:PutObject"
+
+
+def _describes_new_object(request: Request, action: str) -> bool:
+    """Returns whether the action is about the object being written. A copy also reads an existing one."""
+    return action in ("s3:PutObjectAcl", "s3:PutObjectTagging") and _is_object_write(request)
 
 
 def _parse_stored_cors(text: str | None) -> tuple[cors.CorsRule, ...]:
