@@ -124,7 +124,8 @@ class CompiledStatement:
         for resource in statement.resources:
             tokens = parse_tokens(resource, wildcards=True, variables=variables)
             plain = [token for token in tokens if isinstance(token, str | Wildcard)]
-            if len(plain) == len(tokens):
+            # A Pattern counts its work, and "?" makes matching as expensive as a variable does.
+            if len(plain) == len(tokens) and Wildcard.ONE not in plain:
                 fixed.append(plain)
             else:
                 patterns.append(Pattern(tokens))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 from contextlib import ExitStack
 from importlib.metadata import version
@@ -11,6 +12,7 @@ import structlog
 from fastapi import FastAPI, Request
 from fastapi.exceptions import RequestValidationError
 from fastapi.responses import JSONResponse, Response
+from starlette.concurrency import run_in_threadpool
 from starlette.exceptions import HTTPException
 
 from iam.errors import IamError
@@ -56,6 +58,7 @@ class ConsoleApp(FastAPI):
             docs_url=None,  # these pages load third-party scripts
             redoc_url=None,
         )
+        self._schema: asyncio.Future[JSONResponse] | None = None
         self.access = access = AccessControl(services)
         self._middleware = RequestMiddleware(self._serve, guard, services, metrics)
         navigation = [link for module in PAGES for link in module.NAVIGATION]
@@ -90,9 +93,14 @@ class ConsoleApp(FastAPI):
                     raise error.__cause__ from None
                 raise
 
-    def _serve_openapi_schema(self, request: Request) -> Response:
-        """Not a coroutine, so that it runs in a thread: the first call takes half a second."""
-        return JSONResponse(self.openapi())
+    async def _serve_openapi_schema(self, request: Request) -> Response:
+        """Builds the document once and in a thread, because anyone can request it and that takes half a second."""
+        if self._schema is None:
+            self._schema = asyncio.ensure_future(
+                run_in_threadpool(lambda: JSONResponse(self.openapi()))
+            )
+        built = await asyncio.shield(self._schema)
+        return Response(built.body, media_type=built.media_type)
 
 
 async def _confirm_running(request: Request) -> Response:

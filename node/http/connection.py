@@ -93,6 +93,7 @@ class HttpConnection(asyncio.Protocol):
         state: ConnectionRegistry,
         budget: InputBudget,
         tls_budget: InputBudget,
+        unread_budget: InputBudget,
     ) -> None:
         self.loop = asyncio.get_running_loop()
         self._app = app
@@ -104,6 +105,7 @@ class HttpConnection(asyncio.Protocol):
         self._tasks = state.tasks
         self._budget = budget
         self._tls_budget = tls_budget
+        self._unread_budget = unread_budget
         self._largest_read = 0
         self._held_bytes = 0  # as last reported to the budget
         self._parser = self._new_parser()
@@ -129,7 +131,7 @@ class HttpConnection(asyncio.Protocol):
     # ---- connection ------------------------------------------------------------------------------------
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         self.transport = transport
-        self.flow = FlowControl(self.loop, transport)
+        self.flow = FlowControl(self.loop, transport, self._unread_budget)
         self._connections.add(self)
         encrypted = transport.get_extra_info("sslcontext") is not None
         # With a limit of 0, the TLS transport would treat an empty buffer as full.

@@ -5,13 +5,17 @@ from __future__ import annotations
 import asyncio
 
 from node import limits
+from node.http.input_budget import InputBudget
 
 
 class FlowControl:
     """Pauses and resumes a transport's reading and writing. Repeated calls are harmless."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, transport: asyncio.Transport) -> None:
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, transport: asyncio.Transport, unread: InputBudget
+    ) -> None:
         self._loop = loop
+        self._unread = unread
         self._transport = transport
         self._is_reading = True
         self._writable = asyncio.Event()
@@ -29,6 +33,11 @@ class FlowControl:
             self._is_reading = True
             self._transport.resume_reading()
 
+    def hold_unread_response(self, size_bytes: int) -> None:
+        """Counts a finished response that the kernel has not taken, and which no request limit covers any longer."""
+        # A single large response, such as an export, must not abort itself.
+        self._unread.hold(self._transport, min(size_bytes, self._unread.max_bytes // 4))
+
     # ---- called by the transport -----------------------------------------------------------------
     def pause_writing(self) -> None:
         self.write_paused = True
@@ -40,6 +49,7 @@ class FlowControl:
         """Wakes the writer. Also called when the connection is lost."""
         self.write_paused = False
         self._writable.set()
+        self._unread.hold(self._transport, 0)
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

@@ -1,4 +1,4 @@
-"""Limits the memory that a port spends on requests that have not started, which admission control cannot see."""
+"""Limits the memory that a port spends on requests before they start or after they end, which admission cannot see."""
 
 from __future__ import annotations
 

@@ -103,6 +103,12 @@ class RequestResponseCycle:
     async def run(self, app: App, scope: Scope) -> None:
         """Runs the application. If it raises or sends no response, the client gets a 500 or an aborted response."""
         try:
+            if (
+                self._flow.write_paused
+            ):  # a pipelined request must not build a second unread response
+                await self._flow.drain()
+                if self.disconnected:
+                    return
             await app(scope, self.receive, self.send)
         except asyncio.CancelledError:  # the shutdown grace period has expired
             if not self.responded:
@@ -310,6 +316,8 @@ class RequestResponseCycle:
             if more and self._flow.write_paused and isinstance(body, memoryview):
                 await self._flow.drain()  # the caller may reuse the view after this returns
             if not more:
+                if self._flow.write_paused:
+                    self._flow.hold_unread_response(len(body))
                 self._finish_response()
         else:
             raise RuntimeError(f"ASGI message {kind!r} is out of order")

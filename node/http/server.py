@@ -79,10 +79,11 @@ class HttpServer:
         self._tls = tls
         self._tls_budget = tls_budget or InputBudget(limits.IDLE_TLS_BYTES)
         self._acceptor: TlsAcceptor | None = None
-        budget = InputBudget()
+        budget, unread = InputBudget(), InputBudget(limits.UNREAD_OUTPUT_BYTES)
 
         def connect(**_: Any) -> HttpConnection:
-            return HttpConnection(app, refusal, self._server.server_state, budget, self._tls_budget)
+            state = self._server.server_state
+            return HttpConnection(app, refusal, state, budget, self._tls_budget, unread)
 
         config = Config(
             app,

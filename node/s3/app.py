@@ -7,6 +7,7 @@ request.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 from typing import Any, Protocol
 
@@ -75,6 +76,9 @@ class S3App(FastAPI):
         self.relay = relay  # forwards health and metrics requests to the main process
         _add_health_routes(self, health)
 
+        self._metrics = metrics
+        self._rendering: asyncio.Future[bytes] | None = None
+
         # The /minio/ paths keep existing MinIO scrape configurations working.
         @self.get("/metrics")
         @self.get("/minio/v2/metrics/cluster")
@@ -82,7 +86,10 @@ class S3App(FastAPI):
         @self.get("/minio/v2/metrics/bucket")
         @self.get("/minio/v2/metrics/resource")
         async def render_metrics() -> Response:
-            return Response(metrics.render(), media_type=METRICS_TYPE)
+            # Anyone can request them, so requests that arrive together share one rendering.
+            if self._rendering is None:
+                self._rendering = asyncio.ensure_future(self._render_metrics())
+            return Response(await asyncio.shield(self._rendering), media_type=METRICS_TYPE)
 
         self.own_paths = frozenset(route.path for route in self.routes if isinstance(route, Route))
         self.mount("/", pipeline)
@@ -105,6 +112,10 @@ class S3App(FastAPI):
             await self.relay(scope, receive, send)
         else:
             await super().__call__(scope, receive, send)
+
+    async def _render_metrics(self) -> bytes:
+        self._rendering = None
+        return self._metrics.render()
 
     def _is_monitoring_request(self, scope: Scope) -> bool:
         """Returns whether a request to one of `own_paths` is for health or metrics.

@@ -138,6 +138,7 @@ class Request:
     document: bytes = b""
     context: dict[str, Any] = field(default_factory=dict)
     common_headers: Headers = field(default_factory=list)  # for any response, including errors
+    is_recheck: bool = False  # of an open request; a delay would postpone its revocation
 
     @property
     def owner(self) -> str:

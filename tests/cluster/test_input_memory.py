@@ -126,6 +126,16 @@ def test_requests_that_have_not_started(node, offset, data, count):
         node.check_serves()
 
 
+@pytest.mark.parametrize(
+    ("offset", "path"), [(0, "/metrics"), (1, "/admin/v1/openapi.json")], ids=["s3", "console"]
+)
+def test_responses_that_are_never_read(node, offset, path):
+    data = message("GET", path) * 8
+    assert send(node.port + offset, data) == 200
+    with node.survives(growth_mib=100), held_connections(node.port + offset, data, 2500):
+        node.check_serves()
+
+
 @pytest.mark.parametrize("unit", [b"ab:cd\r\n", b"a"], ids=["many", "long"])
 def test_endless_http_trailers(node, unit):
     head = b"POST /?Action=x HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n0\r\na:"
@@ -434,3 +444,11 @@ def test_large_forms(node):
         fields = [forms.part(f"name={n}".encode(), v.encode()) for n, v in fields.items()]
         body = b"".join([*fields, forms.part(b"name=file", bytes(11 * MIB)), forms.END])
         assert send_together(node.port, message("POST", f"/{BUCKET}", body, MULTIPART), 16) == {204}
+
+
+def test_first_requests_for_the_openapi_document_share_its_cost():
+    with Servers() as servers:
+        fresh = CappedNode(servers)
+        with fresh.survives(growth_mib=60):
+            data = message("GET", "/admin/v1/openapi.json")
+            assert send_together(fresh.port + 1, data, 100) == {200}

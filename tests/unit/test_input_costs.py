@@ -1,6 +1,7 @@
 """Checks the limits on what one input may cost. tests/cluster/test_input_memory.py measures them on a real node."""
 
 import asyncio
+import contextlib
 import io
 import json
 import zipfile
@@ -57,6 +58,39 @@ async def test_a_deep_pipeline_is_answered_up_to_the_limit_and_then_closed():
     assert b"Connection: close" in responses[-1]
 
 
+async def test_unread_responses_are_limited_and_the_newest_is_complete():
+    size, started = 2 * limits.UNREAD_OUTPUT_BYTES, asyncio.Queue()
+    body = bytes(size)
+
+    async def app(scope, receive, send):
+        headers = [(b"content-length", b"%d" % size)]
+        await send({"type": "http.response.start", "status": 200, "headers": headers})
+        started.put_nowait(scope["path"])
+        await send({"type": "http.response.body", "body": body})
+
+    async def count_bytes(reader):
+        total = 0
+        with contextlib.suppress(ConnectionError):
+            while data := await reader.read(limits.MIB):
+                total += len(data)
+        return total
+
+    server = HttpServer(app, "127.0.0.1", 0, refusal=lambda error: (400, [], b""))
+    await server.start()
+    clients = [await asyncio.open_connection("127.0.0.1", server.port) for _ in range(6)]
+    try:
+        for _, writer in clients:
+            writer.write(b"GET /1 HTTP/1.1\r\n\r\nGET /2 HTTP/1.1\r\nConnection: close\r\n\r\n")
+            assert await started.get() == "/1"
+        responses = [await count_bytes(reader) // size for reader, _ in reversed(clients)]
+        assert responses == [2, 2, 2, 2, 0, 0]
+        assert started.qsize() == 4
+    finally:
+        for _, writer in clients:
+            writer.close()
+        await server.stop(1)
+
+
 async def test_number_of_headers():
     head = b"GET / HTTP/1.1\r\n" + b"a:b\r\n" * limits.MAX_HEADERS
     assert (await exchange(head + b"\r\n")).startswith(b"HTTP/1.1 200")
@@ -100,6 +134,15 @@ def test_a_deny_that_is_too_expensive_to_match_refuses_the_request(dialect, oper
     assert decide(500) is Decision.ALLOW
     with pytest.raises(AuthError, match="AccessDenied"):
         decide(30_000)
+
+
+def test_resources_with_question_marks_count_towards_the_budget():
+    resources = [f"arn:aws:s3:::b/*{'a?' * 100}b{number}*" for number in range(80)]
+    deny = load_policy(json.dumps({"Statement": ALLOW | {"Effect": "Deny", "Resource": resources}}))
+    request = Request("s3:GetObject", "arn:aws:s3:::b/" + "c" * 1000, {})
+    assert evaluate([deny], request) is Decision.IMPLICIT_DENY
+    with pytest.raises(AuthError, match="AccessDenied"):
+        evaluate([deny] * 10, request)
 
 
 def test_the_most_groups_of_a_token_match_against_many_patterns():

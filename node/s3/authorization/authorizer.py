@@ -34,6 +34,7 @@ from node.objects.store import ObjectStore
 from node.protocol.record import Record
 from node.s3 import cors
 from node.s3.authorization import acl, principal_ids, requester_pays
+from node.s3.authorization.evaluation_pacer import EXPENSIVE_S, EvaluationPacer, Parties
 from node.s3.authorization.principal_ids import POLICY
 from node.s3.bucket_access_rules import NO_RULES, WRITER, BucketAccessRules
 from node.s3.messages import xml_bodies
@@ -102,6 +103,7 @@ class S3Authorizer:
         self._store = store
         self._identity = identity
         self._rules: SizedDict[BucketAccessRules] = SizedDict()
+        self._pacer = EvaluationPacer()
 
     async def load_access_rules(self, request: Request) -> BucketAccessRules:
         info = await self._store.get_cached_bucket(request.bucket, deadline=request.deadline)
@@ -262,6 +264,10 @@ class S3Authorizer:
     ) -> bool:
         caller, owner = request.caller, rules.owner
         assert caller is not None
+        if self._pacer.paused_until and not request.is_recheck:
+            await self._pacer.wait_for_turn(
+                self._get_parties(caller, owner), request.services.clock
+            )
         acls_enabled = rules.acls_enabled
         if acls_enabled and action in _BY_OBJECT_ACL and not _describes_new_object(request, action):
             record = await self._find_object_record(target, request.deadline)
@@ -317,6 +323,10 @@ class S3Authorizer:
             groups, _ACL_AS_POLICY, owner
         )
 
+    def _get_parties(self, caller: Caller, owner: str) -> Parties:
+        account = "" if caller.anonymous else caller.principal.account
+        return account, self._identity.get_account_id(owner)
+
     def _is_outside_owner_account(self, caller: Caller, owner: str) -> bool:
         """Returns whether the caller is anonymous or belongs to an account other than the owner's."""
         account_of = self._identity.get_account_id
@@ -343,16 +353,27 @@ class S3Authorizer:
 
         caller, arn, policy = request.caller, target.arn, rules.policy
         assert caller is not None
-        evaluate = self._identity.evaluate_policies
+        now = request.services.clock.monotonic
+
+        def evaluate() -> Decision:
+            began = now()
+            try:
+                return self._identity.evaluate_policies(
+                    caller, action, arn, context, resource_policy=policy, owner=owner
+                )
+            finally:
+                if (spent_s := now() - began) > EXPENSIVE_S:
+                    self._pacer.charge(self._get_parties(caller, rules.owner), spent_s, now())
+
         try:
-            return evaluate(caller, action, arn, context, resource_policy=policy, owner=owner)
+            return evaluate()
         except ObjectTagsNeeded:
             del context[OBJECT_TAGS]
             record = await self._find_object_record(target, request.deadline)
             tags = {} if record is None else record.tags
             context |= {f"s3:ExistingObjectTag/{name}": value for name, value in tags.items()}
             context[STORED_TAG_KEYS] = list(tags)
-        return evaluate(caller, action, arn, context, resource_policy=policy, owner=owner)
+        return evaluate()
 
     async def _is_granted_by_acl(
         self,

@@ -28,7 +28,7 @@ def refresh_request(original: Request, deadline: float, *, is_transfer: bool) ->
     request.caller = refresh_caller(
         services.identity, request.caller, services.clock.now(), is_transfer=is_transfer
     )
-    request.deadline, request.cached_bucket = deadline, None
+    request.deadline, request.cached_bucket, request.is_recheck = deadline, None, True
     request.common_headers = []  # authorization may add to them
     return request
 
