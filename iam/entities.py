@@ -268,6 +268,7 @@ class Credential(msgspec.Struct, frozen=True, kw_only=True):
     access_key_id: str
     secret: str
     expires_s: float = 0.0  # 0: never
+    created_s: float = 0.0
 
     def __repr__(self) -> str:
         return f"Credential({self.access_key_id!r} of {self.principal.name!r})"

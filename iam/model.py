@@ -403,7 +403,12 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
             principal = Principal(
                 kind=PrincipalKind.OWNER, name=owner, arn=arn, account=account, owner=owner
             )
-            return Credential(principal=principal, access_key_id=key.id, secret=key.secret)
+            return Credential(
+                principal=principal,
+                access_key_id=key.id,
+                secret=key.secret,
+                created_s=key.created_s,
+            )
         principal = Principal(
             kind=PrincipalKind.USER,
             name=user.name,
@@ -413,7 +418,11 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
             key_policy=key.policy,
         )
         return Credential(
-            principal=principal, access_key_id=key.id, secret=key.secret, expires_s=key.expires_s
+            principal=principal,
+            access_key_id=key.id,
+            secret=key.secret,
+            expires_s=key.expires_s,
+            created_s=key.created_s,
         )
 
     # ---- policies -------------------------------------------------------------------------------

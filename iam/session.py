@@ -30,6 +30,7 @@ class Session(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     # For GetSessionToken and for AssumeRole without a role: the session ends with this access key.
     parent: str = ""
     proof: bytes = b""
+    parent_created_s: float = 0.0  # distinguishes it from a later key; 0 in tokens before 0.3.0
     # For an assumed role.
     account: str = ""
     role: str = ""

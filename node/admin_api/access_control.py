@@ -101,6 +101,7 @@ class AccessControl:
             now_s=services.clock.now(),
             nonce=services.rng.bytes(session.NONCE_BYTES),
             session_token=session_token,
+            key_created_s=caller.key_created_s,
         )
 
     def set_session_cookies(self, request: Request, response: Response, token: str) -> None:
@@ -159,7 +160,7 @@ class AccessControl:
             raise NotLoggedIn from None
         keys = services.identity.derive_session_keys(session.PURPOSE)
         csrf = session.verify_session(claims, keys, credential.secret, now_s=services.clock.now())
-        if csrf is None:
+        if csrf is None or claims.key_created_s not in (0.0, credential.caller.key_created_s):
             raise NotLoggedIn
         await self._reject_revoked(claims, credential.caller, self._get_identity_deadline(request))
         return Requester(credential.caller, csrf, credential.secret, claims.session_token)

@@ -41,6 +41,7 @@ class _CookiePayload(msgspec.Struct, frozen=True, array_like=True):
     expires_s: int
     nonce: bytes
     session_token: str = ""
+    key_created_s: float = 0.0  # 0 in cookies before 0.3.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +53,7 @@ class SessionClaims:
     payload: bytes
     mac: bytes
     session_token: str = ""
+    key_created_s: float = 0.0
 
     @property
     def session_id(self) -> bytes:
@@ -93,10 +95,11 @@ def issue_session(
     now_s: float,
     nonce: bytes,
     session_token: str = "",
+    key_created_s: float = 0.0,
 ) -> tuple[str, str, float]:
     """Returns (cookie value, CSRF token, expiry in Unix time) of a new session."""
     expires_s = int(now_s + limits.SESSION_S)
-    claim = _CookiePayload(_FORMAT, access_key, expires_s, nonce, session_token)
+    claim = _CookiePayload(_FORMAT, access_key, expires_s, nonce, session_token, key_created_s)
     payload = msgspec.msgpack.encode(claim)
     mac = _compute_mac(keys[0], secret, b"session", payload)
     token = base64.urlsafe_b64encode(payload + mac).decode("ascii").rstrip("=")
@@ -116,7 +119,12 @@ def decode_session(token: str) -> SessionClaims | None:
     if claim.format != _FORMAT:
         return None
     return SessionClaims(
-        claim.access_key, float(claim.expires_s), payload, mac, claim.session_token
+        claim.access_key,
+        float(claim.expires_s),
+        payload,
+        mac,
+        claim.session_token,
+        claim.key_created_s,
     )
 
 

@@ -21,6 +21,8 @@ class Caller:
     principal: Principal = ANONYMOUS
     # Of its stored access key, or its session's parent key. An open request ends if that is replaced.
     key_secret: str = field(default="", repr=False, compare=False)
+    # Distinguishes that key from a later one with the same id and secret, which must not revive its sessions.
+    key_created_s: float = field(default=0.0, compare=False)
 
     @property
     def owner(self) -> str:

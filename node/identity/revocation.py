@@ -87,6 +87,8 @@ def _find_principal(directory: Directory, caller: Caller, now_s: float) -> Princ
     if session is not None and not session.parent:
         return find_role_principal(directory, session)
     key = decide.find_credential(directory, session.parent if session else caller.access_key)
-    if key is None or key.secret != caller.key_secret or 0 < key.expires_s <= now_s:
+    if key is None or 0 < key.expires_s <= now_s:
+        return None
+    if (key.secret, key.created_s) != (caller.key_secret, caller.key_created_s):
         return None
     return msgspec.structs.replace(key.principal, session=session, mfa_s=caller.principal.mfa_s)

@@ -214,6 +214,7 @@ class IdentityService:
                 name=principal.name,
                 principal=principal,
                 key_secret=credential.secret,
+                key_created_s=credential.created_s,
             )
             found = Credential(caller, credential.secret, credential.expires_s)
             if len(self._callers) >= CREDENTIALS_KEPT:

@@ -67,7 +67,12 @@ class SessionTokenService:
         session = self._new_session(duration_s)
         proof = compute_parent_key_mac(parent.secret, session.access_key_id, policy)
         return self._issue_token(
-            session, mfa_s=mfa_s, parent=caller.access_key, proof=proof, policy=policy
+            session,
+            mfa_s=mfa_s,
+            parent=caller.access_key,
+            parent_created_s=parent.caller.key_created_s,
+            proof=proof,
+            policy=policy,
         )
 
     def issue_for_role(
@@ -147,7 +152,8 @@ class SessionTokenService:
         except AuthError:
             raise _invalid_token_error() from None
         expected = compute_parent_key_mac(parent.secret, session.access_key_id, session.policy)
-        if not hmac.compare_digest(session.proof, expected):
+        is_same_key = session.parent_created_s in (0.0, parent.caller.key_created_s)
+        if not hmac.compare_digest(session.proof, expected) or not is_same_key:
             raise _invalid_token_error()
         principal = msgspec.structs.replace(
             parent.caller.principal, session=session, mfa_s=session.mfa_s

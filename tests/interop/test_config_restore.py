@@ -8,6 +8,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
 
+import httpx
 import pytest
 import tomli_w
 from botocore.exceptions import ClientError
@@ -20,7 +21,9 @@ from node.cli.declare.config_file import parse_desired_state
 from node.limits import ADMIN_PAGE
 from node.s3.bucket_imports import read_bucket_settings
 from tests.cluster.dev_cluster import run_cli
+from tests.cluster.snapshots import result_or_code
 from tests.servers.holdfast import PASSWORD, USER, Holdfast
+from tests.servers.process import aws_client
 
 SECRET, ARN = "a-long-secret", "arn:aws:iam::000000000000:user/"
 
@@ -252,3 +255,25 @@ def test_more_users_than_fit_into_one_request_or_page(target):
     apply(target, {"users": {name: writer(name)[name] for name in names}})
     users = tomllib.loads(target.command("config", "export"))["users"]
     assert all(users[name]["keys"] == [{"id": name}] for name in names)
+
+
+def test_a_recreated_key_revives_no_session(target):
+    def log_in():
+        credentials = {"access_key": "reused", "secret_key": SECRET}
+        cookies = httpx.post(f"{target.console}/api/login", json=credentials).cookies
+        issued = aws_client("sts", target.url, ("reused", SECRET)).get_session_token()
+        names = ("AccessKeyId", "SecretAccessKey", "SessionToken")
+        s3 = aws_client("s3", target.url, [issued["Credentials"][name] for name in names])
+        return lambda: (
+            httpx.get(f"{target.console}/api/buckets", cookies=cookies).status_code == 200,
+            result_or_code(s3.list_buckets) != "InvalidToken",
+        )
+
+    apply(target, {"users": writer("reused")})
+    old_sessions_work = log_in()
+    apply(target, {"users": writer("reused", {"description": "changed"})})
+    assert old_sessions_work() == (True, True)
+    target.command("user", "remove", "reused")
+    apply(target, {"users": writer("reused")})
+    assert old_sessions_work() == (False, False)
+    assert log_in()() == (True, True)
