@@ -38,6 +38,7 @@ from node.s3.types import S3Services
 
 METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
+_MAX_RENDERING_WAIT_S = 0.5
 _OF_MINIO = b"/minio/"
 _READS = frozenset({"GET", "HEAD"})
 _NO = frozenset({"", "0", "false", "no", "off"})
@@ -78,6 +79,7 @@ class S3App(FastAPI):
 
         self._metrics = metrics
         self._rendering: asyncio.Future[bytes] | None = None
+        self._next_rendering_at = 0.0
 
         # The /minio/ paths keep existing MinIO scrape configurations working.
         @self.get("/metrics")
@@ -114,8 +116,14 @@ class S3App(FastAPI):
             await super().__call__(scope, receive, send)
 
     async def _render_metrics(self) -> bytes:
-        self._rendering = None
-        return self._metrics.render()
+        """Spends at most a quarter of the time on metrics. It delays a rendering, so the values are never stale."""
+        clock = self.services.clock
+        if (wait_s := self._next_rendering_at - clock.monotonic()) > 0:
+            await clock.sleep(min(wait_s, _MAX_RENDERING_WAIT_S))
+        self._rendering, began = None, clock.monotonic()
+        text = self._metrics.render()
+        self._next_rendering_at = began + 4 * (clock.monotonic() - began)
+        return text
 
     def _is_monitoring_request(self, scope: Scope) -> bool:
         """Returns whether a request to one of `own_paths` is for health or metrics.
