@@ -45,6 +45,11 @@ def sized_cache(
     return decorate
 
 
+def parsed_text_cache(max_entries: int) -> Callable[[_F], _F]:
+    """For a function that parses its first argument, a stored document."""
+    return sized_cache(max_entries, lambda text: 4 * len(text), CACHE_BYTES // 4)
+
+
 class SizedDict(dict[str, _V]):
     """A cache that is read as a dictionary and filled with `store`."""
 

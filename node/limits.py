@@ -52,6 +52,9 @@ MAX_XML_BYTES = 4 * MIB  # fits MAX_PARTS parts with a SHA-512 checksum each
 
 BUCKET_CACHE_S = 10.0
 BUCKET_CACHE_ENTRIES = 10_000
+LARGE_BUCKET_BYTES = 4 * KIB  # of settings; only larger ones count towards the next limit
+BUCKET_CACHE_BYTES = 32 * MIB
+BUCKET_PAGE_BYTES = 16 * MIB  # of settings, after which a page of buckets ends early
 BUCKET_NOTIFY_TIMEOUT_S = 4.0  # long enough for an unresponsive node to be declared offline
 
 # ---- stripes -------------------------------------------------------------------------------------

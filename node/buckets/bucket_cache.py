@@ -21,7 +21,14 @@ from node.cluster.membership import PeerStatus
 from node.errors import DeadlineExceeded, HoldfastError, NoSuchBucket
 from node.guard.guard import Guard
 from node.guard.policy import ADMIN
-from node.limits import BUCKET_CACHE_ENTRIES, BUCKET_CACHE_S, BUCKET_NOTIFY_TIMEOUT_S, MAX_CALL_S
+from node.limits import (
+    BUCKET_CACHE_BYTES,
+    BUCKET_CACHE_ENTRIES,
+    BUCKET_CACHE_S,
+    BUCKET_NOTIFY_TIMEOUT_S,
+    LARGE_BUCKET_BYTES,
+    MAX_CALL_S,
+)
 from node.model.buckets import BucketInfo
 from node.observe.metrics.identity import IdentityMetrics
 from node.protocol.bucket_labels import DOCUMENT_PREFIX
@@ -52,6 +59,9 @@ class BucketCache:
         self._guard = guard
         self._observer = observer
         self._cache: dict[str, tuple[float, BucketInfo]] = {}
+        # Large entries displace only each other, so that one account cannot cheaply empty the cache.
+        self._large_sizes: dict[str, int] = {}  # oldest first
+        self._large_bytes = 0
         self._reading: dict[str, asyncio.Future[BucketInfo]] = {}
         self._outdated: dict[str, int] = {}  # buckets that changed while being read
         # Notifies this node's other processes by a deadline. None if there are none.
@@ -108,11 +118,27 @@ class BucketCache:
         if known is not None and known[1].generation > info.generation:
             return known[1]  # a read that started before a change may finish after it
         if known is None and len(self._cache) >= BUCKET_CACHE_ENTRIES:
-            self._cache.pop(next(iter(self._cache)))
+            self._drop(next(iter(self._cache)))
+        self._count_size(info)
         is_old = info.generation < self._outdated.pop(info.name, 0)
         until = _OLD if is_old else self._clock.monotonic() + BUCKET_CACHE_S
         self._cache[info.name] = until, info
         return info
+
+    def _count_size(self, info: BucketInfo) -> None:
+        self._large_bytes -= self._large_sizes.pop(info.name, 0)
+        size = info.estimate_settings_bytes()
+        if size > LARGE_BUCKET_BYTES:
+            while self._large_sizes and self._large_bytes + size > BUCKET_CACHE_BYTES:
+                self._drop(next(iter(self._large_sizes)))
+            self._large_sizes[info.name] = size
+            self._large_bytes += size
+
+    def _drop(self, name: str) -> None:
+        known = self._cache.pop(name, None)
+        self._large_bytes -= self._large_sizes.pop(name, 0)
+        if known is not None and name in self._reading:  # it may return an older generation
+            self._outdated[name] = max(known[1].generation, self._outdated.get(name, 0))
 
     async def invalidate_peer_caches(self, name: str, generation: int, deadline: float) -> None:
         """Returns once every online node has invalidated older generations of the bucket.
@@ -168,5 +194,5 @@ class BucketCache:
         return None if until == _OLD else info
 
     def evict(self, name: str) -> None:
-        self._cache.pop(name, None)
+        self._drop(name)
         self._outdated.pop(name, None)

@@ -44,6 +44,7 @@ from node.quorum.erasure_sets import Cluster
 from node.quorum.slot_requests import run_ops_on_slots
 
 _RELABEL_PAGE = 32  # buckets that are rewritten concurrently
+_READ_BUCKETS = 100  # at a time, because their size is unknown until they are read
 
 
 class BucketRegistry:
@@ -83,6 +84,7 @@ class BucketRegistry:
 
         The cost depends on the page, not on the other buckets. `self.lister.list_summaries` costs a fraction of it,
         and suffices to learn which buckets have changed. Nothing is cached, so a scan displaces no busy bucket.
+        Large settings end a page early.
         """
         label = bucket_labels.make_setting_label(setting) if setting else label
         page = await self.lister.list_summaries(
@@ -95,10 +97,20 @@ class BucketRegistry:
             and (info.generation, info.created_s) == (each.generation, each.created_s)
         }
         unknown = [each.name for each in page.buckets if each.name not in found]
-        for info in await self.lister.read_buckets(unknown, deadline=deadline):
-            if not setting or setting in info.settings:  # it may have changed since it was listed
-                found[info.name] = info
-        return BucketPage(tuple(found[name] for name in sorted(found)), page.next_after)
+        next_after, size = page.next_after, 0
+        for begin in range(0, len(unknown), _READ_BUCKETS):
+            if size > limits.BUCKET_PAGE_BYTES:
+                next_after = last = unknown[begin - 1]
+                found = {name: info for name, info in found.items() if name <= last}
+                break
+            batch = unknown[begin : begin + _READ_BUCKETS]
+            for info in await self.lister.read_buckets(batch, deadline=deadline):
+                size += info.estimate_settings_bytes()
+                if (
+                    not setting or setting in info.settings
+                ):  # it may have changed since it was listed
+                    found[info.name] = info
+        return BucketPage(tuple(found[name] for name in sorted(found)), next_after)
 
     async def create(
         self, name: str, owner: str, settings: Mapping[str, str], *, deadline: float

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from types import MappingProxyType
@@ -18,6 +19,9 @@ class BucketInfo:
     owner: str
     region: str = ""
     settings: dict[str, str] = field(default_factory=dict)  # versioning, policy and others, by name
+
+    def estimate_settings_bytes(self) -> int:
+        return sum(map(sys.getsizeof, self.settings.values()))
 
 
 class BucketSummary(NamedTuple):

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass
-from functools import lru_cache
+
+from iam.sized_cache import parsed_text_cache
 
 ACL = "acl"  # key in bucket settings and in a record's annotations
 _NO_GRANTS = "-"  # an explicitly empty ACL
@@ -19,7 +20,7 @@ class Grant:
     grantee: str  # a canonical id or a group's URI
 
 
-@lru_cache(maxsize=4096)
+@parsed_text_cache(4096)
 def parse_grants(text: str, owner_id: str) -> tuple[Grant, ...]:
     if not text:
         return (Grant("FULL_CONTROL", owner_id),)

@@ -5,12 +5,12 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
-from functools import lru_cache
 from xml.etree.ElementTree import Element
 
 import msgspec
 from defusedxml.ElementTree import fromstring
 
+from iam.sized_cache import parsed_text_cache
 from node.errors import CodedError
 from node.limits import MAX_CONFIGURATION_BYTES, MAX_INVENTORIES
 from node.model.config_xml import child_text, malformed_xml_error
@@ -70,7 +70,7 @@ def write_inventory_documents(settings: dict[str, str], documents: Mapping[str, 
         settings.pop(INVENTORY, None)
 
 
-@lru_cache(maxsize=1024)
+@parsed_text_cache(1024)
 def parse_stored_inventory(text: str) -> InventoryConfig:
     """Parses a stored configuration, which was validated when it was written."""
     return parse_configuration(fromstring(text))

@@ -6,11 +6,11 @@ import hashlib
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from functools import lru_cache
 from xml.etree.ElementTree import Element, SubElement, tostring
 
 from defusedxml.ElementTree import fromstring
 
+from iam.sized_cache import parsed_text_cache
 from node.errors import CodedError
 from node.limits import MAX_LIFECYCLE_RULES
 from node.model.config_xml import child_text, invalid_argument_error, malformed_xml_error
@@ -150,7 +150,7 @@ def find_due_transition_class(
     return max(due, default=(0, ""))[1]
 
 
-@lru_cache(maxsize=256)
+@parsed_text_cache(256)
 def parse_stored_rules(text: str) -> tuple[LifecycleRule, ...]:
     """Returns the enabled rules of a stored configuration, which was validated when it was written."""
     return tuple(rule for rule in parse_rules(fromstring(text)) if rule is not None)

@@ -9,7 +9,6 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass
-from functools import lru_cache
 from urllib.parse import quote_plus, unquote_plus
 from xml.etree.ElementTree import Element
 
@@ -17,6 +16,7 @@ import msgspec
 from defusedxml.ElementTree import fromstring
 
 from iam.model import canonical_id
+from iam.sized_cache import parsed_text_cache
 from node.errors import CodedError
 from node.limits import MAX_KEY_BYTES
 from node.model.buckets import BucketInfo
@@ -128,7 +128,7 @@ class NotificationEvent(msgspec.Struct, frozen=True, array_like=True):
         return msgspec.json.encode({**envelope, "Records": [record]})
 
 
-@lru_cache(maxsize=256)
+@parsed_text_cache(256)
 def parse_stored_rules(text: str) -> tuple[NotificationRule, ...]:
     """Parses a stored configuration, which was validated when it was written."""
     return parse_rules(fromstring(text))

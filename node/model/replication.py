@@ -11,13 +11,13 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import StrEnum
-from functools import lru_cache
 from urllib.parse import parse_qsl, urlencode
 from xml.etree.ElementTree import Element
 
 import msgspec
 from defusedxml.ElementTree import fromstring
 
+from iam.sized_cache import parsed_text_cache
 from node.errors import CodedError
 from node.model.config_xml import child_text, invalid_argument_error, malformed_xml_error
 from node.model.encryption import METHOD, SseMethod
@@ -88,7 +88,7 @@ class ReplicationRule:
         return self.kms or record.system.get(METHOD) != SseMethod.KMS
 
 
-@lru_cache(maxsize=256)
+@parsed_text_cache(256)
 def parse_stored_rules(text: str) -> tuple[ReplicationRule, ...]:
     """Returns the enabled rules of a stored configuration, highest priority first."""
     return parse_rules(fromstring(text))

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from functools import lru_cache
 from urllib.parse import quote
 from xml.etree.ElementTree import Element
 
+from iam.sized_cache import parsed_text_cache
 from node.errors import CodedError
 from node.s3.messages import codec, xml_bodies, xml_schema
 
@@ -94,7 +94,7 @@ def _build_redirect_path(replacement: str, rest: str) -> str:
     )
 
 
-@lru_cache(maxsize=256)
+@parsed_text_cache(256)
 def parse_stored_website_config(text: str) -> WebsiteConfig:
     return validate_website_config(xml_bodies.parse_xml(text.encode(), "WebsiteConfiguration"))
 
