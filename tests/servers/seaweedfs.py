@@ -7,7 +7,7 @@ from typing import Any
 
 from botocore.exceptions import BotoCoreError, ClientError
 
-from tests.servers.process import Servers, aws_client, find_program, free_port
+from tests.servers.process import Servers, aws_client, find_program, free_port, request
 
 USER, PASSWORD = "seaweed-root", "seaweed-root-secret"
 _PARTS = ("s3", "master", "volume", "filer")
@@ -48,6 +48,7 @@ class SeaweedFS:
         servers.callback(self.process.kill)  # an orderly shutdown takes many seconds
         self.s3 = self.client()
         servers.wait(self.name, self.process, self._is_ready)
+        servers.wait(self.name, self.process, self._creates_volumes)
 
     def client(self, **config: Any) -> Any:
         return aws_client("s3", self.url, (USER, PASSWORD), **config)
@@ -58,3 +59,9 @@ class SeaweedFS:
         except (BotoCoreError, ClientError):
             return False
         return True
+
+    def _creates_volumes(self) -> bool:
+        """A new master pauses for 15 s after its first volume, which can fail a bucket's first upload."""
+        port = self.port + 2 * _PARTS.index("master")
+        url = f"http://127.0.0.1:{port}/vol/grow?collection=warm-up&count=2"
+        return request("GET", url).status == 200
