@@ -178,6 +178,7 @@ class Node:
             roster=incarnations,
             request_id=request_id.get,
             worker=(index, settings.workers),
+            grpc_only=settings.grpc_only,
         )
         self.membership = Membership(
             me=me,

@@ -358,6 +358,8 @@ OPTIONS: tuple[Option, ...] = (
            default="0.0.0.0:9001"),
     Option(name="peer_listen", parse=parse_listen_address,
            help="listen address for peers; defaults to this node's port in the volume list"),
+    Option(name="peer_transport", parse=_make_choice_parser("auto", "grpc"), default="auto",
+           help="auto prefers the data ports; grpc sends all of this node's peer traffic over gRPC"),
     Option(name="data_ports", parse=parse_data_ports, default="auto",
            help="ports for commits, reads and shards from peers: auto, off or a range such as 9003-9035"),
     Option(name="tls_certificate", parse=str,

@@ -82,6 +82,7 @@ class Settings:
     console_listen: Address = ("0.0.0.0", 9001)
     peer_listen: Address = ("0.0.0.0", 9002)
     data_ports: DataPorts = AUTO_DATA_PORTS
+    grpc_only: bool = False  # neither open data ports nor use those of peers
     parity: int | None = None  # None: as stored in the cluster, or the default of its geometry
     durability: Durability | None = None  # None: as stored in the cluster, or strict
     region: str = "us-east-1"
@@ -198,6 +199,7 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
         problems.append(f"HOLDFAST_WEBHOOK_TOKENS: HOLDFAST_WEBHOOKS has no webhook {name}")
     drives = sum(volume.node == node for volume in volumes or ())
     memory_warnings = _resolve_memory_and_workers(drives, resolved, parsed, problems)
+    _disable_data_ports_for_grpc(resolved, parsed)
     _check_port_conflicts(parsed, problems)
     if problems:
         raise InvalidConfig(tuple(problems))
@@ -214,7 +216,8 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
         s3_listen=parsed["s3_listen"],
         console_listen=parsed["console_listen"],
         peer_listen=parsed["peer_listen"],
-        data_ports=parsed["data_ports"],
+        data_ports=parsed["data_ports"] or AUTO_DATA_PORTS,
+        grpc_only=parsed["peer_transport"] == "grpc",
         parity=parsed["parity"],
         durability=parsed["durability"],
         region=parsed["region"],
@@ -382,6 +385,14 @@ def _set_default_peer_listen_address(
         parsed["peer_listen"], origin = ("0.0.0.0", mine.port), "default (port of this node)"
     text = format_host_port(*parsed["peer_listen"])
     resolved.values["peer_listen"] = SettingValue(option=value.option, text=text, origin=origin)
+
+
+def _disable_data_ports_for_grpc(resolved: ResolvedSettings, parsed: dict[str, Any]) -> None:
+    if parsed["peer_transport"] == "grpc":
+        parsed["data_ports"] = DataPorts(enabled=False)
+        resolved.values["data_ports"] = SettingValue(
+            option=BY_NAME["data_ports"], text="off", origin="HOLDFAST_PEER_TRANSPORT=grpc"
+        )
 
 
 def _parse_tls_files(parsed: dict[str, Any], problems: list[str]) -> TlsFiles | None:

@@ -64,6 +64,7 @@ class PeerClient:
         roster: IncarnationTable,
         request_id: Callable[[], str],
         worker: tuple[int, int] = (0, 1),
+        grpc_only: bool = False,
     ) -> None:
         """`worker` is this process's index within the node, and the node's number of workers."""
         assert me.node not in peers
@@ -81,6 +82,7 @@ class PeerClient:
         # This node's position among the nodes that call each peer.
         self._ranks = {p: sum(other < me.node for other in peers if other != p) for p in peers}
         self._worker = worker
+        self._grpc_only = grpc_only
         self._unreachable_data_ports: set[str] = set()  # by peer, once logged
         self._log = get_logger("holdfast.node")
 
@@ -148,6 +150,8 @@ class PeerClient:
 
     def set_data_ports(self, peer: str, ports: Sequence[int]) -> None:
         """Applies the data ports that a peer lists in its heartbeat."""
+        if self._grpc_only:
+            return
         port = choose_data_port(ports, self._ranks[peer], *self._worker)
         for lane in DATA_LANES:
             self.data_links[peer, lane].set_port(port)

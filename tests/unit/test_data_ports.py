@@ -27,6 +27,16 @@ def test_each_process_gets_a_port(text, ports):
     assert [settings.data_ports.port_for(index) for index in range(3)] == ports
 
 
+@pytest.mark.parametrize(("transport", "port"), [("", 9003), ("auto", 9003), ("gRPC", None)])
+def test_the_grpc_transport_overrides_the_data_ports(transport, port):
+    settings = load_with(PEER_TRANSPORT=transport, DATA_PORTS="9003", WORKERS="1")
+    assert (settings.data_ports.port_for(0), settings.grpc_only) == (port, port is None)
+
+
+def test_an_unknown_transport_is_refused():
+    assert "not one of auto, grpc" in problems_with(PEER_TRANSPORT="tcp")
+
+
 def test_one_port_is_enough_without_workers():
     assert load_with(DATA_PORTS="9003", WORKERS="1").data_ports.port_for(0) == 9003
 
