@@ -5,14 +5,18 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
-from node.errors import HoldfastError
+from node.errors import HoldfastError, Unavailable
 from node.guard.guard import Guard
 from node.guard.policy import JOBS
 from node.observe.log import Log
 from node.runtime.interfaces import Clock, Rng
 from node.runtime.scheduling import align_delay_to_tick
+
+# A starting cluster, or a peer whose death is not detected yet, makes jobs fail for a few seconds.
+REPORT_UNAVAILABLE_AFTER_S = 20.0
+RECOVERED_AFTER_S = 10.0  # without a failure; a run with nothing to do succeeds in between
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,6 +32,13 @@ class PeriodicJob:
     is_due: Callable[[], bool] = lambda: True
 
 
+@dataclass(slots=True)
+class _FailureStreak:
+    began_at: float
+    latest_at: float = 0.0
+    logged: set[type[Exception]] = field(default_factory=set)
+
+
 class JobRunner:
     """Schedules jobs. An exception ends the current run and never the job."""
 
@@ -37,6 +48,7 @@ class JobRunner:
         self._rng = rng
         self._log = log
         self._tasks: list[asyncio.Task[None]] = []
+        self._streaks: dict[str, _FailureStreak] = {}
         self.jobs: list[PeriodicJob] = []
 
     def start(self, job: PeriodicJob) -> None:
@@ -56,23 +68,41 @@ class JobRunner:
                 await task
 
     async def run_once(self, job: PeriodicJob) -> None:
-        """Runs the job once within its policy's timeout, and logs any error."""
+        """Runs the job once within its policy's timeout, and logs when it starts or stops failing."""
         policy = JOBS[job.name]
-        deadline = self._clock.monotonic() + policy.total_s
+        began = self._clock.monotonic()
         try:
             await self._guard.run_with_retries(
-                "job", job.name, policy, None, job.work, deadline=deadline
+                "job", job.name, policy, None, job.work, deadline=began + policy.total_s
             )
-        except HoldfastError as error:
+        except Exception as error:
+            self._record_failure(job, error, began)
+        else:
+            streak = self._streaks.get(job.name)
+            if streak is not None and began - streak.latest_at >= RECOVERED_AFTER_S:
+                del self._streaks[job.name]
+                if streak.logged:
+                    self._log.info("job recovered", job=job.name)
+
+    def _record_failure(self, job: PeriodicJob, error: Exception, began: float) -> None:
+        """Logs each kind of error once until the job recovers."""
+        streak = self._streaks.setdefault(job.name, _FailureStreak(began))
+        streak.latest_at = now = self._clock.monotonic()
+        kind = Unavailable if isinstance(error, Unavailable) else type(error)
+        is_brief = kind is Unavailable and now - streak.began_at < REPORT_UNAVAILABLE_AFTER_S
+        if is_brief or kind in streak.logged:
+            return
+        streak.logged.add(kind)
+        if isinstance(error, HoldfastError):
             self._log.warning("job failed", job=job.name, error=str(error))
-        except Exception:
+        else:
             self._log.exception("job failed unexpectedly", job=job.name)
 
     def _is_due(self, job: PeriodicJob) -> bool:
         try:
             return job.is_due()
-        except Exception:
-            self._log.exception("job failed unexpectedly", job=job.name)
+        except Exception as error:
+            self._record_failure(job, error, self._clock.monotonic())
             return False
 
     async def _run_periodically(self, job: PeriodicJob) -> None:

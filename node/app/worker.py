@@ -61,6 +61,7 @@ from node.quorum.epoch_cache import EpochCache
 from node.quorum.erasure_sets import CLIENTS
 from node.rpc.errors import PeerRefused
 from node.rpc.methods import DATA_LANES, LANES, RpcMethod
+from node.runtime.name_resolver import RESOLVER
 from node.runtime.scheduling import align_delay_to_tick
 from node.s3.app import S3App
 
@@ -91,7 +92,7 @@ class Worker(Node):
         self._format_known = asyncio.Event()
         self.announced_identities = 0
         self.audit_full = False
-        self._lines_at = self._requests_at = 0
+        self._lines_at = self._requests_at = self._addresses_at = 0
         super().__init__(
             settings, machine, incarnation=start.incarnation, number=start.number, index=start.index
         )
@@ -135,6 +136,7 @@ class Worker(Node):
     def _on_state_update(self, payload: bytes) -> bytes:
         update = messages.decode_state_update(payload)
         self._last_seen_at = self.clock.monotonic()
+        RESOLVER.merge(update.addresses)
         for peer, beat, rtt_s in update.heartbeats:
             with contextlib.suppress(PeerRefused):
                 if peer:
@@ -297,6 +299,7 @@ class Worker(Node):
             or any(self.membership.peer_heartbeat_value(peer, CLIENTS) for peer in traffic_at)
         )
         self._reported_at, self._reported_begun = self.clock.monotonic(), counts.begun
+        addresses, self._addresses_at = RESOLVER.export(self._addresses_at)
         report = messages.WorkerReport(
             pid=self._pid,
             serving=engine is not None,
@@ -312,6 +315,7 @@ class Worker(Node):
             lines=lines,
             requests=requests[-kept:],
             dropped_requests=self._requests_at - reported - len(requests[-kept:]),
+            addresses=addresses,
         )
         self.notify_main_process(MessageType.REPORT, messages.encode(report))
 

@@ -17,7 +17,7 @@ import inspect
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
 from functools import partial
-from typing import TypeVar
+from typing import Protocol, TypeVar, runtime_checkable
 
 import msgspec
 from google.protobuf.message import DecodeError
@@ -60,6 +60,13 @@ class CallContext(msgspec.Struct, frozen=True, kw_only=True):
     incarnation: int
     request_id: str
     deadline: float
+
+
+@runtime_checkable
+class _AddressedStream(Protocol):
+    """A stream that knows its caller's IP address, with which a node that started without DNS can call back."""
+
+    def record_caller_address(self, peer: str) -> None: ...
 
 
 HandlerResult = bytes | Awaitable[bytes]
@@ -170,6 +177,8 @@ class PeerServer:
             await stream.send(verdict.SerializeToString())
             raise self.record_rejected_caller(error) from None
         stream.mark_authenticated()
+        if isinstance(stream, _AddressedStream):
+            stream.record_caller_address(hello.node)
         self.close_stale_sessions(hello.node)
         await stream.send(pb.Verdict(accepted=True).SerializeToString())
         return _InboundSession(self, stream, hello.node, hello.incarnation, challenge.session, key)

@@ -18,7 +18,8 @@ import grpc
 
 from node import limits
 from node.runtime.grpc_tls import client_credentials
-from node.runtime.grpc_transport import BEAT, CLIENT_OPTIONS, STOP_S
+from node.runtime.grpc_transport import BEAT, CLIENT_OPTIONS, STOP_S, build_channel_target
+from node.runtime.name_resolver import RESOLVER, Addresses, split_host_port
 from node.runtime.tls import CertificateStore
 
 RENEW_AFTER_S = 1.0  # a failing channel is replaced after this long
@@ -34,16 +35,24 @@ _open_secure_channel: Callable[..., Any] = grpc.secure_channel
 class _Channel:
     """One connection. Its calls block, which costs a third less than gRPC's thread per callback."""
 
-    def __init__(self, peer: str, certificates: CertificateStore | None) -> None:
+    def __init__(
+        self, peer: str, addresses: Addresses, certificates: CertificateStore | None
+    ) -> None:
+        target, options = build_channel_target(peer, addresses)
+        options += CLIENT_OPTIONS
         if certificates is None:
-            self._channel = _open_channel(peer, options=CLIENT_OPTIONS)
+            self._channel = _open_channel(target, options=options)
         else:
             credentials = client_credentials(certificates)
-            self._channel = _open_secure_channel(peer, credentials, options=CLIENT_OPTIONS)
+            self._channel = _open_secure_channel(target, credentials, options=options)
         self.call: Callable[..., bytes] = self._channel.unary_unary(BEAT)
         self.opened_at = time.monotonic()
         self.has_failed = False
         self.in_flight = 0
+
+    def needs_renewal(self) -> bool:
+        """A failed channel may be backing off or using an old address."""
+        return self.has_failed and time.monotonic() - self.opened_at > RENEW_AFTER_S
 
     def close(self) -> None:
         """Closes the connection, which cancels its heartbeats."""
@@ -56,21 +65,21 @@ class _PeerChannels:
     def __init__(self, peer: str, certificates: CertificateStore | None) -> None:
         self.peer = peer
         self._certificates = certificates
-        self._current = _Channel(peer, certificates)
+        self._current: _Channel | None = None  # until the peer's name resolves
         self._trials: list[_Channel] = []
         self._lock = threading.Lock()
 
     def reserve_channel(self) -> tuple[_Channel, float] | None:
         """Returns the channel and timeout for the next heartbeat, if any. The caller must release the channel."""
         with self._lock:
-            # A failed channel may be backing off or using an old address.
-            age_s = time.monotonic() - self._current.opened_at
-            if self._current.has_failed and age_s > RENEW_AFTER_S:
-                self._replace_current(_Channel(self.peer, self._certificates))
+            if self._current is None or self._current.needs_renewal():
+                self._replace_current(self._create_channel())
+            if self._current is None:
+                return None
             if self._current.in_flight < HEARTBEATS_IN_FLIGHT:
                 channel, timeout_s = self._current, limits.SLOWEST_PEER_S
-            elif len(self._trials) < _TRIALS_IN_FLIGHT:
-                channel, timeout_s = _Channel(self.peer, self._certificates), TRIAL_TIMEOUT_S
+            elif len(self._trials) < _TRIALS_IN_FLIGHT and (trial := self._create_channel()):
+                channel, timeout_s = trial, TRIAL_TIMEOUT_S
                 self._trials.append(channel)
             else:
                 return None
@@ -90,12 +99,17 @@ class _PeerChannels:
 
     def close(self) -> None:
         with self._lock:
-            for channel in (self._current, *self._trials):
+            for channel in filter(None, (self._current, *self._trials)):
                 channel.close()
             self._trials.clear()
 
-    def _replace_current(self, channel: _Channel) -> None:
-        self._current.close()
+    def _create_channel(self) -> _Channel | None:
+        addresses = RESOLVER.resolve_peer_nowait(split_host_port(self.peer)[0])
+        return _Channel(self.peer, addresses, self._certificates) if addresses else None
+
+    def _replace_current(self, channel: _Channel | None) -> None:
+        if self._current is not None:
+            self._current.close()
         self._current = channel
 
 

@@ -39,6 +39,7 @@ class GrpcRelay:
         self._has_tls = has_tls
         self._buffer = memoryview(bytearray(_BUFFER_BYTES))
         self._lift_limits: dict[str, Callable[[], None]] = {}  # by gRPC's name for the caller
+        self.caller_addresses: dict[str, str] = {}  # likewise
 
     def mark_authenticated(self, caller: str) -> None:
         """Lifts the limits of a connection. `caller` is the `peer()` of one of its calls."""
@@ -50,7 +51,7 @@ class GrpcRelay:
             timeout_ms = int(1000 * limits.SLOWEST_PEER_S)
             outer.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             outer.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, timeout_ms)
-            name = _generate_socket_name()
+            name, address = _generate_socket_name(), outer.getpeername()[0]
             inner.setblocking(False)
             inner.bind("\0" + name)
             inner.connect(self.socket_path)  # a Unix socket connects or fails at once
@@ -65,10 +66,12 @@ class GrpcRelay:
                 inward.remove_allowance()
 
             self._lift_limits[_SCHEME + name] = lift_limits
+            self.caller_addresses[_SCHEME + name] = address
             try:
                 await ended
             finally:
                 self._lift_limits.pop(_SCHEME + name, None)
+                del self.caller_addresses[_SCHEME + name]
                 inward.stop()
                 outward.stop()
 

@@ -1,8 +1,8 @@
 """The gRPC transport between nodes: client connections and the server.
 
-Messages are raw bytes that node.rpc interprets. Each stream kind is a bidirectional method of `holdfast.v1.Peer`,
-and each lane to each peer has its own connection. A broken channel is replaced rather than awaited, because a new
-one resolves the name again and has no backoff.
+Messages are raw bytes that node.rpc interprets. Each stream kind is a bidirectional method of `holdfast.v1.Peer`
+(proto/holdfast/peer.proto), and each lane to each peer has its own connection. A broken channel is replaced rather than
+awaited, because a new one uses the peer's current addresses and has no backoff.
 
 Heartbeats detect a failed peer, and its connections are then closed. Keepalive only ends a connection that broke on its
 own, which gRPC's defaults never do. Its timeout is long, because pings queue behind data and wait for a starved CPU.
@@ -13,7 +13,9 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Coroutine
+from functools import partial
 from typing import Any, ClassVar, NoReturn
+from urllib.parse import quote
 
 import grpc
 from grpc import aio
@@ -22,6 +24,7 @@ from node import limits
 from node.errors import HoldfastError, TargetFailed
 from node.runtime.grpc_relay import GrpcRelay
 from node.runtime.grpc_tls import ServerCredentials, client_credentials
+from node.runtime.name_resolver import RESOLVER, Addresses, split_host_port
 from node.runtime.tcp_streams import (
     CONNECT_S,
     PROBE_INTERVAL_S,
@@ -44,12 +47,13 @@ _unary_handler: Callable[[Any], Any] = grpc.unary_unary_rpc_method_handler
 _streams_handler: Callable[[Any], Any] = grpc.stream_stream_rpc_method_handler
 
 STOP_S = 1.0
+_RESOLVE_S = 1.5  # less than a link waits for its handshake, so that its error names the cause
 
 _CALL_ERRORS = (grpc.RpcError, asyncio.InvalidStateError, aio.UsageError)
 _CLIENT_ERRORS = (*_CALL_ERRORS, asyncio.CancelledError)
 _SERVER_ERRORS = (*_CALL_ERRORS, aio.InternalError)
 
-Options = list[tuple[str, int]]
+Options = list[tuple[str, int | str]]
 
 _MESSAGE_OPTIONS: Options = [
     ("grpc.max_send_message_length", limits.PEER_MAX_MESSAGE_BYTES),
@@ -107,13 +111,26 @@ def _raise_stream_error(error: BaseException) -> NoReturn:
 
 
 # ---- the dialling side ------------------------------------------------------------------------------
+def build_channel_target(peer: str, addresses: Addresses) -> tuple[str, Options]:
+    """Returns a target for which gRPC looks nothing up, and the option with which TLS still verifies the name."""
+    port = split_host_port(peer)[1]
+    scheme, hosts = "ipv4", list(addresses)
+    if any(":" in each for each in addresses):  # a target has a single address family
+        scheme = "ipv6"
+        hosts = [f"[{quote(a, safe=':')}]" if ":" in a else f"[::ffff:{a}]" for a in addresses]
+    target = f"{scheme}:" + ",".join(f"{host}:{port}" for host in hosts)
+    return target, [("grpc.default_authority", peer)]
+
+
 class GrpcStream:
-    """A PeerStream over an outgoing gRPC call."""
+    """A PeerStream over an outgoing gRPC call. The call starts on first use, because `find_method` may need DNS."""
 
-    __slots__ = ("_call", "_connected", "_connecting")
+    __slots__ = ("_aborted", "_call", "_connected", "_connecting", "_find_method")
 
-    def __init__(self, call: Any) -> None:
-        self._call = call
+    def __init__(self, find_method: Callable[[], Awaitable[Any]]) -> None:
+        self._find_method = find_method
+        self._call: Any = None
+        self._aborted = False
         self._connected = False
         self._connecting: asyncio.Timeout | None = None
 
@@ -130,7 +147,7 @@ class GrpcStream:
         """Sends the first message. It waits for the connection, and would hang in gRPC if the call were cancelled."""
         try:
             async with asyncio.timeout(None) as self._connecting:
-                await self._call.write(message)
+                await (await self._start_call()).write(message)
         except TimeoutError:
             raise TargetFailed("stream aborted") from None
         finally:
@@ -139,7 +156,7 @@ class GrpcStream:
 
     async def receive(self) -> bytes | None:
         try:
-            message = await self._call.read()
+            message = await (self._call or await self._start_call()).read()
             if message is not aio.EOF:
                 return bytes(message)
             code = await self._call.code()
@@ -151,15 +168,25 @@ class GrpcStream:
 
     async def half_close(self) -> None:
         try:
-            await self._call.done_writing()
+            await (await self._start_call()).done_writing()
         except _CLIENT_ERRORS as error:
             _raise_stream_error(error)
 
     def abort(self) -> None:
-        self._call.cancel()
+        self._aborted = True
+        if self._call is not None:
+            self._call.cancel()
         if self._connecting is not None:
             self._connecting.reschedule(0)
             self._connecting = None
+
+    async def _start_call(self) -> Any:
+        if self._call is None:
+            method = await self._find_method()
+            if self._aborted:
+                raise TargetFailed("stream aborted")
+            self._call = self._call or method()
+        return self._call
 
 
 class GrpcConnection:
@@ -167,39 +194,65 @@ class GrpcConnection:
 
     _tasks: ClassVar[set[asyncio.Task[None]]] = set()  # keeps tasks from being garbage-collected
 
-    def __init__(self, peer: str, certificates: CertificateStore | None = None) -> None:
-        if certificates is None:
-            self._channel = aio.insecure_channel(peer, options=CLIENT_OPTIONS)
-        else:
-            self._channel = aio.secure_channel(
-                peer, client_credentials(certificates), options=CLIENT_OPTIONS
-            )
+    def __init__(
+        self, peer: str, certificates: CertificateStore | None = None, *, grpc_only: bool = False
+    ) -> None:
+        self._peer = peer
+        self._host = split_host_port(peer)[0]
+        self._certificates = certificates
+        self._grpc_only = grpc_only
+        self._channel: Any = None
         self._calls: dict[str, Any] = {}
         self._open = True
-        self.tcp_pool = TcpConnectionPool(_parse_host(peer), certificates)
+        self.tcp_pool = TcpConnectionPool(self._host, certificates)
         self._look_at = 0.0
 
     def open(self, kind: str) -> GrpcStream | OutboundTcpStream:
-        if kind in BYTE_KINDS:
+        if kind in BYTE_KINDS and not self._grpc_only:
             if self.tcp_pool.is_usable:
                 return self.tcp_pool.open(kind)
             if time.monotonic() >= self._look_at:
                 self._look_at = time.monotonic() + PROBE_INTERVAL_S
                 self._spawn_task(self.discover_tcp_listener())
+        return GrpcStream(partial(self._find_method, kind))
+
+    async def _find_method(self, kind: str) -> Any:
+        channel = await self._open_channel()
         method = self._calls.get(kind)
         if method is None:
-            method = self._calls[kind] = self._channel.stream_stream(SERVICE + kind)
-        return GrpcStream(method())
+            method = self._calls[kind] = channel.stream_stream(SERVICE + kind)
+        return method
+
+    async def _open_channel(self) -> Any:
+        """Returns the channel. The first call creates it, once the peer's addresses are known."""
+        if self._channel is None:
+            try:
+                addresses = await RESOLVER.resolve_peer(self._host, _RESOLVE_S)
+            except OSError as error:
+                raise TargetFailed(error.strerror) from error
+            if self._open:
+                self._channel = self._channel or self._create_channel(addresses)
+        if not self._open:
+            raise TargetFailed("the connection was closed")
+        return self._channel
+
+    def _create_channel(self, addresses: Addresses) -> Any:
+        target, options = build_channel_target(self._peer, addresses)
+        options += CLIENT_OPTIONS
+        if self._certificates is None:
+            return aio.insecure_channel(target, options=options)
+        return aio.secure_channel(target, client_credentials(self._certificates), options=options)
 
     def close(self) -> None:
         if self._open:
             self._open = False
             self.tcp_pool.close()
-            self._spawn_task(self._channel.close(None))
+            if self._channel is not None:
+                self._spawn_task(self._channel.close(None))
 
     async def discover_tcp_listener(self) -> None:
-        stub: Any = self._channel.unary_unary(BYTES)
         try:
+            stub = (await self._open_channel()).unary_unary(BYTES)
             await self.tcp_pool.probe_listener(await stub(b"", timeout=CONNECT_S))
         except (grpc.RpcError, aio.UsageError, HoldfastError):
             return  # an older node, or a firewall
@@ -213,18 +266,17 @@ class GrpcConnection:
 class GrpcTransport:
     """Opens gRPC connections to peers, and TCP connections to their data ports."""
 
-    def __init__(self, certificates: CertificateStore | None = None) -> None:
+    def __init__(
+        self, certificates: CertificateStore | None = None, *, grpc_only: bool = False
+    ) -> None:
         self._certificates = certificates
+        self._grpc_only = grpc_only
 
     def dial(self, peer: str, lane: str) -> GrpcConnection:
-        return GrpcConnection(peer, self._certificates)
+        return GrpcConnection(peer, self._certificates, grpc_only=self._grpc_only)
 
     def dial_data_port(self, peer: str, port: int) -> TcpDataConnection:
-        return TcpDataConnection(_parse_host(peer), port, self._certificates)
-
-
-def _parse_host(peer: str) -> str:
-    return peer.rpartition(":")[0].strip("[]")
+        return TcpDataConnection(split_host_port(peer)[0], port, self._certificates)
 
 
 # ---- the listening side -----------------------------------------------------------------------------
@@ -241,6 +293,10 @@ class GrpcServerStream:
 
     def mark_authenticated(self) -> None:
         self._relay.mark_authenticated(self._context.peer())
+
+    def record_caller_address(self, peer: str) -> None:
+        if address := self._relay.caller_addresses.get(self._context.peer()):
+            RESOLVER.record_caller(split_host_port(peer)[0], address)
 
     async def send(self, message: bytes | memoryview) -> None:
         try:
@@ -348,7 +404,7 @@ class GrpcServer:
         else:
             self._server.add_secure_port(address, self._proof.build_grpc_credentials())
         await self._server.start()
-        bound = self._relay.acceptor.start(host, port)
+        bound = await self._relay.acceptor.start(host, port)
         if data_port is not None:
             self.data_port = await self.listener.start(host, data_port)
         return bound

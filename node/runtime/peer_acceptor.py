@@ -15,6 +15,7 @@ from functools import partial
 from typing import Any
 
 from node import limits
+from node.runtime.name_resolver import RESOLVER, Addresses
 
 MAX_PER_PEER_HOST = 1024
 AUTHENTICATION_S = limits.SLOWEST_PEER_S
@@ -44,9 +45,9 @@ class PeerAcceptor:
     def connections(self) -> int:
         return len(self._tasks)
 
-    def start(self, host: str, port: int) -> int:
+    async def start(self, host: str, port: int) -> int:
         """Starts listening and returns the bound port. Raises OSError if it is unavailable."""
-        self._listeners = _open_listeners(host, port)
+        self._listeners = _open_listeners(host, await RESOLVER.resolve_peer(host), port)
         for listener in self._listeners:
             listener.setblocking(False)
             self._watch(listener)
@@ -126,7 +127,7 @@ def _cancel_once_started(task: asyncio.Task[None]) -> None:
     task.get_loop().call_soon(task.cancel)
 
 
-def _open_listeners(host: str, port: int) -> list[socket.socket]:
+def _open_listeners(host: str, addresses: Addresses, port: int) -> list[socket.socket]:
     """Listens on each local address of `host`. Either wildcard address stands for both IPv4 and IPv6."""
     listen = partial(socket.create_server, backlog=_BACKLOG)
     if host in ("0.0.0.0", "::"):
@@ -134,8 +135,8 @@ def _open_listeners(host: str, port: int) -> list[socket.socket]:
             return [listen(("", port), family=socket.AF_INET6, dualstack_ipv6=True)]
         return [listen(("", port))]
     listeners: list[socket.socket] = []
-    found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-    for family, _, _, _, address in dict.fromkeys(found):
+    for each in addresses:
+        family, _, _, _, address = socket.getaddrinfo(each, port, flags=socket.AI_NUMERICHOST)[0]
         try:
             listeners.append(listen((address[0], port, *address[2:]), family=family))
             port = listeners[0].getsockname()[1]

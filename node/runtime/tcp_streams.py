@@ -22,6 +22,8 @@ from collections.abc import Awaitable, Callable
 
 from node import limits
 from node.errors import HoldfastError, TargetFailed
+from node.runtime.event_loop import connect_to_any
+from node.runtime.name_resolver import RESOLVER
 from node.runtime.peer_acceptor import PeerAcceptor
 from node.runtime.tcp_frames import AcceptedConnection, FramedConnection, FrameKind
 from node.runtime.tls import CertificateBundle, CertificateStore
@@ -103,7 +105,7 @@ class TcpStreamListener:
         """Starts listening and returns the bound port, or 0. Raises OSError if a given `port` is unavailable."""
         await self.reload_certificate()
         try:
-            port = self._acceptor.start(host, port)
+            port = await self._acceptor.start(host, port)
         except OSError:
             if port:
                 raise
@@ -228,9 +230,8 @@ class TcpConnectionPool:
         pipe = FramedConnection()
         try:
             async with asyncio.timeout(timeout_s):
-                await asyncio.get_running_loop().create_connection(
-                    lambda: pipe, self._host, port, ssl=context
-                )
+                addresses = await RESOLVER.resolve_peer(self._host)
+                await connect_to_any(lambda: pipe, self._host, addresses, port, ssl=context)
                 _, greeting = await pipe.receive()
             self._greeting = self._greeting or greeting
             if greeting != self._greeting:

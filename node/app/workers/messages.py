@@ -12,6 +12,7 @@ from node.guard.targets import RequestCounts
 from node.jobs.scheduler import SchedulerState
 from node.observe.ring_buffers import TracedRequest
 from node.observe.worker_metrics import MetricsReport
+from node.runtime.name_resolver import AddressTable
 
 REPORT_INTERVAL_S = 0.5  # between a worker's reports to the main process
 
@@ -61,6 +62,7 @@ class NodeStateUpdate(msgspec.Struct, array_like=True, frozen=True):
     jobs: SchedulerState | None
     trace_details_until: float = 0.0  # on the monotonic clock, which the processes share
     capacity: dict[str, int] = {}  # the node's heartbeat fields of node.objects.capacity
+    addresses: AddressTable = {}  # those that changed; a new worker gets all, in case DNS is down
 
 
 class ClusterFormatUpdate(msgspec.Struct, array_like=True, frozen=True):
@@ -88,6 +90,7 @@ class WorkerReport(msgspec.Struct, array_like=True, frozen=True):
     lines: tuple[bytes, ...]
     requests: tuple[TracedRequest, ...]
     dropped_requests: int = 0  # finished since the last report, but beyond the worker's share
+    addresses: AddressTable = {}  # those that changed since the last report
 
 
 class RelayedRequest(msgspec.Struct, array_like=True, frozen=True):

@@ -52,6 +52,7 @@ from node.quorum import messages
 from node.quorum.erasure_sets import SetMember
 from node.rpc.wire.holdfast import peer_pb2 as pb
 from node.runtime.memory_usage import proportional_set_size_bytes
+from node.runtime.name_resolver import RESOLVER, AddressTable
 from node.runtime.scheduling import align_delay_to_tick
 from node.s3.app import S3App
 from node.status import interfaces
@@ -201,7 +202,8 @@ class WorkerSupervisor:
         """Sends the current state, so that a new worker need not wait for the next updates."""
         alive = self._node.membership.online_peers()
         heartbeats = tuple(beat for peer, beat in self._newest.items() if peer in alive)
-        line.notify(MessageType.STATE, self._encode_state(heartbeats))
+        addresses, _ = RESOLVER.export()
+        line.notify(MessageType.STATE, self._encode_state(heartbeats, addresses))
         if self._event_filters:
             line.notify(MessageType.EVENT_FILTERS, self._event_filters)
         if self._format:
@@ -246,7 +248,9 @@ class WorkerSupervisor:
     def _worker_channels(self) -> list[MessageChannel]:
         return [slot.process.channel for slot in self._slots if slot.process is not None]
 
-    def _encode_state(self, heartbeats: tuple[tuple[str, bytes, float], ...]) -> bytes:
+    def _encode_state(
+        self, heartbeats: tuple[tuple[str, bytes, float], ...], addresses: AddressTable
+    ) -> bytes:
         node, read_value = self._node, self._node.membership.local_heartbeat_value
         update = ipc.NodeStateUpdate(
             heartbeats=heartbeats,
@@ -256,6 +260,7 @@ class WorkerSupervisor:
             jobs=None if node.engine is None else node.engine.scheduler.build_state(),
             trace_details_until=node.trace.detailed_until,
             capacity={name: read_value(name) for name in capacity.FIELDS},
+            addresses=addresses,
         )
         return ipc.encode(update)
 
@@ -274,13 +279,15 @@ class WorkerSupervisor:
 
     async def _monitor_workers(self) -> None:
         """Sends state updates and kills unresponsive workers."""
+        addresses_at = 0
         while True:
             pause_s = align_delay_to_tick(self._clock.monotonic(), WORKER_TICK_S)
             due = self._clock.monotonic() + pause_s
             await self._clock.sleep(pause_s)
             heartbeats, self._heartbeats = tuple(self._heartbeats), []
             self._share_drive_load()
-            encoded = self._encode_state(heartbeats)
+            addresses, addresses_at = RESOLVER.export(addresses_at)
+            encoded = self._encode_state(heartbeats, addresses)
             for line in self._worker_channels():
                 line.notify(MessageType.STATE, encoded)
             now = self._clock.monotonic()
@@ -431,6 +438,7 @@ class WorkerSupervisor:
         slot.last_seen_at, slot.report = now, report
         slot.is_early &= not report.serving
         self._node.membership.record_worker_traffic(report.traffic_at)
+        RESOLVER.merge(report.addresses)
         metric_receiver.merge_report(report.share)
         for line in report.lines:
             recent.add(line)
