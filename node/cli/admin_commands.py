@@ -250,7 +250,7 @@ def _list_drives(api: AdminApi, as_json: AsJson = False) -> None:
 def _accept_drive(api: AdminApi, drive: Drive) -> None:
     """Make a node use a drive that it refused. There are two separate cases.
 
-    Case 1: the path is empty and is not a mount point, so the node suspects that you forgot to mount a disk. This
+    Case 1: the path is empty and is not a whole file system, so the node suspects that a disk is not mounted. This
     command formats the directory as a drive and rebuilds it.
 
     Case 2: the drive lost recent writes (an old snapshot, for example), and too few other drives remain for a rebuild.

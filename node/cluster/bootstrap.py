@@ -14,7 +14,7 @@ the first round no node considers the cluster formed, and the first node continu
 After a crash in the second round, one formed drive proves that every drive has its format, so each node marks its
 own formed. If every listed node supports segment files, the first format already says that the cluster uses them.
 
-An empty drive in a formed cluster is enrolled with a new id only if it is a separate mount, was accepted by name or
+An empty drive in a formed cluster is enrolled with a new id only if it is a whole file system, was accepted or
 was emptied for that purpose, because an unmounted drive looks like an empty directory on the system disk. Other
 drives are excluded with a reason and probed again periodically.
 
@@ -273,7 +273,7 @@ class ClusterBootstrap:
             self._log_wait_reasons("drives excluded from the cluster")
 
     async def accept_empty_drive(self, drive: int) -> DriveClassification:
-        """Enrolls an empty local drive that is not a separate mount. Raises ClientError if that is impossible."""
+        """Enrolls an empty local drive that is not a whole file system. Raises ClientError if that is impossible."""
         if not 0 <= drive < len(self._local_drives):
             raise ClientError(f"this node has drives 1 to {len(self._local_drives)}")
         if self.cluster is None:
@@ -470,7 +470,8 @@ def _describe_excluded_drive(probe: DriveClassification) -> str:
     if probe.kind is not DriveStartupState.EMPTY:
         return str(probe)
     return (
-        f"{probe} in a formed cluster and not a separate mount: mount the drive, or run "
+        f"{probe} in a formed cluster and not a whole file system: mount the drive "
+        "(then restart the container, if any), or run "
         f"`holdfast drive accept {probe.node}:{probe.path}`"
     )
 

@@ -1,20 +1,38 @@
-"""Detects whether a drive's path is a mount point or only a directory on the parent file system."""
+"""Tells a newly mounted, empty drive from the empty directory that remains when a drive is not mounted.
+
+Being a mount point is not enough: a container gets a bind mount of the host's directory in both cases. The mount table
+shows the difference, because it has each mount's root within its file system.
+"""
 
 from __future__ import annotations
 
 import os
+import re
 
 from node.storage_engine.layout import is_rebuild_interrupted
+
+# Docker and Podman create this directory for a named volume, so it is not the mount point of a missing disk.
+_NAMED_VOLUME = re.compile(rb".*/volumes/[^/]+/_data")
 
 
 def may_auto_format_drive(path: str) -> bool:
     """Returns whether an empty drive may be adopted automatically. May block on a hung mount."""
-    return is_mount_point(path) or is_rebuild_interrupted(path)
+    return _is_dedicated_mount(path) or is_rebuild_interrupted(path)
 
 
-def is_mount_point(path: str) -> bool:
-    """Returns whether the path is on another device than its parent; False on error. May block on a hung mount."""
+def _is_dedicated_mount(path: str) -> bool:
+    """Returns whether a whole file system or a named volume is mounted at the path; False on error."""
     try:
-        return os.stat(path).st_dev != os.stat(os.path.join(path, os.pardir)).st_dev
+        is_own_device = os.stat(path).st_dev != os.stat(os.path.join(path, os.pardir)).st_dev
+        root = _find_mount_root(os.fsencode(os.path.realpath(path)))
     except OSError:
         return False
+    return (is_own_device and root == b"/") or _NAMED_VOLUME.fullmatch(root) is not None
+
+
+def _find_mount_root(mount_point: bytes) -> bytes:
+    """Returns the root of the topmost mount at the path, or b"" if there is none."""
+    escaped = re.sub(rb"[ \t\n\\]", lambda match: b"\\%03o" % ord(match[0]), mount_point)
+    with open("/proc/self/mountinfo", "rb") as table:
+        rows = [line.split(b" ") for line in table]
+    return next((row[3] for row in reversed(rows) if row[4] == escaped), b"")
