@@ -26,6 +26,7 @@ ABORT = "holdfast.abort"  # a callable that aborts the connection
 BEGAN = "holdfast.began"  # when the request headers arrived, on the monotonic clock
 REJECTED_EARLY = "holdfast.hopeless"  # set after `would_reject_upload`: respond without awaiting
 RECEIVE_INTO = "holdfast.receive_into"  # reads a body of known length without ASGI messages
+RELAYED = "holdfast.relayed"  # a worker received the request and passed it to the main process
 TLS = "holdfast.tls"  # the connection's TLS version
 
 STALLED = "holdfast.stalled"  # message type: the client sent nothing for BODY_PROGRESS_TIMEOUT_S

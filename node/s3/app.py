@@ -1,8 +1,7 @@
-"""The ASGI application of the S3 port. FastAPI serves health checks and metrics; S3 requests bypass it.
+"""The FastAPI application of the S3 port. Middleware that is added to it sees every request once.
 
-The S3 pipeline is mounted at "/", but its requests are dispatched before FastAPI's router. The router matches
-decoded paths with regular expressions, which fail on keys with line breaks and cost more than the rest of a small
-request.
+While it has none, S3 requests skip FastAPI's built-in middleware as well. They never use its router, which matches
+decoded paths with regular expressions that fail on keys with line breaks.
 """
 
 from __future__ import annotations
@@ -21,7 +20,8 @@ from node.guard.guard import Guard
 from node.guard.memory_budget import split_memory_limit
 from node.guard.policy import S3_OPERATIONS
 from node.guard.shares import SharedLimit
-from node.http.asgi import Receive, Scope, Send
+from node.http.asgi import RELAYED, App, Receive, Scope, Send
+from node.http.middleware_adapter import ADAPTER, MiddlewareAdapter
 from node.identity.service import IdentityService
 from node.objects.store import ObjectStore
 from node.observe.health import HealthChecks, minio_quorum_headers
@@ -54,7 +54,7 @@ class SharedPortApi(Protocol):
 
 
 class S3App(FastAPI):
-    """Serves the health and metrics paths with FastAPI, and passes everything else to `pipeline`."""
+    """Serves the health and metrics paths as routes, and passes everything else to `pipeline` or a SharedPortApi."""
 
     def __init__(
         self,
@@ -70,7 +70,6 @@ class S3App(FastAPI):
         super().__init__(title="Holdfast S3", docs_url=None, redoc_url=None, openapi_url=None)
         self.services = services
         self.pipeline = pipeline
-        self.would_reject_upload = pipeline.would_reject_upload  # only S3 accepts uploads
         self.local_client = LocalS3Client(services)  # for the console and the admin APIs
         self._domains = domains
         self.query, self.madmin = query, madmin
@@ -95,25 +94,35 @@ class S3App(FastAPI):
 
         self.own_paths = frozenset(route.path for route in self.routes if isinstance(route, Route))
         self.mount("/", pipeline)
+        self._match_route = self.router.middleware_stack
+        self.router.middleware_stack = self._dispatch_after_middleware
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        if scope["type"] == "http" and not (
+        if scope["type"] != "http" or (
             scope["path"] in self.own_paths and self._is_monitoring_request(scope)
         ):
-            if scope["raw_path"] == b"/" or scope["raw_path"].startswith(_OF_MINIO):
-                for other in (self.query, self.madmin):
-                    if (
-                        other is not None
-                        and other.is_iam_request(scope)
-                        and not self._is_virtual_hosted(scope)
-                    ):
-                        await other(scope, receive, send)
-                        return
-            await self.pipeline(scope, receive, send)
-        elif self.relay is not None:
-            await self.relay(scope, receive, send)
+            await (self.relay or super().__call__)(scope, receive, send)
+        elif self.user_middleware and RELAYED not in scope.get("extensions", {}):
+            await MiddlewareAdapter().call_middleware(super().__call__, scope, receive, send)
+        else:  # there is no middleware, or the worker's has already seen the request
+            await self._choose_api(scope)(scope, receive, send)
+
+    def would_reject_upload(self, scope: Scope) -> bool:
+        """Returns whether the server may reject the upload without awaiting anything, which middleware might do."""
+        return not self.user_middleware and self.pipeline.would_reject_upload(scope)
+
+    async def _dispatch_after_middleware(self, scope: Scope, receive: Receive, send: Send) -> None:
+        if adapter := scope.get(ADAPTER):
+            await adapter.call_application(self._choose_api(scope), scope, receive, send)
         else:
-            await super().__call__(scope, receive, send)
+            await self._match_route(scope, receive, send)
+
+    def _choose_api(self, scope: Scope) -> App:
+        if scope["raw_path"] == b"/" or scope["raw_path"].startswith(_OF_MINIO):
+            for api in (self.query, self.madmin):
+                if api and api.is_iam_request(scope) and not self._is_virtual_hosted(scope):
+                    return api
+        return self.pipeline
 
     async def _render_metrics(self) -> bytes:
         """Spends at most a quarter of the time on metrics. It delays a rendering, so the values are never stale."""

@@ -21,6 +21,7 @@ from node.errors import HoldfastError, Shed
 from node.guard.bulkhead import Bulkhead
 from node.http.asgi import (
     EVENT_STREAM,
+    RELAYED,
     TLS,
     Message,
     Receive,
@@ -134,7 +135,7 @@ async def handle_relayed_request(
         "server": relayed.server,
         "scheme": relayed.scheme,
         "root_path": "",
-        "extensions": {TLS: relayed.tls} if relayed.tls else {},
+        "extensions": {RELAYED: True, TLS: relayed.tls} if relayed.tls else {RELAYED: True},
     }
     given: list[Message] = [
         {"type": "http.request", "body": relayed.body, "more_body": bool(relayed.ending)}
