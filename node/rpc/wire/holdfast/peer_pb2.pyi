@@ -6,6 +6,10 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
+class Raw(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
 class Hello(_message.Message):
     __slots__ = ("protocol", "node", "target", "incarnation", "lane", "nonce", "proofs")
     PROTOCOL_FIELD_NUMBER: _ClassVar[int]

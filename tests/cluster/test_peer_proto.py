@@ -1,0 +1,77 @@
+"""Calls a current and a released node with a stub that is generated from proto/ here."""
+
+import importlib
+import subprocess
+import sys
+from functools import partial
+
+import grpc
+import pytest
+
+from node.rpc.auth import ClusterKeys
+from node.rpc.wire.holdfast import peer_pb2
+from node.runtime.grpc_transport import BEAT, BYTES, SERVICE, STREAM_KINDS
+from tests.cluster.dev_cluster import CREDENTIALS, ROOT, DevCluster
+from tests.cluster.release import unpack_release
+
+
+@pytest.fixture(scope="module")
+def generated(tmp_path_factory):
+    """The stub's module. Its import fails if the committed messages were generated from another file."""
+    folder = tmp_path_factory.mktemp("stub")
+    outputs = [f"--python_out={folder}", f"--grpc_python_out={folder}"]
+    command = [sys.executable, "-m", "grpc_tools.protoc", "-I.", *outputs, "holdfast/peer.proto"]
+    subprocess.run(command, cwd=ROOT / "proto", check=True, timeout=60)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.syspath_prepend(folder)
+        return importlib.import_module("holdfast.peer_pb2_grpc")
+
+
+class RawChannel:
+    """Leaves out the serializers of `Raw`, as the file requires."""
+
+    def __init__(self, channel):
+        self.unary_unary = partial(self._bind, channel.unary_unary)
+        self.stream_stream = partial(self._bind, channel.stream_stream)
+
+    def _bind(self, bind, path, **options):
+        is_raw = options["response_deserializer"](b"").DESCRIPTOR.name == "Raw"
+        return bind(path) if is_raw else bind(path, **options)
+
+
+def test_every_served_method_is_declared():
+    service = peer_pb2.DESCRIPTOR.services_by_name["Peer"]
+    declared = {f"/{service.full_name}/{method.name}" for method in service.methods}
+    assert declared == {BEAT, BYTES, *(SERVICE + kind for kind in STREAM_KINDS)}
+
+
+@pytest.mark.parametrize("release", [None, "4c66aa2b"])
+def test_a_generated_stub_calls_every_method(request, tmp_path, generated, release):
+    pb = importlib.import_module("holdfast.peer_pb2")
+    cluster = DevCluster(nodes=2, drives=1, HOLDFAST_WORKERS="1")
+    request.addfinalizer(cluster.down)
+    if release:
+        cluster.programs[1] = unpack_release(tmp_path, release)
+    callee, keys = cluster.name(1), ClusterKeys(CREDENTIALS.cluster_secret.encode())
+    data_port = int(callee.rpartition(":")[2]) + 1
+    cluster.start(1, HOLDFAST_DATA_PORTS=str(data_port))
+    caller = {"node": cluster.name(2), "target": callee, "incarnation": 1}
+    with grpc.insecure_channel(callee, [("grpc.enable_http_proxy", 0)]) as channel:
+        stub = generated.PeerStub(RawChannel(channel))
+        body = pb.Beat(**caller, sequence=1).SerializeToString()
+        sealed = pb.Sealed(body=body, macs=keys.sign_heartbeat(body))
+        response = stub.beat(sealed, timeout=60, wait_for_ready=True)
+        assert pb.Beat.FromString(response.body).node == callee
+
+        address = partial(stub.bytes, b"", timeout=60)
+        cluster.until(address, "the data port")
+        assert int.from_bytes(address()[:2]) == data_port
+
+        def exchange(method, message):
+            return next(method(iter([message.SerializeToString()]), timeout=60))
+
+        hello = pb.Hello(**caller, protocol=1, lane="fast", nonce=bytes(16))
+        assert pb.Challenge.FromString(exchange(stub.frames, hello)).node == callee
+        for method in (stub.upload, stub.download):
+            ending = pb.Ending.FromString(exchange(method, pb.Opening(session=bytes(16))))
+            assert "session" in ending.detail
