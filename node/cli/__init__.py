@@ -1,35 +1,16 @@
 """The `holdfast` command line: runs a node or a local cluster, and administers a cluster through the admin API."""
 
-from __future__ import annotations
-
+import os
 import sys
-
-from node.cli.app import app
-from node.cli.client import RequestFailed
-from node.cli.serve import normalize_minio_command_line
-from node.cli.terminal_output import enable_output_escaping, print_line
-from node.config.settings import InvalidConfig
-from node.errors import ConfigError
-
-EXIT_FAILED = 1
-EXIT_CONFIG = 2
 
 
 def main() -> None:
-    """Runs the command. Exits with code 2 on a configuration error and code 1 on a failed request."""
-    enable_output_escaping()
-    try:
-        app(normalize_minio_command_line(sys.argv[1:]))
-    except InvalidConfig as error:
-        print_line("holdfast: invalid configuration:", err=True)
-        for problem in error.problems:
-            print_line(f"  - {problem}", err=True)
-        sys.exit(EXIT_CONFIG)
-    except ConfigError as error:
-        # Each problem in the operator's input has its own line.
-        for line in f"holdfast: {error}".split("\n"):
-            print_line(line, err=True)
-        sys.exit(EXIT_CONFIG)
-    except RequestFailed as error:
-        print_line(f"holdfast: {error}", err=True)
-        sys.exit(EXIT_FAILED)
+    """Runs the command. A container's health check runs often, so it skips the import of all other commands."""
+    from node.cli import healthcheck
+
+    path = healthcheck.parse_command_line(sys.argv[1:])
+    if path is not None:
+        sys.exit(healthcheck.check_health(os.environ, path))
+    from node.cli.runner import run_command
+
+    run_command()

@@ -9,15 +9,15 @@ import ssl
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache
-from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
 from iam.signer import encode_pairs, sign_headers
-from node.config.options import Secret, build_local_url, parse_listen_address
+from node.app.launch.local_credentials import find_local_credentials
+from node.cli.healthcheck import read_url_file
+from node.config.options import Secret
 from node.config.settings import InvalidConfig, parse_setting_values
 from node.config.sources import resolve_settings
-from node.errors import ConfigError
 from node.limits import MAX_ADMIN_RESPONSE_BYTES
 from node.runtime.system_resources import SystemClock
 from node.runtime.tls import read_pem, temporary_pem_file
@@ -58,15 +58,21 @@ class ClientConfig:
 def load_client_config(
     environ: Mapping[str, str], *, endpoint: str | None = None, console: str | None = None
 ) -> ClientConfig:
-    """Reads the endpoint and root credentials from the environment. Raises InvalidConfig if any is missing."""
+    """Reads the endpoint and credentials from the environment or a local node. Raises InvalidConfig without them."""
     resolved = resolve_settings({"endpoint": endpoint}, environ)
     problems: list[str] = []
     parsed = parse_setting_values(resolved, problems)
     wanted = ("ENDPOINT", "ROOT_USER", "ROOT_PASSWORD", "REGION")
     problems = [p for p in problems if p.startswith(tuple(f"HOLDFAST_{name}" for name in wanted))]
     s3 = parsed["endpoint"] or "http://127.0.0.1:9000"
-    if not parsed["endpoint"] and (urls := _read_url_file(parsed["url_file"])):
+    if not parsed["endpoint"] and (urls := read_url_file(parsed["url_file"])):
         s3, console = urls[0], console or urls[1]
+    console = (console or default_console_endpoint(s3)).rstrip("/")
+    # Incomplete or unreadable credentials are an error, and must not turn into root's.
+    is_configured = any(resolved.values[name].text for name in ("root_user", "root_password"))
+    if not (is_configured or resolved.problems) and (found := find_local_credentials(s3, console)):
+        parsed["root_user"], parsed["root_password"] = found
+        s3, console = _pin_localhost(s3), _pin_localhost(console)
     for name, what in (("root_user", "access key"), ("root_password", "secret")):
         variable = f"HOLDFAST_{name.upper()}"
         if parsed[name] is None and not any(p.startswith(variable) for p in problems):
@@ -75,7 +81,7 @@ def load_client_config(
         raise InvalidConfig(tuple(problems))
     return ClientConfig(
         s3=s3,
-        console=(console or default_console_endpoint(s3)).rstrip("/"),
+        console=console,
         user=parsed["root_user"],
         password=parsed["root_password"],
         region=parsed["region"],
@@ -83,27 +89,9 @@ def load_client_config(
     )
 
 
-def find_local_endpoint(environ: Mapping[str, str]) -> str:
-    """Returns the S3 URL of the node on this machine. Only the URL file knows about the node's flags."""
-    values = resolve_settings({}, environ).values
-    if urls := _read_url_file(values["url_file"].text):
-        return urls[0]
-    try:
-        address = parse_listen_address(values["s3_listen"].text or "")
-    except ValueError as error:
-        raise ConfigError(f"HOLDFAST_S3_LISTEN: {error}") from error
-    return build_local_url(address, tls=values["tls_certificate"].text is not None)
-
-
-def _read_url_file(path: str | None) -> tuple[str, str] | None:
-    """Returns the S3 and console URLs, or None if the node has not started or cannot write the file."""
-    if not path:
-        return None
-    try:
-        s3, console = Path(path).read_text().split()
-    except (OSError, ValueError):
-        return None
-    return s3, console
+def _pin_localhost(url: str) -> str:
+    """Replaces the name with the node's address, because another program may have the same port on ::1."""
+    return url.replace("http://localhost:", "http://127.0.0.1:")
 
 
 def default_console_endpoint(s3: str) -> str:

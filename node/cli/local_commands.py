@@ -15,9 +15,9 @@ from erasure.geometry import Tolerance, compute_tolerance
 from erasure.sites import SiteLoss, compute_site_losses, default_pool_parity
 from node.cli import serve
 from node.cli.admin_requests import add_commands
-from node.cli.client import find_local_endpoint, probe_http_status
 from node.cli.declare.apply import apply_config
 from node.cli.declare.export import export_config
+from node.cli.healthcheck import DEFAULT_PATH, check_health
 from node.cli.status_output import format_bytes
 from node.cli.terminal_output import make_plain_console, make_table, print_line
 from node.config.settings import InvalidConfig, build_settings, check_pool_geometry
@@ -169,13 +169,10 @@ def handle_version_flag(wanted: bool) -> None:
 
 
 def healthcheck(
-    path: Annotated[str, typer.Option(help="Path to request.")] = "/health/live",
+    path: Annotated[str, typer.Option(help="Path to request.")] = DEFAULT_PATH,
 ) -> None:
     """Check the health of the node on this machine, for use in containers. Exits with code 0 if it is healthy."""
-    endpoint = find_local_endpoint(get_os_environ())
-    status = probe_http_status(endpoint, path)
-    print_line(f"{endpoint}{path}: {status or 'no response'}")
-    raise typer.Exit(0 if status == 200 else 1)
+    raise typer.Exit(check_health(get_os_environ(), path))
 
 
 def print_bundled_file(

@@ -15,7 +15,8 @@ from typing import Annotated, Any
 import typer
 
 from node.cli.admin_requests import Command
-from node.cli.client import ClientConfig, RequestFailed, find_local_endpoint, probe_http_status
+from node.cli.client import ClientConfig, RequestFailed, probe_http_status
+from node.cli.healthcheck import find_local_endpoint
 from node.cli.mc.server import POLL_S, STARTUP_WAIT_S, Server
 from node.cli.terminal_output import print_line
 from node.config import text_files
