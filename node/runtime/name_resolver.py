@@ -55,6 +55,7 @@ class _Name:
     found_at: float = -math.inf  # when the lookup that returned them began
     version: int = 0
     error: tuple[int, str] | None = None  # of the latest lookup
+    is_deleted: bool = False  # DNS denied the name after it returned the addresses
     is_failure_reported: bool = False
     running: int = 0
     started_at: float = -math.inf
@@ -102,11 +103,11 @@ class NameResolver:
         if is_ip_address(host):
             return (host,)
         name = self._refresh(host, is_peer=False)
-        if not name.addresses or _is_deleted(name):
+        if not name.addresses or name.is_deleted:
             await self._wait_for_lookup(name, LOOKUP_TIMEOUT_S)
         elif name.error is None:
             await self._wait_for_lookup(name, name.started_at + REFRESH_WAIT_S - self._now())
-        if not name.addresses or _is_deleted(name):
+        if not name.addresses or name.is_deleted:
             raise _build_error(host, name)
         return name.addresses
 
@@ -190,12 +191,16 @@ class NameResolver:
         return name
 
     def _make_room(self) -> None:
+        """Limits the names with and without addresses separately, so that failing names displace no others."""
         others = {host: name for host, name in self._names.items() if not name.is_peer}
-        if len(others) >= MAX_NAMES:
-            idle = [host for host, name in others.items() if not name.running]
-            if not idle:
+        for is_known in (True, False):
+            group = [host for host, name in others.items() if bool(name.addresses) is is_known]
+            idle = [host for host in group if not others[host].running]
+            excess = max(0, len(group) + 1 - MAX_NAMES)
+            if excess > len(idle):
                 raise socket.gaierror(socket.EAI_AGAIN, "too many name lookups are unanswered")
-            del self._names[min(idle, key=lambda host: bool(others[host].addresses))]
+            for host in idle[:excess]:
+                del self._names[host]
 
     def _look_up(self, host: str, name: _Name, began: float) -> None:
         addresses: Addresses = ()
@@ -225,11 +230,12 @@ class NameResolver:
                 name.error = None
             if began >= name.found_at:  # otherwise a later lookup has overtaken this one
                 name.error = error
+                name.is_deleted |= error is not None and error[0] in _NO_SUCH_NAME
                 if addresses:
                     self._store(name, addresses, began)
             _wake_waiters(name)
             # Without a fallback, the caller gets the error and reports it.
-            falls_back = bool(name.error and before and (name.is_peer or not _is_deleted(name)))
+            falls_back = bool(name.error and before and (name.is_peer or not name.is_deleted))
             has_recovered = name.is_failure_reported and name.error is None
             has_moved = _has_moved(name, before)
             if has_moved or has_recovered or (falls_back and not name.is_failure_reported):
@@ -240,6 +246,7 @@ class NameResolver:
     def _store(self, name: _Name, addresses: Addresses, found_at: float) -> None:
         if set(addresses) != set(name.addresses) or name.found_at == -math.inf < found_at:
             name.version = self._version = self._version + 1
+        name.is_deleted &= found_at == name.found_at
         name.addresses, name.found_at = addresses, found_at
 
     async def _wait_for_lookup(self, name: _Name, timeout_s: float) -> None:
@@ -263,11 +270,6 @@ def _wake_waiters(name: _Name) -> None:
 
 def _has_moved(name: _Name, before: Addresses) -> bool:
     return name.is_peer and bool(before) and set(before) != set(name.addresses)
-
-
-def _is_deleted(name: _Name) -> bool:
-    error = name.error
-    return error is not None and error[0] in _NO_SUCH_NAME
 
 
 def _build_error(host: str, name: _Name) -> socket.gaierror:

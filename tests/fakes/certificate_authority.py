@@ -65,7 +65,10 @@ class CertAuthority:
         uses: Sequence[x509.ObjectIdentifier] = (),
     ) -> x509.Certificate:
         now = datetime.datetime.now(datetime.UTC)
-        owner = x509.IPAddress(ipaddress.ip_address(address))
+        try:
+            owner: x509.GeneralName = x509.IPAddress(ipaddress.ip_address(address))
+        except ValueError:
+            owner = x509.DNSName(address)
         builder = (
             x509.CertificateBuilder()
             .subject_name(subject)

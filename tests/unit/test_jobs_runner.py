@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from node.app.job_runner import JobRunner, PeriodicJob
+from node.errors import QuorumLost
 from node.guard.guard import Guard
 from node.runtime.scheduling import align_delay_to_tick
 from node.runtime.system_resources import SystemClock, SystemRng
@@ -49,6 +50,41 @@ async def test_job_runs_only_when_due_and_survives_failing_due_check() -> None:
     await runner.stop()
     failed = "job failed unexpectedly"
     assert events == ["False", "asked too early", failed, "True", "run", "False", "True", "run"]
+
+
+@pytest.mark.parametrize(
+    ("runs", "expected"),
+    [
+        ("uu...uuu...", []),
+        ("uuuuuuuuuuuu...", ["job failed", "job recovered"]),
+        ("u.u.u.u.u.", ["job failed"]),
+        ("bbb...b", ["job failed unexpectedly", "job recovered", "job failed unexpectedly"]),
+        ("uuuuuubub", ["job failed", "job failed unexpectedly"]),
+    ],
+)
+async def test_one_line_is_logged_for_each_change_of_state(runs: str, expected: list[str]) -> None:
+    """A run every 5 s finds the cluster unavailable (u), has a bug (b) or succeeds."""
+    events: list[str] = []
+    number = 0
+
+    class SteppedClock(Clock):
+        def monotonic(self) -> float:
+            return super().monotonic() + 5 * number
+
+    async def work(_deadline: float) -> None:
+        if runs[number] != ".":
+            raise QuorumLost() if runs[number] == "u" else KeyError()
+
+    def note(event: str, **_: Any) -> None:
+        events.append(event)
+
+    clock, rng = SteppedClock(), SystemRng()
+    log = SimpleNamespace(info=note, warning=note, exception=note)
+    runner = JobRunner(Guard(clock, rng), clock, rng, log)
+    while number < len(runs):
+        await runner.run_once(PeriodicJob("events", 5.0, work))
+        number += 1
+    assert events == expected
 
 
 @pytest.mark.parametrize("now", [0.0, 12.34, 99.999, 1e6 + 0.05])
