@@ -57,8 +57,9 @@ def build_support_bundle(node: NodeStatusSource) -> SupportBundle:
         "health.json": _format_json(checks),
         "metrics.txt": node.metrics.render().decode(),
         "log.jsonl": "".join(f"{line.decode(errors='replace')}\n" for line in lines),
+        # The details that `mc admin trace` records name objects, which a bundle does not reveal.
         "trace.jsonl": "".join(
-            f"{json.dumps(msgspec.structs.asdict(each))}\n" for each in requests
+            f"{json.dumps(msgspec.structs.asdict(each) | {'details': None})}\n" for each in requests
         ),
         "machine.json": _format_json(_collect_system_info(node.settings.local_drive_paths)),
     }

@@ -6,6 +6,7 @@ import http.client
 import itertools
 import json
 import socket
+import tarfile
 from contextlib import ExitStack
 from urllib.parse import parse_qs, urlencode, urlsplit
 
@@ -138,6 +139,17 @@ def test_a_verbose_trace_has_headers_but_no_secrets(cluster, follow):
     in_url = parse_qs(urlsplit(url).query)["X-Amz-Signature"][0]
     in_header = sent[0].headers["Authorization"].decode().rpartition("=")[2]
     assert not [each for each in (SECRET, in_url, in_header, "\x1b") if each in trace.output]
+
+
+def test_a_support_bundle_after_a_trace_is_complete_and_names_no_object(cluster, follow, tmp_path):
+    trace = follow("admin trace s")
+    trace.wait_until_tracing(2)
+    put = cluster.client(2).put_object(Bucket="data", Key="private-name", Body=b"")
+    trace.wait_for("private-name")
+    cluster.command("support", str(tmp_path / "bundle.tar.gz"))
+    with tarfile.open(tmp_path / "bundle.tar.gz") as archive:
+        text = "".join(archive.extractfile(each).read().decode() for each in archive)
+    assert put["ResponseMetadata"]["RequestId"] in text and "private-name" not in text
 
 
 def cause_log_line(cluster, node):
