@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from node.app.launch import stored_secrets
 from node.app.launch.credential_history import check_fallback, record_credentials
 from node.app.launch.folders import check_folders, create_missing_folders, inspect_folders
+from node.app.launch.memory import fit_to_available_memory
 from node.config.settings import Settings, build_settings, parse_setting_values
 from node.config.sources import ResolvedSettings
 from node.config.volumes import LOCAL_HOST
@@ -41,6 +42,7 @@ def prepare_launch(resolved: ResolvedSettings) -> Launch:
     completed = stored_secrets.apply_secrets(resolved, stored)
     uses_file = completed.values["root_password"] != resolved.values["root_password"]
     settings = build_settings(stored_secrets.apply_minio_default_credentials(completed))
+    settings = fit_to_available_memory(settings)
     folders = folders or check_folders(settings.local_drive_paths)
     if resolved.values["root_password"].text is None:
         check_fallback(settings, folders, is_generated=uses_file)
@@ -57,7 +59,7 @@ def prepare_launch(resolved: ResolvedSettings) -> Launch:
 
 def _prepare_configured_volumes(resolved: ResolvedSettings) -> Launch:
     """This way of starting has no default credentials, but the same drives may later be started in another."""
-    settings = build_settings(resolved)
+    settings = fit_to_available_memory(build_settings(resolved))
     folders = inspect_folders(settings.local_drive_paths)
     if not any(folder.credential_files for folder in folders):  # there are none to supersede
         return Launch(settings=settings)
