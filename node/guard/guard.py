@@ -307,13 +307,19 @@ class Guard:
         *,
         deadline: float,
         retry_on: tuple[type[HoldfastError], ...] = RETRYABLE,
+        server: str = "",
     ) -> T:
-        """Runs `attempt(attempt_deadline)` with the policy's limits, timeouts and retries."""
+        """Runs `attempt(attempt_deadline)` with the policy's limits, timeouts and retries.
+
+        Each target, or each `server` if there is no target, has its own permits and retry budget.
+        """
         if not self._enabled:
             return await attempt(deadline)
         clock = self.clock
-        if (row := self.rows.get((path, name))) is None:
-            row = self.rows[path, name] = PolicyState(path, name, policy)
+        server = server if target is None else target.name
+        key = (path, f"{name} {server}" if server else name)
+        if (row := self.rows.get(key)) is None:
+            row = self.rows[key] = PolicyState(path, name, policy)
         began = clock.monotonic()
         outcome = "error"
         try:

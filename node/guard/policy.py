@@ -249,7 +249,8 @@ ADMIN: dict[str, RetryPolicy] = {
     "query": RetryPolicy(
         15.0, 15.0, max_running=256, max_waiting=256, idempotent=False, waits_for_quorum=True
     ),
-    "issuer_keys": RetryPolicy(4.0, 4.0, max_running=8, max_waiting=64),
+    # For each issuer. Logins that wait for one hold at most half of the console's DEFAULT permits.
+    "issuer_keys": RetryPolicy(4.0, 4.0, max_running=8, max_waiting=24),
     "transfer": RetryPolicy(DAY_S, DAY_S, max_running=16, max_waiting=16, idempotent=False),
     "DEFAULT": RetryPolicy(5.0, 5.0, max_running=64, max_waiting=64, idempotent=False),
 }

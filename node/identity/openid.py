@@ -79,6 +79,7 @@ class _CachedSigningKeys:
     by_id: dict[str, jwt.PyJWK] = field(default_factory=dict)
     read_at: float = float("-inf")
     tried_at: float = float("-inf")
+    failure: str = ""  # of the last fetch
     reading: asyncio.Lock = field(default_factory=asyncio.Lock)
 
 
@@ -130,32 +131,40 @@ class IdTokenVerifier:
         if len(self._keys) >= MAX_CACHED_ISSUERS:
             self._keys.clear()
         keys = self._keys.setdefault(issuer, _CachedSigningKeys())
-        now = self._clock.monotonic()
-        if now - keys.read_at > limits.OPENID_KEYS_TTL_S or _find_key(keys, key_id) is None:
-            async with keys.reading:
-                if self._clock.monotonic() - keys.tried_at > limits.OPENID_KEYS_MIN_INTERVAL_S:
-                    await self._refresh_keys(issuer, keys, deadline)
         found = _find_key(keys, key_id)
+        if keys.reading.locked():
+            # Requests must not pile up behind an issuer that hangs.
+            if found is None and not keys.failure:
+                async with keys.reading:
+                    if not keys.failure:  # the fetch may have been cancelled
+                        await self._refresh_keys(issuer, keys, deadline)
+        elif found is None or self._clock.monotonic() - keys.read_at > limits.OPENID_KEYS_TTL_S:
+            async with keys.reading:
+                await self._refresh_keys(issuer, keys, deadline)
+        found = _find_key(keys, key_id)
+        if found is None and keys.failure:
+            raise AuthError(
+                "IDPCommunicationError",
+                f"The identity provider could not be reached: {keys.failure}",
+            )
         if found is None:
             raise _invalid_token_error("its signing key is not published by its issuer")
         return found
 
     async def _refresh_keys(self, issuer: str, keys: _CachedSigningKeys, deadline: float) -> None:
-        keys.tried_at = self._clock.monotonic()
+        now = self._clock.monotonic()
+        if keys.by_id and now - keys.tried_at <= limits.OPENID_KEYS_MIN_INTERVAL_S:
+            return
+        keys.tried_at = now
         try:
             published = await self._guard.run_with_retries(
                 "admin", "issuer_keys", ADMIN["issuer_keys"], None,
-                lambda until: self._fetch_jwks(issuer), deadline=deadline,
+                lambda until: self._fetch_jwks(issuer), deadline=deadline, server=issuer,
             )  # fmt: skip
         except HoldfastError as error:
-            if keys.by_id:
-                return
-            # No keys are cached, so the next request may retry immediately.
-            keys.tried_at = float("-inf")
-            raise AuthError(
-                "IDPCommunicationError", f"The identity provider could not be reached: {error}"
-            ) from None
-        keys.by_id, keys.read_at = published, self._clock.monotonic()
+            keys.failure = str(error)
+        else:
+            keys.by_id, keys.read_at, keys.failure = published, self._clock.monotonic(), ""
 
     async def _fetch_jwks(self, issuer: str) -> dict[str, jwt.PyJWK]:
         url = get_discovered_endpoint(

@@ -181,7 +181,7 @@ class OpenIdLoginFlow:
         read_at, found = self._configurations.get(issuer, (float("-inf"), {}))
         if self._clock.monotonic() - read_at > limits.OPENID_KEYS_TTL_S:
             found = await self._call_issuer(
-                lambda: self._issuers.fetch_discovery_document(issuer), deadline
+                issuer, lambda: self._issuers.fetch_discovery_document(issuer), deadline
             )
             self._configurations[issuer] = self._clock.monotonic(), found
         return found
@@ -220,7 +220,9 @@ class OpenIdLoginFlow:
 
         data, max_bytes = urlencode(form).encode(), limits.OPENID_DOCUMENT_BYTES
         response = await self._call_issuer(
-            lambda: self._send("POST", address, headers, data, max_bytes=max_bytes), deadline
+            login.issuer,
+            lambda: self._send("POST", address, headers, data, max_bytes=max_bytes),
+            deadline,
         )
         try:
             body = json.loads(response.body)
@@ -235,11 +237,13 @@ class OpenIdLoginFlow:
             raise _login_error(f"the issuer returned no token: {str(reason)[:300]}")
         return token
 
-    async def _call_issuer(self, request: Callable[[], Awaitable[T]], deadline: float) -> T:
+    async def _call_issuer(
+        self, issuer: str, request: Callable[[], Awaitable[T]], deadline: float
+    ) -> T:
         try:
             return await self._guard.run_with_retries(
                 "admin", "issuer_keys", ADMIN["issuer_keys"], None,
-                lambda until: request(), deadline=deadline,
+                lambda until: request(), deadline=deadline, server=issuer,
             )  # fmt: skip
         except HoldfastError as error:
             raise Unavailable(f"the identity provider is not responding: {error}") from error

@@ -149,9 +149,11 @@ def create_syslog_sender(address: str) -> Send:
             try:
                 writer.write(b"".join(messages))
                 await writer.drain()
-            finally:
                 writer.close()
                 await writer.wait_closed()
+            except BaseException:
+                writer.transport.abort()  # closing would wait for the receiver to read the rest
+                raise
         except OSError as error:
             raise Unavailable(f"cannot be reached ({error})") from None
 
@@ -250,7 +252,7 @@ class AuditLog:
                         await send(data)
                     await self._run_in_thread(storage.delete_oldest_segment)
             except (Unavailable, TimeoutError, OSError) as error:
-                self._log_problem_change(f"cannot deliver lines: {error or 'timed out'}")
+                self._log_problem_change(f"cannot deliver lines: {str(error) or 'timed out'}")
                 backoff_s = min(2 * backoff_s, MAX_AUDIT_BACKOFF_S)
             else:
                 self._log_problem_change("")

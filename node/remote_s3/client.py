@@ -21,6 +21,7 @@ from node.config.options import RemoteTargetConfig
 from node.errors import CodedError, DeadlineExceeded, TargetDown, TargetFailed, Unavailable
 from node.guard.guard import Guard
 from node.guard.policy import JOBS
+from node.guard.remote_waits import RemoteWaits
 from node.limits import KIB
 from node.model.objects import Subresource
 from node.remote_s3.credential_reload import CredentialReloader
@@ -127,6 +128,7 @@ class RemoteRetryPolicy:
     guard: Guard
     row: str
     name: str
+    waits: RemoteWaits
 
     async def run(
         self, attempt: Callable[[float], Awaitable[HttpResponse]], now: float
@@ -134,9 +136,10 @@ class RemoteRetryPolicy:
         policy = JOBS[self.row]
         target = self.guard.get_target("remote", f"{self.name} (read)", "remote")
         try:
-            return await self.guard.run_with_retries(
-                "job", self.row, policy, target, attempt, deadline=now + policy.total_s
-            )
+            async with self.waits.track():
+                return await self.guard.run_with_retries(
+                    "job", self.row, policy, target, attempt, deadline=now + policy.total_s
+                )
         except TargetDown:
             raise TargetDown(f"{self.name} is unresponsive and will be retried later") from None
         except DeadlineExceeded:
@@ -336,6 +339,7 @@ class RemoteTargets:
         self._file = file
         self.names = frozenset(remotes)
         self._remotes = remotes
+        self._waits = {name: RemoteWaits(f"the target {name}") for name in remotes}
         self._send = send
         self._guard = guard
         self._clock = clock
@@ -347,7 +351,11 @@ class RemoteTargets:
             raise UnknownRemoteTarget(
                 f"the target {name} is not in HOLDFAST_REPLICATION_TARGETS of this node"
             )
-        request_policy = RemoteRetryPolicy(self._guard, row, f"{name}/{bucket}") if row else None
+        request_policy = (
+            RemoteRetryPolicy(self._guard, row, f"{name}/{bucket}", self._waits[name])
+            if row
+            else None
+        )
         renewed = None if self._file is None else partial(self._file.with_current_credentials, name)
         return RemoteBucket(remote, bucket, self._send, self._clock, request_policy, renewed)
 

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     import httpx
 
 _CONNECT_S, _WRITE_S, _ANSWER_S = 10.0, 30.0, 300.0  # completing a large upload is slow
-_CONNECTIONS = 32
+_CONNECTIONS = 32  # to each server, so that one that hangs cannot take those of the others
 # Responses are never decompressed: httpx would do that without a limit, and an object may itself be compressed.
 _UNCOMPRESSED = {"accept-encoding": "identity"}
 _PROXY_VARIABLES = ("http_proxy", "https_proxy", "all_proxy")
@@ -31,7 +31,10 @@ async def http_get(url: str, *, max_bytes: int, headers: Mapping[str, str] | Non
     try:
         async with (
             httpx.AsyncClient(
-                follow_redirects=False, verify=client_tls_context(), headers=_UNCOMPRESSED
+                follow_redirects=False,
+                verify=client_tls_context(),
+                headers=_UNCOMPRESSED,
+                timeout=_ANSWER_S,
             ) as client,
             client.stream("GET", url, headers=headers) as response,
         ):
@@ -58,7 +61,9 @@ async def post_json(url: str, data: bytes, authorization: str = "") -> int:
         headers[b"Authorization"] = authorization.encode()
     try:
         async with (
-            httpx.AsyncClient(follow_redirects=False, verify=client_tls_context()) as client,
+            httpx.AsyncClient(
+                follow_redirects=False, verify=client_tls_context(), timeout=_ANSWER_S
+            ) as client,
             client.stream("POST", url, content=data, headers=headers) as response,
         ):
             return response.status_code
@@ -79,7 +84,8 @@ class HttpClient:
     """An HTTP client with keep-alive connections. Its timeouts apply to inactivity, not to the whole request."""
 
     def __init__(self) -> None:
-        self._client: httpx.AsyncClient | None = None
+        # By server. Only the settings, and the servers that they name, supply addresses.
+        self._clients: dict[str, httpx.AsyncClient] = {}
         # Only httpx follows the proxy variables.
         uses_proxy = any(name.lower() in _PROXY_VARIABLES for name in os.environ)
         self._downloads = None if uses_proxy else KeepAliveHttpClient(client_tls_context)
@@ -106,8 +112,9 @@ class HttpClient:
 
         import httpx
 
-        if self._client is None:
-            self._client = httpx.AsyncClient(
+        origin = "/".join(url.split("/", 3)[:3])
+        if (client := self._clients.get(origin)) is None:
+            client = self._clients[origin] = httpx.AsyncClient(
                 follow_redirects=False,
                 verify=client_tls_context(),
                 headers=_UNCOMPRESSED,
@@ -119,7 +126,7 @@ class HttpClient:
         encoded = [(name.encode(), value.encode()) for name, value in headers.items()]
         found = bytearray()
         try:
-            async with self._client.stream(method, url, headers=encoded, content=body) as response:
+            async with client.stream(method, url, headers=encoded, content=body) as response:
                 async for chunk in response.aiter_raw():
                     found += chunk
                     if len(found) > max_bytes:

@@ -33,6 +33,7 @@ from node.errors import Shed
 from node.guard.backpressure import Backpressure
 from node.guard.bulkhead import Bulkhead
 from node.guard.policy import S3_LANES, AdmissionClass
+from node.guard.remote_waits import REMOTE_WAIT_S
 from node.guard.shares import Share, SharedLimit
 from node.observe.metrics.requests import RequestMetrics
 from node.runtime.interfaces import Clock
@@ -152,6 +153,17 @@ class AdmissionPermit:
         """When the current wait for the client began, or the current time if there is none."""
         return self._clock.monotonic() if self._since is None else self._since
 
+    # ---- waiting for remote servers (node.guard.remote_waits) ----
+    @property
+    def stalled_requests(self) -> SharedLimit | None:
+        return self.queue.stalled if self in self.queue.clients else None
+
+    @property
+    def remote_wait_s(self) -> float:
+        # A download that has begun can no longer get a 503, only a broken connection.
+        has_begun = self.queue.traffic is TrafficClass.DOWNLOAD and self.transferred_bytes
+        return limits.SLOW_CLIENT_S if has_begun else REMOTE_WAIT_S
+
     # ---- speed -----------------------------------------------------------------------------------
     def bytes_per_s(self) -> float | None:
         """Returns the client's transfer rate, or None if it is not being waited on or has had too little time."""
@@ -190,6 +202,7 @@ class AdmissionQueue:
         self.wait_s = lane.wait_s
         self.permits = Bulkhead(f"{traffic} requests", capacity, lane.waiting)
         self.shares = SharedLimit(f"{traffic} requests", capacity, lane.waiting)
+        self.stalled = SharedLimit(f"stalled {traffic} requests", capacity)
         self.clients: set[AdmissionPermit] = set()
         self._capacity = capacity
         self._least = capacity // lane.max_running

@@ -19,6 +19,7 @@ from iam.sigv4 import RequestParts
 from node import limits
 from node.errors import CodedError, DeadlineExceeded, HoldfastError, Shed, Unavailable
 from node.guard.guard import Guard
+from node.guard.remote_waits import current_permit
 from node.http.asgi import (
     ABORT,
     BEGAN,
@@ -194,6 +195,7 @@ class S3Pipeline:
                 self._receive_into_and_measure, client, request.receive_into
             )
         responder.client = client
+        current_permit.set(client)
         try:
             time_limit = self._set_deadline(request, operation, size_bytes, began)
             serving = self._authenticate_and_run(request, operation, client, began)
@@ -212,6 +214,7 @@ class S3Pipeline:
         finally:
             self._metrics.adjust_in_flight(name, -1)
             admission.release(client)
+            current_permit.set(None)  # it would form a reference cycle with the task
 
     def _receive_and_measure(self, client: AdmissionPermit, receive: Receive) -> Awaitable[Message]:
         """Receives the next body message, and records its size and the time spent waiting for the client."""

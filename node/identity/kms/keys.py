@@ -22,6 +22,7 @@ from iam.errors import SealBroken, WrongSecret
 from iam.secrets import NONCE_BYTES, unwrap_key, wrap_key
 from node.buckets.encryption import KeyRing, require_vault_feature_level
 from node.errors import ClientError, DataCorrupt, HoldfastError, VaultUnavailable
+from node.guard.remote_waits import RemoteWaits
 from node.identity.kms.client import DataKey, VaultTransitClient, transit_key_version
 from node.limits import TRANSIT_KEY_CACHE_SIZE, TRANSIT_KEY_LIFETIME_S
 from node.model.encryption import VAULT_PREFIX
@@ -63,6 +64,7 @@ class VaultKeyRing:
         self._supports = supports
         self._clock = clock
         self._rng = rng
+        self._waits = RemoteWaits("Vault")
         # by name and ciphertext
         self._plaintexts: OrderedDict[tuple[str, str], bytes] = OrderedDict()
         self._in_use: OrderedDict[str, _ActiveDataKey] = OrderedDict()
@@ -127,16 +129,18 @@ class VaultKeyRing:
 
     async def _decrypt_data_key(self, name: str, ciphertext: str) -> bytes:
         entry = (name, ciphertext)
-        async with self._decryptions.setdefault(entry, asyncio.Lock()):
-            plaintext = self._plaintexts.get(entry) or await self._client.decrypt(name, ciphertext)
-            _cache_put(self._plaintexts, entry, plaintext)
-            return plaintext
+        if (plaintext := self._plaintexts.get(entry)) is None:
+            async with self._waits.track(), self._decryptions.setdefault(entry, asyncio.Lock()):
+                plaintext = self._plaintexts.get(entry)
+                plaintext = plaintext or await self._client.decrypt(name, ciphertext)
+        _cache_put(self._plaintexts, entry, plaintext)
+        return plaintext
 
     async def _await_shared_key_check(self, name: str) -> DataKey:
         """Returns the outcome of a confirmation that began after this call."""
         shared = self._confirmations.setdefault(name, _SharedKeyCheck())
         needed = shared.begun + 1
-        async with shared.lock:
+        async with self._waits.track(), shared.lock:
             if shared.finished < needed:
                 shared.begun += 1
                 try:
