@@ -1,7 +1,8 @@
-"""Queues webhook notifications so that one account's backlog does not fail the writes of the others.
+"""Queues webhook notifications so that the backlog of one account or webhook does not fail the writes of the others.
 
-All accounts share one outbox, which batches best. While it is full, each falls back on a small reserve. The number of
-reserves is fixed, because the delivery job holds all documents in memory, so two accounts may have the same one.
+All share one outbox, which batches best. While it is full, each account falls back on a small reserve for each webhook.
+A webhook has a fixed number of reserves, because the delivery job holds all documents in memory, so two accounts may
+have the same one.
 """
 
 from __future__ import annotations
@@ -34,9 +35,10 @@ class NotificationOutbox:
             await self._shared.add(events)
         except Shed:
             name = "root" if share is None else crc32(share.account.encode()) % RESERVES
-            prefix = f"{EVENTS}reserve-{name}/"
-            if prefix not in self._reserves:
-                self._reserves[prefix] = EventOutbox(
-                    self._cluster, self._documents, self._rng, prefix, EVENTS_TRIES
-                )
-            await self._reserves[prefix].add(events)
+            for target in dict.fromkeys(event.target for event in events):
+                prefix = f"{EVENTS}reserve-{name}/{target}/"
+                if prefix not in self._reserves:
+                    self._reserves[prefix] = EventOutbox(
+                        self._cluster, self._documents, self._rng, prefix, EVENTS_TRIES
+                    )
+                await self._reserves[prefix].add(tuple(e for e in events if e.target == target))

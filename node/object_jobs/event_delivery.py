@@ -5,6 +5,8 @@ because by then it has also seen every event that was acknowledged before that w
 one key are sent sequentially and different keys concurrently; polling continues during slow deliveries. An event is
 removed from its document after delivery, so delivery is at least once across crashes and failovers.
 
+The targets with deliveries in progress divide EVENTS_CONCURRENCY, and none waits for those of another to end.
+
 An unreachable target is retried with exponential backoff. If a target rejects an event, only that key backs off. An
 event that is undelivered after EVENTS_KEEP_S is dropped, counted and logged.
 
@@ -40,6 +42,7 @@ EVENTS_DEADLINE_S = 10.0  # per document
 EVENTS_BACKOFF_S = 1.0  # doubles with each further failure
 STALLED_POLL_S_PER_DOCUMENT = 0.01  # between polls while every queued event waits for a retry
 SEND_STEP_S = 0.1  # for which one step lets deliveries start
+STALLED_RUN_S = 1.0  # a run in which no delivery ends for this long yields to the next poll
 _SUBJECT = "queued versions"
 
 
@@ -99,6 +102,8 @@ class _DeliveryState:
     key_backoffs: dict[str, dict[LaneName, _Backoff]] = field(default_factory=dict)  # by target
     problems: dict[str, str] = field(default_factory=dict)  # the last failure of each target
     senders: set[asyncio.Future[None]] = field(default_factory=set)
+    in_progress: Counter[str] = field(default_factory=Counter)  # deliveries by target
+    progress_at: float = 0.0  # when the run began, or a delivery last ended
     step_end: float = 0.0  # until which senders may start deliveries
 
 
@@ -258,6 +263,11 @@ class DeliveryJob:
             return False
         return not self._is_backing_off(target) or self._is_expired(time_s)
 
+    def _may_start(self, target: str, time_s: float) -> bool:
+        running = self._state.in_progress
+        targets = len(running) + (target not in running)
+        return running[target] * targets < EVENTS_CONCURRENCY and self._may_send(target, time_s)
+
     def _begin_step(self) -> AbstractAsyncContextManager[None]:
         return nullcontext() if self._job is None else self._job.step()
 
@@ -270,15 +280,16 @@ class DeliveryJob:
         until = self._clock.monotonic() + EVENTS_RUN_S
         started: set[asyncio.Future[None]] = set()
         has_sent = False
-        while (left_s := until - self._clock.monotonic()) > 0:
-            idle = EVENTS_CONCURRENCY - len(state.senders)  # those of earlier runs may continue
-            if (idle or started) and state.backlog.has_lane_to_send(self._may_send):
+        state.progress_at = self._clock.monotonic()
+        while (left_s := self._find_run_end(state, until) - self._clock.monotonic()) > 0:
+            if state.backlog.has_lane_to_send(self._may_send if started else self._may_start):
                 has_sent = True
                 async with self._begin_step():
                     state.step_end = self._clock.monotonic() + SEND_STEP_S
-                    while len(state.senders) < EVENTS_CONCURRENCY:
-                        started.add(self._start_sender(state))
-                    await asyncio.wait(state.senders, timeout=SEND_STEP_S)
+                    while lane := self._take_lane(state):
+                        started.add(self._start_sender(state, lane))
+                    if state.senders:  # those of earlier runs may continue
+                        await asyncio.wait(state.senders, timeout=SEND_STEP_S)
             elif started:
                 await asyncio.wait(started, timeout=left_s, return_when=asyncio.FIRST_COMPLETED)
             else:
@@ -286,11 +297,22 @@ class DeliveryJob:
             started = {sender for sender in started if not sender.done()}
         return has_sent or bool(state.senders)
 
-    def _start_sender(self, state: _DeliveryState) -> asyncio.Future[None]:
+    def _find_run_end(self, state: _DeliveryState, until: float) -> float:
+        """Ends a stalled run early if other targets exist, because only a poll finds their new events."""
+        has_others = len(self._sender.targets) > 1
+        return min(until, state.progress_at + STALLED_RUN_S) if has_others else until
+
+    def _take_lane(self, state: _DeliveryState) -> LaneName | None:
+        if self._clock.monotonic() >= state.step_end or state is not self._state:
+            return None
+        if lane := state.backlog.take_lane(self._may_start):
+            state.in_progress[lane[0]] += 1
+        return lane
+
+    def _start_sender(self, state: _DeliveryState, first: LaneName) -> asyncio.Future[None]:
         async def send_lanes() -> None:
-            while self._clock.monotonic() < state.step_end:
-                if (lane := state.backlog.take_lane(self._may_send)) is None:
-                    return
+            lane: LaneName | None = first
+            while lane:
                 retry_at: float | None = 0.0  # after an error, at the next poll
                 try:
                     retry_at = await self._send_next_event(state, lane)
@@ -298,6 +320,9 @@ class DeliveryJob:
                     self._report_problem(str(error))
                 finally:
                     state.backlog.return_lane(lane, retry_at)
+                    state.in_progress -= Counter([lane[0]])  # also removes a count of zero
+                state.progress_at = self._clock.monotonic()
+                lane = self._take_lane(state)
 
         sender = self._cluster.spawn_task(send_lanes())
         state.senders.add(sender)

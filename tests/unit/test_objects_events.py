@@ -292,6 +292,37 @@ def test_full_outbox_refuses_writes_and_loses_nothing(monkeypatch: pytest.Monkey
     run(scenario)
 
 
+class TwoWebhookCluster(WebhookCluster):
+    """Adds a webhook that never responds."""
+
+    webhooks = {**WebhookCluster.webhooks, "hung": Secret("http://hung/")}
+
+    async def post(self, sender: str, url: str, data: bytes) -> int:
+        if url == "http://hung/":
+            await asyncio.Event().wait()
+        return await super().post(sender, url, data)
+
+
+def test_a_hung_webhook_neither_refuses_nor_delays_the_events_of_another(monkeypatch) -> None:
+    monkeypatch.setattr("node.buckets.event_outbox.EVENTS_DOCUMENT_BYTES", 1500)
+    monkeypatch.setattr("node.buckets.event_outbox.EVENTS_DOCUMENTS", 4)
+
+    async def scenario(world: TwoWebhookCluster) -> None:
+        await world.make("bucket", **{NOTIFICATION: RULE})
+        await world.make("stuck", **{NOTIFICATION: RULE.replace(":hook", ":hung")})
+        with pytest.raises(Unavailable, match="too many events"):
+            for number in range(100):
+                await world.write(f"k{number}", b"1", to="stuck")
+        delivering = asyncio.ensure_future(world.run_delivery(60))
+        for number in range(6):
+            await put(world, f"k{number}")
+            await asyncio.sleep(4)
+            assert len(world.delivered) == number + 1
+        await delivering
+
+    simulate_with(TwoWebhookCluster, scenario)
+
+
 def test_the_backlog_of_one_account_fails_no_write_of_another(monkeypatch) -> None:
     monkeypatch.setattr("node.buckets.event_outbox.EVENTS_DOCUMENT_BYTES", 1500)
     monkeypatch.setattr("node.buckets.event_outbox.EVENTS_DOCUMENTS", 4)
