@@ -16,6 +16,7 @@ from node.http.server import HttpServer
 from node.limits import IDLE_TLS_BYTES
 from node.runtime.arena import Arena
 from node.runtime.drive_client import DriveProcess, DriveProcessOptions
+from node.runtime.file_threads import FileThreads
 from node.runtime.grpc_heartbeats import GrpcHeartbeatSender
 from node.runtime.grpc_transport import GrpcServer, GrpcTransport
 from node.runtime.http_client import HttpClient, HttpResponse, http_get, post_json
@@ -93,6 +94,7 @@ class Machine:
     clock: Clock
     rng: Rng
     cpu: ClosableCpuPool
+    file_threads: FileThreads | None = None
     wire: PeerTransport
     heartbeats: HeartbeatSender
     drive: Callable[[str, Arena, DriveProcessOptions], DriveProcessClient]
@@ -106,10 +108,6 @@ class Machine:
     request: Callable[..., Awaitable[HttpResponse]] = field(
         default_factory=lambda: HttpClient().send
     )
-    # Separate connections: a write needs Vault while migration or replication may hold all the others.
-    vault_request: Callable[..., Awaitable[HttpResponse]] = field(
-        default_factory=lambda: HttpClient().send
-    )
     certificates: CertificateStore | None = None
     smart: Callable[[str], Awaitable[bool | None]] = (
         read_smart_health_stub  # whether failure is predicted
@@ -117,11 +115,18 @@ class Machine:
     memory: Callable[[], int] = int  # bytes in use, including the drive processes
     utilization: Callable[[], float] = lambda: 1.0  # of the busiest resource since the last call
 
+    @property
+    def files(self) -> CpuExecutor:
+        """Runs the file system calls that may hang. A simulated machine has no such calls."""
+        return self.file_threads or self.cpu
+
 
 def build_real_machine(
     files: TlsFiles | None = None,
     process_memory_bytes: int = 0,
     listener: socket.socket | None = None,
+    *,
+    grpc_only: bool = False,
 ) -> Machine:
     """Returns the production machine. Raises ConfigError if the certificate in `files` is unusable.
 
@@ -134,7 +139,8 @@ def build_real_machine(
         clock=SystemClock(),
         rng=SystemRng(),
         cpu=CpuThreadPool(),
-        wire=GrpcTransport(for_peers),
+        file_threads=FileThreads(),
+        wire=GrpcTransport(for_peers, grpc_only=grpc_only),
         heartbeats=GrpcHeartbeatSender(for_peers),
         drive=DriveProcess,
         peer_server=partial(GrpcServer, certificates=for_peers),

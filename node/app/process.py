@@ -9,9 +9,8 @@ import traceback
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
-import uvloop
-
 from node.app import worker_process
+from node.app.name_log import log_name_changes
 from node.app.open_files import describe_low_open_file_limit
 from node.app.storage_node import Node, StaleIncarnationError
 from node.app.workers.fork_server import ForkServer
@@ -20,8 +19,10 @@ from node.config.settings import Settings
 from node.drives.format_file import FormatError
 from node.drives.monitored_drive import DriveProcessClient
 from node.errors import CannotListen, ConfigError
-from node.observe.log import configure, get_logger
+from node.observe.log import configure, get_logger, report_dropped_lines
 from node.runtime.drive_client import DriveProcess
+from node.runtime.event_loop import run_event_loop
+from node.runtime.queued_stderr import queue_stderr
 from node.runtime.shutdown import ShutdownSignal, exit_process, wait_for_drive_processes_exit
 from node.runtime.system_resources import freeze_gc, raise_open_file_limit, tune_malloc
 
@@ -37,6 +38,7 @@ async def run_until_shutdown(
 ) -> int:
     """Runs a node until SIGTERM, SIGINT or an operator stops it. Returns the exit code."""
     configure(settings.log_level, node=settings.node, log_format=settings.log_format)
+    log_name_changes(include_peers=True)
     log = get_logger("holdfast.node")
     few_files = describe_low_open_file_limit(
         raise_open_file_limit(), settings.workers, len(settings.local_drive_paths)
@@ -110,6 +112,7 @@ def serve(
     A normal exit would wait for threads, and one that is blocked on a hung mount or DNS server may never finish.
     """
     tune_malloc()
+    queue_stderr(report_dropped_lines)
 
     async def run_and_exit() -> None:
         status, shutdown = 1, ShutdownSignal(_exit_on_shutdown_timeout)
@@ -123,4 +126,4 @@ def serve(
         exit_process(status, restart=shutdown.restart)
 
     sys.setswitchinterval(0.0005)  # limits how long coding and hashing threads delay the event loop
-    uvloop.run(run_and_exit())
+    run_event_loop(run_and_exit())

@@ -11,9 +11,8 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-import uvloop
-
 from node.app.machine import Machine, build_real_machine
+from node.app.name_log import log_name_changes
 from node.app.worker import Worker
 from node.app.workers import messages
 from node.app.workers.ipc_channel import SocketChannel
@@ -21,15 +20,18 @@ from node.app.workers.shared_tables import SharedTables
 from node.config.settings import Settings
 from node.errors import HoldfastError
 from node.limits import DRAIN_S
-from node.observe.log import configure, get_logger
+from node.observe.log import configure, get_logger, report_dropped_lines
 from node.runtime.arena import Arena
 from node.runtime.drive_client import WorkerDriveClient
+from node.runtime.event_loop import run_event_loop
+from node.runtime.queued_stderr import queue_stderr
 from node.runtime.shutdown import exit_process
 from node.runtime.system_resources import freeze_gc, raise_open_file_limit, tune_malloc
 
 
 def run_worker(settings: Settings, message: bytes, descriptors: list[int]) -> None:
     tune_malloc()
+    queue_stderr(report_dropped_lines)
     raise_open_file_limit()
     sys.setswitchinterval(0.0005)  # as in node.app.process
     configure(settings.log_level, node=settings.node, log_format=settings.log_format)
@@ -38,6 +40,7 @@ def run_worker(settings: Settings, message: bytes, descriptors: list[int]) -> No
     drives = [WorkerDriveClient(path) for path in settings.local_drive_paths]
 
     async def serve_until_stopped() -> None:
+        log_name_changes(include_peers=False)
         machine = _build_worker_machine(settings, start, drives, listener, descriptors[3])
         tables = SharedTables.from_descriptors(*descriptors[4:])
         connect = partial(SocketChannel.from_socket, connection)
@@ -75,7 +78,7 @@ def run_worker(settings: Settings, message: bytes, descriptors: list[int]) -> No
             traceback.print_exc()
         exit_process(status, restart=False)  # does not wait for threads; see node.app.process
 
-    uvloop.run(run_and_exit())
+    run_event_loop(run_and_exit())
 
 
 def _build_worker_machine(
@@ -87,7 +90,10 @@ def _build_worker_machine(
 ) -> Machine:
     """Uses the inherited sockets and memory. A worker never starts the heartbeat sender or the gRPC server."""
     system = build_real_machine(
-        settings.tls, settings.memory_limit_bytes // settings.workers, listener
+        settings.tls,
+        settings.memory_limit_bytes // settings.workers,
+        listener,
+        grpc_only=settings.grpc_only,
     )
     return replace(
         system,

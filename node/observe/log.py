@@ -67,6 +67,12 @@ def get_logger(name: str) -> Log:
     return cast(Log, structlog.get_logger(name))
 
 
+def report_dropped_lines(count: int) -> None:
+    get_logger("holdfast.log").error(
+        "log lines dropped", count=count, reason="standard error was not read in time"
+    )
+
+
 def is_text_format(log_format: str, stream: TextIO) -> bool:
     return log_format == "text" or (log_format == "auto" and stream.isatty())
 

@@ -18,6 +18,7 @@ import threading
 
 from node.config.drive_reserve import DriveReserve
 from node.limits import DRIVE_CACHE_BYTES
+from node.runtime.queued_stderr import drain_stderr, queue_stderr
 from node.storage_engine.ack_record import BYTES, AckRecord
 from node.storage_engine.drive_opening import DriveOptions
 from node.storage_engine.message_reader import FramingError
@@ -40,6 +41,7 @@ def main(arguments: list[str]) -> None:
         unlink_after_s=float(given["unlink_after_s"]),
         cache_bytes=int(given.get("cache_bytes", DRIVE_CACHE_BYTES)),  # older nodes omit it
     )
+    queue_stderr(lambda lines: print(f"drive {path}: {lines} log lines dropped", file=sys.stderr))
     threading.excepthook = _exit_on_thread_crash
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # the node handles Ctrl-C
     sys.setswitchinterval(0.0005)  # the syncer's replies must not wait for the serving thread
@@ -60,10 +62,8 @@ def main(arguments: list[str]) -> None:
     except FramingError as left:
         print(f"drive {path}: {left}", file=sys.stderr, flush=True)
         status = 1
-    finally:
-        # Exit without joining threads, which may be stuck in a system call.
-        sys.stdout.flush()
-    os._exit(status)
+    drain_stderr()
+    os._exit(status)  # without joining threads, which may be stuck in a system call
 
 
 def _map_shared_memory(descriptor: int, size_bytes: int) -> mmap.mmap:
@@ -77,7 +77,7 @@ def _exit_on_thread_crash(failure: threading.ExceptHookArgs) -> None:
     sys.__excepthook__(
         failure.exc_type, failure.exc_value or failure.exc_type(), failure.exc_traceback
     )
-    sys.stderr.flush()
+    drain_stderr()
     os._exit(1)
 
 

@@ -13,6 +13,7 @@ from collections.abc import Callable
 from typing import NoReturn
 
 from node.limits import STOP_S
+from node.runtime.queued_stderr import drain_stderr
 
 # Time for the drive processes to flush at shutdown.
 DRIVES_END_S = 2.5
@@ -63,12 +64,12 @@ def _has_children() -> bool:
 
 def exit_process(status: int, *, restart: bool) -> NoReturn:
     """Exits or re-executes immediately, without joining threads, which may be stuck on a hung mount."""
-    sys.stdout.flush()
-    sys.stderr.flush()
+    drain_stderr()
     if restart:
         try:
             os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
         except OSError as error:
             print(f"holdfast: cannot start {sys.executable}: {error}", file=sys.stderr, flush=True)
+            drain_stderr()
             status = 1  # a supervisor may still be able to restart it
     os._exit(status)

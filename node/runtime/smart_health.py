@@ -8,7 +8,10 @@ import json
 import os
 from pathlib import Path
 
+from node.runtime.file_threads import FileThreads
+
 SMARTCTL_TIMEOUT_S = 10.0
+_threads = FileThreads()
 
 
 def find_block_device(path: str, sysfs: Path = Path("/sys")) -> str | None:
@@ -24,7 +27,10 @@ def find_block_device(path: str, sysfs: Path = Path("/sys")) -> str | None:
 
 async def smart_predicts_failure(path: str) -> bool | None:
     """Returns whether SMART predicts a failure, or None if unknown. Times out after SMARTCTL_TIMEOUT_S."""
-    device = await asyncio.to_thread(find_block_device, path)
+    try:
+        device = await asyncio.wait_for(_threads.run(find_block_device, path), SMARTCTL_TIMEOUT_S)
+    except TimeoutError:
+        return None
     if device is None:
         return None
     try:

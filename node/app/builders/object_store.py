@@ -56,9 +56,9 @@ def build_vault_key_ring(
     settings, clock, metrics = node.settings, node.clock, node.metrics
     if settings.vault is None or settings.vault_token_file is None:
         return None, None
-    request = node.machine.vault_request
+    request, files = node.machine.request, node.machine.files
     client = VaultTransitClient(
-        settings.vault, settings.vault_token_file, request, node.cpu, clock, metrics.vault
+        settings.vault, settings.vault_token_file, request, files, clock, metrics.vault
     )
     token = TokenRenewer(client, clock, metrics.vault, get_logger("holdfast.vault"))
     return VaultKeyRing(own_keys, client, cluster.supports_feature_level, clock, node.rng), token

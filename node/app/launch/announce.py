@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import json
 import os
@@ -13,6 +14,7 @@ from pathlib import Path
 from iam.entities import ROOT
 from node.app.launch.banner import describe_tolerance, format_banner
 from node.app.launch.folders import list_bucket_folders
+from node.app.launch.local_credentials import serve_credential_location
 from node.app.launch.prepare import Launch
 from node.app.storage_node import Node
 from node.config.options import build_local_url
@@ -30,18 +32,29 @@ async def announce(launch: Launch, node: Node) -> None:
     console_url = build_local_url(settings.console_listen, tls=settings.tls is not None)
     if settings.url_file:
         try:
-            await node.cpu.run(
+            await node.machine.files.run(
                 _write_url_file, Path(settings.url_file), f"{s3_url}\n{console_url}\n"
             )
         except OSError as error:
             node.log.warning("URL file cannot be written", reason=str(error))
-    if len(settings.node_names) > 1:
-        return
+    with contextlib.ExitStack() as cleanup:
+        try:
+            if server := await serve_credential_location(launch, s3_url, console_url):
+                cleanup.callback(server.close)
+        except OSError as error:
+            node.log.warning("local commands cannot find the credentials", reason=str(error))
+        if len(settings.node_names) == 1:
+            await _announce_single_node(launch, node, s3_url, console_url)
+        await asyncio.Event().wait()  # keeps the server open until shutdown
+
+
+async def _announce_single_node(launch: Launch, node: Node, s3_url: str, console_url: str) -> None:
+    settings = node.settings
     await _wait_until_ready(node)
     if launch.is_minio_start:
         await _create_buckets_from_folders(node)
     parity = node.require_engine().topology.parity
-    is_one_device = await node.cpu.run(_is_one_device, settings.local_drive_paths)
+    is_one_device = await node.machine.files.run(_is_one_device, settings.local_drive_paths)
     if is_text_format(settings.log_format, sys.stderr):
         _print(format_banner(launch, version("holdfast"), parity, is_one_device=is_one_device))
         return
@@ -83,12 +96,12 @@ async def _create_buckets_from_folders(node: Node) -> None:
     store = node.require_engine().objects
     for path in node.settings.local_drive_paths:
         try:
-            for name in await node.cpu.run(list_bucket_folders, path):
+            for name in await node.machine.files.run(list_bucket_folders, path):
                 deadline = node.clock.monotonic() + _CREATE_BUCKET_S
                 with contextlib.suppress(BucketAlreadyExists):
                     await store.create_bucket(name, ROOT.owner, deadline=deadline)
                     node.log.info("bucket created from an empty folder", bucket=name)
-                await node.cpu.run(os.rmdir, os.path.join(path, name))
+                await node.machine.files.run(os.rmdir, os.path.join(path, name))
         except (OSError, HoldfastError) as error:
             node.log.warning("folders were not turned into buckets", drive=path, reason=str(error))
 

@@ -108,7 +108,7 @@ class VaultTransitClient:
         address: str,
         token_file: str,
         request: Callable[..., Awaitable[HttpResponse]],
-        cpu: CpuExecutor,
+        files: CpuExecutor,
         clock: Clock,
         observer: VaultMetrics,
     ) -> None:
@@ -116,7 +116,7 @@ class VaultTransitClient:
         self._tokens = address[: address.index("/v1/", len("https://"))] + "/v1/auth/token"
         self._token_file = Path(token_file)
         self._request = request
-        self._cpu = cpu
+        self._files = files
         self._clock = clock
         self._observer = observer
         self._slots = asyncio.Semaphore(TRANSIT_CONCURRENCY)
@@ -193,7 +193,7 @@ class VaultTransitClient:
     async def read_token(self) -> str:
         """Reads the file every time, because Vault Agent or an operator may replace the token."""
         try:
-            token = (await self._cpu.run(text_files.read, self._token_file)).strip()
+            token = (await self._files.run(text_files.read, self._token_file)).strip()
         except (OSError, ValueError) as error:
             reason = error.strerror if isinstance(error, OSError) else error
             raise VaultUnavailable(f"HOLDFAST_VAULT_TOKEN_FILE cannot be read: {reason}") from None
