@@ -26,6 +26,9 @@ RUN pip install 'cyclonedx-bom>=7' \
 # `--target compat` runs as root, as MinIO's image does, and so can write to folders that Docker creates for bind mounts.
 FROM python:3.11-slim AS compat
 LABEL org.opencontainers.image.title="Holdfast" org.opencontainers.image.licenses="Apache-2.0"
+# Without bytecode for the standard library, every health check would compile the modules that it imports.
+RUN python -m compileall -q -x '/(tests?|lib2to3|site-packages)/' \
+    "$(python -c 'import sysconfig; print(sysconfig.get_path("stdlib"))')"
 COPY --from=build /opt/holdfast /opt/holdfast
 # Compose files for MinIO use curl and these names in health checks and commands. `mc cp` needs the media types.
 RUN apt-get update \
@@ -45,12 +48,14 @@ RUN groupadd --system --gid 1500 holdfast \
  && mkdir -p /data/disk1 /data/disk2 /data/disk3 /data/disk4 \
  && chown -R holdfast:0 /data \
  && chmod -R g=u /data
+# As with MinIO's image, Compose keeps this volume when it recreates a container that has no `volumes` line.
+VOLUME /data
 WORKDIR /data
 EXPOSE 9000 9001 9002
 STOPSIGNAL SIGTERM
 HEALTHCHECK --interval=30s --timeout=5s --start-period=30s --retries=3 CMD ["holdfast", "healthcheck"]
 ENTRYPOINT ["holdfast"]
-CMD ["serve"]
+CMD ["serve", "--default-folder", "/data"]
 
 FROM compat
 # A number, because Kubernetes cannot check runAsNonRoot against a name.

@@ -44,12 +44,13 @@ test: setup ## Run lint, type checks and the core tests; needs only Python and p
 	@scripts/test.sh $(PYTEST_ARGS)
 
 .PHONY: test-system
-test-system: setup test-setup rules ## Run the laboratory, browser, real clients and servers, and upgrades
+test-system: setup test-setup rules ## Run the laboratory, containers, browser, real clients and servers, and upgrades
 	@scripts/test-system.sh
 
 .PHONY: test-full
 test-full: setup test-setup lint rules ## Run every test, including the long runs
-	$(BIN)/pytest --hypothesis-profile=explore $(PYTEST_ARGS)
+	$(BIN)/pytest --hypothesis-profile=explore --ignore tests/containers $(PYTEST_ARGS)
+	$(if $(PYTEST_ARGS),,scripts/test-engine.sh $(BIN)/pytest tests/containers)
 
 .PHONY: test-setup
 test-setup:
@@ -117,8 +118,7 @@ proto: setup ## Generate node/rpc/wire from proto/
 
 .PHONY: up
 up: ## Start four nodes and Prometheus with docker compose (creates .env once)
-	@scripts/create-env.sh .env
-	docker compose up -d --build
+	@scripts/compose-up.sh
 
 .PHONY: packages
 packages: setup ## Build a .deb and an .rpm with the systemd unit, in dist/

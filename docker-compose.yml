@@ -17,6 +17,7 @@ x-node: &node
     HOLDFAST_REGION: ${HOLDFAST_REGION:-us-east-1}
     HOLDFAST_PARITY: ${HOLDFAST_PARITY:-}
     HOLDFAST_FEATURE_LEVEL: ${HOLDFAST_FEATURE_LEVEL:-}
+    HOLDFAST_PEER_TRANSPORT: ${HOLDFAST_PEER_TRANSPORT:-auto} # grpc sends all peer traffic over gRPC
     HOLDFAST_WORKERS: ${HOLDFAST_WORKERS:-1} # four nodes share the cores of one machine
     HOLDFAST_LOG_LEVEL: ${HOLDFAST_LOG_LEVEL:-info}
   healthcheck:
@@ -28,8 +29,6 @@ x-node: &node
   sysctls:
     # Connections to a powered-off machine time out in seconds instead of 15 minutes.
     net.ipv4.tcp_retries2: 5
-  ulimits:
-    nofile: 65536
   security_opt:
     - no-new-privileges:true
   cap_drop:

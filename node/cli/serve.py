@@ -75,6 +75,8 @@ def serve(
     ] = None,
     log_level: Annotated[str | None, typer.Option(help="debug, info, warning, error.")] = None,
     config: Annotated[str | None, typer.Option(help="Configuration file (TOML).")] = None,
+    # For the image's default command. A plain FOLDER there would override HOLDFAST_VOLUMES.
+    default_folder: Annotated[str | None, typer.Option(hidden=True)] = None,
 ) -> None:
     """Run one node. Flags override HOLDFAST_ environment variables, which override the configuration file."""
     flags = {
@@ -91,7 +93,12 @@ def serve(
     }
     if folders and volumes:
         raise ConfigError("the drives are named twice: give folders or --volumes, not both")
-    _run_node(resolve_settings(flags, get_os_environ(), folders=folders or ()))
+    resolved = resolve_settings(flags, get_os_environ(), folders=folders or ())
+    # A node with a name belongs to a cluster, and must not start alone because its list of drives is missing.
+    is_configured = resolved.values["volumes"].text or resolved.values["node"].text
+    if default_folder and not is_configured and not resolved.problems:
+        resolved = resolve_settings(flags, get_os_environ(), folders=[default_folder])
+    _run_node(resolved)
 
 
 def serve_like_minio(

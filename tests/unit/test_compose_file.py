@@ -1,24 +1,16 @@
-"""Tests the Compose file, the image's commands and the credentials of `make up` without a container engine."""
+"""Tests the Compose file, the Dockerfile and the credentials of `make up` as text. tests/containers runs them."""
 
 from __future__ import annotations
 
-import json
-import os
 import re
-import shutil
-import signal
 import stat
 import subprocess
-import sys
-import time
 from pathlib import Path
 from typing import Any
 
 import pytest
 import yaml
 
-from chaos.environments import find_free_port
-from node.cli.client import probe_http_status
 from node.config.settings import Settings, load_settings
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -170,65 +162,3 @@ def test_the_image_is_built_from_files_that_reach_the_engine() -> None:
     assert copied == let_through
     packages = {path.parent.name for path in ROOT.glob("*/py.typed")}
     assert packages <= copied
-
-
-def command(*parts: str) -> list[str]:
-    """Returns a command of the image with the path of this environment's `holdfast`."""
-    assert parts[0] == "holdfast"
-    found = shutil.which("holdfast", path=os.path.dirname(sys.executable))
-    assert found, "the package is not installed in this environment"
-    return [found, *parts[1:]]
-
-
-def own_environment(**variables: str) -> dict[str, str]:
-    clean = {n: v for n, v in os.environ.items() if not n.startswith("HOLDFAST_")}
-    return {**clean, **variables}
-
-
-def test_the_entry_point_refuses_to_start_without_credentials() -> None:
-    parts = json.loads(instruction("ENTRYPOINT")) + json.loads(instruction("CMD"))
-    done = subprocess.run(
-        command(*parts), env=own_environment(), capture_output=True, text=True, timeout=60
-    )
-    assert done.returncode == 2
-    assert "HOLDFAST_ROOT_PASSWORD is not set" in done.stderr
-
-
-def test_entry_point_serves_and_passes_the_health_check(tmp_path: Path) -> None:
-    """Runs the container's commands with four directories as volumes."""
-    for number in range(1, 5):
-        (tmp_path / f"disk{number}").mkdir()
-    s3, console, peer = (find_free_port() for _ in range(3))
-    environment = own_environment(
-        HOLDFAST_VOLUMES=f"{tmp_path}/disk{{1...4}}",
-        HOLDFAST_ROOT_USER="admin",
-        HOLDFAST_ROOT_PASSWORD="long-enough",
-        HOLDFAST_S3_LISTEN=f"127.0.0.1:{s3}",
-        HOLDFAST_CONSOLE_LISTEN=f"127.0.0.1:{console}",
-        HOLDFAST_PEER_LISTEN=f"127.0.0.1:{peer}",
-    )
-    check = json.loads(re.sub(r"^.*?CMD ", "", instruction("HEALTHCHECK")))
-    assert ["CMD", *check] == compose_file()["services"]["node1"]["healthcheck"]["test"]
-    serve = json.loads(instruction("ENTRYPOINT")) + json.loads(instruction("CMD"))
-
-    def healthy() -> bool:
-        done = subprocess.run(command(*check), env=environment, capture_output=True, timeout=60)
-        return done.returncode == 0
-
-    assert not healthy()
-    log = (tmp_path / "log").open("wb")
-    process = subprocess.Popen(command(*serve), env=environment, stdout=log, stderr=log)
-    try:
-        until = time.monotonic() + 60
-        while probe_http_status(f"http://127.0.0.1:{s3}", "/health/ready/write") != 200:
-            assert process.poll() is None, (tmp_path / "log").read_text()
-            assert time.monotonic() < until, (tmp_path / "log").read_text()
-            time.sleep(0.1)
-        assert healthy()
-        process.send_signal(getattr(signal, instruction("STOPSIGNAL")))
-        assert process.wait(30) == 0, (tmp_path / "log").read_text()
-        assert not healthy()
-    finally:
-        process.kill()
-        process.wait()
-        log.close()
