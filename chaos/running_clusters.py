@@ -10,7 +10,7 @@ import time
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from chaos.environments import ClusterEnvironment, list_process_tree
+from chaos.environments import CONSOLE_PORT, S3_PORT, ClusterEnvironment, list_process_tree
 from chaos.http_client import Credentials
 from chaos.lab import LabError
 
@@ -105,6 +105,7 @@ class ComposeCluster(ClusterEnvironment):
 
     def __init__(self) -> None:
         self.off: set[int] = set()
+        self._addresses: dict[tuple[int, int], tuple[str, int]] = {}
 
     def _run_docker(self, *argv: str) -> str:
         try:
@@ -128,7 +129,7 @@ class ComposeCluster(ClusterEnvironment):
         return found[0]
 
     def set_up(self) -> None:
-        """Reads the root credentials. Raises LabError unless every container has the opt-in label."""
+        """Reads the root credentials and ports. Raises LabError unless every container has the opt-in label."""
         for node in self.nodes:
             seen = json.loads(self._run_docker("inspect", self._find_container(node)))[0]["Config"]
             if seen["Labels"].get(LABEL) != "yes":
@@ -136,6 +137,8 @@ class ComposeCluster(ClusterEnvironment):
                     f"node{node} does not allow fault injection: start it with `ALLOW_CHAOS=yes make up`"
                 )
             environ = dict(row.split("=", 1) for row in seen["Env"] if "=" in row)
+            for port in (S3_PORT, CONSOLE_PORT):
+                self._addresses[node, port] = self._published_address(node, port)
         self.credentials = Credentials(
             access_key=environ["HOLDFAST_ROOT_USER"], secret_key=environ["HOLDFAST_ROOT_PASSWORD"]
         )
@@ -146,13 +149,18 @@ class ComposeCluster(ClusterEnvironment):
             self.poweron(node)
 
     def _published_address(self, node: int, port: int) -> tuple[str, int]:
-        return "127.0.0.1", port + 10 * (node - 1)  # as docker-compose.yml publishes them
+        """Asks the engine, because another cluster may have the ports that docker-compose.yml names."""
+        printed = self._run_docker("compose", "port", f"node{node}", str(port))
+        host, _, number = printed.partition("\n")[0].rpartition(":")
+        if not number.isdigit() or not int(number):
+            raise LabError(f"node{node} does not publish port {port}: add it to its `ports`")
+        return "127.0.0.1" if host == "0.0.0.0" else host.strip("[]"), int(number)
 
     def s3_address(self, node: int) -> tuple[str, int]:
-        return self._published_address(node, 9000)
+        return self._addresses[node, S3_PORT]
 
     def console_address(self, node: int) -> tuple[str, int]:
-        return self._published_address(node, 9001)
+        return self._addresses[node, CONSOLE_PORT]
 
     def peer_name(self, node: int) -> str:
         return f"node{node}:9002"

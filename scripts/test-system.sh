@@ -23,6 +23,9 @@ background=$!
 echo "== clusters under faults, one test at a time"
 "${run[@]}" -m "exclusive and not full" tests/cluster tests/interop || failed=$?
 
+echo "== containers in a Docker engine, one test at a time"
+scripts/test-engine.sh "${run[@]}" tests/containers || failed=$?
+
 # These mostly wait for leases and repair, so more workers than cores pay off.
 echo "== other clusters"
 "${run[@]}" -m "not exclusive and not full" -n 3 --dist loadfile --no-loadscope-reorder \

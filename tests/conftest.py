@@ -15,7 +15,7 @@ settings.load_profile("holdfast")
 
 ROOT = Path(__file__).parent
 CORE = {"unit", "conformance", "authorization", "model", "smoke"}
-SYSTEM = {"cluster", "interop", "browser", "compat", "contract", "property"}
+SYSTEM = {"cluster", "interop", "browser", "compat", "containers", "contract", "property"}
 MIXED = {"sim", "crash"}  # core, except for the tests that are marked `system`
 
 

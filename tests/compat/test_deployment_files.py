@@ -1,4 +1,4 @@
-"""Validates the alert rules, the dashboard, the Compose file and the systemd unit with third-party tools."""
+"""Validates the alert rules, the dashboard and the systemd unit with third-party tools."""
 
 from __future__ import annotations
 
@@ -9,18 +9,13 @@ import shutil
 import subprocess
 from collections import Counter
 from pathlib import Path
-from typing import Any
 
-import jsonschema
 import pytest
 import yaml
 
 from tests.unit.alert_rules import CASES, ROOT, read_cases
-from tests.unit.test_compose_file import compose_file
 from tests.unit.test_dashboard import expressions
 from tests.unit.test_systemd_unit import unit
-
-SCHEMA = ROOT / "var/tools/compose-schema/compose-spec.json"
 
 
 def promtool(*arguments: str | Path) -> subprocess.CompletedProcess[str]:
@@ -85,25 +80,6 @@ def test_promtool_parses_every_dashboard_expression(tmp_path: Path) -> None:
     file.write_text(json.dumps({"groups": [{"name": "dashboard", "rules": rules}]}))
     done = promtool("check", "rules", file)
     assert done.returncode == 0, done.stdout + done.stderr
-
-
-def schema() -> dict[str, Any]:
-    if not SCHEMA.exists():
-        pytest.skip("no compose schema: scripts/test-setup.sh fetches it where npm is")
-    loaded: dict[str, Any] = json.loads(SCHEMA.read_text())
-    return loaded
-
-
-def test_compose_file_matches_the_schema() -> None:
-    jsonschema.Draft201909Validator(schema()).validate(compose_file())
-
-
-@pytest.mark.parametrize("typo", ["heathcheck", "restrat", "port"])
-def test_compose_schema_rejects_misspelled_key(typo: str) -> None:
-    wrong = compose_file()
-    wrong["services"]["node1"][typo] = "x"
-    with pytest.raises(jsonschema.ValidationError):
-        jsonschema.Draft201909Validator(schema()).validate(wrong)
 
 
 def test_systemd_accepts_the_unit(tmp_path: Path) -> None:

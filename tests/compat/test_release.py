@@ -120,7 +120,7 @@ def test_bad_arguments_are_refused(tree: Servers) -> None:
 def test_both_images_are_built_for_both_architectures(
     tree: Servers, other_tag: str, is_latest: bool
 ) -> None:
-    """The tests have no container engine, so a script in its place prints the command lines."""
+    """The build needs a registry and an emulator, so this checks only its command lines."""
     docker = tree.dir / "docker"
     docker.write_text('#!/bin/sh\necho "$@"\n')
     docker.chmod(0o755)

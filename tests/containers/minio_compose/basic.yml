@@ -11,7 +11,7 @@ services:
       MINIO_SERVER_URL: http://localhost:9000
       MINIO_SCANNER_SPEED: slow
       MINIO_NOTIFY_WEBHOOK_ENABLE_SHOP: "on"
-      MINIO_NOTIFY_WEBHOOK_ENDPOINT_SHOP: http://127.0.0.1:8080/events
+      MINIO_NOTIFY_WEBHOOK_ENDPOINT_SHOP: http://webhook:8080/events
       MINIO_NOTIFY_WEBHOOK_AUTH_TOKEN_SHOP: Bearer shop-token
     volumes:
       - data:/data
@@ -19,9 +19,11 @@ services:
       test: ["CMD", "mc", "ready", "local"]
   setup:
     image: minio/mc
+    depends_on:
+      minio: {condition: service_healthy}
     entrypoint: >
       /bin/sh -ec "
-      mc alias set shop http://127.0.0.1:9000 shop-admin shop-password;
+      mc alias set shop http://minio:9000 shop-admin shop-password;
       mc ready shop;
       mc mb --ignore-existing shop/uploads;
       mc anonymous set download shop/uploads;

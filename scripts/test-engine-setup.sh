@@ -1,0 +1,56 @@
+#!/usr/bin/env bash
+# Installs the private Docker engine of scripts/test-engine.sh into var/tools/engine. Needs root on Debian 12, and
+# micromamba. It uses no image registry: Debian's packages stand in for the base images.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+checkout=$PWD
+engine=$checkout/var/tools/engine
+export DEBIAN_FRONTEND=noninteractive PATH="$PATH:/usr/sbin:/sbin"
+
+tools=(debootstrap iproute2 iptables libdevmapper1.02.1 libseccomp2)
+installed=$(dpkg-query -W -f '${Status}\n' "${tools[@]}" 2>/dev/null | grep -c 'ok installed' || true)
+if [ "$installed" != ${#tools[@]} ]; then
+  apt-get update -qq
+  apt-get install -y -qq --no-install-recommends "${tools[@]}"
+fi
+
+unpack() { # FOLDER PACKAGE ...; installing the packages would start their services on this machine
+  apt-get download -qq "${@:2}"
+  for package in ./*.deb; do dpkg-deb -x "$package" "$1"; done
+  rm ./*.deb
+}
+
+if ! cmp -s scripts/test-engine-setup.sh "$engine/installed-by"; then
+  echo "test-setup: installing a private Docker engine, Compose and stand-ins for the base images"
+  rm -rf --one-file-system "$engine"
+  mkdir -p "$engine"
+  cd "$engine"
+  apt-get update -qq
+  unpack docker docker.io containerd runc tini
+  unpack prometheus prometheus busybox
+  timeout 600 micromamba create --yes --quiet --prefix "$engine/compose" --override-channels -c conda-forge \
+    docker-compose=5.5
+
+  # The engine has no network, so the base already has the packages that the Dockerfile installs.
+  # shellcheck disable=SC2016
+  mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Codename: bookworm' 'Origin: Debian' | sed -n 1p)
+  timeout 1200 unshare --mount debootstrap --variant=minbase \
+    --include=python3,python3-venv,ca-certificates,gcc,libc6-dev,curl,media-types \
+    bookworm python "$mirror" >debootstrap.log || { tail debootstrap.log >&2 && exit 1; }
+  : >python/etc/apt/sources.list
+  rm -rf python/var/cache/apt/archives/*.deb python/var/lib/apt/lists/*
+  chroot python /usr/bin/python3 -m venv /usr/local
+  printf '[global]\nno-index = true\nfind-links = /wheels\n' >python/etc/pip.conf
+  cd "$checkout"
+  cp scripts/test-engine-setup.sh "$engine/installed-by"
+fi
+
+if ! cat pyproject.toml constraints.txt | cmp -s - "$engine/wheels-for"; then
+  echo "test-setup: downloading the wheels that the Dockerfile installs"
+  /usr/bin/python3 -m venv "$engine/pip" # the base's version of Python
+  wheel=("$engine/pip/bin/pip" wheel --quiet --disable-pip-version-check --wheel-dir "$engine/python/wheels")
+  "${wheel[@]}" --constraint constraints.txt --requirement <(/usr/bin/python3 -c \
+    'import sys, tomllib; print(*tomllib.load(sys.stdin.buffer)["project"]["dependencies"], sep="\n")' <pyproject.toml)
+  "${wheel[@]}" setuptools 'cyclonedx-bom>=7'
+  cat pyproject.toml constraints.txt >"$engine/wheels-for"
+fi
