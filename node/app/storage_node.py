@@ -111,7 +111,9 @@ class Node:
         self.settings = settings
         self.shutdown = ending or ShutdownSignal()
         self.machine = machine = machine or build_real_machine(
-            settings.tls, settings.memory_limit_bytes // settings.workers
+            settings.tls,
+            settings.memory_limit_bytes // settings.workers,
+            grpc_only=settings.grpc_only,
         )
         self.clock = machine.clock
         self.rng = machine.rng
@@ -446,7 +448,7 @@ class Node:
 
     # ---- bootstrap, peer and drive events -------------------------------------------------------
     async def _may_auto_format_drive(self, path: str) -> bool:
-        return await self.cpu.run(self.machine.may_be_taken, path)
+        return await self.machine.files.run(self.machine.may_be_taken, path)
 
     def _on_cluster_format_change(
         self, cluster: DriveFormat, drives: tuple[DriveClassification, ...]

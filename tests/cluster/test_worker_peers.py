@@ -51,6 +51,20 @@ def list_sockets(*options):
     ).stdout
 
 
+def list_port_pairs(world, node, *options):
+    """Returns the local and the remote port of each socket of the node's processes."""
+    pids = list_process_tree(world.processes[node].pid)
+    return [
+        [address.rpartition(":")[2] for address in line.split()[3:5]]
+        for line in list_sockets("-p", *options).splitlines()
+        if any(f"pid={pid}," in line for pid in pids)
+    ]
+
+
+def list_listening_ports(world, node):
+    return {int(local) for local, _ in list_port_pairs(world, node, "-l")}
+
+
 def list_received_bytes(*ports):
     """Returns the kernel's count for each open connection to the ports."""
     found = "".join(list_sockets("-i", f"sport = :{port}") for port in ports)
@@ -76,13 +90,7 @@ def test_workers_serve_peers_on_fixed_ports_and_lose_nothing_when_killed(request
     start_with_fixed_ports(world, workers)
     peer_port, (main_port, *worker_ports) = find_peer_port(world, 3), list_data_ports(world, 3, 3)
     wait_for_data_links(world, worker_ports, callers=5)
-    pids = list_process_tree(world.processes[3].pid)
-    listening = {
-        int(line.split()[3].rpartition(":")[2])
-        for line in list_sockets("-lp").splitlines()
-        if any(f"pid={pid}," in line for pid in pids)
-    }
-    assert listening == set(range(peer_port - 2, worker_ports[-1] + 1))
+    assert list_listening_ports(world, 3) == set(range(peer_port - 2, worker_ports[-1] + 1))
 
     world.client(1).create_bucket(Bucket="ledger")
     for writer in (1, 2, 4):
@@ -108,6 +116,23 @@ def test_workers_serve_peers_on_fixed_ports_and_lose_nothing_when_killed(request
     assert result["failed"] == 0, result["failures"]
     ledger.verify(2, 3)
     world.wait_repaired()
+
+
+def test_nodes_with_the_grpc_transport_neither_open_nor_use_data_ports(request):
+    world = DevCluster(drives=1, HOLDFAST_MEMORY_LIMIT="1GiB")
+    request.addfinalizer(world.down)
+    for node in (1, 2):
+        world.start(node, HOLDFAST_PEER_TRANSPORT="grpc", HOLDFAST_WORKERS=str(node))
+    start_with_fixed_ports(world, {3: 1, 4: 1})
+    wait_for_data_links(world, list_data_ports(world, 3, 1), callers=1)
+    world.client(1).create_bucket(Bucket="ledger")
+    for writer in world.numbers:
+        exchange_objects(world, writer, world.numbers)
+    for node in (1, 2):
+        peer_port, listening = find_peer_port(world, node), list_listening_ports(world, node)
+        assert listening == {peer_port - 2, peer_port - 1, peer_port}
+        dialed = {int(to) for at, to in list_port_pairs(world, node) if int(at) not in listening}
+        assert dialed == {find_peer_port(world, peer) for peer in world.numbers if peer != node}
 
 
 def test_workers_and_both_builds_of_0_1_form_one_cluster_over_tls(request, tmp_path):
