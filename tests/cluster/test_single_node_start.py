@@ -8,10 +8,13 @@ import pty
 import re
 import signal
 import subprocess
+import sys
 
 import pytest
 from botocore.exceptions import ClientError
 
+from node.cli.client import load_client_config
+from node.config.settings import InvalidConfig
 from tests.servers.holdfast import PROGRAM
 from tests.servers.process import Servers, aws_client, free_port, request, stop, until
 
@@ -100,3 +103,35 @@ def test_json_logs_show_the_credentials_once_and_the_password_can_be_changed(ser
     assert [user["UserName"] for user in users] == ["alice"]
     with pytest.raises(ClientError, match="Invalid"):
         iam.list_users()
+
+
+def test_commands_find_generated_credentials_only_for_their_running_node(servers):
+    port = free_port(3)
+    url, elsewhere = f"http://127.0.0.1:{port}", f"http://127.0.0.1:{port + 2}"
+    listen = f"127.0.0.1:{port}"
+    process, output = start_on_a_terminal(servers, "disk{1...2}", "--s3-listen", listen)
+    s3, password = paste_example(servers, output)
+    servers.run([PROGRAM, "bucket", "create", "found", "--endpoint", url])
+    assert [bucket["Name"] for bucket in s3.list_buckets()["Buckets"]] == ["found"]
+
+    (servers.dir / "disk1" / "holdfast.env").unlink()
+    found = load_client_config({}, endpoint=f"http://localhost:{port}")
+    assert (found.s3, found.password.value) == (url, password)
+
+    def assert_not_found(environ, endpoint=url, console=None):
+        with pytest.raises(InvalidConfig, match="HOLDFAST_ROOT_PASSWORD is not set"):
+            load_client_config(environ, endpoint=endpoint, console=console)
+
+    assert_not_found({}, endpoint=elsewhere, console=found.console)
+    assert_not_found({}, console=elsewhere)
+    assert_not_found({"HOLDFAST_ROOT_USER": "alice"})
+    assert_not_found({"HOLDFAST_ROOT_USER_FILE": str(servers.dir / "missing")})
+    if os.geteuid() == 0:
+        as_nobody = (
+            "import os; from node.cli.client import find_local_credentials as find; "
+            f"os.setuid(65534); print(find({url!r}, {found.console!r}))"
+        )
+        assert servers.run([sys.executable, "-c", as_nobody]).stdout == "None\n"
+    process.kill()
+    process.wait(60)
+    assert_not_found({})
