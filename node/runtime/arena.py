@@ -5,7 +5,9 @@ lowest offset touches few pages, and adjacent free ranges are merged. When memor
 bounded FIFO queue until their deadline.
 
 A slab is free once it is released and unpinned. A drive operation pins its slabs until the drive replies or its
-process exits, because a hung drive may access the memory long after the caller has timed out.
+process exits, because a hung drive may access the memory long after the caller has timed out. Such abandoned
+slabs may take ABANDONED_SHARE of the arena. Further ones are replaced from a reserve behind the arena, whose pages
+exist only while they are needed.
 
 Client transfers wait for peers, and a peer needs a slab to respond. To prevent distributed deadlock, clients get at
 most CLIENT_SHARE of the arena and have their own queue. Optimizations such as reading several stripes together get
@@ -16,6 +18,7 @@ from __future__ import annotations
 
 import asyncio
 import bisect
+import contextlib
 import enum
 import mmap
 import os
@@ -29,6 +32,7 @@ from node.storage_engine.worker_handoff import ARENA_SHIFT
 PAGE_BYTES = mmap.PAGESIZE
 CLIENT_SHARE = 0.625
 SPARE_SHARE = 0.25
+ABANDONED_SHARE = 0.375
 
 
 class SlabQuota(enum.IntEnum):
@@ -39,9 +43,14 @@ class SlabQuota(enum.IntEnum):
     SPARE = 2
 
 
+def size_with_reserve(size_bytes: int) -> int:
+    """Returns the size of the shared memory of an arena."""
+    return 2 * size_bytes
+
+
 def create_shared_memory(size_bytes: int) -> int:
     """Creates the shared memory for an arena and returns its descriptor."""
-    return create_memory_file("holdfast-arena", size_bytes)
+    return create_memory_file("holdfast-arena", size_with_reserve(size_bytes))
 
 
 class Slab:
@@ -69,7 +78,7 @@ class Slab:
         assert self._pins > 0
         self._pins -= 1
         if self._released and not self._pins:
-            self._arena._release_range(self.offset, self._span_bytes, self._share)
+            self._arena._release_abandoned_range(self.offset, self._span_bytes, self._share)
 
     def free_pages_outside(self, start: int, end: int) -> int:
         """Frees the pages outside bytes [start, end) of the view, unless pinned. Returns the size still allocated."""
@@ -89,7 +98,9 @@ class Slab:
         """Frees the slab once it is unpinned. Safe to call twice."""
         if not self._released:
             self._released = True
-            if not self._pins:
+            if self._pins:
+                self._arena._abandon_range(self.offset, self._span_bytes, self._share)
+            else:
                 self._arena._release_range(self.offset, self._span_bytes, self._share)
 
 
@@ -104,11 +115,14 @@ class Arena:
         self.size_bytes = size_bytes
         self.base = owner << ARENA_SHIFT
         self.descriptor = create_shared_memory(size_bytes) if descriptor is None else descriptor
-        self._map = mmap.mmap(self.descriptor, size_bytes)
+        self._map = mmap.mmap(self.descriptor, size_with_reserve(size_bytes))
         self.memory = memoryview(self._map)
         self.free_bytes = size_bytes
         self._offsets = [self.base]  # of the free ranges, sorted
-        self._sizes = {self.base: size_bytes}
+        self._sizes = {self.base: len(self._map)}
+        self._end = self.base + size_bytes  # of the usable memory
+        self._abandoned_bytes = 0  # of the slabs that were not replaced
+        self._replaced: set[int] = set()  # the offsets of the others
         self._used = [0, 0, 0]  # by share
         self._limits = [int(size_bytes * CLIENT_SHARE), size_bytes, int(size_bytes * SPARE_SHARE)]
         self._queues: tuple[deque[_Waiter], deque[_Waiter]] = (deque(), deque())
@@ -163,6 +177,36 @@ class Arena:
         """Closes the descriptor. The memory stays mapped while any slab is held."""
         os.close(self.descriptor)
 
+    # ---- abandoned slabs ----
+    def _abandon_range(self, offset: int, span: int, share: SlabQuota) -> None:
+        has_reserve = self._end + span <= self.base + len(self._map)
+        if self._abandoned_bytes + span <= self.size_bytes * ABANDONED_SHARE or not has_reserve:
+            self._abandoned_bytes += span
+        else:
+            self._replaced.add(offset)
+            self._extend(span, share)
+            self._allocate_for_waiters()
+
+    def _release_abandoned_range(self, offset: int, span: int, share: SlabQuota) -> None:
+        if offset in self._replaced:
+            self._replaced.remove(offset)
+            self._extend(-span, share)
+            for free_range in self._sizes.items():
+                self._free_pages_behind_end(*free_range)
+        else:
+            self._abandoned_bytes -= span
+        self._release_range(offset, span, share)
+
+    def _extend(self, span: int, share: SlabQuota) -> None:
+        self._end += span
+        self.free_bytes += span
+        self._used[share] -= span
+
+    def _free_pages_behind_end(self, offset: int, span: int) -> None:
+        if (start := max(offset, self._end)) < offset + span:
+            with contextlib.suppress(OSError):  # some sandboxes lack it
+                self._map.madvise(mmap.MADV_REMOVE, start - self.base, offset + span - start)
+
     # ---- free ranges ----
     def _alloc_first_fit(self, nbytes: int, share: SlabQuota) -> Slab | None:
         span = _round_up_to_pages(nbytes)
@@ -172,6 +216,8 @@ class Arena:
             size = self._sizes[offset]
             if size < span:
                 continue
+            if offset + span > self._end:
+                break
             del self._sizes[offset]
             if size == span:
                 del self._offsets[index]
@@ -186,6 +232,8 @@ class Arena:
     def _release_range(self, offset: int, span: int, share: SlabQuota) -> None:
         self.free_bytes += span
         self._used[share] -= span
+        if offset + span > self._end:
+            self._free_pages_behind_end(offset, span)
         index = bisect.bisect_left(self._offsets, offset)
         if index < len(self._offsets) and self._offsets[index] == offset + span:
             span += self._sizes.pop(self._offsets.pop(index))

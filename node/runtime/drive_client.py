@@ -29,7 +29,7 @@ from node.limits import (
     DRIVE_UNLINK_AFTER_S,
     MIB,
 )
-from node.runtime.arena import Arena
+from node.runtime.arena import Arena, size_with_reserve
 from node.runtime.drive_connection import DriveConnection, create_socket_pair
 from node.runtime.shared_memory import create_memory_file
 from node.storage_engine.ack_record import BYTES as WITNESS_BYTES
@@ -101,7 +101,7 @@ class DriveProcess(DriveConnection):
             return None
         ours, theirs = create_socket_pair()
         try:
-            message = HANDOFF_MESSAGE.pack(caller, arena_bytes)
+            message = HANDOFF_MESSAGE.pack(caller, size_with_reserve(arena_bytes))
             socket.send_fds(self._handoff, [message], [theirs.fileno(), arena])
         except OSError:  # the process has exited or hangs; the health checks handle that
             ours.close()
@@ -160,7 +160,7 @@ class DriveProcess(DriveConnection):
             os.path.abspath(self.path),
             *(f"{name}={each.fileno()}" for name, each in inherited_sockets.items()),
             f"arena={self._arena.descriptor}",
-            f"arena_bytes={self._arena.size_bytes}",
+            f"arena_bytes={size_with_reserve(self._arena.size_bytes)}",
             f"witness={self._ack_record}",
             f"relaxed={int(settings.relaxed)}",
             f"direct_io={int(settings.direct_io)}",

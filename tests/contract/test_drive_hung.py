@@ -18,7 +18,7 @@ from node.errors import DeadlineExceeded, TargetDown
 from node.guard.guard import Guard
 from node.guard.policy import DRIVE_OPERATIONS
 from node.protocol import drive_ops
-from node.runtime.arena import Arena
+from node.runtime.arena import Arena, SlabQuota
 from node.runtime.drive_client import DriveProcess, DriveProcessOptions
 from node.runtime.system_resources import SystemClock, SystemRng
 from tests.contract.drive_harness import DRIVE, FORMAT, NO_RESERVE
@@ -84,6 +84,56 @@ async def test_hung_drive_fails_fast_and_recovers(
     await until(lambda: arena.free_bytes == arena.size_bytes)
     gate.stop()
     arena.close()
+
+
+async def test_buffers_that_a_hung_drive_holds_are_replaced(tmp_path: Path) -> None:
+    clock, arena, size = SystemClock(), Arena(1 << 20), 1 << 17
+    ids, drives = [DRIVE, DRIVE[::-1]], []
+    for name in "ab":
+        (path := tmp_path / name).mkdir()
+        drives.append(DriveProcess(str(path), arena, DriveProcessOptions(reserve=NO_RESERVE)))
+    guard = Guard(clock, SystemRng())
+    gate = DriveDispatcher([(each.path, each) for each in drives], guard, clock, Metrics())
+    gate.start()
+    for index, drive_id in enumerate(ids):
+        await until_formatted(
+            gate, index, FORMAT.replace(DRIVE.hex().encode(), drive_id.hex().encode())
+        )
+        gate.bind_drive_id(index, drive_id)
+    await until(lambda: gate.online_drives_bitmask() == 0b11)
+    deadline, data_id, data = clock.monotonic() + 60, b"x" * 16, os.urandom(size)
+    os.kill(drives[0].pid, signal.SIGSTOP)
+    try:
+        held = [
+            arena.try_alloc(size, share) for share in [SlabQuota.CLIENT] * 5 + [SlabQuota.PEER] * 3
+        ]
+        assert arena.free_bytes == 0
+        for slab in held:
+            read = drive_ops.ShardRead(data_id, 0, size, slab.offset)
+            gate.submit_op(ids[0], read, deadline=deadline, slabs=(slab,)).cancel()
+            slab.release()
+        source, copy = (arena.try_alloc(size, SlabQuota.CLIENT) for _ in range(2))
+        assert source and copy
+        assert {source.offset, copy.offset}.isdisjoint(slab.offset for slab in held)
+        source.view[:] = data
+        for op in (
+            drive_ops.StageOpen(data_id, b"head"),
+            drive_ops.StageWrite(data_id, 4, source.offset, size),
+            drive_ops.StageSync(data_id, 4 + size),
+            drive_ops.ShardRead(data_id, 4, size, copy.offset),
+        ):
+            await gate.request_decoded_reply(ids[1], op, deadline=deadline)
+        source.release()
+        os.kill(drives[0].pid, signal.SIGCONT)
+        await until(lambda: arena.free_bytes == arena.size_bytes - size and not any(source.view))
+        assert copy.view == data
+        copy.release()
+        assert not any(copy.view), "the reserve's pages were returned to the kernel"
+        assert arena.try_alloc(arena.size_bytes) and not arena.try_alloc(1, SlabQuota.CLIENT)
+    finally:
+        os.kill(drives[0].pid, signal.SIGCONT)
+        gate.stop()
+        arena.close()
 
 
 async def until_formatted(gate: DriveDispatcher, index: int, data: bytes) -> None:

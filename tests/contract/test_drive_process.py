@@ -311,7 +311,7 @@ async def test_invalid_requests_are_rejected_and_the_drive_keeps_serving(tmp_pat
             fault_code(await world.ask(drive_ops.Commit(KEY, bytes(corrupt)))) == DriveFault.CORRUPT
         )
         assert fault_code(await world.ask(drive_ops.Read(b""))) == DriveFault.BAD_REQUEST
-        outside = drive_ops.ShardRead(b"d" * 16, 0, 10, (1 << 20) - 5)
+        outside = drive_ops.ShardRead(b"d" * 16, 0, 10, len(world.arena.memory) - 5)
         assert fault_code(await world.ask(outside)) == DriveFault.BAD_REQUEST
         assert isinstance(await world.ask(drive_ops.HealthCheck()), drive_ops.DriveHealthReport)
 

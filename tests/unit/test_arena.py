@@ -49,10 +49,15 @@ def test_pinned_slab_is_not_reused_until_unpinned() -> None:
     slab.pin()
     slab.release()
     slab.release()
+    replacement = arena.try_alloc(2 * PAGE_BYTES)
+    assert replacement is not None and replacement.offset == slab.offset + 2 * PAGE_BYTES
+    replacement.pin()
+    replacement.release()  # the reserve is used up
     assert arena.try_alloc(1) is None
     slab.unpin()
     assert arena.try_alloc(1) is None
     slab.unpin()
+    replacement.unpin()
     assert arena.try_alloc(1) is not None
     arena.close()
 
