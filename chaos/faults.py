@@ -17,6 +17,11 @@ class FaultKind(enum.StrEnum):
     MUTE = "mute"
     SLOW_LINK = "slow-link"
     STARVE_CPU = "starve-cpu"
+    NEW_ADDRESS = "new-address"
+    DNS_DOWN = "dns-down"
+    DNS_SLOW = "dns-slow"
+    DNS_DROP_NAME = "dns-drop-name"
+    DNS_DELETE_NAME = "dns-delete-name"
     DRIVE_STOP = "drive-stop"
     DRIVE_HANG = "drive-hang"
     DRIVE_FAIL = "drive-fail"
@@ -40,6 +45,11 @@ FAULTS: dict[FaultKind, str] = {
     FaultKind.MUTE: "one-way partition: the node receives packets, but its own are dropped",
     FaultKind.SLOW_LINK: "adds delay_ms in each direction, queues above mbit_per_s and drops loss_percent of frames",
     FaultKind.STARVE_CPU: "the nodes together get only cpu_percent of one core",
+    FaultKind.NEW_ADDRESS: "power-off; the first node gets a new IP address, and each other the previous one's",
+    FaultKind.DNS_DOWN: "the nodes' DNS queries get no response",
+    FaultKind.DNS_SLOW: "the nodes' DNS queries take delay_ms",
+    FaultKind.DNS_DROP_NAME: "DNS queries for the nodes' names get no response",
+    FaultKind.DNS_DELETE_NAME: "DNS reports that the nodes' names do not exist",
     FaultKind.DRIVE_STOP: "the drive process is paused",
     FaultKind.DRIVE_HANG: "the device hangs and its process blocks in the kernel",
     FaultKind.DRIVE_FAIL: "every block request fails with an I/O error",
@@ -56,6 +66,7 @@ DRIVE_FAULTS = frozenset(kind for kind in FaultKind if kind.startswith("drive-")
 UNREACHABLE_FAULTS = frozenset(
     {
         FaultKind.POWER_OFF,
+        FaultKind.NEW_ADDRESS,
         FaultKind.KILL,
         FaultKind.FREEZE,
         FaultKind.FREEZE_HOST,

@@ -24,6 +24,7 @@ from chaos.environments import (
 )
 from chaos.faults import Fault, FaultKind
 from chaos.lab import LabError
+from chaos.lab.dns import DnsFault
 from chaos.running_clusters import ComposeCluster, RunningDevCluster
 
 MIB = 1 << 20
@@ -102,6 +103,19 @@ def _drop_outgoing_packets(world: LabEnvironment, node: int) -> None:
     world.lab.fabric.partition(f"{node}>{others}")
 
 
+def _power_on_with_new_addresses(world: LabEnvironment, fault: Fault) -> None:
+    world.lab.change_addresses(*fault.nodes)
+    for node in fault.nodes:
+        world.poweron(node)
+
+
+def _build_dns_actions(kind: DnsFault) -> tuple[Action[LabEnvironment], Action[LabEnvironment]]:
+    return (
+        lambda w, f: [w.lab.dns.add_fault(kind, n, f.delay_ms) for n in f.nodes],
+        _build_per_node_action(lambda w, n: w.lab.dns.remove_fault(kind, n)),
+    )
+
+
 _DEV: Actions[ClusterEnvironment] = {
     FaultKind.KILL: (
         lambda w, f: w.poweroff(*f.nodes),
@@ -173,6 +187,11 @@ _LAB: Actions[LabEnvironment] = {
         lambda w, f: w.lab.cpu_limit.apply(f.nodes, f.cpu_percent),
         lambda w, _: w.lab.cpu_limit.remove(),
     ),
+    FaultKind.NEW_ADDRESS: (lambda w, f: w.poweroff(*f.nodes), _power_on_with_new_addresses),
+    FaultKind.DNS_DOWN: _build_dns_actions("down"),
+    FaultKind.DNS_SLOW: _build_dns_actions("slow"),
+    FaultKind.DNS_DROP_NAME: _build_dns_actions("drop-name"),
+    FaultKind.DNS_DELETE_NAME: _build_dns_actions("delete-name"),
     FaultKind.DRIVE_HANG: (
         _build_per_drive_action(lambda w, n, d, _: w.lab.drives.hang(n, d)),
         _DRIVE_OK,

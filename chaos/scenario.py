@@ -182,6 +182,8 @@ def _find_rate_errors(fault: Fault) -> list[str]:
             problems.append(f"{name} does not apply to this fault")
     if fault.kind is FaultKind.STARVE_CPU and not 1 <= fault.cpu_percent <= 100:
         problems.append("cpu_percent must be from 1 to 100")
+    elif fault.kind is FaultKind.DNS_SLOW and not 0 < fault.delay_ms <= 60_000:
+        problems.append("delay_ms must be greater than 0 and at most 60000")
     elif fault.kind in DRIVE_FAULTS and accepted and not any(getattr(fault, n) for n in accepted):
         problems.append(f"set at least one of {', '.join(accepted)}")
     return problems

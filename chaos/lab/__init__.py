@@ -1,10 +1,10 @@
 """The power-off laboratory: simulates a cluster's hosts, network and drives on one Linux machine.
 
-Each node is a network namespace with its own address, hosts file and virtual drives. A drive is ext4 on a loop
+Each node is a network namespace with its own address, DNS name and virtual drives. A drive is ext4 on a loop
 device whose backing file vdisk.py serves, so I/O errors, hangs and delays are injected below the file system. It
 needs root, `ip`, `nft`, `mkfs.ext4`, `losetup` and a kernel with veth, bridge, tun, loop, ext4 and fuse.
 
-    node1 = 10.231.0.11, node2 = .12, ...   client = 10.231.0.100
+    node1 = 10.231.0.11, node2 = .12, ...   client = 10.231.0.100   DNS server = 10.231.0.1
 
     with Lab(["python3", "server.py", "--node", "{node}"], nodes=4, drives=4) as lab:
         lab.wait_for_port(1, 9000)

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from .cpu import CpuLimit
+from .dns import LabDns
 from .drives import VirtualDrives
 from .linux_helpers import (
     LabError,
@@ -27,7 +28,7 @@ from .linux_helpers import (
     wait_until,
 )
 from .network import LabNetwork
-from .state import HERE, LabContext, LabState, with_locked_state
+from .state import HERE, SUBNET, LabContext, LabState, with_locked_state
 
 TOOLS = {
     "ip": "iproute2",
@@ -89,6 +90,7 @@ class Lab:
         self.context = LabContext(name, state)
         self.fabric, self.drives = LabNetwork(self.context), VirtualDrives(self.context)
         self.cpu_limit = CpuLimit(self.context)
+        self.dns = LabDns(self.context)
         self.keep, self.autostart = keep, autostart
         self._reaper: subprocess.Popen[bytes] | None = None
 
@@ -139,6 +141,7 @@ class Lab:
         run_command("mount", "--bind", disks, disks)
         run_command("mount", "--make-shared", disks)
         self.fabric.build()
+        self.dns.start()
         for node in self.context.nodes:
             self.drives.create_node_drives(node)
         self.context.save()
@@ -305,6 +308,18 @@ class Lab:
         """Creates a new network stack, mounts the drives (replaying their journals) and starts the command."""
         self.context.require_power_state(node, power=False)
         self._boot_host(node, run=True)
+
+    @with_locked_state
+    def change_addresses(self, *nodes: int) -> None:
+        """Gives the first of these powered-off nodes an unused address, and each other one its predecessor's."""
+        for node in nodes:
+            self.context.require_power_state(node, power=False)
+        used = {self.ip(node) for node in self.nodes}
+        unused = next(ip for n in range(101, 255) if (ip := f"{SUBNET}.{n}") not in used)
+        for node, address in zip(nodes, [unused, *map(self.ip, nodes[:-1])], strict=True):
+            self.context.state.addresses[str(node)] = address
+            self.context.log_event(node, f"new address {address}")
+        self.dns.publish()
 
     @with_locked_state
     def start(self, node: int) -> None:

@@ -12,6 +12,7 @@ import signal
 import subprocess
 from pathlib import Path
 
+from .dns import RESOLV_CONF
 from .linux_helpers import LabError, enter_netns, run_command, run_ip_batch
 from .state import LabContext, with_locked_state
 
@@ -45,13 +46,11 @@ class LabNetwork:
     def add_host(self, host: int | str) -> None:
         context, netns, port = self.context, self.context.netns_name(host), _bridge_port_name(host)
         slow = context.state.slow.pop(str(host), None)  # the power-off stopped its relay
-        number = 100 if host == "client" else 10 + int(host)
+        number = int(context.ip(host).rpartition(".")[2])
         etc = Path("/etc/netns") / netns
         etc.mkdir(parents=True, exist_ok=True)
-        names = [("127.0.0.1", "localhost"), (context.ip("client"), "client")]
-        names += [(context.ip(n), f"node{n}") for n in context.nodes]
-        (etc / "hosts").write_text("".join(f"{a} {n}\n" for a, n in names))
-        (etc / "resolv.conf").write_text("options timeout:1 attempts:1\n")
+        (etc / "hosts").write_text("127.0.0.1 localhost\n")
+        (etc / "resolv.conf").write_text(RESOLV_CONF)
         run_command("ip", "netns", "add", netns)
         _disable_ipv6(netns)
         mac = f"02:00:00:00:00:{number:02x}"

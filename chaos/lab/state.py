@@ -51,6 +51,8 @@ class LabState:
     unplugged: list[int] = dataclasses.field(default_factory=list)
     partitions: list[list[str]] = dataclasses.field(default_factory=list)
     slow: dict[str, dict[str, float]] = dataclasses.field(default_factory=dict)
+    addresses: dict[str, str] = dataclasses.field(default_factory=dict)  # those that changed
+    dns_faults: dict[str, dict[str, float]] = dataclasses.field(default_factory=dict)
     helpers: dict[str, dict[str, Any]] = dataclasses.field(default_factory=dict)
     loops: dict[str, str] = dataclasses.field(default_factory=dict)
     faults: dict[str, dict[str, Any]] = dataclasses.field(default_factory=dict)
@@ -99,9 +101,9 @@ class LabContext:
     def drives(self) -> range:
         return range(1, self.state.drives + 1)
 
-    @staticmethod
-    def ip(host: int | str) -> str:
-        return f"{SUBNET}.100" if host == "client" else f"{SUBNET}.{10 + int(host)}"
+    def ip(self, host: int | str) -> str:
+        first = f"{SUBNET}.100" if host == "client" else f"{SUBNET}.{10 + int(host)}"
+        return self.state.addresses.get(str(host), first)
 
     @staticmethod
     def host_name(host: int | str) -> str:
