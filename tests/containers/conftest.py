@@ -10,7 +10,7 @@ import pytest
 import yaml
 
 from tests.cluster.poweroff_report import REPORT
-from tests.containers.engine import Project, docker, run
+from tests.containers.engine import Project, docker, run, unique_name
 from tests.servers.process import ROOT
 
 
@@ -44,6 +44,9 @@ def checkout(tmp_path_factory):
             shutil.copytree(ROOT / name, folder / name, symlinks=True, ignore=ignore)
         else:
             shutil.copy(ROOT / name, folder)
+    # With identical sources, removing the tests' images would also remove the user's cached build stage.
+    with (folder / "constraints.txt").open("a") as file:
+        file.write(f"# {unique_name()}\n")
     return folder
 
 

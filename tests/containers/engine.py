@@ -135,7 +135,12 @@ class Project:
 
     def __exit__(self, *_) -> None:
         print(self.compose("logs", "--tail", 60, code=None))
+        # `down` leaves an anonymous volume that a recreated container has inherited.
+        containers = map(Container, self.compose("ps", "--all", "--quiet").split())
+        mounts = [mount for each in containers for mount in each.inspect()["Mounts"]]
         self.compose("down", "--volumes", "--timeout", 0)
+        if volumes := [mount["Name"] for mount in mounts if mount["Type"] == "volume"]:
+            docker("volume", "rm", "--force", *volumes)
 
     def override(self, services: dict) -> None:
         text = yaml.dump({"services": services}, Dumper=_Dumper)

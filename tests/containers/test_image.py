@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import os
 import re
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import yaml
 
 from tests.containers.engine import WRITE_READY, Container, Project, docker
-from tests.servers.process import until
+from tests.servers.process import aws_client, until
 
 pytestmark = pytest.mark.timeout(1800)
 CREDENTIALS = ["--env=HOLDFAST_ROOT_USER=admin", "--env=HOLDFAST_ROOT_PASSWORD=long-enough"]
@@ -83,7 +85,7 @@ def test_a_new_volume_is_rebuilt_but_the_mount_point_of_a_missing_disk_is_not(im
             "command": "serve /data/disk{1...4}",
             "volumes": [f"{source}:/data/disk{n}" for n, source in enumerate(sources, start=1)],
         }
-        content = {"services": {"s3": service}, "volumes": dict.fromkeys(("a", "b", "c", "new"))}
+        content = {"services": {"s3": service}, "volumes": dict.fromkeys(("d1", "d2", "d3", "new"))}
         (tmp_path / "docker-compose.yml").write_text(yaml.safe_dump(content))
         project.compose("up", "--detach")
         node = project.container("s3")
@@ -91,9 +93,32 @@ def test_a_new_volume_is_rebuilt_but_the_mount_point_of_a_missing_disk_is_not(im
         return node
 
     with project:
-        start("a", "b", "c", "./disk")
-        node = start("a", "b", "c", "./unmounted")
+        start("d1", "d2", "d3", "./disk")
+        node = start("d1", "d2", "d3", "./unmounted")
         until("the remedy", lambda: "holdfast drive accept" in node.log())
         assert list((tmp_path / "unmounted").iterdir()) == []
-        node = start("a", "b", "c", "new")
+        node = start("d1", "d2", "d3", "new")
         node.wait_until_passes("test", "-f", "/data/disk4/format.json")
+
+
+def test_a_node_fits_into_256_mib_and_refuses_to_start_in_much_less(images):
+    with Container.start("--memory=128m", images["default"]) as node:
+        assert node.wait_for_exit() == 2
+        assert "raise --memory" in node.log()
+
+    options = ["--memory=256m", "--memory-swap=256m", "--publish=127.0.0.1::9000", *CREDENTIALS]
+    with Container.start(*options, images["default"]) as node:
+        node.wait_until_passes(*WRITE_READY)
+        retries = {"total_max_attempts": 20}  # a small node may respond with SlowDown
+        s3 = aws_client("s3", f"http://{node.address()}", ("admin", "long-enough"), retries=retries)
+        s3.create_bucket(Bucket="photos")
+        body = os.urandom(16 << 20)
+
+        def round_trip(key):
+            s3.put_object(Bucket="photos", Key=key, Body=body)
+            return s3.get_object(Bucket="photos", Key=key)["Body"].read() == body
+
+        with ThreadPoolExecutor(32) as clients:
+            assert all(clients.map(round_trip, map(str, range(32))))
+        assert "HOLDFAST_MEMORY_LIMIT=256MiB" in node.log()
+        assert node.stop() == 0 and not node.inspect()["State"]["OOMKilled"]
