@@ -45,7 +45,9 @@ def pending_changes(record: Record) -> PendingChanges:
         return PendingChanges()
     count, subresources, behind = text.split(" ")
     return PendingChanges(
-        int(count), frozenset(subresources.split(",")), frozenset(filter(None, behind.split(",")))
+        int(count),
+        frozenset(filter(None, subresources.split(","))),
+        frozenset(filter(None, behind.split(","))),
     )
 
 
@@ -99,6 +101,25 @@ def mark_replicated_to(record: Record, destination: str, count: int) -> Record:
             )
         return with_destination_states(record, {destination: ReplicationState.COMPLETED})
     return mark_destination_metadata_stale(record, destination, ())
+
+
+def has_arrived_at(record: Record, destination: str) -> bool:
+    """Returns whether the destination has the version's data."""
+    is_complete = destination_states(record).get(destination) is ReplicationState.COMPLETED
+    return is_complete or destination in pending_changes(record).behind
+
+
+def mark_for_resending(
+    record: Record, destination: str, subresources: Collection[str] | None
+) -> Record:
+    """Marks subresources, or with None the data, as pending again. No delivery in progress completes them."""
+    known = pending_changes(record)
+    behind = known.behind - {destination}
+    if subresources is not None and has_arrived_at(record, destination):
+        behind |= {destination}
+    now = PendingChanges(known.count + 1, known.subresources | set(subresources or ()), behind)
+    pending = {destination: ReplicationState.PENDING}
+    return with_destination_states(_with_pending_changes(record, now), pending)
 
 
 def has_unreplicated_data(record: Record, settings: Mapping[str, str]) -> bool:

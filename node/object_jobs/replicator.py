@@ -38,6 +38,7 @@ from node.model.replication import (
     with_destination_version_id,
 )
 from node.model.replication_changes import (
+    has_arrived_at,
     mark_destination_metadata_stale,
     mark_replicated_to,
     pending_changes,
@@ -45,6 +46,7 @@ from node.model.replication_changes import (
 from node.model.versions import sort_key_of, version_id_or_null
 from node.object_jobs.cold_transfer import iter_bytes
 from node.object_jobs.event_delivery import DeliveryFailure
+from node.object_jobs.late_deliveries import LateDeliveryCheck
 from node.objects.store import ObjectStore
 from node.protocol.record import Part, Record, RecordKind
 from node.remote_s3.client import (
@@ -156,8 +158,17 @@ class Replicator:
     async def _update_replication_status(
         self, event: NotificationEvent, change: Callable[[Record], Record]
     ) -> None:
+        def unless_completed(now: Record) -> Record:
+            """Keeps the result of a node that took over while this one was frozen."""
+            state = destination_states(now).get(event.target)
+            return now if state is ReplicationState.COMPLETED else change(now)
+
         await self._objects.update_replication_metadata(
-            event.bucket, event.key, _event_version_id(event), change, deadline=self._new_deadline()
+            event.bucket,
+            event.key,
+            _event_version_id(event),
+            unless_completed,
+            deadline=self._new_deadline(),
         )
 
     def _new_deadline(self) -> float:
@@ -189,10 +200,14 @@ class Replicator:
             await self.mark_undeliverable(event)
             return
         subresources = changes.subresources
+        late = LateDeliveryCheck(self._objects, event, remote, record)
         if not is_there:
             own_id = sort_key_of(record)[:48]
             replica = {REPLICA_HEADER: str(ReplicaOrigin(own_id, record.mtime_ns))}
-            sent = await self._send_version(event, remote, record, replica)
+            async with late.followed_by(late.check_data):
+                sent = await self._send_version(event, remote, record, replica)
+            if late.is_queued_again:
+                return
             remote_id = "" if sent.version_id == own_id else sent.version_id
             # After a sender crashed, the destination may already have the version with an older ACL.
             subresources |= {Subresource.ACL} if ACL in record.system else set()
@@ -209,7 +224,8 @@ class Replicator:
             )
         try:
             if subresources:
-                await self._replicate_metadata(event, remote, record, remote_id, subresources)
+                async with late.followed_by(lambda: late.check_metadata(subresources)):
+                    await self._replicate_metadata(event, remote, record, remote_id, subresources)
         except CodedError as error:
             if error.code not in _GONE:
                 raise
@@ -309,9 +325,7 @@ class Replicator:
             for one in page.versions:  # the newest first
                 if one.key != event.key or one.version_id == _event_version_id(event):
                     return False
-                state = destination_states(one.record).get(event.target)
-                arrived = state is ReplicationState.COMPLETED
-                if arrived or event.target in pending_changes(one.record).behind:
+                if has_arrived_at(one.record, event.target):
                     return True
             if not page.next_key:
                 return False
