@@ -18,7 +18,7 @@ from node.errors import CodedError, PreconditionFailed
 from node.migration.job_store import JobStore
 from node.migration.source_versions import SourceVersion, version_id_suffix
 from node.model.buckets import BucketInfo
-from node.model.conditions import Condition, build_write_condition
+from node.model.conditions import Condition, Confirm, build_write_condition
 from node.model.encryption import CONTEXT, KEY_ID, METHOD, SEALS, WRAPPED
 from node.model.objects import NO_CONDITIONS, Conditions
 from node.model.replication import ReplicaOrigin, replica_origin_of, with_replica_origin
@@ -138,6 +138,7 @@ class _CommitOptions(TypedDict, total=False):
     shards: Mapping[int, bytes] | None
     staged: frozenset[int] | None
     condition: Condition | None
+    confirm: Confirm | None
     skip_absent: bool
     deadline: Required[float]
 
@@ -217,6 +218,7 @@ class _DataReplacingCommitter(ObjectCommitter):
 
         return await self._versions.rewrite_version(
             KeyLocation(view, info.name, key),
+            info,
             self._old,
             rewritten,
             shards=options.get("shards"),
@@ -256,7 +258,7 @@ class VersionImporter(_ImportOperations):
     ) -> None:
         """A client may have deleted the version since the copy was planned.
 
-        The client records that before its delete takes the key's lock, which is held here, so no delete is missed.
+        The client records that before it deletes, and a delete after this check makes the drives refuse the copy.
         """
         suffix = sort_key_suffix(replica.version_id)
         if await self._job_store.has_client_deleted(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from email.utils import formatdate
 
 from node.errors import NoSuchKey, NotModified, PreconditionFailed
@@ -11,6 +11,8 @@ from node.protocol.record import Record, RecordKind
 
 # Raises ClientError. Receives None if the key is absent or permanently deleted; a delete marker is a record.
 Condition = Callable[[Record | None], None]
+# Reads other records and raises ClientError. The write then commits only if its key was not written or fenced since.
+Confirm = Callable[[], Awaitable[object]]
 
 
 class RelocationTargetOccupied(PreconditionFailed):

@@ -7,7 +7,7 @@ quorum. Drives that are offline get the deletes by repair, and the tombstones st
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import TypeVar
@@ -308,7 +308,11 @@ class LifecycleActions:
             is_due = self._is_due_marker(rules, version)
 
             def still(record: Record, current: bool) -> bool:
-                return current and record.kind == RecordKind.MARKER
+                return (
+                    current
+                    and record.kind == RecordKind.MARKER
+                    and record.mtime_ns == version.mtime_ns
+                )
 
         elif previous.key != key:
             return None  # unknown when it became noncurrent
@@ -316,17 +320,15 @@ class LifecycleActions:
             what, named = "noncurrent", version.version_id
             newer = previous.older
 
-            def fits(size: int, tags: Mapping[str, str]) -> bool:
-                return any(
-                    rule.is_noncurrent_version_due(previous.written_ns, newer, now_ns, day_ns)
-                    and rule.matches(key, size, tags)
-                    for rule in rules
-                )
-
-            is_due = fits(version.size, version.tags)
+            is_due = any(
+                rule.is_noncurrent_version_due(previous.written_ns, newer, now_ns, day_ns)
+                and rule.matches(key, version.size, version.tags)
+                for rule in rules
+            )
 
             def still(record: Record, current: bool) -> bool:
-                return not current and fits(record.size, record.tags)
+                # Another record may have new tags, have been current again, or be a later null version.
+                return not current and record.epoch == version.record.epoch
 
         if not is_due:
             return None

@@ -16,8 +16,9 @@ from node.limits import GROUP_DELETE_KEYS, GROUP_LOCK_S, SINGLE_WRITE_CONCURRENC
 from node.model.buckets import BucketInfo
 from node.model.objects import DeleteResult
 from node.model.versions import NULL, VERSIONING
-from node.objects.batch_delete_entry import BatchDeleteEntry, Group, is_record_safe_to_overwrite
+from node.objects.batch_delete_entry import BatchDeleteEntry, Group
 from node.objects.batch_delete_versions import VersionBatchDeleter
+from node.objects.version_names import version_lock_resource
 from node.protocol import record as records
 from node.protocol.record import RecordKind
 from node.quorum.coordinator import WriteCoordinator
@@ -116,7 +117,7 @@ class BatchDeleter:
         names = {(info.name, one.key) for one in group.values()}
         resources = set(map(key_lock_resource, names))
         if VERSIONING in info.settings:
-            resources |= {f"versions:{bucket}/{key}" for bucket, key in names}
+            resources |= {version_lock_resource(*name) for name in names}
         try:
             held = await self._acquire_locks(resources, deadline)
         except LockContended:
@@ -172,7 +173,7 @@ class BatchDeleter:
                 continue
             if record is None:
                 done[number] = None
-            elif is_record_safe_to_overwrite(found) and record.kind == RecordKind.OBJECT:
+            elif found.is_safe_to_overwrite and record.kind == RecordKind.OBJECT:
                 make = tombstone_factory(now_ns, info.generation, one.system)
                 drafts[number] = PlannedWrite((info.name, one.key), make, found.highest_epoch)
         return done | await self._group_committer.commit_omitting_conflicts(

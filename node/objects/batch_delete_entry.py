@@ -5,9 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 
-from node.protocol import epoch as ep
 from node.protocol.record import Record
-from node.quorum.lookup import LookupResult
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -28,12 +26,3 @@ class BatchDeleteEntry:
 
 
 Group = Mapping[int, BatchDeleteEntry]  # keyed by position in the response
-
-
-def is_record_safe_to_overwrite(found: LookupResult) -> bool:
-    """Returns whether a write based on the highest epoch found replaces exactly the record found."""
-    highest, record = found.highest_epoch, found.record
-    if highest == (record.epoch if record is not None else ep.ZERO):
-        return True
-    agreeing = sum(state.highest >= highest for state in found.responses.values())
-    return agreeing >= found.view.read_quorum

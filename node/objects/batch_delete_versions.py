@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
+from functools import partial
 from os.path import commonprefix
 from typing import Any
 
@@ -22,25 +23,27 @@ from node.model.object_lock_rules import OBJECT_LOCK, initial_lock_state
 from node.model.objects import DeleteResult
 from node.model.versions import (
     ENABLED,
+    NULL_SORT_KEY,
     VERSIONING,
     is_holdfast_version_id,
     is_object_or_delete_marker,
     sort_key_of,
     version_id_or_null,
 )
-from node.objects.batch_delete_entry import BatchDeleteEntry, Group, is_record_safe_to_overwrite
+from node.objects.batch_delete_entry import BatchDeleteEntry, Group
 from node.objects.object_lock import object_lock_document_name
 from node.objects.version_names import (
     is_null_version_sort_key,
     noncurrent_record_name,
     parse_noncurrent_record_name,
 )
-from node.objects.versions import CLAIMED, next_version_record_factory
-from node.protocol import epoch as ep
+from node.objects.version_records import CLAIMED
+from node.objects.versions import next_version_record_factory
 from node.protocol import record as records
 from node.protocol.record import Record, RecordKind
 from node.quorum.coordinator import RecordFactory
 from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
+from node.quorum.fencing import KeyFencer, shared_token_of
 from node.quorum.group_commit import GroupCommitter, Outcome, PlannedWrite, tombstone_factory
 from node.quorum.lookup import LookupResult, QuorumLookup
 
@@ -66,6 +69,7 @@ class VersionBatchDeleter:
         lister: KeyLister,
         buckets: BucketRegistry,
         group_committer: GroupCommitter,
+        fencer: KeyFencer,
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
@@ -73,6 +77,47 @@ class VersionBatchDeleter:
         self._lister = lister
         self._buckets = buckets
         self._group_committer = group_committer
+        self._fencer = fencer
+
+    async def _prepare_replacement(
+        self,
+        view: SetView,
+        *,
+        kept: Mapping[bytes, LookupResult],
+        dropped: Mapping[bytes, LookupResult],
+        deadline: float,
+    ) -> dict[bytes, bytes]:
+        """Writes the noncurrent records of current versions: copies of `kept`, and tombstones for `dropped`.
+
+        Returns the fencing token of each key whose current record may now be replaced.
+        """
+        current = {**kept, **dropped}
+        tokens = {key: token for key, one in kept.items() if (token := shared_token_of(one))}
+        to_fence = [one for key, one in current.items() if key not in tokens]
+        tokens |= await self._fencer.fence_many(view, to_fence, deadline=deadline)
+        versions = {key: record for key in tokens if (record := current[key].record)}
+        targets = {key: _noncurrent_catalog_key(key, one) for key, one in versions.items()}
+        bases = await self._lookup.find_many_on_quorum(
+            view, list(targets.values()), deadline=deadline
+        )
+        # Only now, so that a request that voids a token later also outdates the base.
+        keys = list(await self._fencer.select_valid_tokens(view, tokens, deadline=deadline))
+        tombstone = tombstone_factory(int(self._clock.now() * 1e9), 0)
+        writes: dict[int, PlannedWrite] = {}
+        for number, key in enumerate(keys):
+            base, version = bases.get(targets[key]), versions[key]
+            if base is None or not base.is_safe_to_overwrite:
+                continue
+            name, epoch = records.split_catalog_key(base.key), base.highest_epoch
+            if key in kept:
+                copy = _factory_for_record_copy(version, bucket_generation=0)
+                writes[number] = PlannedWrite(name, copy, epoch, (key, version.epoch))
+            else:
+                writes[number] = PlannedWrite(name, tombstone, epoch)
+        done = await self._group_committer.commit_omitting_conflicts(
+            view, writes, deadline=deadline
+        )
+        return {keys[n]: tokens[keys[n]] for n, one in done.items() if isinstance(one, Record)}
 
     # ---- delete markers -------------------------------------------------------------------------
     async def add_delete_markers(
@@ -83,58 +128,57 @@ class VersionBatchDeleter:
         existing = await self._lookup.find_many_on_quorum(
             view, list(keys.values()), whole=True, deadline=deadline
         )
-        becoming_noncurrent = {
-            key: found for key, found in existing.items() if _becomes_noncurrent(info, found.record)
-        }
-        if info.settings.get(VERSIONING) != ENABLED:
-            becoming_noncurrent = await self._skip_keys_with_null_version(
-                info.name, becoming_noncurrent, deadline
-            )
-        existing = {
-            key: found
-            for key, found in existing.items()
-            if not _becomes_noncurrent(info, found.record)
-        }
-        existing |= self._select_within_copy_byte_limit(becoming_noncurrent)
-        now_ns = int(self._clock.now() * 1e9)
         done: dict[int, DeleteResult] = {}
-        kept: dict[int, PlannedWrite] = {}
-        markers: dict[int, PlannedWrite] = {}
+        versions: dict[int, Record | None] = {}
+        bases: dict[bytes, bytes] = {}
+        kept: dict[bytes, LookupResult] = {}
+        dropped: dict[bytes, LookupResult] = {}
         for number, one in group.items():
             found = existing.get(keys[number])
-            if found is None or not is_record_safe_to_overwrite(found):
+            if found is None:
                 continue
             version = found.record if is_object_or_delete_marker(found.record) else None
             if (error := _precondition_error(one, version, True)) is not None:
                 done[number] = error
                 continue
-            if version is not None and _becomes_noncurrent(info, version):
-                kept[number] = _plan_noncurrent_copy(info.name, one.key, found, version)
-            make = tombstone_factory(now_ns, info.generation, one.system)
-            marker = next_version_record_factory(make, info, one.key, version)
-            markers[number] = PlannedWrite((info.name, one.key), marker, found.highest_epoch)
-        copies = await self._group_committer.commit_omitting_conflicts(
-            view, kept, deadline=deadline
+            versions[number] = version
+            if version is not None:
+                (kept if _becomes_noncurrent(info, version) else dropped)[found.key] = found
+            elif found.is_safe_to_overwrite:
+                bases[found.key] = found.highest_epoch
+        writes_null = info.settings.get(VERSIONING) != ENABLED
+        kept = await self._skip_keys_with_null_version(info.name, kept, writes_null, deadline)
+        bases |= await self._prepare_replacement(
+            view, kept=self._select_within_copy_byte_limit(kept), dropped=dropped, deadline=deadline
         )
-        ready = {
-            number: draft
-            for number, draft in markers.items()
-            if number not in kept or isinstance(copies.get(number), Record)
-        }
+        now_ns = int(self._clock.now() * 1e9)
+        markers: dict[int, PlannedWrite] = {}
+        for number, version in versions.items():
+            if (base := bases.get(keys[number])) is not None:
+                one = group[number]
+                make = tombstone_factory(now_ns, info.generation, one.system)
+                marker = next_version_record_factory(make, info, one.key, version)
+                markers[number] = PlannedWrite((info.name, one.key), marker, base)
         return done | await self._group_committer.commit_omitting_conflicts(
-            view, ready, deadline=deadline
+            view, markers, deadline=deadline
         )
 
     async def _skip_keys_with_null_version(
-        self, bucket: str, becoming_noncurrent: Mapping[bytes, LookupResult], deadline: float
+        self, bucket: str, current: Mapping[bytes, LookupResult], writes_null: bool, deadline: float
     ) -> dict[bytes, LookupResult]:
-        """Returns the keys without a noncurrent null version, which a new null version would have to replace."""
-        names = {records.split_catalog_key(key)[1]: key for key in becoming_noncurrent}
+        """Omits the keys with a noncurrent null version that the current or a new null version replaces."""
+        names = {
+            key: records.split_catalog_key(key)[1]
+            for key, found in current.items()
+            if writes_null or (found.record and NULL_SORT_KEY in found.record.system)
+        }
         nulls = await self._find_noncurrent_sort_keys(
-            bucket, names, deadline, is_null_version_sort_key
+            bucket, names.values(), deadline, is_null_version_sort_key
         )
         return {
-            key: becoming_noncurrent[key] for name, key in names.items() if nulls.get(name) == ""
+            key: found
+            for key, found in current.items()
+            if key not in names or nulls.get(names[key]) == ""
         }
 
     def _select_within_copy_byte_limit(
@@ -159,11 +203,6 @@ class VersionBatchDeleter:
     ) -> dict[int, DeleteResult]:
         """Deletes noncurrent versions first, so that none is promoted when all versions of a key are deleted."""
         versions, absent = await self._find_versions(view, info.name, group, deadline)
-        if absent:  # look again, because a version may have moved between current and noncurrent
-            _, still_absent = await self._find_versions(
-                view, info.name, {n: group[n] for n in absent}, deadline
-            )
-            absent &= still_absent
         done: dict[int, DeleteResult] = {}
         for number in absent:
             done[number] = _precondition_error(group[number], None, False)
@@ -192,21 +231,27 @@ class VersionBatchDeleter:
             if not one.current
         }
         gone = await self._group_committer.commit_omitting_conflicts(view, older, deadline=deadline)
-        current = {n: group[n].key for n, one in versions.items() if one.current}
-        behind = await self._find_noncurrent_sort_keys(info.name, current.values(), deadline)
+        dropped = {one.found.key: one.found for one in versions.values() if one.current}
+        dropped = await self._skip_keys_with_null_version(info.name, dropped, False, deadline)
+        tokens = await self._prepare_replacement(view, kept={}, dropped=dropped, deadline=deadline)
+        current = {
+            number: (group[number].key, tokens[one.found.key])
+            for number, one in versions.items()
+            if one.found.key in tokens
+        }
+        names = [key for key, _ in current.values()]
+        behind = await self._find_noncurrent_sort_keys(info.name, names, deadline)
         last = {
             number: PlannedWrite(
-                (info.name, key),
-                tombstone_factory(now_ns, info.generation),
-                versions[number].found.highest_epoch,
+                (info.name, key), tombstone_factory(now_ns, info.generation), token
             )
-            for number, key in current.items()
+            for number, (key, token) in current.items()
             if behind.get(key) == ""
         }
         gone |= await self._group_committer.commit_omitting_conflicts(view, last, deadline=deadline)
         replacements = {
-            number: (versions[number].found, noncurrent_record_name(info.name, key, sort_key))
-            for number, key in current.items()
+            number: (token, noncurrent_record_name(info.name, key, sort_key))
+            for number, (key, token) in current.items()
             if (sort_key := behind.get(key)) and group[number].may_promote
         }
         gone |= await self._promote_noncurrent(view, info, replacements, deadline)
@@ -218,10 +263,10 @@ class VersionBatchDeleter:
         self,
         view: SetView,
         info: BucketInfo,
-        replacements: Mapping[int, tuple[LookupResult, str]],
+        replacements: Mapping[int, tuple[bytes, str]],
         deadline: float,
     ) -> dict[int, Outcome]:
-        """Replaces each current version with the newest noncurrent one, whose record name is given."""
+        """Makes noncurrent versions current, given each key's token and the name of the version's record."""
         keys = {
             n: records.catalog_key(SYSTEM_BUCKET, name) for n, (_, name) in replacements.items()
         }
@@ -236,7 +281,7 @@ class VersionBatchDeleter:
             if (
                 older is None
                 or not is_object_or_delete_marker(older.record)
-                or not is_record_safe_to_overwrite(older)
+                or not older.is_safe_to_overwrite
             ):
                 continue
             version = versions[number] = older.record
@@ -252,12 +297,12 @@ class VersionBatchDeleter:
         kept = {n: one for n, one in claimed.items() if isinstance(one, Record)}
         promotions = {
             number: PlannedWrite(
-                records.split_catalog_key(current.key),
+                parse_noncurrent_record_name(name)[:2],
                 _factory_for_record_copy(versions[number], bucket_generation=info.generation),
-                current.highest_epoch,
+                token,
                 (keys[number], kept[number].epoch),
             )
-            for number, (current, _) in replacements.items()
+            for number, (token, name) in replacements.items()
             if number in kept
         }
         gone = await self._group_committer.commit_omitting_conflicts(
@@ -285,26 +330,32 @@ class VersionBatchDeleter:
             )
             for n, one in group.items()
         }
-        wanted = list(dict.fromkeys([*keys.values(), *kept.values()]))
-        existing = await self._lookup.find_many_on_quorum(view, wanted, deadline=deadline)
+        find = partial(self._lookup.find_many_on_quorum, view, deadline=deadline)
+        before = await find(list(dict.fromkeys(keys.values())))
         versions: dict[int, _VersionToDelete] = {}
-        absent: set[int] = set()
         for number, one in group.items():
-            current, older = existing.get(keys[number]), existing.get(kept[number])
-            if current is None or older is None:
-                continue
-            if (
-                is_object_or_delete_marker(current.record)
-                and version_id_or_null(current.record) == one.version
+            found = before.get(keys[number])
+            if found is None:
+                del kept[number]
+            elif (
+                is_object_or_delete_marker(found.record)
+                and version_id_or_null(found.record) == one.version
             ):
-                is_also_noncurrent = is_object_or_delete_marker(older.record)
-                if not is_also_noncurrent and is_record_safe_to_overwrite(current):
-                    versions[number] = _VersionToDelete(current, current.record, True)
-            elif is_object_or_delete_marker(older.record):
-                if CLAIMED not in older.record.system and is_record_safe_to_overwrite(older):
+                versions[number] = _VersionToDelete(found, found.record, True)
+                del kept[number]
+        noncurrent = await find(list(kept.values()))
+        # A version may have been promoted before its noncurrent record was read.
+        after = await find(list(dict.fromkeys(keys[number] for number in kept)))
+        absent: set[int] = set()
+        for number, key in kept.items():
+            current, older = after.get(keys[number]), noncurrent.get(key)
+            if current is None or older is None or current.encoded != before[current.key].encoded:
+                continue
+            if is_object_or_delete_marker(older.record):
+                if CLAIMED not in older.record.system and older.is_safe_to_overwrite:
                     versions[number] = _VersionToDelete(older, older.record, False)
             # "null" and source ids do not give the sort key.
-            elif is_holdfast_version_id(one.version):
+            elif is_holdfast_version_id(group[number].version):
                 absent.add(number)
         return versions, absent
 
@@ -382,16 +433,9 @@ def _factory_for_record_copy(version: Record, **changes: Any) -> RecordFactory:
     return lambda epoch, base: records.replace(version, epoch=epoch, base=base, **changes)
 
 
-def _plan_noncurrent_copy(
-    bucket: str, key: str, found: LookupResult, version: Record
-) -> PlannedWrite:
-    base = max(state.floor for state in found.responses.values())
-    # Assume that the name was never written; otherwise the drives refuse (see node.quorum.epoch_cache).
-    if base != ep.ZERO:
-        base = ep.make_epoch(ep.epoch_number(base) + 1, bytes(ep.ATTEMPT_BYTES))
-    name = SYSTEM_BUCKET, noncurrent_record_name(bucket, key, sort_key_of(version))
-    make = _factory_for_record_copy(version, bucket_generation=0)
-    return PlannedWrite(name, make, base, (found.key, version.epoch))
+def _noncurrent_catalog_key(key: bytes, version: Record) -> bytes:
+    name = noncurrent_record_name(*records.split_catalog_key(key), sort_key_of(version))
+    return records.catalog_key(SYSTEM_BUCKET, name)
 
 
 def _is_live_object(found: LookupResult) -> bool:

@@ -3,6 +3,7 @@
 Completion commits one record that references the parts' shard files, and only then deletes the part records. A
 drive unlinks a file only when none of its records references it, so neither the cleanup order nor a concurrent
 abort can remove a committed object's data. Completion is idempotent, because the object stores its upload id.
+It commits only while the upload is open, and an abort fences the key against a delayed commit (decision 0037).
 """
 
 from __future__ import annotations
@@ -26,10 +27,11 @@ from node.errors import (
     EntityTooSmall,
     InvalidPart,
     InvalidPartOrder,
+    LockContended,
     NoSuchUpload,
     PreconditionFailed,
 )
-from node.limits import MAX_OBJECT_BYTES, MIN_PART_BYTES, PART_REPAIR_CONCURRENCY
+from node.limits import COMMIT_ATTEMPTS, MAX_OBJECT_BYTES, MIN_PART_BYTES, PART_REPAIR_CONCURRENCY
 from node.model.buckets import BucketInfo
 from node.model.checksums import (
     ALGORITHMS,
@@ -40,10 +42,11 @@ from node.model.checksums import (
     combine_part_checksums,
     missing_part_checksum_error,
 )
+from node.model.conditions import ConcurrentWrite, build_unchanged_condition
 from node.model.encryption import SEALS
 from node.model.listings import CompletedPart, PartInfo, UploadInfo
 from node.model.objects import Body, NewObjectMetadata
-from node.model.versions import ORIGIN
+from node.model.versions import ORIGIN, is_object_or_delete_marker
 from node.objects.upload_records import (
     ID_BYTES,
     UploadRecords,
@@ -55,6 +58,7 @@ from node.protocol import record as records
 from node.protocol.record import Part, Record, RecordKind
 from node.quorum.coordinator import WriteCoordinator
 from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
+from node.quorum.group_commit import tombstone_factory
 from node.quorum.lookup import QuorumLookup
 from node.repair.multipart_repair import PartRepairer
 from node.repair.relocate import KeyRelocator
@@ -269,9 +273,7 @@ class MultipartUploader:
             # A repeated request may find the cleanup in progress, or interrupted by a power failure.
             with suppress(NoSuchUpload):
                 done = await self._find_completed_object(view, bucket, key, upload_id, deadline)
-                await self._uploads.delete_upload_deferring_parts(
-                    view, bucket, key, upload_id, deadline
-                )
+                await self._uploads.delete_upload_deferring_parts(bucket, key, upload_id, deadline)
                 return done
             raise
         check_declared_size(sum(part.size for part in found), size)
@@ -327,16 +329,14 @@ class MultipartUploader:
             written = await self._part_repairer.commit_with_repair(
                 view, name, geometry.k, keyed_parts, commit, deadline=deadline
             )
-        except PreconditionFailed:
+        except (PreconditionFailed, NoSuchUpload):
             # The conflicting object may be the result of an earlier attempt of this request.
             with suppress(NoSuchUpload):
                 written = await self._find_completed_object(view, bucket, key, upload_id, deadline)
-                await self._uploads.delete_upload_deferring_parts(
-                    view, bucket, key, upload_id, deadline
-                )
+                await self._uploads.delete_upload_deferring_parts(bucket, key, upload_id, deadline)
                 return written
             raise
-        await self._uploads.delete_upload_deferring_parts(view, bucket, key, upload_id, deadline)
+        await self._uploads.delete_upload_deferring_parts(bucket, key, upload_id, deadline)
         return written
 
     async def _move_parts_to_current_set(
@@ -421,7 +421,27 @@ class MultipartUploader:
             raise EntityTooLarge()
         return found
 
-    async def abort(self, bucket: str, key: str, upload_id: str, *, deadline: float) -> None:
-        await self._uploads.find_upload(bucket, key, upload_id, deadline)
-        view = self._cluster.set_for_key(bucket, key)
-        await self._uploads.delete_upload_deferring_parts(view, bucket, key, upload_id, deadline)
+    async def stop_completions(
+        self, info: BucketInfo, key: str, *, deadline: float
+    ) -> Record | None:
+        """Makes completions in progress check their uploads again. Returns the key's current record."""
+        view = self._cluster.set_for_key(info.name, key)
+        former = view.previous_set_for_key(info.name, key)
+        for _attempt in range(COMMIT_ATTEMPTS):
+            found = await self._lookup.find_in_current_or_previous_set(
+                view, records.catalog_key(info.name, key), former, deadline=deadline
+            )
+            with suppress(ConcurrentWrite):
+                if is_object_or_delete_marker(found.record):
+                    await self._writer.fencer.fence(view, found, former, deadline=deadline)
+                    return found.record
+                # Drives collect a tombstone, but keep the fence of an absent key forever.
+                return await self._writer.write(
+                    view,
+                    (info.name, key),
+                    tombstone_factory(int(self._clock.now() * 1e9), info.generation),
+                    condition=build_unchanged_condition(None),
+                    former=former,
+                    deadline=deadline,
+                )
+        raise LockContended("too many concurrent writes to the key")

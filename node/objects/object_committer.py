@@ -8,7 +8,7 @@ from node.buckets.registry import BucketRegistry
 from node.buckets.stale_bucket_retry import RENEWALS, with_bucket_generation
 from node.errors import NoSuchBucket
 from node.model.buckets import BucketInfo
-from node.model.conditions import Condition
+from node.model.conditions import Condition, Confirm
 from node.model.versions import VERSIONING
 from node.objects.version_names import KeyLocation
 from node.objects.versions import ReplicaCheck, VersionStore
@@ -42,6 +42,7 @@ class ObjectCommitter:
         shards: Mapping[int, bytes] | None = None,
         staged: frozenset[int] | None = None,
         condition: Condition | None = None,
+        confirm: Confirm | None = None,
         skip_absent: bool = False,
         deadline: float,
     ) -> Record | None:
@@ -57,6 +58,7 @@ class ObjectCommitter:
                         shards=shards,
                         staged=staged,
                         condition=condition,
+                        confirm=confirm,
                         check_replica=self._check_replica,
                         deadline=deadline,
                     )
@@ -68,6 +70,7 @@ class ObjectCommitter:
                     shards=shards,
                     staged=staged,
                     condition=condition,
+                    confirm=confirm,
                     skip_absent=skip_absent,
                     former=former,
                     deadline=deadline,

@@ -15,6 +15,7 @@ and finds the document. A document whose version no longer exists has no effect.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 
 from node.buckets.listing import KeyLister
 from node.buckets.system_documents import DocumentConflict, DocumentStore, SystemDocument
@@ -98,22 +99,27 @@ class ObjectLockManager:
             try:
                 await touch(record)
             except NoSuchVersion:
-                await self._documents.delete(name, expected=written.version, deadline=deadline)
+                await self.delete_lock_state(bucket, key, record, written, deadline=deadline)
                 raise
             return changed
         raise LockContended("too many concurrent changes of the version's retention or legal hold")
 
     async def check_delete_allowed(
         self, bucket: str, key: str, record: Record, *, bypass: bool, deadline: float
-    ) -> None:
-        """Raises ObjectLocked if the version is locked. Call it after reading the version and before deleting it."""
+    ) -> SystemDocument | None:
+        """Returns the version's document, or raises ObjectLocked. Call it between reading and deleting the version."""
         if record.kind == RecordKind.MARKER:
-            return
-        protection = await self.read_lock_state(bucket, key, record, deadline=deadline)
-        protection.check_delete(int(self._clock.now() * 1e9), bypass=bypass)
+            return None
+        name = object_lock_document_name(bucket, key, record)
+        document = await self._documents.read(name, deadline=deadline)
+        now_ns = int(self._clock.now() * 1e9)
+        _effective_lock_state(record, document).check_delete(now_ns, bypass=bypass)
+        return document
 
     async def delete_lock_state(
-        self, bucket: str, key: str, record: Record, *, deadline: float
+        self, bucket: str, key: str, record: Record, document: SystemDocument, *, deadline: float
     ) -> None:
+        """Deletes the document unless it has changed: a replica can return under the same id and be protected."""
         name = object_lock_document_name(bucket, key, record)
-        await self._documents.delete(name, expected=None, deadline=deadline)
+        with suppress(DocumentConflict):
+            await self._documents.delete(name, expected=document.version, deadline=deadline)

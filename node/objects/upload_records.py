@@ -9,7 +9,8 @@ Both are system records in the key's erasure set.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 
 from node.buckets.encryption import get_data_key_metadata
 from node.buckets.listing import KeyLister, common_prefix, decode_entry_record
@@ -110,9 +111,17 @@ class UploadRecords:
 
     # ---- cleanup --------------------------------------------------------------------------------
     async def delete_upload_deferring_parts(
-        self, view: SetView, bucket: str, key: str, upload_id: str, deadline: float
+        self, bucket: str, key: str, upload_id: str, deadline: float
     ) -> None:
-        """Deletes the upload's record before returning, and its part records in the background."""
+        async with self.deleting_upload(bucket, key, upload_id, deadline):
+            pass
+
+    @asynccontextmanager
+    async def deleting_upload(
+        self, bucket: str, key: str, upload_id: str, deadline: float
+    ) -> AsyncIterator[None]:
+        """Deletes the upload's record before the block, and its part records in the background after it."""
+        view = self._cluster.set_for_key(bucket, key)
         previous_set = view.previous_set_for_key(bucket, key)
         name = upload_record_name(bucket, key, upload_id)
         try:
@@ -120,7 +129,10 @@ class UploadRecords:
         except BaseException:
             self._cluster.spawn_task(self.delete_parts_then_upload(view, bucket, key, upload_id))
             raise
-        self._cluster.spawn_task(self.delete_parts(view, previous_set, upload_id))
+        try:
+            yield
+        finally:
+            self._cluster.spawn_task(self.delete_parts(view, previous_set, upload_id))
 
     async def delete_parts_then_upload(
         self, view: SetView, bucket: str, key: str, upload_id: str
@@ -189,8 +201,7 @@ class UploadRecords:
             for entry in live:
                 if int(decode_entry_record(entry).system.get("generation", 0)) <= generation:
                     key, upload_id = parse_upload_record_name(bucket, entry.key)
-                    view = self._cluster.set_for_key(bucket, key)
-                    await self.delete_upload_deferring_parts(view, bucket, key, upload_id, deadline)
+                    await self.delete_upload_deferring_parts(bucket, key, upload_id, deadline)
             if end is None:
                 return
             cursor = end

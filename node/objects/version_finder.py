@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 
 from node.buckets.listing import KeyLister
+from node.limits import COMMIT_ATTEMPTS
 from node.model.versions import (
     NULL,
     is_foreign_version_id,
@@ -34,7 +35,8 @@ class VersionFinder:
         self, placed: KeyLocation, version_id: str, *, inline: bool, deadline: float
     ) -> LookupResult | None:
         """Returns the current or noncurrent version with this id, or None."""
-        for _pass in range(2):
+        previous: bytes | None = None
+        for _pass in range(COMMIT_ATTEMPTS):
             view, former = placed.view, placed.previous_erasure_set
             found = await self._lookup.find_in_current_or_previous_set(
                 view, placed.catalog_key, former, inline=inline, deadline=deadline
@@ -42,10 +44,14 @@ class VersionFinder:
             existing = found.record
             if is_object_or_delete_marker(existing) and matches_version_id(existing, version_id):
                 return found
+            epoch = existing.epoch if is_object_or_delete_marker(existing) else b""
+            if epoch == previous:
+                return None  # so it was not promoted while its noncurrent record was read
+            previous = epoch
             kept = await self.find_noncurrent(placed, version_id, inline=inline, deadline=deadline)
             if kept is not None:
                 return kept
-        return None  # two passes rule out a move between current and noncurrent
+        return None  # the key is being overwritten continuously
 
     async def find_noncurrent(
         self, placed: KeyLocation, version_id: str, *, inline: bool = False, deadline: float
@@ -54,7 +60,7 @@ class VersionFinder:
             return await self._find_by_migration_source_id(placed, version_id, inline, deadline)
         key: bytes | None = placed.noncurrent_catalog_key(version_id)
         if version_id == NULL:
-            key = await self.find_null_version_key(placed, deadline)
+            key = await self._find_null_version_key(placed, deadline)
         if key is None:
             return None
         found = await self._lookup.find_in_current_or_previous_set(
@@ -78,7 +84,15 @@ class VersionFinder:
             await self._source_ids.find_sort_key(prefix, source_id, deadline=deadline)
         )
 
-    async def find_null_version_key(self, placed: KeyLocation, deadline: float) -> bytes | None:
+    async def list_null_version_keys(self, placed: KeyLocation, deadline: float) -> list[bytes]:
+        """Returns the noncurrent null records. Interrupted writes can leave several below a current null version."""
+        return [
+            records.catalog_key(SYSTEM_BUCKET, name)
+            async for name in self.list_noncurrent_names(placed, deadline=deadline)
+            if is_null_version_sort_key(name)
+        ]
+
+    async def _find_null_version_key(self, placed: KeyLocation, deadline: float) -> bytes | None:
         async for name in self.list_noncurrent_names(placed, deadline=deadline):
             if is_null_version_sort_key(name):
                 return records.catalog_key(SYSTEM_BUCKET, name)

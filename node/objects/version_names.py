@@ -22,6 +22,10 @@ def noncurrent_record_name(bucket: str, key: str, sort_key: str) -> str:
     return f"{VERSION_PREFIX}{bucket}/{key}\0{sort_key}"
 
 
+def version_lock_resource(bucket: str, key: str) -> str:
+    return f"versions:{bucket}/{key}"
+
+
 def parse_noncurrent_record_name(name: str) -> tuple[str, str, str]:
     """Splits the name of a noncurrent version into (bucket, key, sort key)."""
     path, _, sort_key = name.removeprefix(VERSION_PREFIX).rpartition("\0")

@@ -1,11 +1,10 @@
 """Object versioning: stores and deletes the current and noncurrent versions of a key.
 
 A key has one register, so its current version is linearizable. A write first saves the current version as a
-noncurrent record for the same data. It then commits on the condition that the current version is unchanged, and
-otherwise retries. A version can therefore exist under both names, briefly or after a power failure, but never under
-neither: readers check the key, the noncurrent record and the key again, and listings show it once. Deleting the
-current version promotes the newest noncurrent one under the same condition. That version is claimed first; a
-request that changes or deletes a claimed version first rewrites the current one, which cancels the promotion.
+noncurrent record for the same data, and then replaces it. A version can therefore exist under both names, briefly or
+after a power failure, but never under neither: readers check the key, the noncurrent record and the key again, and
+listings show it once. Deleting the current version promotes the newest noncurrent one. Each step is fenced
+(node.objects.version_records), and a request that was overtaken starts again.
 
 A version id defines the order. It starts with the write time in microseconds, or with the previous version's time
 plus one if the clock is behind. Replicas keep their ids, so one that is older than the current version becomes
@@ -17,11 +16,20 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
 from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
+from functools import partial
+from typing import TypeVar
 
-from node.errors import LockContended, PreconditionFailed
-from node.limits import COMMIT_ATTEMPTS
+from node.errors import (
+    ClientError,
+    HoldfastError,
+    LockContended,
+    OutcomeUnknown,
+    PreconditionFailed,
+)
+from node.limits import COMMIT_ATTEMPTS, SYNC_BUDGET_S
 from node.model.buckets import BucketInfo
-from node.model.conditions import ConcurrentWrite, Condition, build_unchanged_condition
+from node.model.conditions import ConcurrentWrite, Condition, Confirm, build_unchanged_condition
 from node.model.object_lock_rules import with_default_retention
 from node.model.replication import (
     ReplicaOrigin,
@@ -34,14 +42,14 @@ from node.model.versions import (
     NULL_SORT_KEY,
     VERSIONING,
     is_object_or_delete_marker,
-    matches_version_id,
     next_version_id,
     sort_key_of,
     version_id_or_null,
 )
-from node.objects.metadata_committer import MetadataCommitter, Shards
+from node.objects.metadata_committer import MetadataCommitter
 from node.objects.version_finder import VersionFinder
-from node.objects.version_names import KeyLocation, noncurrent_record_name
+from node.objects.version_names import KeyLocation, version_lock_resource
+from node.objects.version_records import VersionRecords
 from node.protocol import epoch as ep
 from node.protocol import record as records
 from node.protocol.record import Record, RecordKind
@@ -50,10 +58,10 @@ from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster
 from node.quorum.lookup import LookupResult, QuorumLookup
 from node.repair.relocate import KeyRelocator
 
-CLAIMED = "claimed"  # annotates a noncurrent version that is being promoted
+T = TypeVar("T")
 # Takes (version, is_current) and raises ClientError if the version must not be deleted.
 DeleteCheck = Callable[[Record, bool], Awaitable[None]]
-# Takes (key, replica, deadline) while the key is locked, and raises ClientError if the replica must not be stored.
+# Takes (key, replica, deadline) once the commit is fenced, and raises ClientError if the replica must not be stored.
 ReplicaCheck = Callable[[KeyLocation, ReplicaOrigin, float], Awaitable[None]]
 
 
@@ -98,12 +106,10 @@ class VersionStore:
         shared_data: MetadataCommitter,
         relocator: KeyRelocator,
     ) -> None:
-        self._clock = cluster.clock
-        self._lookup = lookup
+        self._cluster = cluster
         self._writer = writer
         self._finder = finder
-        self._metadata_committer = shared_data
-        self._relocator = relocator
+        self.open_records = partial(VersionRecords, cluster, lookup, writer, shared_data, relocator)
 
     async def write_new_version(
         self,
@@ -114,6 +120,7 @@ class VersionStore:
         shards: Mapping[int, bytes] | None = None,
         staged: Collection[int] | None = None,
         condition: Condition | None = None,
+        confirm: Confirm | None = None,
         check_replica: ReplicaCheck | None = None,
         deadline: float,
     ) -> Record:
@@ -121,74 +128,124 @@ class VersionStore:
         replica = replica_origin_of(make(ep.ZERO, ep.ZERO))
         # A replica has its own version id, even if versioning has been suspended since.
         enabled = info.settings.get(VERSIONING) == ENABLED or replica is not None
-        async with self._lock_key(placed, deadline):
-            if replica is not None:
-                known = await self._finder.find(
-                    placed, replica.version_id_or_null, inline=False, deadline=deadline
-                )
-                if known is not None and known.record is not None:
-                    return known.record
-                if check_replica is not None:
-                    await check_replica(placed, replica, deadline)
-            for _attempt in range(COMMIT_ATTEMPTS):
-                found = await self._find_and_move_to_current_set(placed, deadline)
-                existing = found.record
-                if existing is not None and not is_object_or_delete_marker(existing):
-                    existing = None
-                if condition is not None:
-                    condition(existing)
-                make_version = next_version_record_factory(
-                    make, info, placed.key, existing, replica
-                )
-                if replica is not None and existing and sort_key_of(existing) < replica.version_id:
-                    return await self._store_replica_as_noncurrent(
-                        placed, make_version, replica, shards, staged, deadline
-                    )
-                if existing is not None and (enabled or existing.version_id):
-                    await self._save_as_noncurrent(placed, found, deadline)
-                try:
-                    written = await self._writer.write(
-                        placed.view,
-                        (placed.bucket, placed.key),
-                        make_version,
-                        shards=shards,
-                        staged=staged,
-                        condition=build_unchanged_condition(existing),
-                        former=placed.previous_erasure_set,
-                        deadline=deadline,
-                    )
-                except ConcurrentWrite:
-                    continue
-                if not enabled and existing is not None and existing.version_id:
-                    await self._delete_null_version(placed, deadline)
-                assert written is not None
-                return written
-        raise LockContended("too many concurrent writes to the key")
+        stored = self.open_records(placed, info, deadline)
 
-    async def _store_replica_as_noncurrent(
-        self,
-        placed: KeyLocation,
-        make_version: RecordFactory,
-        replica: ReplicaOrigin,
-        shards: Mapping[int, bytes] | None,
-        staged: Collection[int] | None,
-        deadline: float,
-    ) -> Record:
-        written = await self._writer.write(
-            placed.view,
-            records.split_catalog_key(placed.noncurrent_catalog_key(replica.version_id)),
-            lambda epoch, base: records.replace(make_version(epoch, base), bucket_generation=0),
-            shards=shards,
-            staged=staged,
-            former=placed.previous_erasure_set,
-            deadline=deadline,
+        async def confirm_all() -> None:
+            if replica is not None and check_replica is not None:
+                await check_replica(placed, replica, deadline)
+            if confirm is not None:
+                await confirm()
+
+        async def write(key: bytes, make_version: RecordFactory, token: bytes = b"") -> Record:
+            """Replaces the record that `token` is for, or without one, creates it."""
+            written = await self._writer.write(
+                placed.view,
+                records.split_catalog_key(key),
+                make_version,
+                shards=shards,
+                staged=staged,
+                condition=None if token else build_unchanged_condition(None),
+                confirm=None if token else partial(confirm_creation, key),
+                token=token,
+                former=placed.previous_erasure_set,
+                deadline=deadline,
+            )
+            assert written is not None
+            return written
+
+        async def confirm_creation(key: bytes) -> None:
+            if replica is not None and key != placed.catalog_key:
+                await stored.keep_noncurrent(with_replica_origin(make(ep.ZERO, ep.ZERO), replica))
+            await confirm_all()
+
+        async def attempt(is_retry: bool) -> Record:
+            current = await stored.read()
+            existing = current.record if is_object_or_delete_marker(current.record) else None
+            if replica is not None and (known := await self._find_replica(stored, replica)):
+                return known
+            if condition is not None:
+                condition(existing)
+            make_version = next_version_record_factory(make, info, placed.key, existing, replica)
+            if existing is None:
+                return await write(current.key, make_version)
+            if replica is not None and sort_key_of(existing) < replica.version_id:
+                async with self._keeping_newest_current(stored):
+                    key = placed.noncurrent_catalog_key(replica.version_id)
+                    return await write(key, _without_bucket_generation(make_version))
+            is_kept = enabled or bool(existing.version_id)
+            # A retry fences the key, because a drive that the read left out may have a higher epoch.
+            token = await stored.take_token(current, exclusive=is_retry or not is_kept)
+            await confirm_all()
+            replaced = []
+            if is_kept:
+                await self._save_current(stored, current, token)
+                if not enabled:
+                    replaced = await self._finder.list_null_version_keys(placed, deadline)
+            else:
+                own = placed.noncurrent_catalog_key(sort_key_of(existing))
+                await stored.delete_under_token(own, token)
+            written = await write(current.key, make_version, token)
+            # If this fails, the new null version hides the old one until `_delete_replaced_null_versions`.
+            with suppress(HoldfastError):
+                for key in replaced:
+                    await stored.delete_noncurrent(key)
+            return written
+
+        async with self._lock_key(placed, deadline):
+            return await _retry_if_overtaken(attempt)
+
+    async def _find_replica(self, stored: VersionRecords, replica: ReplicaOrigin) -> Record | None:
+        """Returns the replica if an earlier request has stored it, and finishes that request."""
+        known = await self._finder.find(
+            stored.placed, replica.version_id_or_null, inline=False, deadline=stored.deadline
         )
-        assert written is not None
-        return written
+        if known is None:
+            return None
+        if known.key != stored.placed.catalog_key:
+            await self._make_newest_current(stored)
+        return known.record
+
+    @asynccontextmanager
+    async def _keeping_newest_current(self, stored: VersionRecords) -> AsyncIterator[None]:
+        """Wraps the write of a late replica, during which the newer versions may be deleted."""
+        is_written = False
+        try:
+            yield
+            is_written = True
+            await self._make_newest_current(stored)
+        except BaseException as error:
+            if is_written or not isinstance(error, ClientError):
+                self._cluster.spawn_task(self._make_newest_current_later(stored))
+            if is_written and isinstance(error, HoldfastError):
+                raise OutcomeUnknown(f"the version is stored, but not ordered: {error}") from error
+            raise
+
+    async def _make_newest_current_later(self, stored: VersionRecords) -> None:
+        deadline = self._cluster.clock.monotonic() + SYNC_BUDGET_S
+        with suppress(HoldfastError):  # the sender's retry repeats it
+            async with self._lock_key(stored.placed, deadline):
+                await self._make_newest_current(replace(stored, deadline=deadline))
+
+    async def _make_newest_current(self, stored: VersionRecords) -> None:
+        async def attempt(_is_retry: bool) -> None:
+            current = await stored.read()
+            # This also stops a delete that looked for a successor before the replica arrived.
+            token = await stored.take_token(current, exclusive=True)
+            newest = await self._find_newest_noncurrent(stored)
+            if newest is None or newest.record is None:
+                return
+            if is_object_or_delete_marker(current.record):
+                if sort_key_of(current.record) <= sort_key_of(newest.record):
+                    return
+                await self._save_current(stored, current, token)
+            await self._promote(stored, newest, token)
+
+        await _retry_if_overtaken(attempt)
 
     async def rewrite_version(
         self,
         placed: KeyLocation,
+        info: BucketInfo,
         old: Record,
         make: Callable[[bytes, bytes, Record], Record],
         *,
@@ -200,38 +257,37 @@ class VersionStore:
 
         The version exists throughout. Raises PreconditionFailed if it was deleted or overwritten meanwhile.
         """
-        async with self._lock_key(placed, deadline):
-            found = await self._find_and_move_to_current_set(placed, deadline)
-            stored, wanted = found.record, version_id_or_null(old)
-            if not is_object_or_delete_marker(stored) or version_id_or_null(stored) != wanted:
-                name = noncurrent_record_name(placed.bucket, placed.key, sort_key_of(old))
-                found = await self._find_and_move_to_current_set(
-                    placed, deadline, (SYSTEM_BUCKET, name)
-                )
-                stored = found.record
+        stored = self.open_records(placed, info, deadline)
+
+        async def attempt(_is_retry: bool) -> Record:
+            found = await stored.read()
+            record, wanted = found.record, version_id_or_null(old)
+            if not is_object_or_delete_marker(record) or version_id_or_null(record) != wanted:
+                found = await stored.read(placed.noncurrent_catalog_key(sort_key_of(old)))
+                record = found.record
             if (
-                not is_object_or_delete_marker(stored)
-                or stored.mtime_ns != old.mtime_ns
-                or stored.etag != old.etag
+                not is_object_or_delete_marker(record)
+                or record.mtime_ns != old.mtime_ns
+                or record.etag != old.etag
             ):
                 raise PreconditionFailed()
-            try:
-                if found.key != placed.catalog_key:
-                    await self.cancel_promotion_to_current(placed, stored, deadline=deadline)
-                written = await self._writer.write(
-                    placed.view,
-                    records.split_catalog_key(found.key),
-                    lambda epoch, base: make(epoch, base, stored),
-                    shards=shards,
-                    staged=staged,
-                    condition=build_unchanged_condition(stored),
-                    former=placed.previous_erasure_set,
-                    deadline=deadline,
-                )
-            except ConcurrentWrite:
-                raise LockContended("another request changed the version") from None
-        assert written is not None
-        return written
+            if found.key != placed.catalog_key:
+                await stored.keep_noncurrent(record)
+            written = await self._writer.write(
+                placed.view,
+                records.split_catalog_key(found.key),
+                lambda epoch, base: make(epoch, base, record),
+                shards=shards,
+                staged=staged,
+                condition=build_unchanged_condition(record),
+                former=placed.previous_erasure_set,
+                deadline=deadline,
+            )
+            assert written is not None
+            return written
+
+        async with self._lock_key(placed, deadline):
+            return await _retry_if_overtaken(attempt)
 
     async def delete(
         self,
@@ -245,203 +301,86 @@ class VersionStore:
     ) -> Record | None:
         """Permanently deletes a version and returns it, or None if it does not exist.
 
-        Each of its records is deleted only if it is still the one that `check` accepted. Without `may_promote`,
-        raises PreconditionFailed if an older version would become current.
+        It is deleted only if it is still the record that `check` accepted. Without `may_promote`, raises
+        PreconditionFailed if an older version would become current.
         """
-        looked_again = False
-        async with self._lock_key(placed, deadline):
-            for _attempt in range(COMMIT_ATTEMPTS):
-                existing = (await self._find_and_move_to_current_set(placed, deadline)).record
-                current = is_object_or_delete_marker(existing) and matches_version_id(
-                    existing, version_id
-                )
-                # A migrated version's own id saves a search through all versions for the id that it had at its source.
-                own_id = version_id_or_null(existing) if current and existing else version_id
-                kept = await self._finder.find_noncurrent(placed, own_id, deadline=deadline)
-                version = existing if current else kept.record if kept is not None else None
-                if version is None and looked_again:
-                    return None
-                if version is None:
-                    looked_again = True  # it may have been promoted meanwhile
-                    continue
-                await check(version, current)
-                try:
-                    if not current:
-                        await self.cancel_promotion_to_current(placed, version, deadline=deadline)
-                    if kept is not None:
-                        await self._delete_record(
-                            placed, kept.key, deadline, build_unchanged_condition(kept.record)
-                        )
-                    if current:
-                        await self._promote_noncurrent(placed, info, version, may_promote, deadline)
-                except ConcurrentWrite:
-                    continue
+        stored = self.open_records(placed, info, deadline)
+
+        async def attempt(_is_retry: bool) -> Record | None:
+            found = await self._finder.find(placed, version_id, inline=False, deadline=deadline)
+            if found is None or found.record is None:
+                return None
+            version, is_current = found.record, found.key == placed.catalog_key
+            await check(version, is_current)
+            if not is_current:
+                await stored.keep_noncurrent(version)
+                await stored.delete_noncurrent(found.key, version)
                 return version
-        raise LockContended("too many concurrent writes to the key")
+            token = await stored.take_token(found, exclusive=True)
+            await self._delete_replaced_null_versions(stored, version, token)
+            await stored.delete_under_token(
+                placed.noncurrent_catalog_key(sort_key_of(version)), token
+            )
+            older = await self._find_newest_noncurrent(stored)
+            if older is None:
+                await stored.delete_current(token)
+            elif may_promote:
+                await self._promote(stored, older, token)
+            else:
+                raise PreconditionFailed()
+            return version
+
+        async with self._lock_key(placed, deadline):
+            return await _retry_if_overtaken(attempt)
 
     @asynccontextmanager
     async def _lock_key(self, placed: KeyLocation, deadline: float) -> AsyncIterator[None]:
-        """Serializes the multi-step changes of a key's versions.
-
-        Without the lock no data is lost, but a version that is deleted during an overwrite could reappear.
-        """
-        resource = f"versions:{placed.bucket}/{placed.key}"
+        """Queues the requests for one key, so that they do not overtake each other. Losing the lock is harmless."""
+        resource = version_lock_resource(placed.bucket, placed.key)
         held = await self._writer.locks.wait_for_lock(resource, "object", deadline=deadline)
         try:
             yield
         finally:
             held.release()
 
-    async def _promote_noncurrent(
-        self,
-        placed: KeyLocation,
-        info: BucketInfo,
-        existing: Record,
-        may_promote: bool,
-        deadline: float,
+    async def _save_current(
+        self, stored: VersionRecords, current: LookupResult, token: bytes
     ) -> None:
-        """Replaces `existing` with the newest noncurrent version or a tombstone. Raises ConcurrentWrite."""
-        name = (placed.bucket, placed.key)
-        older = await self._find_newest_noncurrent(placed, deadline)
-        if older is None:
-            now_ns = int(self._clock.now() * 1e9)
-            await self._writer.write(
-                placed.view,
-                name,
-                lambda epoch, base: records.new_tombstone(epoch, base, now_ns, info.generation),
-                condition=build_unchanged_condition(existing),
-                former=placed.previous_erasure_set,
-                deadline=deadline,
-            )
-            return
-        if not may_promote:
-            raise PreconditionFailed()
-        assert older.record is not None
-        claim = {**older.record.system, CLAIMED: ""}
-        unchanged = build_unchanged_condition(older.record)
-        kept = await self._clone_record(placed, older, older.key, unchanged, deadline, system=claim)
-        system = {name: text for name, text in claim.items() if name != CLAIMED}
-        await self._clone_record(
-            placed,
-            older,
-            placed.catalog_key,
-            build_unchanged_condition(existing),
-            deadline,
-            system=system,
-            bucket_generation=info.generation,
-        )
-        with suppress(ConcurrentWrite):  # a newer write has made it noncurrent again
-            await self._delete_record(placed, older.key, deadline, build_unchanged_condition(kept))
+        assert current.record is not None
+        await self._delete_replaced_null_versions(stored, current.record, token)
+        await stored.save_as_noncurrent(current, token)
 
-    async def _find_newest_noncurrent(
-        self, placed: KeyLocation, deadline: float
-    ) -> LookupResult | None:
-        async for name in self._finder.list_noncurrent_names(placed, deadline=deadline, page=1):
-            found = await self._find_and_move_to_current_set(
-                placed, deadline, (SYSTEM_BUCKET, name)
-            )
+    async def _delete_replaced_null_versions(
+        self, stored: VersionRecords, current: Record, token: bytes
+    ) -> None:
+        """Finishes an interrupted write of the current null version, before it stops hiding its predecessor."""
+        if NULL_SORT_KEY in current.system:
+            own = stored.placed.noncurrent_catalog_key(sort_key_of(current))
+            for key in await self._finder.list_null_version_keys(stored.placed, stored.deadline):
+                if key != own:
+                    await stored.delete_under_token(key, token)
+
+    async def _promote(self, stored: VersionRecords, older: LookupResult, token: bytes) -> None:
+        claimed = await stored.promote(older, token)
+        with suppress(ConcurrentWrite):  # a newer write has made it noncurrent again
+            await stored.delete_noncurrent(older.key, claimed)
+
+    async def _find_newest_noncurrent(self, stored: VersionRecords) -> LookupResult | None:
+        names = self._finder.list_noncurrent_names(stored.placed, deadline=stored.deadline, page=1)
+        async for name in names:
+            found = await stored.read(records.catalog_key(SYSTEM_BUCKET, name))
             if is_object_or_delete_marker(found.record):
                 return found
         return None
 
-    async def cancel_promotion_to_current(
-        self, placed: KeyLocation, kept: Record, *, deadline: float
-    ) -> None:
-        """Cancels a promotion of a noncurrent version before it is changed or deleted. Raises ConcurrentWrite."""
-        if CLAIMED not in kept.system:
-            return
-        found = await self._find_and_move_to_current_set(placed, deadline)
-        if not is_object_or_delete_marker(found.record):
-            return
-        if version_id_or_null(found.record) == version_id_or_null(kept):
-            raise ConcurrentWrite()
-        unchanged = build_unchanged_condition(found.record)
-        generation = found.record.bucket_generation
-        await self._clone_record(
-            placed, found, placed.catalog_key, unchanged, deadline, bucket_generation=generation
-        )
 
-    async def _clone_record(
-        self,
-        placed: KeyLocation,
-        found: LookupResult,
-        key: bytes,
-        condition: Condition | None,
-        deadline: float,
-        *,
-        bucket_generation: int = 0,
-        system: dict[str, str] | None = None,
-    ) -> Record:
-        record = found.record
-        assert record is not None
-        annotations = record.system if system is None else system
+async def _retry_if_overtaken(attempt: Callable[[bool], Awaitable[T]]) -> T:
+    """Calls `attempt(is_retry)` until it raises no ConcurrentWrite."""
+    for number in range(COMMIT_ATTEMPTS):
+        with suppress(ConcurrentWrite):
+            return await attempt(number > 0)
+    raise LockContended("too many concurrent writes to the key")
 
-        async def commit(shards: Shards | None) -> Record:
-            written = await self._writer.write(
-                placed.view,
-                records.split_catalog_key(key),
-                lambda epoch, base: records.replace(
-                    record,
-                    epoch=epoch,
-                    base=base,
-                    bucket_generation=bucket_generation,
-                    system=annotations,
-                ),
-                shards=shards,
-                condition=condition,
-                former=placed.previous_erasure_set,
-                deadline=deadline,
-            )
-            assert written is not None
-            return written
 
-        return await self._metadata_committer.commit(found, key, commit, deadline=deadline)
-
-    async def _find_and_move_to_current_set(
-        self, placed: KeyLocation, deadline: float, name: tuple[str, str] | None = None
-    ) -> LookupResult:
-        """Returns the key's record, or the record `name`, with inline shards, after moving it to the owning set."""
-        name = name or (placed.bucket, placed.key)
-        key, previous_set = records.catalog_key(*name), placed.previous_erasure_set
-        found = await self._lookup.find_in_current_or_previous_set(
-            placed.view, key, previous_set, inline=True, deadline=deadline
-        )
-        if (
-            previous_set is None
-            or found.view.index == placed.view.index
-            or not is_object_or_delete_marker(found.record)
-        ):
-            return found
-        placed_by = (placed.bucket, placed.key)
-        await self._relocator.relocate(
-            name, placed.view, previous_set, placed_by, deadline=deadline
-        )
-        return await self._lookup.find(placed.view, key, inline=True, deadline=deadline)
-
-    async def _save_as_noncurrent(
-        self, placed: KeyLocation, found: LookupResult, deadline: float
-    ) -> None:
-        """Saves the current version as a noncurrent record. Idempotent."""
-        assert found.record is not None
-        key = placed.noncurrent_catalog_key(sort_key_of(found.record))
-        await self._clone_record(placed, found, key, None, deadline)
-
-    async def _delete_record(
-        self, placed: KeyLocation, key: bytes, deadline: float, condition: Condition | None = None
-    ) -> None:
-        now_ns = int(self._clock.now() * 1e9)
-        await self._writer.write(
-            placed.view,
-            records.split_catalog_key(key),
-            lambda epoch, base: records.new_tombstone(epoch, base, now_ns, 0),
-            condition=condition,
-            skip_absent=True,
-            former=placed.previous_erasure_set,
-            deadline=deadline,
-        )
-
-    async def _delete_null_version(self, placed: KeyLocation, deadline: float) -> None:
-        """Deletes the noncurrent null version, which a new null version replaces."""
-        key = await self._finder.find_null_version_key(placed, deadline)
-        if key is not None:
-            await self._delete_record(placed, key, deadline)
+def _without_bucket_generation(make: RecordFactory) -> RecordFactory:
+    return lambda epoch, base: records.replace(make(epoch, base), bucket_generation=0)

@@ -34,7 +34,13 @@ from node.limits import (
     STRAGGLER_TIMEOUT_S,
     UNLOCK_DELAY_S,
 )
-from node.model.conditions import Condition, RelocationTargetOccupied, never_written_condition
+from node.model.conditions import (
+    ConcurrentWrite,
+    Condition,
+    Confirm,
+    RelocationTargetOccupied,
+    never_written_condition,
+)
 from node.observe.metrics.quorum import QuorumMetrics
 from node.protocol import epoch as ep
 from node.protocol import record as records
@@ -43,6 +49,7 @@ from node.quorum import messages
 from node.quorum.commit_attempt import CommitAttempt
 from node.quorum.epoch_cache import EpochCache, EpochPrediction
 from node.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
+from node.quorum.fencing import KeyFencer
 from node.quorum.key_locks import (
     KeyLocks,
     LockedKey,
@@ -77,6 +84,7 @@ class WriteCoordinator:
         self._clock = cluster.clock
         self._lookup = lookup
         self.locks = locks
+        self.fencer = KeyFencer(cluster, lookup, locks, attempts)
         self._attempts = attempts
         self._observer = observer
         self.epochs = epochs
@@ -92,6 +100,8 @@ class WriteCoordinator:
         shards: Mapping[int, bytes] | None = None,
         staged: Collection[int] | None = None,
         condition: Condition | None = None,
+        confirm: Confirm | None = None,
+        token: bytes = b"",
         skip_absent: bool = False,
         former: SetView | None = None,
         deadline: float,
@@ -100,17 +110,18 @@ class WriteCoordinator:
 
         `shards`: framed inline shards by slot. `staged`: slots that have the shard files (None: all slots may
         commit). `skip_absent`: return None if the key has no entries (for deletes). `former`: the key's previous
-        erasure set, whose version counts until `view` holds one.
+        erasure set, whose version counts until `view` holds one. `confirm` runs before each attempt, once its base is
+        fixed. `token` replaces a condition: the write raises ConcurrentWrite if it is void (node.quorum.fencing).
         """
         key = key or records.catalog_key(*name)
-        if (
+        if token or (
             former is not None
             and self.epochs.was_written_by_this_node(view.index, key, view.revision)
             and condition is not never_written_condition
         ):
             former = None  # the key has already moved
         guess = None
-        if former is None:
+        if former is None and confirm is None and not token:
             guess = self._predict_latest_epoch(view, name, key, condition, skip_absent)
         attempt: CommitAttempt | None = None
         locked: LockedKey | None = None
@@ -141,6 +152,13 @@ class WriteCoordinator:
                     )
                     if base is None:
                         return None
+                    if token and base > token:
+                        raise ConcurrentWrite()
+                    base = token or base
+                    if confirm is not None:
+                        if condition is None and not token:
+                            await self._keep_later_writes_above(view, key, base, locked, deadline)
+                        await confirm()
                     attempt = self.new_attempt(view, key, make_record, base, shards, staged)
                     self._send_commit(attempt, deadline)
                 finished = await self.await_outcome(attempt, locked, deadline)
@@ -183,6 +201,13 @@ class WriteCoordinator:
         if condition is not None:
             return await self._check_condition_and_get_epoch(view, key, condition, deadline)
         return locked.highest
+
+    async def _keep_later_writes_above(
+        self, view: SetView, key: bytes, base: bytes, locked: LockedKey, deadline: float
+    ) -> None:
+        """Fences the key unless R drives know `base`. A commit on it could otherwise replace a later, lower epoch."""
+        if sum(state.highest >= base for state in locked.states.values()) < view.read_quorum:
+            await self._lookup.read_key_states(view, key, fence=base, deadline=deadline)
 
     def _predict_latest_epoch(
         self,

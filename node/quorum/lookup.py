@@ -65,6 +65,15 @@ class LookupResult:
         return max(map(_highest, self.responses.values()), default=ep.ZERO)
 
     @property
+    def is_safe_to_overwrite(self) -> bool:
+        """Whether a write based on `highest_epoch` replaces exactly the record found."""
+        highest = self.highest_epoch
+        if highest == (self.record.epoch if self.record is not None else ep.ZERO):
+            return True
+        agreeing = sum(state.highest >= highest for state in self.responses.values())
+        return agreeing >= self.view.read_quorum
+
+    @property
     def supersedes_previous_set(self) -> bool:
         """Whether a key that is being relocated has been written in its new erasure set, which this result is from.
 
@@ -345,12 +354,13 @@ class QuorumLookup:
         return versions
 
     async def read_key_states(
-        self, view: SetView, key: bytes, *, deadline: float
+        self, view: SetView, key: bytes, *, fence: bytes = b"", deadline: float
     ) -> dict[int, drive_ops.KeyState]:
-        """Returns the raw register states of a key from at least R drives. Raises QuorumLost."""
+        """Returns the raw register states of a key from at least R drives, after any `fence`. Raises QuorumLost."""
         collected = _Responses(view, key)
         fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut(self._took, self._clock.monotonic)
-        request, wanted = drive_ops.Read(key), view.read_quorum
+        request = drive_ops.Fence(key, fence) if fence else drive_ops.Read(key)
+        wanted = view.read_quorum
         queue = self._cluster.members_by_preference(view)
         op = drive_ops.encode(request)
         await self._query_members(

@@ -510,7 +510,7 @@ def _highest_epoch_on_other_drives(
     if len(epochs) >= rebuild_quorum_size(view) or (
         adopted is not None and intact <= epochs.keys()
     ):
-        return max(epochs.values())
+        return max(epochs.values(), default=b"")  # a single drive has no others
     if adopted is not None:
         raise QuorumLost(
             f"cannot restore the promises of a replacement drive: {len(epochs)} drives responded, "

@@ -327,3 +327,25 @@ def test_failing_abort_blocks_no_other_expiration(
         assert [upload.key for upload in page.uploads] == ["a"]
 
     run(scenario)
+
+
+def test_delayed_expiration_spares_a_version_that_was_current_again(monkeypatch) -> None:
+    async def scenario(world: InProcessCluster) -> None:
+        days = "<NoncurrentDays>1</NoncurrentDays>"
+        action = f"<NoncurrentVersionExpiration>{days}</NoncurrentVersionExpiration>"
+        await bucket(world, rule(action), versioning="Enabled")
+        old, new = await put(world, "k", b"old"), await put(world, "k", b"new")
+        expire_batch, newest = ObjectStore.expire_batch, []
+
+        async def expire_late(*arguments, **options):
+            await delete(world, "k", new)
+            newest.append(await put(world, "k", b"newest"))
+            return await expire_batch(*arguments, **options)
+
+        monkeypatch.setattr(ObjectStore, "expire_batch", expire_late)
+        await midnight(world)
+        await midnight(world)
+        assert await work(world) == 0
+        assert [v.version_id for v in await versions(world)] == [newest[0], old]
+
+    run(scenario)

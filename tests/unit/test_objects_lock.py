@@ -137,8 +137,8 @@ def test_concurrent_hold_and_delete_have_one_winner(where: str) -> None:
     """Either the hold is refused or the version survives."""
     outcomes = set()
     # The delete of the newer version runs first, and the other delete queues behind it.
-    held_at = 400 if where == "becoming current" else 20
-    for moment in range(0, 2 * held_at + 4, held_at // 10):
+    held_at = 400 if where == "becoming current" else 60
+    for moment in range(0, 2 * held_at + 4, held_at // 15):
 
         async def scenario(world: InProcessCluster, moment: int = moment) -> None:
             await locked_bucket(world)

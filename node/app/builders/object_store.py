@@ -78,7 +78,9 @@ def build_object_store(
     )
     version_finder = VersionFinder(lookup, lister)
     versions = VersionStore(cluster, lookup, writer, version_finder, shared_data, relocator)
-    version_deleter = VersionBatchDeleter(cluster, lookup, lister, buckets, path.group_committer)
+    version_deleter = VersionBatchDeleter(
+        cluster, lookup, lister, buckets, path.group_committer, writer.fencer
+    )
     removals = BatchDeleter(cluster, lookup, writer, path.group_committer, version_deleter)
     reader = VersionReader(
         cluster,

@@ -8,10 +8,10 @@ from typing import Protocol
 
 from node.buckets.registry import BucketRegistry
 from node.buckets.stale_bucket_retry import retry_if_bucket_stale
+from node.buckets.system_documents import SystemDocument
 from node.errors import HoldfastError, PreconditionFailed
 from node.model.buckets import NO_SETTINGS, BucketInfo
 from node.model.conditions import build_write_condition, check_write_preconditions
-from node.model.object_lock_rules import OBJECT_LOCK
 from node.model.objects import NO_CONDITIONS, Conditions, DeleteRequest, DeleteResult
 from node.model.replication import LOCAL_ONLY
 from node.model.versions import NULL, VERSIONING
@@ -216,11 +216,13 @@ class DeleteOperations(StoreOperations):
         may_promote: bool = True,
     ) -> Record | None:
         lock = self.object_lock
+        document: SystemDocument | None = None
 
         async def check(record: Record, current: bool) -> None:
+            nonlocal document
             if not is_still_due(record, current):
                 raise PreconditionFailed()
-            await lock.check_delete_allowed(
+            document = await lock.check_delete_allowed(
                 placed.bucket, placed.key, record, bypass=bypass, deadline=deadline
             )
 
@@ -232,8 +234,8 @@ class DeleteOperations(StoreOperations):
             ),
             deadline=deadline,
         )
-        if gone is not None and OBJECT_LOCK in info.settings:
+        if gone is not None and document is not None:
             self.cluster.spawn_task(
-                lock.delete_lock_state(placed.bucket, placed.key, gone, deadline=deadline)
+                lock.delete_lock_state(placed.bucket, placed.key, gone, document, deadline=deadline)
             )
         return gone

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass
 
 from node.buckets.registry import BucketRegistry
-from node.buckets.stale_bucket_retry import write_retrying_stale_bucket
+from node.buckets.stale_bucket_retry import retry_if_bucket_stale, write_retrying_stale_bucket
 from node.errors import LockContended
 from node.limits import COMMIT_ATTEMPTS
 from node.model.buckets import BucketInfo
@@ -128,7 +128,12 @@ class MetadataOperations(StoreOperations):
         if name[0] != info.name:
             bucket, key, _place = parse_noncurrent_record_name(name[1])
             placed = KeyLocation(self.cluster.set_for_key(bucket, key), bucket, key)
-            await self.versions.cancel_promotion_to_current(placed, read, deadline=deadline)
+            await retry_if_bucket_stale(
+                self.buckets,
+                info,
+                lambda now: self.versions.open_records(placed, now, deadline).keep_noncurrent(read),
+                deadline=deadline,
+            )
             info = await self.buckets.get(name[0], deadline=deadline)
 
         async def commit(shards: Shards | None) -> Record:

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
+from functools import partial
 
 from node.buckets.quota import QuotaEnforcer
 from node.buckets.registry import BucketRegistry
-from node.errors import CodedError, PreconditionFailed
+from node.buckets.stale_bucket_retry import retry_if_bucket_stale
+from node.errors import CodedError, NoSuchUpload, PreconditionFailed
 from node.model.conditions import build_write_condition, check_copy_preconditions
 from node.model.listings import CompletedPart, PartInfo, PartListing, UploadInfo, UploadListing
 from node.model.objects import NO_CONDITIONS, Body, ByteRange, Conditions, NewObjectMetadata
@@ -121,9 +123,11 @@ class MultipartOperations(StoreOperations):
         ) -> Record:
             counts = make(ep.ZERO, ep.ZERO).size  # parts count towards the quota from now on
             await self.quotas.admit_write(info, counts, deadline=deadline)
+            # Another request may complete or abort the upload first. Both write or fence the key.
+            is_open = partial(self.uploads.find_upload, bucket, key, upload_id, deadline)
             condition = once if VERSIONING in info.settings else wanted
             written = await self.commits.commit(
-                view, info, key, make, condition=condition, deadline=deadline
+                view, info, key, make, condition=condition, confirm=is_open, deadline=deadline
             )
             assert written is not None
             return written
@@ -142,8 +146,17 @@ class MultipartOperations(StoreOperations):
         )
 
     async def abort_upload(self, bucket: str, key: str, upload_id: str, *, deadline: float) -> None:
-        await self.buckets.get(bucket, deadline=deadline)
-        await self.multipart.abort(bucket, key, upload_id, deadline=deadline)
+        """Raises NoSuchUpload if the upload is not open, or a concurrent request has completed it."""
+        info = await self.buckets.get(bucket, deadline=deadline)
+        await self.uploads.find_upload(bucket, key, upload_id, deadline)
+        stop_completions = partial(self.multipart.stop_completions, key=key, deadline=deadline)
+        # Before the parts are deleted, or only some drives could accept a completion in progress.
+        async with self.uploads.deleting_upload(bucket, key, upload_id, deadline):
+            current = await retry_if_bucket_stale(
+                self.buckets, info, stop_completions, deadline=deadline
+            )
+        if current is not None and current.system.get("upload_id") == upload_id:
+            raise NoSuchUpload(upload=upload_id)
 
     async def list_parts(
         self,
