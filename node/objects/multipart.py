@@ -27,11 +27,10 @@ from node.errors import (
     EntityTooSmall,
     InvalidPart,
     InvalidPartOrder,
-    LockContended,
     NoSuchUpload,
     PreconditionFailed,
 )
-from node.limits import COMMIT_ATTEMPTS, MAX_OBJECT_BYTES, MIN_PART_BYTES, PART_REPAIR_CONCURRENCY
+from node.limits import MAX_OBJECT_BYTES, MIN_PART_BYTES, PART_REPAIR_CONCURRENCY
 from node.model.buckets import BucketInfo
 from node.model.checksums import (
     ALGORITHMS,
@@ -427,15 +426,17 @@ class MultipartUploader:
         """Makes completions in progress check their uploads again. Returns the key's current record."""
         view = self._cluster.set_for_key(info.name, key)
         former = view.previous_set_for_key(info.name, key)
-        for _attempt in range(COMMIT_ATTEMPTS):
-            found = await self._lookup.find_in_current_or_previous_set(
-                view, records.catalog_key(info.name, key), former, deadline=deadline
-            )
+        find = partial(
+            self._lookup.find_in_current_or_previous_set,
+            view,
+            records.catalog_key(info.name, key),
+            former,
+            deadline=deadline,
+        )
+        found = await find()
+        if not is_object_or_delete_marker(found.record):
+            # Drives collect a tombstone, but keep the fence of an absent key forever.
             with suppress(ConcurrentWrite):
-                if is_object_or_delete_marker(found.record):
-                    await self._writer.fencer.fence(view, found, former, deadline=deadline)
-                    return found.record
-                # Drives collect a tombstone, but keep the fence of an absent key forever.
                 return await self._writer.write(
                     view,
                     (info.name, key),
@@ -444,4 +445,8 @@ class MultipartUploader:
                     former=former,
                     deadline=deadline,
                 )
-        raise LockContended("too many concurrent writes to the key")
+        try:
+            await self._writer.fencer.fence(view, found, former, deadline=deadline)
+        except ConcurrentWrite:  # the fence holds nevertheless
+            found = await find()
+        return found.record

@@ -150,6 +150,20 @@ def test_completion_whose_part_was_replaced_meanwhile_fails_cleanly():
     simulate(scenario, **SHAPES["one-drive"])
 
 
+def test_abort_succeeds_while_its_key_is_overwritten_continuously():
+    async def scenario(world):
+        history = await new_history(world, "unversioned", "abort")
+
+        async def overwrite():
+            await start(history, 1, "put", None)
+
+        await start(history, 1, "abort", overwrite)
+        assert [e.result for e in history.events if e.action == "abort"] == ["ok"]
+        await asyncio.sleep(5)  # parts are deleted
+
+    simulate(scenario, **SHAPES["one-drive"])
+
+
 def draw_requests(rng, setup):
     if setup == "unversioned":
         choices = ["put", "mark", "bulk-mark", "complete", "abort", "tag null", "head null"]
