@@ -22,6 +22,7 @@ UPLOAD_SWEEP_S = 300.0  # between scans for leftovers of finished uploads
 MAX_LIFECYCLE_RULES = 1000
 LIFECYCLE_INTERVAL_S = 300.0  # between checks for work while idle
 JOB_RETRY_INTERVAL_S = 15.0  # for daily jobs, after the cluster was unavailable
+SLOW_FAILURE_S = 5.0  # a job avoids a remote target after a failure that took this long
 LIFECYCLE_CONCURRENCY = 8  # concurrent deletes while there is no client traffic
 EXPIRATION_BATCH = 100  # objects expired in one batch delete
 MAX_INVENTORIES = 1000  # configurations per bucket

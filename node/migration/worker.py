@@ -2,7 +2,8 @@
 
 Every node claims ranges in the migration's document, as nodes of older releases do, and processes their keys in
 steps. After a crash, this node or another restarts the range and skips what was copied. If the
-source is unreachable, the node keeps the range, records the reason in the migration and resumes later.
+source is unreachable, the node keeps the range, records the reason in the migration and resumes later. Ranges run
+one at a time, so a target that timed out yields to the others.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from functools import partial
 
 import msgspec
 
-from node.errors import CodedError, HoldfastError, NoSuchBucket, TargetFailed
+from node.errors import CodedError, HoldfastError, NoSuchBucket, TargetDown, TargetFailed
 from node.jobs.job import Job as JobHandle
 from node.limits import (
     MIGRATION_BATCH,
@@ -23,6 +24,7 @@ from node.limits import (
     MIGRATION_CONCURRENCY,
     MIGRATION_DEADLINE_S,
     MIGRATION_POLL_INTERVAL_S,
+    SLOW_FAILURE_S,
 )
 from node.migration import job as jobs
 from node.migration.cleanup import MigrationCleanup
@@ -41,6 +43,7 @@ from node.quorum.erasure_sets import Cluster
 MIGRATION_AHEAD_PAGES = 10  # source pages counted between two ranges
 MIGRATION_RUN_S = 40.0
 MIGRATION_RETRY_S = 15.0  # after the source was unreachable
+MIGRATION_YIELD_S = 600.0  # after a slow failure, while other targets have work
 
 
 class MigrationStopped(Exception):
@@ -90,6 +93,8 @@ class MigrationWorker:
         self._log = log
         self._next_run_at = 0.0
         self._retry_at: dict[str, float] = {}  # by bucket, after a failure
+        self._yields_until: dict[str, float] = {}  # by target
+        self._busy_at = 0.0  # when the last range ended or failed slowly
         self._progress: dict[str, _RangeProgress] = {}  # by bucket
 
     def _new_deadline(self) -> float:
@@ -99,6 +104,7 @@ class MigrationWorker:
         """Makes the next run check for work that an operator has just requested on this node."""
         self._next_run_at = 0.0
         self._retry_at.clear()
+        self._yields_until.clear()
 
     async def run_once(self) -> None:
         """Starts ranges for at most MIGRATION_RUN_S. When idle, checks every MIGRATION_POLL_INTERVAL_S."""
@@ -109,6 +115,8 @@ class MigrationWorker:
         buckets = await self._job_store.list_migrating_buckets(deadline=self._new_deadline())
         self._progress = {name: one for name, one in self._progress.items() if name in buckets}
         self._handle.untrack_all(keep=buckets)
+        # The bucket that failed last goes last, or it would use up every retry of its target.
+        buckets = sorted(buckets, key=lambda bucket: self._retry_at.get(bucket, 0.0))
         while buckets and self._clock.monotonic() < now + MIGRATION_RUN_S:
             buckets = [bucket for bucket in buckets if await self._run_next_range(bucket)]
         if buckets:
@@ -135,17 +143,33 @@ class MigrationWorker:
                 return False
             if not await self._confirm_bucket_or_drop_job(job):
                 return False
+            return not self._must_yield(job.target) and await self._claim_and_run_range(job)
+        except MigrationStopped:
+            return False
+        except HoldfastError as error:
+            await self._record_blocked_reason(bucket, error_text(error))
+            return False
+
+    def _must_yield(self, target: str) -> bool:
+        idle_at = self._busy_at + MIGRATION_RETRY_S
+        return self._clock.monotonic() < min(self._yields_until.get(target, 0.0), idle_at)
+
+    async def _claim_and_run_range(self, job: Job) -> bool:
+        """Returns whether there was a range."""
+        began = self._clock.monotonic()
+        try:
             source = self._sources.for_job(job, nullcontext)
             await self._count_source_versions(job, source)
             key_range = await self._claim_range(job, source)
             if key_range is None:
                 return False
             await self._run_range(job, source, key_range)
-        except MigrationStopped:
-            return False
-        except HoldfastError as error:
-            await self._record_blocked_reason(bucket, error_text(error))
-            return False
+        except (TargetFailed, TargetDown):
+            if (now := self._clock.monotonic()) - began >= SLOW_FAILURE_S:
+                self._yields_until[job.target], self._busy_at = now + MIGRATION_YIELD_S, now
+            raise
+        self._yields_until.pop(job.target, None)
+        self._busy_at = self._clock.monotonic()
         return True
 
     def _report_progress(self, bucket: str, job: Job | None) -> None:

@@ -12,8 +12,8 @@ here, because a node whose clock is off by more than minutes cannot sign request
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from contextlib import suppress
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 
 import msgspec
@@ -30,9 +30,16 @@ from node.errors import (
     PreconditionFailed,
     TargetDown,
     TargetFailed,
+    Unavailable,
 )
 from node.jobs.job import Job
-from node.limits import COLD_GRACE_S, GIB, JOB_RETRY_INTERVAL_S, LIFECYCLE_CONCURRENCY
+from node.limits import (
+    COLD_GRACE_S,
+    GIB,
+    JOB_RETRY_INTERVAL_S,
+    LIFECYCLE_CONCURRENCY,
+    SLOW_FAILURE_S,
+)
 from node.model import cold_storage
 from node.model.cold_storage import ColdLocation
 from node.model.objects import ObjectReader
@@ -57,6 +64,7 @@ COLD_REFUSALS = 8  # consecutive objects that a target refuses before transition
 
 _OBJECTS, _SWEEP = "cold/there/", "cold/sweep"
 _PAGE = 500
+_PAUSE_FACTOR = 12  # transitions pause this many times as long as a failed upload took
 _RECOUNT_DELAY_FACTOR = 10  # an extra sweep waits this many times as long as the last one took
 
 
@@ -130,6 +138,7 @@ class ColdStorageJob:
         self._failures: dict[str, _UploadBackoff] = {}  # by target
         self._unusable: set[str] = set()  # targets that failed their last check
         self._sweep_problem = ""  # the last object that the current or last sweep failed on
+        self._hung_targets: dict[str, str] = {}  # their errors in the current sweep
         self._sweep_began = 0.0
         self._is_sweeping = False
         self._has_moved = False  # since the last sweep began, so its counts are out of date
@@ -167,6 +176,7 @@ class ColdStorageJob:
         parts = tuple(msgspec.structs.replace(part, data_id=b"") for part in record.parts)
         location = ColdLocation(target, name, digests.sums, parts)
         await self._write_json_document(_OBJECTS + name, link)
+        began = self._clock.monotonic()
         try:
             await self._transfer.upload(open_local, record, location, digests)
         except (TargetFailed, CodedError) as error:
@@ -175,8 +185,7 @@ class ColdStorageJob:
             # One object that the target refuses must not hold up the others.
             is_refusal = isinstance(error, AmbiguousRemoteError | CodedError)
             if failures.count >= COLD_REFUSALS or not is_refusal:
-                pause_s = min(COLD_INTERVAL_S, self._day_s / 50)
-                failures.pause_until = self._clock.monotonic() + pause_s
+                self._pause_transitions(failures, began)
             raise TargetFailed(failures.reason) from None
         failures.count = 0
 
@@ -190,6 +199,13 @@ class ColdStorageJob:
             bucket, key, version, leave, deadline=self._new_deadline()
         )
         return True
+
+    def _pause_transitions(self, failures: _UploadBackoff, upload_began: float) -> None:
+        """A timeout delays other buckets, so its pause is longer. It ends before lifecycle's hourly retry."""
+        now = self._clock.monotonic()
+        shortest_s, longest_s = min(COLD_INTERVAL_S, self._day_s / 50), self._day_s / 24
+        pause_s = min(max(_PAUSE_FACTOR * (now - upload_began), shortest_s), longest_s)
+        failures.pause_until = max(failures.pause_until, now + pause_s)
 
     def request_recount(self) -> None:
         """Tells the leader node's job that data was moved, by any node."""
@@ -255,6 +271,7 @@ class ColdStorageJob:
             else:
                 if target in self._unusable:
                     self._unusable.remove(target)
+                    self._hung_targets.pop(target, None)
                     self.target_recovered_s = self._clock.now()
         return "; ".join(problems)
 
@@ -272,6 +289,7 @@ class ColdStorageJob:
             if sweep.day == today and not recount and not retry:
                 return
             self._sweep_began, self._has_moved, self._sweep_problem = now, False, ""
+            self._hung_targets.clear()
         self._is_sweeping = True
         progress = self._job.track(total=sweep.last_objects, done=sweep.objects)
         progress.blocked = ""
@@ -323,13 +341,28 @@ class ColdStorageJob:
                 await self._expire_or_complete_restore(link, location, record)
             elif self._clock.now() >= link.begun_s + COLD_GRACE_S:  # else still uploading
                 await self._invalidate_stale_references(link, remote_name)
-                await self._delete_remote_object(link.target, remote_name)
+                with self._unless_hung(link.target):
+                    await self._delete_remote_object(link.target, remote_name)
                 await self._documents.delete(
                     name, expected=document.version, deadline=self._new_deadline()
                 )
         except HoldfastError as error:  # one object or endpoint must not hold up the others
             self._sweep_problem = f"{link.bucket}/{link.key} at {link.target}: {error}"
         return size
+
+    @contextmanager
+    def _unless_hung(self, target: str) -> Iterator[None]:
+        """Raises TargetDown after a slow failure in this sweep, which would otherwise time out for each object."""
+        if target in self._hung_targets:
+            raise TargetDown(self._hung_targets[target])
+        began = self._clock.monotonic()
+        try:
+            yield
+        except Unavailable as error:
+            is_refusal = isinstance(error, AmbiguousRemoteError | ColdObjectMissing)
+            if not is_refusal and self._clock.monotonic() - began >= SLOW_FAILURE_S:
+                self._hung_targets[target] = str(error)
+            raise
 
     async def _invalidate_stale_references(self, link: _ColdObjectLink, name: str) -> None:
         """Rewrites the version to supersede any record on an offline drive that still refers to the object `name`."""
@@ -373,10 +406,12 @@ class ColdStorageJob:
 
         with suppress(PreconditionFailed, NoSuchVersion, NoSuchBucket):  # it changed since
             if until_s > self._clock.now():
-                await self._objects.restore_data(*name, deadline=self._new_deadline())
+                with self._unless_hung(link.target):
+                    await self._objects.restore_data(*name, deadline=self._new_deadline())
                 return
             if any(_shard_file_ids(record)):
-                await self._verify_or_reupload(link, location, record)
+                with self._unless_hung(link.target):
+                    await self._verify_or_reupload(link, location, record)
             await self._objects.update_version_record(*name, expire, deadline=self._new_deadline())
 
     async def _verify_or_reupload(

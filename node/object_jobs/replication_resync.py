@@ -3,15 +3,14 @@
 The record of a version has its replication status, so a scan recovers events that a full outbox rejected or that a
 crash lost. A scan runs every RESYNC_INTERVAL_S and after each rejection. An operator can request one that includes
 failed versions and those that predate the rules. All nodes search key ranges for candidates. The leader node queues
-them, and stores the cursor, so another node can resume the scan. It waits while the queue is long, which leaves
-capacity for client writes.
+them, and stores the cursor, so another node can resume the scan. It waits while one of the bucket's targets has a long
+backlog, which leaves capacity for client writes. The scans of other buckets continue.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from itertools import islice
@@ -19,9 +18,10 @@ from itertools import islice
 import msgspec
 
 from node.buckets.listing import KeyLister
+from node.buckets.replication_outbox import target_of
 from node.buckets.resync_progress import PREFIX, ResyncScanStore
 from node.config.feature_levels import SCALE
-from node.errors import HoldfastError, NoSuchBucket, QuorumLost, Undecided
+from node.errors import HoldfastError, NoSuchBucket, QuorumLost, Shed, Undecided
 from node.jobs.job import Job
 from node.jobs.progress import Progress
 from node.limits import REPLICATION_OPEN_S, RESYNC_POLL_INTERVAL_S
@@ -34,6 +34,7 @@ from node.model.replication import (
     ResyncProgress,
     destination_states,
     find_destinations,
+    parse_stored_rules,
     with_destination_states,
 )
 from node.object_jobs.bucket_ranges import (
@@ -49,7 +50,7 @@ from node.observe.log import Log
 from node.protocol import epoch as ep
 from node.quorum.erasure_sets import Cluster
 
-MAX_RESYNC_BACKLOG = 2000  # the scan pauses while this many versions are queued
+MAX_RESYNC_BACKLOG = 2000  # a scan pauses while this many versions are queued for its targets
 RESYNC_INTERVAL_S = 86400.0
 RESYNC_RUN_S = 40.0
 RESYNC_CONCURRENCY = 8
@@ -221,25 +222,30 @@ class ResyncJob:
 
     async def _run_scans(self, until: float) -> bool:
         """Returns whether more work is ready."""
+        blocked = 0
         for bucket in list(self._running):
             if self._clock.monotonic() >= until or self._job.paused:
                 break
-            if not self._has_queue_capacity():
-                self._track(bucket).blocked = _QUEUE_IS_LONG
-                return False
             self._running[bucket] = self._running.pop(bucket)  # the others go first next time
-            with suppress(_ScanInterrupted):
+            try:
                 if await self._continue_scan(bucket, until):
                     self._drop_running_scan(bucket)
                     self._next_due_s = min(self._next_due_s, self._clock.now() + RESYNC_INTERVAL_S)
-        return bool(self._running)
+            except _ScanInterrupted:
+                continue
+            except Shed as error:
+                self._track(bucket).blocked = str(error)
+                blocked += 1
+        return len(self._running) > blocked
 
     async def _continue_scan(self, bucket: str, until: float) -> bool:
-        """Starts the bucket's scan if it is due, and returns whether it has finished."""
+        """Starts the bucket's scan if it is due, and returns whether it has finished. Raises Shed if it must wait."""
         info = await self._get_replicated_bucket(bucket)
         if info is None:
             await self._scans.delete(bucket, deadline=self._new_deadline())
             return True
+        if not self._has_queue_capacity(info):
+            raise Shed(_QUEUE_IS_LONG)
         scan = await self._scans.read(bucket, deadline=self._new_deadline())
         if not scan.is_running:
             if self._clock.now() - scan.finished_s < RESYNC_INTERVAL_S:
@@ -264,8 +270,12 @@ class ResyncJob:
             return None
         return info if REPLICATION in info.settings else None
 
-    def _has_queue_capacity(self) -> bool:
-        return self._delivery.status.waiting.total() < MAX_RESYNC_BACKLOG
+    def _has_queue_capacity(self, info: BucketInfo) -> bool:
+        rules = parse_stored_rules(info.settings[REPLICATION])
+        targets = {target_of(rule.destination) for rule in rules}
+        waiting = self._delivery.status.waiting
+        queued = sum(count for name, count in waiting.items() if target_of(name) in targets)
+        return queued < MAX_RESYNC_BACKLOG
 
     def _is_any_drive_offline(self) -> bool:
         return any(len(self._cluster.online_slots(view)) < view.n for view in self._cluster.views)
@@ -292,7 +302,7 @@ class ResyncJob:
         self, info: BucketInfo, everything: bool, until: float, candidates: dict[str, list[str]]
     ) -> int:
         """Waits until the queue is short, and queues the candidates. Returns the number of versions."""
-        while candidates and not self._has_queue_capacity():
+        while candidates and not self._has_queue_capacity(info):
             if self._clock.monotonic() >= until:
                 raise _ScanInterrupted(_QUEUE_IS_LONG)
             await self._clock.sleep(RESYNC_WAIT_S)

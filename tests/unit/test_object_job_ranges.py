@@ -430,7 +430,7 @@ def test_resync_searches_on_all_nodes_and_waits_for_the_queue(
         await world.on(3, lambda o, d: o.start_replication_resync("here", deadline=d))
         started = await watch_ranges(world, "resync")
         leader = world.node(1).engine
-        leader.replication.status.waiting["elsewhere"] = 4
+        leader.replication.status.waiting["default/there"] = 4
         await world.spawn(world.node(1).process, leader.resync.run_once())
         (report,) = leader.scheduler.build_reports()
         assert not started and "waiting for queued versions" in report.blocked

@@ -466,10 +466,10 @@ def test_resync_finds_versions_that_a_full_outbox_refused(monkeypatch: pytest.Mo
     async def scenario(world: ReplicatingCluster) -> None:
         await bucket(world, "here", to="there")
         await bucket(world, "there")
-        for n in range(30):  # all are acknowledged
+        for n in range(60):  # all are acknowledged
             await put(world, f"k{n}")
         await world.run_delivery()
-        assert len(await versions(world, "there")) < 30
+        assert len(await versions(world, "there")) < 60
         for _ in range(4):
             await run_resync(world)
         assert await versions(world, "there") == await versions(world, "here")

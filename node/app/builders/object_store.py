@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from node.app.builders.data_path import DataPath
 from node.app.node_components import NodeComponents
-from node.buckets import event_outbox
 from node.buckets.access_events import AccessEventQueue
 from node.buckets.access_log import AccessLog
 from node.buckets.emptiness import EmptinessChecker
 from node.buckets.encryption import DataKeyManager, KeyRing
-from node.buckets.event_outbox import EventOutbox
 from node.buckets.notification_outbox import NotificationOutbox
 from node.buckets.quota import QuotaEnforcer
+from node.buckets.replication_outbox import ReplicationOutbox
 from node.buckets.resync_progress import ResyncScanStore
 from node.buckets.usage import UsageReader
 from node.buckets.version_listing import VersionLister
@@ -136,9 +135,7 @@ def build_object_store(
         listeners=node.listeners,
         listener_format=minio_format,
         webhook_format=minio_format if settings.minio_compatible else None,
-        replication=ReplicationQueue(
-            cluster, EventOutbox(cluster, path.documents, node.rng, event_outbox.REPLICATION)
-        ),
+        replication=ReplicationQueue(cluster, ReplicationOutbox(cluster, path.documents, node.rng)),
         resync_scans=ResyncScanStore(path.documents, node.clock),
         access_log=AccessLog(
             deliver, node.clock, node.rng, node.metrics.buckets, log, buckets.get_share

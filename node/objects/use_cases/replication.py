@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from node.buckets.event_outbox import EventOutbox
+from node.buckets.replication_outbox import ReplicationOutbox
 from node.errors import Unavailable
 from node.model.notifications import NotificationEvent
 from node.model.replication import LATE, ReplicationState, destination_states
@@ -19,7 +19,7 @@ class ReplicationQueue:
     """Queues versions for replication. A lost entry is harmless: the record lists its pending destinations."""
 
     cluster: Cluster
-    replication: EventOutbox
+    replication: ReplicationOutbox
     buckets_to_rescan: set[str] = field(default_factory=set)  # buckets with a failed outbox write
 
     async def add(self, bucket: str, key: str, record: Record, *, late: bool = False) -> None:
