@@ -26,7 +26,7 @@ def test_shared_memory_is_zeroed_and_not_inherited():
 
 def test_arena_and_drive_client_can_be_created(tmp_path):
     arena = Arena(PAGE_BYTES)
-    assert os.fstat(arena.descriptor).st_size == PAGE_BYTES
+    assert os.fstat(arena.descriptor).st_size == 2 * PAGE_BYTES  # with its reserve
     assert not DriveProcess(str(tmp_path), arena, DriveProcessOptions()).is_running
     arena.close()
 
