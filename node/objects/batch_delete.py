@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
+from contextlib import ExitStack
 
 from locks.driver import HeldLock
 from node.errors import HoldfastError, LockContended, QuorumLost
@@ -115,11 +116,8 @@ class BatchDeleter:
     ) -> dict[int, DeleteResult]:
         """Runs `remove` under the group's locks. On contention, halves the group until only the contended key waits."""
         names = {(info.name, one.key) for one in group.values()}
-        resources = set(map(key_lock_resource, names))
-        if VERSIONING in info.settings:
-            resources |= {version_lock_resource(*name) for name in names}
         try:
-            held = await self._acquire_locks(resources, deadline)
+            held = await self._lock_keys(info, names, deadline)
         except LockContended:
             numbers = list(group)
             if len(numbers) == 1:
@@ -138,7 +136,19 @@ class BatchDeleter:
         except HoldfastError:
             return {}
         finally:
-            held.release()
+            held.close()
+
+    async def _lock_keys(
+        self, info: BucketInfo, names: Collection[tuple[str, str]], deadline: float
+    ) -> ExitStack:
+        """Locks in the order of a single write. One request for both kinds would queue ahead of it and deadlock."""
+        with ExitStack() as held:
+            if VERSIONING in info.settings:
+                resources = {version_lock_resource(*name) for name in names}
+                held.callback((await self._acquire_locks(resources, deadline)).release)
+            resources = set(map(key_lock_resource, names))
+            held.callback((await self._acquire_locks(resources, deadline)).release)
+            return held.pop_all()
 
     async def _acquire_locks(self, resources: Collection[str], deadline: float) -> HeldLock:
         """Takes the locks. Waits GROUP_LOCK_S for another holder, but until the deadline for a lock quorum."""

@@ -191,7 +191,7 @@ class VersionStore:
                     await stored.delete_noncurrent(key)
             return written
 
-        async with self._lock_key(placed, deadline):
+        async with self.lock_key(placed, deadline):
             return await _retry_if_overtaken(attempt)
 
     async def _find_replica(self, stored: VersionRecords, replica: ReplicaOrigin) -> Record | None:
@@ -223,7 +223,7 @@ class VersionStore:
     async def _make_newest_current_later(self, stored: VersionRecords) -> None:
         deadline = self._cluster.clock.monotonic() + SYNC_BUDGET_S
         with suppress(HoldfastError):  # the sender's retry repeats it
-            async with self._lock_key(stored.placed, deadline):
+            async with self.lock_key(stored.placed, deadline):
                 await self._make_newest_current(replace(stored, deadline=deadline))
 
     async def _make_newest_current(self, stored: VersionRecords) -> None:
@@ -286,7 +286,7 @@ class VersionStore:
             assert written is not None
             return written
 
-        async with self._lock_key(placed, deadline):
+        async with self.lock_key(placed, deadline):
             return await _retry_if_overtaken(attempt)
 
     async def delete(
@@ -330,11 +330,11 @@ class VersionStore:
                 raise PreconditionFailed()
             return version
 
-        async with self._lock_key(placed, deadline):
+        async with self.lock_key(placed, deadline):
             return await _retry_if_overtaken(attempt)
 
     @asynccontextmanager
-    async def _lock_key(self, placed: KeyLocation, deadline: float) -> AsyncIterator[None]:
+    async def lock_key(self, placed: KeyLocation, deadline: float) -> AsyncIterator[None]:
         """Queues the requests for one key, so that they do not overtake each other. Losing the lock is harmless."""
         resource = version_lock_resource(placed.bucket, placed.key)
         held = await self._writer.locks.wait_for_lock(resource, "object", deadline=deadline)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection
+from contextlib import nullcontext
 from dataclasses import dataclass
 
 from node.buckets.registry import BucketRegistry
@@ -15,7 +16,7 @@ from node.model.conditions import ConcurrentWrite, build_unchanged_condition
 from node.model.object_lock_rules import ObjectLockState
 from node.model.objects import Subresource
 from node.model.replication_changes import changed_subresources, mark_subresources_changed
-from node.model.versions import version_id_or_null
+from node.model.versions import VERSIONING, version_id_or_null
 from node.objects.metadata_committer import MetadataCommitter, Shards
 from node.objects.object_lock import ObjectLockManager
 from node.objects.use_cases.base import StoreOperations
@@ -98,18 +99,21 @@ class MetadataOperations(StoreOperations):
         """
         info = await self.buckets.get(bucket, deadline=deadline)
         view = self.cluster.set_for_key(bucket, key)
-        for _attempt in range(COMMIT_ATTEMPTS):
-            found = await find()
-            name = records.split_catalog_key(found.key)
-            if found.view.index != view.index:  # relocate the data first
-                await self.relocator.relocate(
-                    name, view, found.view, (bucket, key), deadline=deadline
-                )
-                continue
-            try:
-                return await self._commit_update(info, name, found, change, staged, deadline)
-            except ConcurrentWrite:
-                continue
+        lock = self.versions.lock_key(KeyLocation(view, bucket, key), deadline)
+        # Otherwise frequent changes would make a write of several records start again until it fails.
+        async with lock if VERSIONING in info.settings else nullcontext():
+            for _attempt in range(COMMIT_ATTEMPTS):
+                found = await find()
+                name = records.split_catalog_key(found.key)
+                if found.view.index != view.index:  # relocate the data first
+                    await self.relocator.relocate(
+                        name, view, found.view, (bucket, key), deadline=deadline
+                    )
+                    continue
+                try:
+                    return await self._commit_update(info, name, found, change, staged, deadline)
+                except ConcurrentWrite:
+                    continue
         raise LockContended("too many concurrent writes to the key")
 
     async def _commit_update(
