@@ -85,6 +85,12 @@ def show_config(
     make_plain_console().print(shown)
     for warning in resolved.warnings:
         print_line(f"warning: {warning}", err=True)
+    if not resolved.values["volumes"].text:
+        print_line(
+            "note: this checks only variables and the configuration file. A single node that is given folders, "
+            "as by `holdfast serve FOLDER` or the image, needs no volume list and can generate its credentials.",
+            err=True,
+        )
     if problem is not None:
         raise problem
 
