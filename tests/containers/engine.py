@@ -38,7 +38,8 @@ def docker(*arguments, **options) -> str:
 
 def run_with_aws_cli(script: str, folder: Path, **variables) -> str:
     if not (CLIENTS / "aws").exists():
-        pytest.skip("scripts/test-setup.sh could not install the AWS CLI")
+        stop = pytest.fail if os.environ.get("REQUIRE_SERVERS") else pytest.skip
+        stop("scripts/test-setup.sh could not install the AWS CLI")
     env = {
         "PATH": f"{CLIENTS}:{os.environ['PATH']}",
         "HOME": str(folder),
