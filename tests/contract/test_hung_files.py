@@ -1,4 +1,4 @@
-"""Tests reads and writes that never return, with pipes in the place of a hung mount or log collector."""
+"""Tests reads and writes that never return, with pipes instead of a hung mount or log collector."""
 
 from __future__ import annotations
 
