@@ -85,8 +85,8 @@ format: setup ## Format the code
 
 .PHONY: docs
 docs: setup ## Regenerate the files that are derived from the code
-	@$(BIN)/python -m node.s3.operations.compatibility_doc >docs/S3_COMPATIBILITY.md
-	@$(BIN)/python -m node.iam_api.compatibility >docs/IAM_COMPATIBILITY.md
+	@$(BIN)/python -m node.api.s3.operations.compatibility_doc >docs/reference/s3.md
+	@$(BIN)/python -m node.api.iam.compatibility >docs/reference/iam.md
 
 .PHONY: surface
 surface: setup ## For a release: add new public names to tests/golden/surface.txt
@@ -113,7 +113,7 @@ resilience: setup test-setup ## Run every chaos scenario in the power-off labora
 	$(BIN)/holdfast chaos run all --against lab --out test-results/resilience
 
 .PHONY: proto
-proto: setup ## Generate node/rpc/wire from proto/
+proto: setup ## Generate node/cluster/rpc/wire from proto/
 	@scripts/proto.sh
 
 .PHONY: up

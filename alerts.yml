@@ -1,5 +1,5 @@
 # Prometheus alert rules for Holdfast. Each node also evaluates this file on its own metrics for the console, so
-# expressions must stay within the PromQL subset of node/observe/promql.py (except AllNodesDown).
+# expressions must stay within the PromQL subset of node/runtime/observe/promql.py (except AllNodesDown).
 #
 # The comment above each rule names a fault that triggers it. Each rule has a runbook in docs/ALERTS.md, and a firing
 # and a non-firing case in monitoring/alerts_test.yml.

@@ -1,5 +1,5 @@
 # Four nodes with four drives each, and Prometheus. Start with `make up`, which creates .env with random
-# credentials. For evaluation only: production clusters run one node per machine (docs/DEPLOYMENT.md).
+# credentials. For evaluation only: production clusters run one node per machine (docs/deploy/cluster.md).
 
 x-node: &node
   image: holdfast:local

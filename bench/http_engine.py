@@ -15,7 +15,7 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
-from node.runtime.shared_memory import create_memory_file
+from node.runtime.system.shared_memory import create_memory_file
 
 MIB = 1 << 20
 SMALL = 64 * 1024  # a body up to this size is sent together with the request head

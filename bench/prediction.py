@@ -15,7 +15,7 @@ import random
 import statistics
 from dataclasses import dataclass, field
 
-from node.observe.failure_prediction import WINDOW_S, FailurePredictor
+from node.runtime.observe.failure_prediction import WINDOW_S, FailurePredictor
 
 DAY = int(86400 / WINDOW_S)  # in windows
 HOUR = DAY // 24

@@ -39,9 +39,9 @@ from bench.minio_cluster import enter_private_network
 from chaos.http_client import Credentials, S3Client, parse_endpoint
 from chaos.lab.linux_helpers import LabError, list_mounts_below
 from chaos.signer import Signer
-from node.config.drive_reserve import DEFAULT_RESERVE
-from node.config.sizes import parse_binary_size
-from node.limits import KIB, MIB
+from node.base.config.drive_reserve import DEFAULT_RESERVE
+from node.base.config.sizes import parse_binary_size
+from node.base.limits import KIB, MIB
 
 OBJECTS = {"4KiB": 4000, "64KiB": 1500, "256KiB": 800, "1MiB": 300, "8MiB": 60}
 BUCKET = "/bench"

@@ -28,12 +28,12 @@ from pathlib import Path
 from bench.keys import name_key
 from bench.loop_drives import LoopDrive, create_loop_drives, find_missing_facility
 from bench.procfs import pss_bytes
-from node.limits import DRIVE_STATE_CHECK_S, GIB, KIB, MIB
-from node.protocol import drive_ops
-from node.protocol import epoch as ep
-from node.protocol import record as rec
-from node.runtime.arena import Arena
+from node.base.limits import DRIVE_STATE_CHECK_S, GIB, KIB, MIB
+from node.base.protocol import drive_ops
+from node.base.protocol import epoch as ep
+from node.base.protocol import record as rec
 from node.runtime.drive_client import DriveProcess, DriveProcessOptions
+from node.runtime.system.arena import Arena
 
 DRIVE = bytes(range(1, 17))
 DATA_SHARDS = 8

@@ -1,4 +1,4 @@
-"""Reads and validates scenario files: TOML that specifies a load, faults and limits (see docs/CHAOS.md)."""
+"""Reads and validates scenario files: TOML that specifies a load, faults and limits (see docs/operate/chaos.md)."""
 
 from __future__ import annotations
 

@@ -19,10 +19,10 @@ from .patterns import normalize_condition_key
 
 class KeySource(StrEnum):
     DECISION = "iam.decide"  # the principal and the resource's owner
-    FACES = "node.s3.authorization.condition_keys, node.iam_api.api"  # any request
-    S3 = "node.s3.authorization.condition_keys"
-    QUERY = "node.iam_api.api"  # IAM, and STS where it concerns a role
-    STS = "node.iam_api.handlers.sessions"
+    FACES = "node.api.s3.authorization.condition_keys, node.api.iam.api"  # any request
+    S3 = "node.api.s3.authorization.condition_keys"
+    QUERY = "node.api.iam.api"  # IAM, and STS where it concerns a role
+    STS = "node.api.iam.handlers.sessions"
     NOBODY = ""
 
 

@@ -1,7 +1,7 @@
 """Lays out the identities of all accounts, with their indexes and counters, as the rows of one `RowMap`.
 
 A row's key is an account id (empty for the indexes that span accounts), a table and a name. Nodes store these rows
-as they are, so a change of the layout needs a new format in node.identity.directory_encryption.
+as they are, so a change of the layout needs a new format in node.services.identity.directory_encryption.
 """
 
 from __future__ import annotations

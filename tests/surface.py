@@ -27,11 +27,11 @@ from fastapi.routing import APIRoute
 from prometheus_client import CollectorRegistry
 from prometheus_client.registry import Collector
 
+from node.api.iam.actions import ACTIONS
+from node.api.s3.operations.table import CONTROL, IMPLEMENTED
+from node.base.config.options import VARIABLES
 from node.cli.app import app
-from node.config.options import VARIABLES
-from node.iam_api.actions import ACTIONS
-from node.observe.metrics import Metrics
-from node.s3.operations.table import CONTROL, IMPLEMENTED
+from node.runtime.observe.metrics import Metrics
 from tests.fakes.console_server import Console
 from tests.fakes.s3_server import S3TestServer
 

@@ -13,8 +13,8 @@ from bench import procfs
 from bench.cluster import DRIVES, NODES, BenchCluster, make_scratch_dir
 from bench.scale.filler import CatalogFiller
 from chaos.http_client import Credentials, S3Client
+from node.base.config.options import Secret
 from node.cli.client import AdminClient, ClientConfig, default_console_endpoint
-from node.config.options import Secret
 
 REQUEST_TIMEOUT_S = 120.0
 _VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"

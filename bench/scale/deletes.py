@@ -15,7 +15,7 @@ from bench.scale.filler import generate_keys
 from bench.scale.frame import Case, Figure, Sizes
 from chaos.cluster_probe import parse_metric_samples
 from chaos.http_client import S3Client
-from node.limits import COLLECT_AFTER_S, COLLECT_GRACE_S, MAX_DELETE_KEYS
+from node.base.limits import COLLECT_AFTER_S, COLLECT_GRACE_S, MAX_DELETE_KEYS
 
 BUCKET = "bench"
 PAGE = 100

@@ -24,17 +24,21 @@ import rocksdict
 from erasure.frame import encode_all_inline
 from erasure.placement import compute_rotation, set_index_for_key, shard_of_slot
 from erasure.stripe import CHECKSUM_BYTES
-from node.buckets.bucket_documents import StoredBucket, compute_labels, encode_stored_bucket
-from node.drives.format_file import decode_format
-from node.limits import DRIVE_EMBEDDED_SHARD_BYTES, STRIPE_DATA_BYTES
-from node.model.versions import next_version_id
-from node.objects.version_names import noncurrent_record_name
-from node.protocol import epoch as ep
-from node.protocol import record as records
-from node.protocol.bucket_labels import DOCUMENT_PREFIX, encode_annotations
-from node.protocol.record import SYSTEM_BUCKET, Part, Record, RecordKind
-from node.protocol.register import KeyRegister, RegisterEntry
-from node.shards.stripes import encode_inline_shards
+from node.base.limits import DRIVE_EMBEDDED_SHARD_BYTES, STRIPE_DATA_BYTES
+from node.base.model.versions import next_version_id
+from node.base.protocol import epoch as ep
+from node.base.protocol import record as records
+from node.base.protocol.bucket_labels import DOCUMENT_PREFIX, encode_annotations
+from node.base.protocol.record import SYSTEM_BUCKET, Part, Record, RecordKind
+from node.base.protocol.register import KeyRegister, RegisterEntry
+from node.cluster.drives.format_file import decode_format
+from node.cluster.shards.stripes import encode_inline_shards
+from node.services.buckets.bucket_documents import (
+    StoredBucket,
+    compute_labels,
+    encode_stored_bucket,
+)
+from node.services.objects.version_names import noncurrent_record_name
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.rocksdb import RocksDatabase, rocksdb_options

@@ -19,8 +19,8 @@ from iam import directory as ops
 from iam.entities import AccountRecord
 from iam.model import AccessKey, Directory, Policy, User
 from iam.rows import Header
-from node.model.archives import pack_archive
-from tests.unit.identity_cluster import IdentityCluster
+from node.base.model.archives import pack_archive
+from tests.unit.services.identity.identity_cluster import IdentityCluster
 
 USERS_PER_IMPORT = 2500
 ACCOUNTS_PER_CHANGE = 1000

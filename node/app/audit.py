@@ -8,24 +8,24 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Protocol
 
+from node.api.http.asgi import Receive, Scope, Send
+from node.api.http.proxies import resolve_client_origin
+from node.api.s3.errors import bad_request_response
 from node.app.machine import App
-from node.config.settings import Settings
-from node.errors import ConfigError, Unavailable
-from node.http.asgi import Receive, Scope, Send
-from node.http.proxies import resolve_client_origin
-from node.observe import audit
-from node.observe.audit import AuditRecord
-from node.observe.audit_log import (
+from node.base.config.settings import Settings
+from node.base.errors import ConfigError, Unavailable
+from node.runtime.interfaces import Clock
+from node.runtime.observe import audit
+from node.runtime.observe.audit import AuditRecord
+from node.runtime.observe.audit_log import (
     AuditFile,
     AuditLog,
     AuditOutbox,
     create_syslog_sender,
     create_webhook_sender,
 )
-from node.observe.log import get_logger
-from node.observe.metrics import Metrics
-from node.runtime.interfaces import Clock
-from node.s3.errors import bad_request_response
+from node.runtime.observe.log import get_logger
+from node.runtime.observe.metrics import Metrics
 
 _CLAIM = re.compile(
     rb"(?:Credential=|X-Amz-Credential=|AWSAccessKeyId=|AWS )([A-Za-z0-9._@+-]{1,128})"

@@ -1,10 +1,10 @@
-"""Publishes the space on this node's drives in its heartbeats, for Veeam's capacity.xml (node.objects.capacity)."""
+"""Publishes this node's space in its heartbeats, for Veeam's capacity.xml (node.services.objects.capacity)."""
 
 from __future__ import annotations
 
 from node.app.node_components import NodeComponents
-from node.objects.capacity import summarize_drives
-from node.runtime.scheduling import align_delay_to_tick
+from node.runtime.system.scheduling import align_delay_to_tick
+from node.services.objects.capacity import summarize_drives
 
 INTERVAL_S = 1.0
 

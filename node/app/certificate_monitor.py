@@ -6,11 +6,14 @@ import contextlib
 
 from node.app.machine import PeerListener
 from node.app.node_components import NodeComponents
-from node.errors import ConfigError
-from node.limits import CERTIFICATE_CHECK_INTERVAL_S
-from node.observe.log import get_logger
-from node.runtime.tls import CertificateStore
-from node.runtime.tls_diagnosis import local_certificate_problem, peer_certificate_problem
+from node.base.errors import ConfigError
+from node.base.limits import CERTIFICATE_CHECK_INTERVAL_S
+from node.cluster.rpc.transport.tls_diagnosis import (
+    local_certificate_problem,
+    peer_certificate_problem,
+)
+from node.runtime.network.tls import CertificateStore
+from node.runtime.observe.log import get_logger
 
 CHECK_INTERVAL_S = 5.0
 

@@ -9,6 +9,10 @@ import asyncio
 import contextlib
 from collections.abc import Iterable
 
+from node.api.peer.identity_broadcast import PeerAndWorkerBroadcaster, PeerIdentityBroadcaster
+from node.api.peer.storage_handlers import StorageHandlers
+from node.api.s3.authorization.acl import closest_canned_acl
+from node.api.s3.authorization.replication_role import ReplicationRoleAuthorizer
 from node.app.builders.data_path import build_data_path, build_lock_service, build_quorum_cluster
 from node.app.builders.maintenance import (
     build_drive_rebuilder,
@@ -30,47 +34,47 @@ from node.app.builders.object_store import (
 )
 from node.app.job_runner import JobRunner, PeriodicJob
 from node.app.node_components import NodeComponents
-from node.buckets.repair_pause import RepairPauseFlag
-from node.cluster.lock_server import LOCKS_RECOVERING
-from node.cluster.pools import LEVEL
-from node.cluster.rollback_check import RollbackCheck
-from node.cluster.topology import Topology
-from node.config.feature_levels import SCALE
-from node.drives.startup_classification import DriveClassification
-from node.errors import TargetFailed
-from node.identity.account_shares import get_owner_share
-from node.identity.directory_encryption import KeyEncryptionKeys
-from node.identity.interfaces import VersionBroadcaster
-from node.identity.kms.keys import VaultKeyRing
-from node.identity.kms.token_renewer import TokenRenewer
-from node.identity.local_copies import LocalDirectoryCopies
-from node.identity.master_keys import MasterKeyRing
-from node.identity.replica import VERSION_NAME
-from node.identity.service import create_identity_service
-from node.limits import IDENTITY_CATCH_UP_TIMEOUT_S, UNLOCK_FLUSH_S, WATERMARK_STARTUP_INTERVAL_S
-from node.migration.service import MigrationService
-from node.object_jobs.replication_backlog import ReplicationBacklogCounter
-from node.object_jobs.replicator import Replicator
-from node.objects.upload_cleanup import UploadCleanupJob
-from node.observe.log import get_logger
-from node.peer_api.identity_broadcast import PeerAndWorkerBroadcaster, PeerIdentityBroadcaster
-from node.peer_api.server import CallContext, Handler
-from node.peer_api.storage_handlers import StorageHandlers
-from node.quorum.erasure_sets import (
+from node.base.config.feature_levels import SCALE
+from node.base.errors import TargetFailed
+from node.base.limits import (
+    IDENTITY_CATCH_UP_TIMEOUT_S,
+    UNLOCK_FLUSH_S,
+    WATERMARK_STARTUP_INTERVAL_S,
+)
+from node.cluster.drives.startup_classification import DriveClassification
+from node.cluster.quorum.erasure_sets import (
     DRIVES_AVOIDED,
     DRIVES_ONLINE,
     DRIVES_REBUILDING,
     VIEW,
     SetMember,
 )
-from node.quorum.fan_out import FanOut
-from node.repair.in_doubt_resolver import InDoubtResolver
-from node.repair.scrub import Scrubber
-from node.repair.tombstone_collector import TombstoneCollector
-from node.repair.usage_recount import UsageRecounter
-from node.rpc.methods import RpcMethod
-from node.s3.authorization.acl import closest_canned_acl
-from node.s3.authorization.replication_role import ReplicationRoleAuthorizer
+from node.cluster.quorum.fan_out import FanOut
+from node.cluster.rpc.methods import RpcMethod
+from node.cluster.rpc.server import CallContext, Handler
+from node.cluster.state.lock_server import LOCKS_RECOVERING
+from node.cluster.state.pools import LEVEL
+from node.cluster.state.rollback_check import RollbackCheck
+from node.cluster.state.topology import Topology
+from node.migration.service import MigrationService
+from node.runtime.observe.log import get_logger
+from node.services.identity.account_shares import get_owner_share
+from node.services.identity.directory_encryption import KeyEncryptionKeys
+from node.services.identity.interfaces import VersionBroadcaster
+from node.services.identity.kms.keys import VaultKeyRing
+from node.services.identity.kms.token_renewer import TokenRenewer
+from node.services.identity.local_copies import LocalDirectoryCopies
+from node.services.identity.master_keys import MasterKeyRing
+from node.services.identity.replica import VERSION_NAME
+from node.services.identity.service import create_identity_service
+from node.services.jobs.repair_pause import RepairPauseFlag
+from node.services.objects.upload_cleanup import UploadCleanupJob
+from node.services.repair.in_doubt_resolver import InDoubtResolver
+from node.services.repair.scrub import Scrubber
+from node.services.repair.tombstones.collector import TombstoneCollector
+from node.services.repair.usage_recount import UsageRecounter
+from node.services.replication.backlog import ReplicationBacklogCounter
+from node.services.replication.replicator import Replicator
 
 ACCESS_LOG_FLUSH_S = 2.0  # time to write pending access logs at shutdown
 _RESPONSE_MARGIN_S = 0.1  # time for the response to reach the peer

@@ -9,17 +9,17 @@ from __future__ import annotations
 from functools import cache, partial
 from typing import TYPE_CHECKING, Protocol
 
+from node.api.iam.api import IamApi
+from node.api.iam.local_client import LocalIamClient
+from node.api.minio.dispatch import MinioAdminDispatcher
+from node.api.s3.app import S3App, SharedPortApi, create_app
 from node.app.engine import NodeEngine
 from node.app.machine import App
 from node.app.node_components import NodeComponents
-from node.guard.memory_budget import MemoryBudget
-from node.iam_api.api import IamApi
-from node.iam_api.local_client import LocalIamClient
-from node.identity.openid import IdTokenVerifier
-from node.identity.openid_login import OpenIdLoginFlow
-from node.minio_admin.dispatch import MinioAdminDispatcher
-from node.observe.log import get_logger
-from node.s3.app import S3App, SharedPortApi, create_app
+from node.runtime.guard.memory_budget import MemoryBudget
+from node.runtime.observe.log import get_logger
+from node.services.identity.openid import IdTokenVerifier
+from node.services.identity.openid_login import OpenIdLoginFlow
 
 if TYPE_CHECKING:
     from node.migration.admin import MigrationAdmin
@@ -38,8 +38,8 @@ class HttpAppDependencies(NodeComponents, Protocol):
 
 def build_console_app(node: HttpAppDependencies, s3: S3App) -> App:
     # Imported here to keep them out of the node's startup time.
-    from node.console.app import create_console
-    from node.status.cluster_view import ClusterAdminService
+    from node.api.console.app import create_console
+    from node.api.status.cluster_view import ClusterAdminService
 
     logins, request = node.settings.openid_logins, node.machine.request
     login_flow = OpenIdLoginFlow(logins, node.issuers, request, node.guard, node.clock, node.rng)
@@ -71,11 +71,11 @@ def _build_iam_client(
 
 def build_minio_admin_app(node: HttpAppDependencies) -> App:
     # Imported here because they load the admin API's models.
-    from node.minio_admin.api import MinioAdminApi
-    from node.minio_admin.body_encryption import BodyCipher
-    from node.minio_admin.rolling_restart import RollingRestart
-    from node.minio_admin.types import HandlerDependencies
-    from node.status.cluster_view import ClusterAdminService
+    from node.api.minio.api import MinioAdminApi
+    from node.api.minio.body_encryption import BodyCipher
+    from node.api.minio.rolling_restart import RollingRestart
+    from node.api.minio.types import HandlerDependencies
+    from node.api.status.cluster_view import ClusterAdminService
 
     view, log = ClusterAdminService(node, node.status_exchange), get_logger("holdfast.madmin")
     services = HandlerDependencies(

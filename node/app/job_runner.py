@@ -7,12 +7,12 @@ import contextlib
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 
-from node.errors import HoldfastError, Unavailable
-from node.guard.guard import Guard
-from node.guard.policy import JOBS
-from node.observe.log import Log
+from node.base.errors import HoldfastError, Unavailable
+from node.runtime.guard.guard import Guard
+from node.runtime.guard.policy import JOBS
 from node.runtime.interfaces import Clock, Rng
-from node.runtime.scheduling import align_delay_to_tick
+from node.runtime.observe.log import Log
+from node.runtime.system.scheduling import align_delay_to_tick
 
 # A starting cluster, or a peer whose death is not detected yet, makes jobs fail for a few seconds.
 REPORT_UNAVAILABLE_AFTER_S = 20.0

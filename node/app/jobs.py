@@ -1,15 +1,16 @@
-"""Lists a node's background jobs and their intervals. Their timeouts are in node.guard.policy.JOBS."""
+"""Lists a node's background jobs and their intervals. Their timeouts are in node.runtime.guard.policy.JOBS."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
 
+from node.api.s3.authorization.principal_ids import PrincipalIdBackfill
+from node.api.status.drive_metrics import update_drive_metrics
 from node.app.engine import NodeEngine
 from node.app.job_runner import PeriodicJob
 from node.app.node_components import NodeComponents
-from node.drives.monitored_drive import DriveState
-from node.limits import (
+from node.base.limits import (
     BOOTSTRAP_REPORT_S,
     COLLECT_INTERVAL_S,
     EVENTS_INTERVAL_S,
@@ -21,8 +22,7 @@ from node.limits import (
     SHARD_KEEP_INTERVAL_S,
     STATUS_REPORT_INTERVAL_S,
 )
-from node.s3.authorization.principal_ids import PrincipalIdBackfill
-from node.status.drive_metrics import update_drive_metrics
+from node.cluster.drives.monitored_drive import DriveState
 
 LIFECYCLE_RUN_INTERVAL_S = 3.0
 INVENTORY_RUN_INTERVAL_S = 3.0

@@ -8,18 +8,17 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Protocol
 
-from node.config.tls import TlsFiles
-from node.drives.monitored_drive import DriveProcessClient
-from node.http.asgi import Receive, Scope, Send
-from node.http.input_budget import InputBudget
-from node.http.server import HttpServer
-from node.limits import IDLE_TLS_BYTES
-from node.runtime.arena import Arena
+from node.api.http.asgi import Receive, Scope, Send
+from node.api.http.input_budget import InputBudget
+from node.api.http.server import HttpServer
+from node.api.s3.errors import bad_request_response
+from node.base.config.tls import TlsFiles
+from node.base.limits import IDLE_TLS_BYTES
+from node.cluster.drives.monitored_drive import DriveProcessClient
+from node.cluster.rpc.transport.grpc_heartbeats import GrpcHeartbeatSender
+from node.cluster.rpc.transport.grpc_transport import GrpcServer, GrpcTransport
+from node.cluster.rpc.transport.tcp_streams import TcpStreamListener
 from node.runtime.drive_client import DriveProcess, DriveProcessOptions
-from node.runtime.file_threads import FileThreads
-from node.runtime.grpc_heartbeats import GrpcHeartbeatSender
-from node.runtime.grpc_transport import GrpcServer, GrpcTransport
-from node.runtime.http_client import HttpClient, HttpResponse, http_get, post_json
 from node.runtime.interfaces import (
     Clock,
     CpuExecutor,
@@ -28,14 +27,15 @@ from node.runtime.interfaces import (
     PeerTransport,
     Rng,
 )
-from node.runtime.memory_usage import process_tree_memory_bytes
-from node.runtime.mounts import may_auto_format_drive
-from node.runtime.smart_health import smart_predicts_failure
-from node.runtime.system_resources import CpuThreadPool, SystemClock, SystemRng
-from node.runtime.tcp_streams import TcpStreamListener
-from node.runtime.tls import CertificateStore
-from node.runtime.utilization import UtilizationMeter
-from node.s3.errors import bad_request_response
+from node.runtime.network.http_client import HttpClient, HttpResponse, http_get, post_json
+from node.runtime.network.tls import CertificateStore
+from node.runtime.system.arena import Arena
+from node.runtime.system.file_threads import FileThreads
+from node.runtime.system.memory_usage import process_tree_memory_bytes
+from node.runtime.system.mounts import may_auto_format_drive
+from node.runtime.system.smart_health import smart_predicts_failure
+from node.runtime.system.system_resources import CpuThreadPool, SystemClock, SystemRng
+from node.runtime.system.utilization import UtilizationMeter
 
 
 class ClosableCpuPool(CpuExecutor, Protocol):

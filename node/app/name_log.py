@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
-from node.observe.log import get_logger
-from node.runtime.name_resolver import RESOLVER, NameChange
+from node.runtime.network.name_resolver import RESOLVER, NameChange
+from node.runtime.observe.log import get_logger
 
 
 def log_name_changes(*, include_peers: bool) -> None:

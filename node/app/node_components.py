@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Protocol
 
+from node.api.status import interfaces
+from node.api.status.reports import StatusExchange
 from node.app.machine import ClosableCpuPool, Machine
-from node.buckets.event_listeners import EventListeners
-from node.cluster.bootstrap_rpc import RpcFormatFileClient
-from node.cluster.lock_server import LockServer
-from node.cluster.topology import Topology
-from node.guard.targets import RequestCounts
-from node.quorum.epoch_cache import EpochCache
-from node.runtime.arena import Arena
+from node.cluster.quorum.epoch_cache import EpochCache
+from node.cluster.state.bootstrap_rpc import RpcFormatFileClient
+from node.cluster.state.lock_server import LockServer
+from node.cluster.state.topology import Topology
+from node.runtime.guard.targets import RequestCounts
 from node.runtime.interfaces import Rng
-from node.status import interfaces
-from node.status.reports import StatusExchange
+from node.runtime.system.arena import Arena
+from node.services.events.event_listeners import EventListeners
 
 
 class NodeComponents(interfaces.NodeStatusSource, Protocol):

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from node.guard.policy import PEER_METHODS, STREAMS
-from node.limits import MAX_CONNECTIONS
+from node.base.limits import MAX_CONNECTIONS
+from node.runtime.guard.policy import PEER_METHODS, STREAMS
 
 _BASE_FILES = 512  # listeners, peer lanes, remote targets and the event loop
 _FILES_PER_DRIVE = 3  # its socket, handoff socket and acknowledgement record

@@ -15,16 +15,16 @@ from node.app.open_files import describe_low_open_file_limit
 from node.app.storage_node import Node, StaleIncarnationError
 from node.app.workers.fork_server import ForkServer
 from node.app.workers.launcher import ForkingLauncher, WorkerLauncher
-from node.config.settings import Settings
-from node.drives.format_file import FormatError
-from node.drives.monitored_drive import DriveProcessClient
-from node.errors import CannotListen, ConfigError
-from node.observe.log import configure, get_logger, report_dropped_lines
+from node.base.config.settings import Settings
+from node.base.errors import CannotListen, ConfigError
+from node.cluster.drives.format_file import FormatError
+from node.cluster.drives.monitored_drive import DriveProcessClient
 from node.runtime.drive_client import DriveProcess
-from node.runtime.event_loop import run_event_loop
-from node.runtime.queued_stderr import queue_stderr
-from node.runtime.shutdown import ShutdownSignal, exit_process, wait_for_drive_processes_exit
-from node.runtime.system_resources import freeze_gc, raise_open_file_limit, tune_malloc
+from node.runtime.network.event_loop import run_event_loop
+from node.runtime.observe.log import configure, get_logger, report_dropped_lines
+from node.runtime.system.queued_stderr import queue_stderr
+from node.runtime.system.shutdown import ShutdownSignal, exit_process, wait_for_drive_processes_exit
+from node.runtime.system.system_resources import freeze_gc, raise_open_file_limit, tune_malloc
 
 # Runs beside a node from the moment that its ports are open, and is cancelled when the node stops.
 StartupTask = Callable[[Node], Awaitable[None]]

@@ -14,6 +14,10 @@ from functools import partial
 from importlib.metadata import version
 
 from erasure.codec import backend_name
+from node.api.console.lazy_loading import LazyConsole
+from node.api.s3.app import S3App
+from node.api.status.health import build_health_snapshot
+from node.api.status.reports import StatusExchange
 from node.app.audit import AuditMiddleware, AuditSink, build_audit_log
 from node.app.capacity_report import run_capacity_report_loop
 from node.app.certificate_monitor import CertificateMonitor
@@ -27,49 +31,45 @@ from node.app.workers.launcher import WorkerLauncher
 from node.app.workers.lock_servers import MainLockServer
 from node.app.workers.supervisor import WorkerSupervisor
 from node.app.workers.worker_slot import NO_REVISION
-from node.buckets import event_feed
-from node.buckets.event_feed import EventFeed, EventFilter
-from node.buckets.event_listeners import EventListeners
-from node.cluster.bootstrap import ClusterBootstrap
-from node.cluster.bootstrap_rpc import ClusterHandshake, RpcFormatFileClient
-from node.cluster.lock_server import LockServer
-from node.cluster.membership import Membership, PeerStatus
-from node.cluster.pools import LEVEL, LISTED, NEWEST_LEVEL
-from node.cluster.topology import Topology, build_topology
-from node.cluster.upgrade import UpgradeFinalizer
-from node.config import feature_levels
-from node.config.settings import Settings
-from node.config.volumes import volume_list_hash
-from node.console.lazy_loading import LazyConsole
-from node.drives.dispatcher import DriveDispatcher
-from node.drives.format_file import DriveFormat, FormatError
-from node.drives.monitored_drive import DriveProcessClient, DriveState, LocalDriveStatus
-from node.drives.startup_classification import DriveClassification
-from node.errors import CannotListen, HoldfastError, Unavailable
-from node.guard.guard import Guard
-from node.guard.memory_budget import split_memory_limit
-from node.guard.targets import RequestCounts
-from node.identity.openid import IdTokenVerifier
-from node.identity.service import derive_node_keks
-from node.limits import DRAIN_S, DRIVE_BULK_GROUPS, RECENT_REQUESTS, UNLOCK_FLUSH_S
-from node.observe.alerts import AlertMonitor
-from node.observe.health import ClusterSnapshot, HealthChecks
-from node.observe.log import get_logger, request_id
-from node.observe.metrics import Metrics
-from node.observe.metrics_history import MetricsHistory
-from node.observe.ring_buffers import RingBuffer, TracedRequest
-from node.peer_api.server import CallContext, Handler, PeerServer
-from node.quorum.epoch_cache import EpochCache
-from node.rpc.auth import ClusterKeys, IncarnationTable
-from node.rpc.client import LinkFailure, PeerClient
-from node.rpc.link import NodeCredentials as LinkIdentity
-from node.rpc.methods import RpcMethod
+from node.base.config import feature_levels
+from node.base.config.settings import Settings
+from node.base.config.volumes import volume_list_hash
+from node.base.errors import CannotListen, HoldfastError, Unavailable
+from node.base.limits import DRAIN_S, DRIVE_BULK_GROUPS, RECENT_REQUESTS, UNLOCK_FLUSH_S
+from node.cluster.drives.dispatcher import DriveDispatcher
+from node.cluster.drives.format_file import DriveFormat, FormatError
+from node.cluster.drives.monitored_drive import DriveProcessClient, DriveState, LocalDriveStatus
+from node.cluster.drives.startup_classification import DriveClassification
+from node.cluster.quorum.epoch_cache import EpochCache
+from node.cluster.rpc.auth import ClusterKeys, IncarnationTable
+from node.cluster.rpc.client import LinkFailure, PeerClient
+from node.cluster.rpc.link import NodeCredentials as LinkIdentity
+from node.cluster.rpc.methods import RpcMethod
+from node.cluster.rpc.server import CallContext, Handler, PeerServer
+from node.cluster.state.bootstrap import ClusterBootstrap
+from node.cluster.state.bootstrap_rpc import ClusterHandshake, RpcFormatFileClient
+from node.cluster.state.lock_server import LockServer
+from node.cluster.state.membership import Membership, PeerStatus
+from node.cluster.state.pools import LEVEL, LISTED, NEWEST_LEVEL
+from node.cluster.state.topology import Topology, build_topology
+from node.cluster.state.upgrade import UpgradeFinalizer
 from node.runtime.drive_client import DriveProcessOptions
+from node.runtime.guard.guard import Guard
+from node.runtime.guard.memory_budget import split_memory_limit
+from node.runtime.guard.targets import RequestCounts
 from node.runtime.interfaces import HeartbeatSender
-from node.runtime.shutdown import ShutdownSignal
-from node.s3.app import S3App
-from node.status.health import build_health_snapshot
-from node.status.reports import StatusExchange
+from node.runtime.observe.alerts import AlertMonitor
+from node.runtime.observe.health import ClusterSnapshot, HealthChecks
+from node.runtime.observe.log import get_logger, request_id
+from node.runtime.observe.metrics import Metrics
+from node.runtime.observe.metrics_history import MetricsHistory
+from node.runtime.observe.ring_buffers import RingBuffer, TracedRequest
+from node.runtime.system.shutdown import ShutdownSignal
+from node.services.events import event_feed
+from node.services.events.event_feed import EventFeed, EventFilter
+from node.services.events.event_listeners import EventListeners
+from node.services.identity.openid import IdTokenVerifier
+from node.services.identity.service import derive_node_keks
 
 CONSOLE_LOAD_S = 30.0  # delay before the console is loaded without a request
 _NORMAL_STATES = frozenset({DriveState.ONLINE, DriveState.STARTING, DriveState.UNFORMATTED})

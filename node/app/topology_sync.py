@@ -6,11 +6,11 @@ import asyncio
 
 from node.app.node_components import NodeComponents
 from node.app.workers.supervisor import WorkerSupervisor
-from node.cluster.pools import CAPACITY, FREE, REVISION
-from node.errors import HoldfastError
-from node.limits import GIB, HANDSHAKE_REQUEST_TIMEOUT_S
-from node.quorum.erasure_sets import VIEW
-from node.runtime.scheduling import align_delay_to_tick
+from node.base.errors import HoldfastError
+from node.base.limits import GIB, HANDSHAKE_REQUEST_TIMEOUT_S
+from node.cluster.quorum.erasure_sets import VIEW
+from node.cluster.state.pools import CAPACITY, FREE, REVISION
+from node.runtime.system.scheduling import align_delay_to_tick
 
 REVISION_INTERVAL_S = 0.2  # between checks for a peer with a newer topology
 HANDSHAKE_INTERVAL_S = 5.0  # between handshakes with each peer

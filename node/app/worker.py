@@ -14,6 +14,8 @@ import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Iterable
 
+from node.api.iam.api import IamApi
+from node.api.s3.app import S3App
 from node.app.audit import AuditSink
 from node.app.engine import NodeEngine
 from node.app.http_apps import build_s3_app
@@ -29,23 +31,9 @@ from node.app.workers.messages import MessageType
 from node.app.workers.request_relay import RequestRelay
 from node.app.workers.shared_tables import SharedTables
 from node.app.workers.worker_slot import NO_REVISION
-from node.buckets import event_feed
-from node.buckets.event_listeners import EventListeners
-from node.cluster.lock_server import LockServer
-from node.cluster.pools import LEVEL
-from node.cluster.topology import Topology, build_topology
-from node.config.settings import Settings
-from node.drives.drive_load import DriveLoad
-from node.drives.format_file import decode_format
-from node.drives.monitored_drive import DriveState, LocalDriveStatus
-from node.errors import ConfigError, TargetFailed
-from node.iam_api.api import IamApi
-from node.identity.directory_encryption import KeyEncryptionKeys
-from node.identity.interfaces import LogSegments
-from node.identity.local_copies import LocalDirectoryCopies
-from node.identity.replica import decode_version_announcement
-from node.identity.service import derive_node_keks
-from node.limits import (
+from node.base.config.settings import Settings
+from node.base.errors import ConfigError, TargetFailed
+from node.base.limits import (
     ARCHIVE_BYTES,
     CERTIFICATE_CHECK_INTERVAL_S,
     GAUGES_INTERVAL_S,
@@ -55,15 +43,27 @@ from node.limits import (
     RESYNC_POLL_INTERVAL_S,
     WORKER_TIMEOUT_S,
 )
-from node.observe.log import recent
-from node.observe.worker_metrics import MetricsReporter
-from node.quorum.epoch_cache import EpochCache
-from node.quorum.erasure_sets import CLIENTS
-from node.rpc.errors import PeerRefused
-from node.rpc.methods import DATA_LANES, LANES, RpcMethod
-from node.runtime.name_resolver import RESOLVER
-from node.runtime.scheduling import align_delay_to_tick
-from node.s3.app import S3App
+from node.cluster.drives.drive_load import DriveLoad
+from node.cluster.drives.format_file import decode_format
+from node.cluster.drives.monitored_drive import DriveState, LocalDriveStatus
+from node.cluster.quorum.epoch_cache import EpochCache
+from node.cluster.quorum.erasure_sets import CLIENTS
+from node.cluster.rpc.errors import PeerRefused
+from node.cluster.rpc.methods import DATA_LANES, LANES, RpcMethod
+from node.cluster.state.lock_server import LockServer
+from node.cluster.state.pools import LEVEL
+from node.cluster.state.topology import Topology, build_topology
+from node.runtime.network.name_resolver import RESOLVER
+from node.runtime.observe.log import recent
+from node.runtime.observe.worker_metrics import MetricsReporter
+from node.runtime.system.scheduling import align_delay_to_tick
+from node.services.events import event_feed
+from node.services.events.event_listeners import EventListeners
+from node.services.identity.directory_encryption import KeyEncryptionKeys
+from node.services.identity.interfaces import LogSegments
+from node.services.identity.local_copies import LocalDirectoryCopies
+from node.services.identity.replica import decode_version_announcement
+from node.services.identity.service import derive_node_keks
 
 WORKER_START_TIMEOUT_S = 10.0  # for a new worker to become ready
 _FIRST_LISTEN_RETRY_S, _LAST_LISTEN_RETRY_S = 0.5, 60.0

@@ -17,16 +17,16 @@ from node.app.worker import Worker
 from node.app.workers import messages
 from node.app.workers.ipc_channel import SocketChannel
 from node.app.workers.shared_tables import SharedTables
-from node.config.settings import Settings
-from node.errors import HoldfastError
-from node.limits import DRAIN_S
-from node.observe.log import configure, get_logger, report_dropped_lines
-from node.runtime.arena import Arena
+from node.base.config.settings import Settings
+from node.base.errors import HoldfastError
+from node.base.limits import DRAIN_S
 from node.runtime.drive_client import WorkerDriveClient
-from node.runtime.event_loop import run_event_loop
-from node.runtime.queued_stderr import queue_stderr
-from node.runtime.shutdown import exit_process
-from node.runtime.system_resources import freeze_gc, raise_open_file_limit, tune_malloc
+from node.runtime.network.event_loop import run_event_loop
+from node.runtime.observe.log import configure, get_logger, report_dropped_lines
+from node.runtime.system.arena import Arena
+from node.runtime.system.queued_stderr import queue_stderr
+from node.runtime.system.shutdown import exit_process
+from node.runtime.system.system_resources import freeze_gc, raise_open_file_limit, tune_malloc
 
 
 def run_worker(settings: Settings, message: bytes, descriptors: list[int]) -> None:

@@ -8,6 +8,7 @@ from typing import Annotated, Any
 
 import typer
 
+from node.base.errors import ConfigError
 from node.cli.admin_requests import (
     AdminApi,
     AsJson,
@@ -19,7 +20,6 @@ from node.cli.admin_requests import (
 )
 from node.cli.client import RequestFailed
 from node.cli.terminal_output import print_line
-from node.errors import ConfigError
 
 _UNIT_SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 

@@ -9,6 +9,8 @@ from typing import Annotated
 import typer
 
 from iam.actions import policy_text_warnings
+from node.base.config import text_files
+from node.base.errors import ConfigError
 from node.cli import (
     access_keys,
     buckets,
@@ -37,8 +39,6 @@ from node.cli.rewrap import rewrap_objects, show_key_usage
 from node.cli.status_output import print_drives, print_status
 from node.cli.support_bundle import write_support_bundle
 from node.cli.terminal_output import make_plain_console, print_line
-from node.config import text_files
-from node.errors import ConfigError
 
 Drive = Annotated[str, typer.Argument(metavar="NODE:PATH", help="Such as node2:9002/data/disk3.")]
 User = Annotated[str, typer.Argument(help="Name of the user.", show_default=False)]

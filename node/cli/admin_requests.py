@@ -12,10 +12,10 @@ from urllib.parse import quote
 
 import typer
 
+from node.base.config.sources import get_os_environ
+from node.base.limits import ADMIN_PAGE
 from node.cli.client import AdminClient, ClientConfig, RequestFailed, load_client_config
 from node.cli.terminal_output import make_plain_console, make_table, print_document
-from node.config.sources import get_os_environ
-from node.limits import ADMIN_PAGE
 
 Command = Callable[..., None]
 Query = tuple[tuple[str, str], ...]

@@ -7,10 +7,10 @@ from typing import Annotated, Any
 
 import typer
 
+from node.base.errors import ConfigError
+from node.base.limits import ARCHIVE_BYTES, MIB
 from node.cli.admin_requests import AdminApi, Query
 from node.cli.terminal_output import print_line
-from node.errors import ConfigError
-from node.limits import ARCHIVE_BYTES, MIB
 
 DryRun = Annotated[
     bool, typer.Option("--dry-run", help="Print what would happen, and change nothing.")

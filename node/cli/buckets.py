@@ -8,6 +8,9 @@ from typing import Annotated, Any
 
 import typer
 
+from node.base.config.sizes import parse_binary_size
+from node.base.errors import ConfigError
+from node.base.model.names import is_valid_bucket_name
 from node.cli.admin_requests import AdminApi, AsJson, Command, print_json, quote_path_segment
 from node.cli.archive_import import DryRun, Partial, import_archive
 from node.cli.bucket_emptying import empty_bucket
@@ -15,9 +18,6 @@ from node.cli.client import RequestFailed
 from node.cli.declare.bucket_settings import BucketClient
 from node.cli.status_output import format_bytes
 from node.cli.terminal_output import make_plain_console, make_table, make_text, print_line
-from node.config.sizes import parse_binary_size
-from node.errors import ConfigError
-from node.model.names import is_valid_bucket_name
 
 _MAX_QUOTA = (1 << 63) - 1  # the largest value that the admin API accepts
 

@@ -20,9 +20,9 @@ from chaos.lab import LabError, find_missing_requirement
 from chaos.runner import ScenarioResult, ScenarioRunner
 from chaos.running_clusters import ComposeCluster, RunningDevCluster
 from chaos.scenario import InvalidScenario, Scenario
+from node.base.config import text_files
+from node.base.errors import ConfigError
 from node.cli.terminal_output import make_plain_console, print_line
-from node.config import text_files
-from node.errors import ConfigError
 
 app = typer.Typer(help="Inject faults into a test cluster and check its guarantees.")
 

@@ -14,13 +14,13 @@ from urllib.parse import urlsplit
 
 from iam.signer import encode_pairs, sign_headers
 from node.app.launch.local_credentials import find_local_credentials
+from node.base.config.options import Secret
+from node.base.config.settings import InvalidConfig, parse_setting_values
+from node.base.config.sources import resolve_settings
+from node.base.limits import MAX_ADMIN_RESPONSE_BYTES
 from node.cli.healthcheck import read_url_file
-from node.config.options import Secret
-from node.config.settings import InvalidConfig, parse_setting_values
-from node.config.sources import resolve_settings
-from node.limits import MAX_ADMIN_RESPONSE_BYTES
-from node.runtime.system_resources import SystemClock
-from node.runtime.tls import read_pem, temporary_pem_file
+from node.runtime.network.tls import read_pem, temporary_pem_file
+from node.runtime.system.system_resources import SystemClock
 
 TIMEOUT_S = 10.0
 _NOT_TLS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE")  # depends on the OpenSSL version

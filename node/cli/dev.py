@@ -22,18 +22,18 @@ import typer
 from rich.table import Table
 
 from chaos.running_clusters import HOLD_FILE, PERMIT_FILE
+from node.base.config.drive_reserve import DriveReserve
+from node.base.config.file_modes import make_private
+from node.base.config.settings import InvalidConfig, load_settings, parse_setting_values
+from node.base.config.sources import SettingValue, get_os_environ, resolve_settings
+from node.base.config.workers import recommended_memory_bytes
+from node.base.errors import ConfigError
+from node.base.limits import MAX_NODE_DRIVES, MIB
 from node.cli.client import probe_http_status
 from node.cli.local_commands import assign_sites_evenly
 from node.cli.terminal_output import make_plain_console, print_document, print_line
-from node.config.drive_reserve import DriveReserve
-from node.config.file_modes import make_private
-from node.config.settings import InvalidConfig, load_settings, parse_setting_values
-from node.config.sources import SettingValue, get_os_environ, resolve_settings
-from node.config.workers import recommended_memory_bytes
-from node.drives.format_file import FormatError, decode_format
-from node.errors import ConfigError
-from node.limits import MAX_NODE_DRIVES, MIB
-from node.runtime.system_resources import SystemClock
+from node.cluster.drives.format_file import FormatError, decode_format
+from node.runtime.system.system_resources import SystemClock
 
 READY_TIMEOUT_S = 300.0  # until every node accepts writes
 STOP_TIMEOUT_S = 10.0  # between SIGTERM and SIGKILL

@@ -27,7 +27,7 @@ from node.cli.admin_requests import (
 from node.cli.client import RequestFailed
 from node.cli.scrub import run_scrub
 from node.cli.terminal_output import make_plain_console, make_table, make_text
-from node.observe.escaping import escape_line
+from node.runtime.observe.escaping import escape_line
 
 SCAN_POLL_INTERVAL_S = 0.5
 SCAN_STALL_TIMEOUT_S = 60.0  # the command gives up on a scan that makes no progress for this long

@@ -11,8 +11,8 @@ import socket
 from collections.abc import Mapping, Sequence
 from urllib.parse import quote, urlsplit
 
+from node.base.errors import ConfigError
 from node.cli.terminal_output import print_line
-from node.errors import ConfigError
 
 DEFAULT_PATH = "/health/live"
 _TIMEOUT_S = 2.0
@@ -47,8 +47,8 @@ def find_local_endpoint(environ: Mapping[str, str]) -> str:
     """Returns the S3 URL of the node on this machine. Only the URL file knows about the node's flags."""
     if urls := read_url_file(environ.get("HOLDFAST_URL_FILE")):
         return urls[0]
-    from node.config.options import build_local_url, parse_listen_address
-    from node.config.sources import resolve_settings
+    from node.base.config.options import build_local_url, parse_listen_address
+    from node.base.config.sources import resolve_settings
 
     values = resolve_settings({}, environ).values
     if urls := read_url_file(values["url_file"].text):

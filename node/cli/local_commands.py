@@ -13,6 +13,12 @@ import typer
 from erasure.errors import ErasureError
 from erasure.geometry import Tolerance, compute_tolerance
 from erasure.sites import SiteLoss, compute_site_losses, default_pool_parity
+from node.base.config.settings import InvalidConfig, build_settings, check_pool_geometry
+from node.base.config.sizes import parse_decimal_or_binary_size
+from node.base.config.sources import get_os_environ, resolve_settings
+from node.base.config.volumes import node_names, parse_volumes, sites_by_node
+from node.base.errors import ConfigError
+from node.base.limits import MAX_NODE_DRIVES
 from node.cli import serve
 from node.cli.admin_requests import add_commands
 from node.cli.declare.apply import apply_config
@@ -20,12 +26,6 @@ from node.cli.declare.export import export_config
 from node.cli.healthcheck import DEFAULT_PATH, check_health
 from node.cli.status_output import format_bytes
 from node.cli.terminal_output import make_plain_console, make_table, print_line
-from node.config.settings import InvalidConfig, build_settings, check_pool_geometry
-from node.config.sizes import parse_decimal_or_binary_size
-from node.config.sources import get_os_environ, resolve_settings
-from node.config.volumes import node_names, parse_volumes, sites_by_node
-from node.errors import ConfigError
-from node.limits import MAX_NODE_DRIVES
 
 _STATIC_DIR = Path(__file__).with_name("static")
 

@@ -11,9 +11,9 @@ from typing import Annotated, Any
 
 import typer
 
+from node.base.limits import FOLLOW_INTERVAL_S
 from node.cli.admin_requests import AdminApi, AsJson, Query, get_response_list, print_json
 from node.cli.terminal_output import print_line
-from node.limits import FOLLOW_INTERVAL_S
 
 FOLLOW_TIMEOUT_S = 3600.0
 

@@ -12,16 +12,16 @@ from typing import Annotated, Any
 
 import typer
 
-from node.cli.admin_requests import AdminApi, Command
-from node.cli.client import RequestFailed
-from node.cli.terminal_output import print_line
-from node.errors import ConfigError
-from node.limits import (
+from node.base.errors import ConfigError
+from node.base.limits import (
     NODE_POLL_INTERVAL_S,
     NODE_RESTART_TIMEOUT_S,
     REPAIR_RUN_S,
     REPAIR_STATUS_DELAY_S,
 )
+from node.cli.admin_requests import AdminApi, Command
+from node.cli.client import RequestFailed
+from node.cli.terminal_output import print_line
 
 NODE_STOP_TIMEOUT_S = 15.0
 

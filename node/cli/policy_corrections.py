@@ -6,10 +6,10 @@ import json
 
 from iam.errors import MalformedPolicy
 from iam.foreign_policies import are_equivalent, translate_bucket_policy
+from node.base.errors import ConfigError
+from node.base.model.archives import InvalidArchive, unpack_archive
 from node.cli.client import ClientConfig
 from node.cli.declare.bucket_settings import BucketClient
-from node.errors import ConfigError
-from node.model.archives import InvalidArchive, unpack_archive
 
 _IDENTITIES = ("users.json", "policies.json")
 

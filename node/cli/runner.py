@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import sys
 
+from node.base.config.settings import InvalidConfig
+from node.base.errors import ConfigError
 from node.cli.app import app
 from node.cli.client import RequestFailed
 from node.cli.serve import normalize_minio_command_line
 from node.cli.terminal_output import enable_output_escaping, print_line
-from node.config.settings import InvalidConfig
-from node.errors import ConfigError
 
 EXIT_FAILED = 1
 EXIT_CONFIG = 2

@@ -11,10 +11,10 @@ from typing import Annotated
 
 import typer
 
-from node.config.file_modes import use_private_umask
-from node.config.minio_arguments import MinioArguments
-from node.config.sources import ResolvedSettings, get_os_environ, resolve_settings
-from node.errors import ConfigError
+from node.base.config.file_modes import use_private_umask
+from node.base.config.minio_arguments import MinioArguments
+from node.base.config.sources import ResolvedSettings, get_os_environ, resolve_settings
+from node.base.errors import ConfigError
 
 _GO_FLAG = re.compile(r"^-[a-z]{2}")
 _GLOBAL_FLAGS_WITH_VALUE = ("--certs-dir", "-S", "--config-dir", "-C")

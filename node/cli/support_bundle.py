@@ -12,12 +12,12 @@ from typing import Annotated, Any
 
 import typer
 
+from node.base.config.file_modes import make_private
+from node.base.errors import ConfigError
 from node.cli.admin_requests import AdminApi, Query
 from node.cli.client import RequestFailed
 from node.cli.terminal_output import print_line
-from node.config.file_modes import make_private
-from node.errors import ConfigError
-from node.runtime.system_resources import SystemClock
+from node.runtime.system.system_resources import SystemClock
 
 # Cluster-wide reports, which the contacted node provides.
 _CLUSTER_REPORTS = {"cluster.json": "/cluster", "repair.json": "/heal", "scrub.json": "/heal/scrub"}

@@ -1,1 +1,1 @@
-"""Cluster state: bootstrap, topology, pools, membership and failure detection, lock servers and the rollback check."""
+"""Turns the drives of many nodes into one store of records and shards, with quorums."""

@@ -9,15 +9,17 @@ from dataclasses import dataclass, replace
 import msgspec
 
 from iam.errors import AuthError, NodesTooOld
-from node.admin_api import models
-from node.admin_api.models.migrations import (
+from node.api.admin import models
+from node.api.admin.models.migrations import (
     MigrationTaskOptions,
     MigrationTotals,
     UnmigratedSetting,
 )
-from node.buckets.system_documents import DocumentConflict
-from node.config.feature_levels import MIGRATIONS, RECHECKS
-from node.errors import (
+from node.api.http.asgi import Scope
+from node.api.s3.imported_settings import CRITICAL, LOSS_NAMES, UnsupportedSetting
+from node.api.s3.types import S3Services
+from node.base.config.feature_levels import MIGRATIONS, RECHECKS
+from node.base.errors import (
     BucketAlreadyExists,
     ClientError,
     CodedError,
@@ -26,9 +28,9 @@ from node.errors import (
     TargetDown,
     TargetFailed,
 )
-from node.http.asgi import Scope
-from node.identity.callers import Caller
-from node.limits import MAX_BUCKETS_LISTED, MIB
+from node.base.limits import MAX_BUCKETS_LISTED, MIB
+from node.base.model.names import check_bucket_name
+from node.base.model.versions import VERSIONING
 from node.migration import job as jobs
 from node.migration.bucket_owner import find_owner
 from node.migration.bucket_settings import (
@@ -43,13 +45,11 @@ from node.migration.job import ATTRIBUTES, COMPARISONS, MIGRATION, Job, TaskKind
 from node.migration.job_store import JobStore
 from node.migration.listing_parser import parse_xml
 from node.migration.source import SourceBucket, SourceBucketFactory
-from node.model.names import check_bucket_name
-from node.model.versions import VERSIONING
-from node.objects.store import ObjectStore
-from node.remote_s3.client import error_from_response
 from node.runtime.interfaces import Clock
-from node.s3.imported_settings import CRITICAL, LOSS_NAMES, UnsupportedSetting
-from node.s3.types import S3Services
+from node.services.documents.store import DocumentConflict
+from node.services.identity.callers import Caller
+from node.services.objects.store import ObjectStore
+from node.services.remote_s3.client import error_from_response
 
 MIGRATION_SOURCE_BUCKETS = 1_000_000  # that `migrate plan` lists at a source
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from node.model.cold_storage import STANDARD, headers_without_class_and_restore
-from node.model.encryption import KEY_ID, METHOD, SseMethod
-from node.model.object_lock_rules import ObjectLockState, initial_lock_state, parse_lock_state
-from node.protocol import record as records
-from node.protocol.record import CLASS_HEADER, Record
+from node.base.model.cold_storage import STANDARD, headers_without_class_and_restore
+from node.base.model.encryption import KEY_ID, METHOD, SseMethod
+from node.base.model.object_lock_rules import ObjectLockState, initial_lock_state, parse_lock_state
+from node.base.protocol import record as records
+from node.base.protocol.record import CLASS_HEADER, Record
 
 # In a record's annotations: the protection that both sides had when they were last brought into agreement.
 _AGREED = "origin-protection"

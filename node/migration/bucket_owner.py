@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from iam.model import Directory, canonical_id
-from node.errors import CodedError
+from node.base.errors import CodedError
 from node.migration.listing_parser import parse_xml
 from node.migration.source import SourceBucket
-from node.remote_s3.client import error_from_response
+from node.services.remote_s3.client import error_from_response
 
 
 async def find_owner(source: SourceBucket, directory: Directory) -> str:

@@ -12,20 +12,20 @@ from xml.etree.ElementTree import Element
 
 import msgspec
 
-from node.buckets.quota import QUOTA, set_quota
-from node.errors import ClientError, CodedError, TargetFailed
-from node.http.asgi import Scope
-from node.identity.callers import Caller
-from node.limits import MIB
+from node.api.http.asgi import Scope
+from node.api.s3 import imported_settings as foreign
+from node.api.s3.bucket_imports import DryRunStore, parse_quota
+from node.api.s3.imported_settings import SETTINGS, SettingKind, UnsupportedSetting
+from node.api.s3.types import S3Services
+from node.base.errors import ClientError, CodedError, TargetFailed
+from node.base.limits import MIB
+from node.base.model.encryption import DEFAULT_ENCRYPTION
+from node.base.model.object_lock_rules import OBJECT_LOCK
 from node.migration.source import SourceBucket
-from node.model.encryption import DEFAULT_ENCRYPTION
-from node.model.object_lock_rules import OBJECT_LOCK
-from node.remote_s3.client import error_from_response
-from node.runtime.http_client import HttpResponse
-from node.s3 import imported_settings as foreign
-from node.s3.bucket_imports import DryRunStore, parse_quota
-from node.s3.imported_settings import SETTINGS, SettingKind, UnsupportedSetting
-from node.s3.types import S3Services
+from node.runtime.network.http_client import HttpResponse
+from node.services.buckets.quota import QUOTA, set_quota
+from node.services.identity.callers import Caller
+from node.services.remote_s3.client import error_from_response
 
 # For an unknown subresource, SeaweedFS returns a page of the bucket's listing.
 _RESPONSE_BYTES = 8 * MIB

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from node.buckets.listing import KeyLister
-from node.errors import NoSuchBucket, PreconditionFailed
-from node.limits import MIGRATION_DEADLINE_S
+from node.base.errors import NoSuchBucket, PreconditionFailed
+from node.base.limits import MIGRATION_DEADLINE_S
+from node.base.model.versions import VERSIONING
+from node.base.protocol.record import Record, RecordKind
 from node.migration.job import MIGRATION, Job
 from node.migration.job_store import JobStore
-from node.model.versions import VERSIONING
-from node.objects.store import ObjectStore
-from node.protocol.record import Record, RecordKind
 from node.runtime.interfaces import Clock
+from node.services.buckets.listing import KeyLister
+from node.services.objects.store import ObjectStore
 
 
 def _clear_migration_setting(settings: dict[str, str]) -> None:

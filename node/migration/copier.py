@@ -13,7 +13,16 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from iam.errors import DirectoryError
-from node.errors import ClientError, CodedError, HoldfastError, NoSuchUpload
+from node.base.errors import ClientError, CodedError, HoldfastError, NoSuchUpload
+from node.base.model import cold_storage
+from node.base.model.checksums import COMPOSITE, FULL_OBJECT, combine_part_checksums
+from node.base.model.encryption import KEY_ID, METHOD, VAULT_PREFIX
+from node.base.model.listings import CompletedPart
+from node.base.model.objects import BodyDigests, NewObjectMetadata
+from node.base.model.replication import ReplicaOrigin, replica_origin_of, replica_origin_to_metadata
+from node.base.model.versions import ORIGIN, version_id_or_null
+from node.base.protocol.record import Part, Record
+from node.cluster.shards.upload_bodies import CopySourceBody
 from node.migration.importer import (
     ETAG,
     LOST,
@@ -25,18 +34,9 @@ from node.migration.source import SourceBucket, SourceChanged, SourceReader
 from node.migration.source_metadata import encryption_for_copy, headers_for_copy
 from node.migration.source_parts import part_count_from_etag
 from node.migration.source_versions import SourceVersion
-from node.model import cold_storage
-from node.model.checksums import COMPOSITE, FULL_OBJECT, combine_part_checksums
-from node.model.encryption import KEY_ID, METHOD, VAULT_PREFIX
-from node.model.listings import CompletedPart
-from node.model.objects import BodyDigests, NewObjectMetadata
-from node.model.replication import ReplicaOrigin, replica_origin_of, replica_origin_to_metadata
-from node.model.versions import ORIGIN, version_id_or_null
-from node.objects.store import ObjectStore
-from node.objects.upload_records import UploadRecords
-from node.protocol.record import Part, Record
 from node.runtime.interfaces import Clock
-from node.shards.upload_bodies import CopySourceBody
+from node.services.objects.store import ObjectStore
+from node.services.objects.upload_records import UploadRecords
 
 MIGRATION_WRITE_S = 60.0  # to commit a version, once its data is here
 

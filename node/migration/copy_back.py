@@ -5,8 +5,15 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
 
-from node.errors import ClientError, CodedError
-from node.limits import MIGRATION_DEADLINE_S
+from node.api.s3.imported_settings import parse_xml
+from node.base.errors import ClientError, CodedError
+from node.base.limits import MIGRATION_DEADLINE_S
+from node.base.model.encryption import KEY_ID, METHOD, SseMethod
+from node.base.model.grants import ACL
+from node.base.model.object_lock_rules import ObjectLockState, initial_lock_state
+from node.base.model.objects import Subresource
+from node.base.model.versions import version_id_or_null
+from node.base.protocol.record import CLASS_HEADER, Record, RecordKind
 from node.migration import attribute_diff
 from node.migration.cleanup import remove_delete_marker
 from node.migration.importer import mark_copied_back, read_copy_origin
@@ -17,17 +24,10 @@ from node.migration.key_result import KeyTaskResult
 from node.migration.source import SourceBucket
 from node.migration.source_probe import source_has_version
 from node.migration.source_versions import SourceVersion
-from node.model.encryption import KEY_ID, METHOD, SseMethod
-from node.model.grants import ACL
-from node.model.object_lock_rules import ObjectLockState, initial_lock_state
-from node.model.objects import Subresource
-from node.model.versions import version_id_or_null
-from node.objects.store import ObjectStore
-from node.protocol.record import CLASS_HEADER, Record, RecordKind
-from node.remote_s3.client import AmbiguousRemoteError, RemoteBucket
-from node.remote_s3.object_metadata import RemoteMetadataWriter, without_expired_retention
 from node.runtime.interfaces import Clock
-from node.s3.imported_settings import parse_xml
+from node.services.objects.store import ObjectStore
+from node.services.remote_s3.client import AmbiguousRemoteError, RemoteBucket
+from node.services.remote_s3.object_metadata import RemoteMetadataWriter, without_expired_retention
 
 # Writes a version of a bucket and key here to a remote bucket, with further headers. Returns its ETag there.
 WriteBack = Callable[[RemoteBucket, str, str, Record, Mapping[str, str]], Awaitable[str]]

@@ -1,6 +1,6 @@
 """Writes source versions into local buckets, keeping their timestamps and order and never replacing client writes.
 
-In a versioned bucket, the id of a version determines its position (node.objects.versions). In an unversioned
+In a versioned bucket, the id of a version determines its position (node.services.objects.versions). In an unversioned
 bucket, a copy is written only if no client has written the key. To detect client deletes too, `delete_and_block_recopy`
 leaves a delete marker. Quotas do not apply to copies.
 """
@@ -12,17 +12,14 @@ from dataclasses import dataclass
 from typing import Required, TypedDict, Unpack
 from uuid import UUID
 
-from node.buckets.quota import QuotaEnforcer
-from node.config.feature_levels import SOURCE_NAMES
-from node.errors import CodedError, PreconditionFailed
-from node.migration.job_store import JobStore
-from node.migration.source_versions import SourceVersion, version_id_suffix
-from node.model.buckets import BucketInfo
-from node.model.conditions import Condition, Confirm, build_write_condition
-from node.model.encryption import CONTEXT, KEY_ID, METHOD, SEALS, WRAPPED
-from node.model.objects import NO_CONDITIONS, Conditions
-from node.model.replication import ReplicaOrigin, replica_origin_of, with_replica_origin
-from node.model.versions import (
+from node.base.config.feature_levels import SOURCE_NAMES
+from node.base.errors import CodedError, PreconditionFailed
+from node.base.model.buckets import BucketInfo
+from node.base.model.conditions import Condition, Confirm, build_write_condition
+from node.base.model.encryption import CONTEXT, KEY_ID, METHOD, SEALS, WRAPPED
+from node.base.model.objects import NO_CONDITIONS, Conditions
+from node.base.model.replication import ReplicaOrigin, replica_origin_of, with_replica_origin
+from node.base.model.versions import (
     NULL,
     ORIGIN,
     SHOWS_SOURCE_ID,
@@ -32,19 +29,22 @@ from node.model.versions import (
     sort_key_of,
     sort_key_suffix,
 )
-from node.objects.object_committer import ObjectCommitter
-from node.objects.store import ObjectStore
-from node.objects.use_cases.deleting import DeleteOperations
-from node.objects.use_cases.multipart_uploads import MultipartOperations
-from node.objects.use_cases.writing import WriteOperations
-from node.objects.version_names import KeyLocation
-from node.protocol import epoch as ep
-from node.protocol import record as records
-from node.protocol.record import Record, RecordKind
-from node.quorum.coordinator import RecordFactory
-from node.quorum.erasure_sets import SetView
+from node.base.protocol import epoch as ep
+from node.base.protocol import record as records
+from node.base.protocol.record import Record, RecordKind
+from node.cluster.quorum.coordinator import RecordFactory
+from node.cluster.quorum.erasure_sets import SetView
+from node.migration.job_store import JobStore
+from node.migration.source_versions import SourceVersion, version_id_suffix
+from node.services.buckets.quota import QuotaEnforcer
+from node.services.objects.object_committer import ObjectCommitter
+from node.services.objects.store import ObjectStore
+from node.services.objects.use_cases.deleting import DeleteOperations
+from node.services.objects.use_cases.multipart_uploads import MultipartOperations
+from node.services.objects.use_cases.writing import WriteOperations
+from node.services.objects.version_names import KeyLocation
 
-# Record annotations, in addition to those in node.model.versions.
+# Record annotations, in addition to those in node.base.model.versions.
 RETURNED = "returned"  # id suffix and time at the source, after a copy back
 RETURNED_ID = "returned-id"  # the id of that version
 LOST = "lost"  # attributes that could not be kept, one per line

@@ -12,7 +12,7 @@ from enum import StrEnum
 
 import msgspec
 
-from node.limits import MAX_MIGRATION_REPORT_LINES
+from node.base.limits import MAX_MIGRATION_REPORT_LINES
 
 MIGRATION_ROUND_INTERVAL_S = 60.0  # or the duration of the last round, if longer
 MIGRATION_RATE_SAMPLES = 20

@@ -10,12 +10,12 @@ from collections.abc import Callable
 
 import msgspec
 
-from node.buckets.listing import KeyLister
-from node.buckets.system_documents import DocumentConflict, DocumentStore
-from node.errors import LockContended
-from node.limits import COMMIT_ATTEMPTS
+from node.base.errors import LockContended
+from node.base.limits import COMMIT_ATTEMPTS
+from node.cluster.quorum.erasure_sets import SYSTEM_BUCKET
 from node.migration.job import Job
-from node.quorum.erasure_sets import SYSTEM_BUCKET
+from node.services.buckets.listing import KeyLister
+from node.services.documents.store import DocumentConflict, DocumentStore
 
 _JOBS, _DELETED = "migration/jobs/", "migration/deleted/"
 _PAGE = 1000

@@ -6,11 +6,11 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import Enum, auto
 
+from node.base.model.listings import ListedVersion
+from node.base.model.versions import NULL
+from node.base.protocol.record import Record
 from node.migration.importer import RETURNED, CopyOrigin, read_copy_origin
 from node.migration.source_versions import SourceVersion, version_id_suffix
-from node.model.listings import ListedVersion
-from node.model.versions import NULL
-from node.protocol.record import Record
 
 
 class VersionCopyState(Enum):

@@ -6,16 +6,16 @@ from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from itertools import groupby
 
-from node.limits import MIGRATION_BATCH, MIGRATION_DEADLINE_S
+from node.base.limits import MIGRATION_BATCH, MIGRATION_DEADLINE_S
+from node.base.model.listings import ListedVersion
 from node.migration.importer import read_copy_origin
 from node.migration.job import Job
 from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff
 from node.migration.source import SourceBucket
 from node.migration.source_versions import SourceVersion
-from node.model.listings import ListedVersion
-from node.objects.store import ObjectStore
 from node.runtime.interfaces import Clock
+from node.services.objects.store import ObjectStore
 
 _PAGE = 1000
 

@@ -17,19 +17,19 @@ from urllib.parse import unquote_plus
 
 import msgspec
 
-from node.errors import ClientError, TargetFailed
-from node.limits import MAX_MIGRATION_REPORT_LINES, MIB, MIGRATION_DEADLINE_S
+from node.api.s3.imported_settings import parse_xml
+from node.base.errors import ClientError, TargetFailed
+from node.base.limits import MAX_MIGRATION_REPORT_LINES, MIB, MIGRATION_DEADLINE_S
+from node.base.model.listings import ListedVersion
+from node.base.model.versions import NULL
 from node.migration.importer import read_copy_origin
 from node.migration.job import Job, ListingCheckResult, ListingTotals
 from node.migration.job_store import JobStore
 from node.migration.key_diff import local_and_source_id_suffixes
 from node.migration.source_versions import SourceVersion, assign_sort_keys
-from node.model.listings import ListedVersion
-from node.model.versions import NULL
-from node.objects.store import ObjectStore
-from node.remote_s3.client import RemoteBucket
 from node.runtime.interfaces import Clock
-from node.s3.imported_settings import parse_xml
+from node.services.objects.store import ObjectStore
+from node.services.remote_s3.client import RemoteBucket
 
 _PAGE = "997"  # a prime, so that these pages end at other entries than those of the copy
 _PAGE_BYTES = 8 * MIB

@@ -7,11 +7,11 @@ from datetime import UTC, datetime
 from urllib.parse import unquote_plus
 from xml.etree.ElementTree import Element
 
-from node.errors import TargetFailed
-from node.limits import MAX_BUCKETS
+from node.api.s3.messages.codec import unquote_etag
+from node.api.s3.messages.xml_parser import parse_untrusted_xml
+from node.base.errors import TargetFailed
+from node.base.limits import MAX_BUCKETS
 from node.migration.source_versions import SourceVersion
-from node.s3.messages.codec import unquote_etag
-from node.s3.messages.xml_parser import parse_untrusted_xml
 
 Markers = tuple[tuple[str, str], ...]
 

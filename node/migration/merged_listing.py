@@ -7,9 +7,11 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import TypeVar
 
-from node.buckets.listing import common_prefix
-from node.buckets.version_listing import versions_after_marker
-from node.limits import MAX_LIST_KEYS
+from node.base.limits import MAX_LIST_KEYS
+from node.base.model.listings import ListedObject, ListedVersion, ObjectListing, VersionListing
+from node.base.model.versions import NULL, NULL_SORT_KEY, NULL_SUFFIX, sort_key_of
+from node.base.protocol import epoch as ep
+from node.base.protocol.record import CLASS_HEADER, Record, RecordKind, storage_class_of
 from node.migration.importer import VersionImporter
 from node.migration.job import Job
 from node.migration.job_store import JobStore
@@ -19,11 +21,9 @@ from node.migration.on_demand_copy import OnDemandCopier
 from node.migration.source import SourceBucket
 from node.migration.source_metadata import REDUCED
 from node.migration.source_versions import SourceVersion
-from node.model.listings import ListedObject, ListedVersion, ObjectListing, VersionListing
-from node.model.versions import NULL, NULL_SORT_KEY, NULL_SUFFIX, sort_key_of
-from node.objects.store import ObjectStore
-from node.protocol import epoch as ep
-from node.protocol.record import CLASS_HEADER, Record, RecordKind, storage_class_of
+from node.services.buckets.listing import common_prefix
+from node.services.buckets.version_listing import versions_after_marker
+from node.services.objects.store import ObjectStore
 
 T = TypeVar("T")
 Row = str | tuple[ListedVersion, ...]  # a common prefix, or a key's merged versions

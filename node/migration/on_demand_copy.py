@@ -9,9 +9,10 @@ import asyncio
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
-from node.buckets.registry import BucketRegistry
-from node.errors import DeadlineExceeded, NoSuchBucket, PreconditionFailed, Shed, Unavailable
-from node.limits import BUCKET_CACHE_S
+from node.base.errors import DeadlineExceeded, NoSuchBucket, PreconditionFailed, Shed, Unavailable
+from node.base.limits import BUCKET_CACHE_S
+from node.base.model.versions import NULL, sort_key_of
+from node.cluster.quorum.erasure_sets import Cluster
 from node.migration.copier import VersionCopier
 from node.migration.job import MIGRATION, Job
 from node.migration.job_store import JobStore
@@ -19,8 +20,7 @@ from node.migration.key_diff import KeyDiff, VersionCopyState
 from node.migration.key_scanner import KeyScanner
 from node.migration.source import SourceBucket, SourceBucketFactory
 from node.migration.source_versions import SourceVersion
-from node.model.versions import NULL, sort_key_of
-from node.quorum.erasure_sets import Cluster
+from node.services.buckets.registry import BucketRegistry
 
 MIGRATION_FETCHES = 64  # concurrent on-demand copies
 

@@ -15,8 +15,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TypeVar
 
-from node.buckets.encryption import check_customer_key
-from node.errors import (
+from node.base.errors import (
     CodedError,
     HoldfastError,
     IsDeleteMarker,
@@ -26,20 +25,12 @@ from node.errors import (
     NoSuchVersion,
     Unavailable,
 )
-from node.limits import MIB, MIGRATION_CONCURRENCY
-from node.migration.importer import VersionImporter, mark_client_modified
-from node.migration.job import MIGRATION, Job
-from node.migration.job_store import JobStore
-from node.migration.key_diff import local_and_source_id_suffixes
-from node.migration.merged_listing import ListRequest, MergedListing
-from node.migration.on_demand_copy import OnDemandCopier, OnDemandCopyPlan
-from node.migration.source import SourceChanged
-from node.migration.source_metadata import headers_for_copy
-from node.model.buckets import NO_SETTINGS
-from node.model.conditions import check_read_preconditions
-from node.model.listings import ObjectListing, VersionListing
-from node.model.object_lock_rules import ObjectLockState
-from node.model.objects import (
+from node.base.limits import MIB, MIGRATION_CONCURRENCY
+from node.base.model.buckets import NO_SETTINGS
+from node.base.model.conditions import check_read_preconditions
+from node.base.model.listings import ObjectListing, VersionListing
+from node.base.model.object_lock_rules import ObjectLockState
+from node.base.model.objects import (
     NO_CONDITIONS,
     ByteRange,
     Conditions,
@@ -48,12 +39,21 @@ from node.model.objects import (
     ObjectReader,
     Subresource,
 )
-from node.model.versions import NULL, VERSIONING
-from node.objects.store import ObjectStore
-from node.objects.version_reader import resolve_range
-from node.protocol import record as records
-from node.protocol.record import Part, Record
-from node.quorum.lookup import LookupResult
+from node.base.model.versions import NULL, VERSIONING
+from node.base.protocol import record as records
+from node.base.protocol.record import Part, Record
+from node.cluster.quorum.lookup import LookupResult
+from node.migration.importer import VersionImporter, mark_client_modified
+from node.migration.job import MIGRATION, Job
+from node.migration.job_store import JobStore
+from node.migration.key_diff import local_and_source_id_suffixes
+from node.migration.merged_listing import ListRequest, MergedListing
+from node.migration.on_demand_copy import OnDemandCopier, OnDemandCopyPlan
+from node.migration.source import SourceChanged
+from node.migration.source_metadata import headers_for_copy
+from node.services.encryption import check_customer_key
+from node.services.objects.store import ObjectStore
+from node.services.objects.version_reader import resolve_range
 
 # Larger objects are streamed from the source while they are copied.
 STREAM_ABOVE_BYTES = 16 * MIB

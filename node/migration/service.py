@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from node.buckets.system_documents import DocumentStore
-from node.jobs.job import Job
 from node.migration.cleanup import MigrationCleanup
 from node.migration.copier import CreateKey, VersionCopier
 from node.migration.copy_back import ReverseCopier, WriteBack
@@ -17,9 +15,11 @@ from node.migration.source import SourceBucketFactory
 from node.migration.task_runner import TaskRunner
 from node.migration.verifier import CopyVerifier
 from node.migration.worker import MigrationWorker
-from node.objects.store import ObjectStore
-from node.observe.log import Log
-from node.remote_s3.client import RemoteTargets
+from node.runtime.observe.log import Log
+from node.services.documents.store import DocumentStore
+from node.services.jobs.job import Job
+from node.services.objects.store import ObjectStore
+from node.services.remote_s3.client import RemoteTargets
 
 
 class MigrationService:

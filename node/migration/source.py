@@ -11,26 +11,26 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import AbstractAsyncContextManager, nullcontext
 from functools import partial
 
-from node.errors import CodedError, PreconditionFailed, TargetFailed
-from node.limits import MIB
+from node.api.s3.messages.codec import unquote_etag
+from node.base.errors import CodedError, PreconditionFailed, TargetFailed
+from node.base.limits import MIB
+from node.base.model.objects import MemoryCredit
+from node.base.protocol import record as records
+from node.base.protocol.record import Part, Record
 from node.migration.job import Job
 from node.migration.listing_parser import parse_xml
 from node.migration.source_lister import PLAIN, SourceLister
 from node.migration.source_metadata import record_from_headers, unsupported_attributes
 from node.migration.source_parts import discover_parts, part_count_from_etag
 from node.migration.source_versions import SourceVersion
-from node.model.objects import MemoryCredit
-from node.protocol import record as records
-from node.protocol.record import Part, Record
-from node.remote_s3.client import (
+from node.runtime.network.http_client import HttpResponse
+from node.services.remote_s3.client import (
     Pairs,
     RemoteBucket,
     RemoteTargets,
     UnknownRemoteTarget,
     error_from_response,
 )
-from node.runtime.http_client import HttpResponse
-from node.s3.messages.codec import unquote_etag
 
 MIGRATION_RANGE_BYTES = 4 * MIB  # read with one request and held in memory
 _GONE = (404, 405, 412)  # the listed version was deleted or replaced

@@ -17,12 +17,12 @@ from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass, field
 from itertools import pairwise
 
-from node.buckets.listing import common_prefix
-from node.errors import TargetFailed
-from node.limits import MIB
+from node.base.errors import TargetFailed
+from node.base.limits import MIB
 from node.migration.listing_parser import ListingResponse, Markers, parse_page
 from node.migration.source_versions import SourceVersion, assign_sort_keys
-from node.remote_s3.client import RemoteBucket
+from node.services.buckets.listing import common_prefix
+from node.services.remote_s3.client import RemoteBucket
 
 MIGRATION_KEY_VERSIONS = 100_000  # per key; they are processed together
 PLAIN = {"accept-encoding": "identity"}

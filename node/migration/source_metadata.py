@@ -5,22 +5,28 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from node.errors import CodedError
-from node.migration.listing_parser import parse_time_ns
-from node.migration.source_parts import part_count_from_etag
-from node.migration.source_versions import SourceVersion
-from node.model.checksums import ALGORITHMS, COMPOSITE
-from node.model.cold_storage import STANDARD
-from node.model.encryption import KEY_ID, METHOD, EncryptionSettings, SseMethod, master_key_name
-from node.model.object_lock_rules import (
+from node.api.s3.messages import headers as wire
+from node.base.errors import CodedError
+from node.base.model.checksums import ALGORITHMS, COMPOSITE
+from node.base.model.cold_storage import STANDARD
+from node.base.model.encryption import (
+    KEY_ID,
+    METHOD,
+    EncryptionSettings,
+    SseMethod,
+    master_key_name,
+)
+from node.base.model.object_lock_rules import (
     UNPROTECTED,
     ObjectLockState,
     RetentionMode,
     lock_state_to_metadata,
 )
-from node.protocol import epoch as ep
-from node.protocol.record import CLASS_HEADER, Record, RecordKind
-from node.s3.messages import headers as wire
+from node.base.protocol import epoch as ep
+from node.base.protocol.record import CLASS_HEADER, Record, RecordKind
+from node.migration.listing_parser import parse_time_ns
+from node.migration.source_parts import part_count_from_etag
+from node.migration.source_versions import SourceVersion
 
 _SSE = "x-amz-server-side-encryption"
 REDUCED = "REDUCED_REDUNDANCY"

@@ -9,12 +9,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 
-from node.errors import TargetFailed
-from node.limits import MAX_PARTS, MIGRATION_CONCURRENCY
+from node.base.errors import TargetFailed
+from node.base.limits import MAX_PARTS, MIGRATION_CONCURRENCY
+from node.base.protocol.record import Part
 from node.migration.listing_parser import parse_integer, parse_xml
-from node.protocol.record import Part
-from node.remote_s3.client import Pairs
-from node.runtime.http_client import HttpResponse
+from node.runtime.network.http_client import HttpResponse
+from node.services.remote_s3.client import Pairs
 
 _PACKAGE_BYTES, _PACKAGE_OVERHEAD = 64 * 1024, 32
 

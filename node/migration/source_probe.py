@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from node.errors import CodedError
+from node.base.errors import CodedError
 from node.migration.source import SourceBucket
-from node.remote_s3.client import AmbiguousRemoteError, error_from_response
+from node.services.remote_s3.client import AmbiguousRemoteError, error_from_response
 
 _ABSENT = ("NoSuchKey", "NoSuchVersion")
 _DELETE_MARKER = "x-amz-delete-marker"

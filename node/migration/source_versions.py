@@ -11,7 +11,7 @@ import heapq
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
-from node.model.versions import (
+from node.base.model.versions import (
     LAST,
     NULL,
     NULL_SUFFIX,
@@ -21,7 +21,7 @@ from node.model.versions import (
     sort_key_suffix,
     sort_key_timestamp_us,
 )
-from node.protocol.record import Record
+from node.base.protocol.record import Record
 
 _NO_MARK = "0" * 32
 

@@ -7,8 +7,13 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
-from node.errors import ClientError, CodedError, HoldfastError
-from node.limits import MIGRATION_DEADLINE_S
+from node.base.errors import ClientError, CodedError, HoldfastError
+from node.base.limits import MIGRATION_DEADLINE_S
+from node.base.model.object_lock_rules import ObjectLockState, initial_lock_state
+from node.base.model.objects import Subresource
+from node.base.model.versions import NULL, SOURCE_ID, VERSIONING, version_id_or_null
+from node.base.protocol import record as records
+from node.base.protocol.record import Record
 from node.migration import attribute_diff
 from node.migration.copier import CopyResult, VersionCopier
 from node.migration.copy_back import ReverseCopier
@@ -20,13 +25,8 @@ from node.migration.source import SourceBucket, SourceChanged
 from node.migration.source_probe import source_has_version
 from node.migration.source_versions import SourceVersion
 from node.migration.verifier import CopyVerifier, diff_attributes_needing_recopy, is_migrated_copy
-from node.model.object_lock_rules import ObjectLockState, initial_lock_state
-from node.model.objects import Subresource
-from node.model.versions import NULL, SOURCE_ID, VERSIONING, version_id_or_null
-from node.objects.store import ObjectStore
-from node.protocol import record as records
-from node.protocol.record import Record
 from node.runtime.interfaces import Clock
+from node.services.objects.store import ObjectStore
 
 _Work = Callable[[Job, SourceBucket, KeyDiff, KeyTaskResult], Awaitable[None]]
 

@@ -6,8 +6,13 @@ import hashlib
 from dataclasses import replace
 from functools import partial
 
-from node.errors import ClientError
-from node.limits import MIGRATION_DEADLINE_S
+from node.base.errors import ClientError
+from node.base.limits import MIGRATION_DEADLINE_S
+from node.base.model import cold_storage
+from node.base.model.object_lock_rules import initial_lock_state
+from node.base.model.objects import ObjectReader
+from node.base.model.versions import version_id_or_null
+from node.base.protocol.record import Record, RecordKind
 from node.migration import attribute_diff
 from node.migration.importer import RETURNED, attributes_lost_in_copy, read_copy_origin
 from node.migration.job import ATTRIBUTES, Job, TaskKind
@@ -17,13 +22,8 @@ from node.migration.key_result import KeyTaskResult
 from node.migration.key_scanner import list_local_versions
 from node.migration.source import SourceBucket
 from node.migration.source_versions import SourceVersion
-from node.model import cold_storage
-from node.model.object_lock_rules import initial_lock_state
-from node.model.objects import ObjectReader
-from node.model.versions import version_id_or_null
-from node.objects.store import ObjectStore
-from node.protocol.record import Record, RecordKind
 from node.runtime.interfaces import Clock
+from node.services.objects.store import ObjectStore
 
 _SETTLED = (VersionCopyState.PRESENT, VersionCopyState.SUPERSEDED)
 

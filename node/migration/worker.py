@@ -16,9 +16,8 @@ from functools import partial
 
 import msgspec
 
-from node.errors import CodedError, HoldfastError, NoSuchBucket, TargetDown, TargetFailed
-from node.jobs.job import Job as JobHandle
-from node.limits import (
+from node.base.errors import CodedError, HoldfastError, NoSuchBucket, TargetDown, TargetFailed
+from node.base.limits import (
     MIGRATION_BATCH,
     MIGRATION_BEGIN_S,
     MIGRATION_CONCURRENCY,
@@ -26,6 +25,8 @@ from node.limits import (
     MIGRATION_POLL_INTERVAL_S,
     SLOW_FAILURE_S,
 )
+from node.base.model.versions import VERSIONING
+from node.cluster.quorum.erasure_sets import Cluster
 from node.migration import job as jobs
 from node.migration.cleanup import MigrationCleanup
 from node.migration.job import COPYING, MIGRATION, Job, KeyRange, SourceSize, TaskCounters, TaskKind
@@ -35,10 +36,9 @@ from node.migration.key_scanner import KeyScanner
 from node.migration.listing_check import ListingChecker, ListingCheckProgress
 from node.migration.source import MIGRATION_RANGE_BYTES, SourceBucket, SourceBucketFactory
 from node.migration.task_runner import TaskRunner, error_text
-from node.model.versions import VERSIONING
-from node.objects.store import ObjectStore
-from node.observe.log import Log
-from node.quorum.erasure_sets import Cluster
+from node.runtime.observe.log import Log
+from node.services.jobs.job import Job as JobHandle
+from node.services.objects.store import ObjectStore
 
 MIGRATION_AHEAD_PAGES = 10  # source pages counted between two ranges
 MIGRATION_RUN_S = 40.0

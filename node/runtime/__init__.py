@@ -1,9 +1,4 @@
-"""Adapters to the operating system: clocks, threads, shared memory, drive processes, gRPC, HTTP and TLS.
+"""What all running code relies on: timeouts, metrics, logs, drive processes and adapters to the operating system.
 
-The protocols in `interfaces` let the simulation replace them.
+The protocols in `interfaces` let the simulation replace the adapters.
 """
-
-import os
-
-# gRPC's INFO lines would flood the log. It reads this variable once, at import.
-os.environ.setdefault("GRPC_VERBOSITY", "ERROR")

@@ -21,17 +21,17 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import node
-from node.config.drive_reserve import DEFAULT_RESERVE, DriveReserve
-from node.limits import (
+from node.base.config.drive_reserve import DEFAULT_RESERVE, DriveReserve
+from node.base.limits import (
     DRIVE_CACHE_BYTES,
     DRIVE_RESPAWN_MAX_S,
     DRIVE_RESPAWN_MIN_S,
     DRIVE_UNLINK_AFTER_S,
     MIB,
 )
-from node.runtime.arena import Arena, size_with_reserve
 from node.runtime.drive_connection import DriveConnection, create_socket_pair
-from node.runtime.shared_memory import create_memory_file
+from node.runtime.system.arena import Arena, size_with_reserve
+from node.runtime.system.shared_memory import create_memory_file
 from node.storage_engine.ack_record import BYTES as WITNESS_BYTES
 from node.storage_engine.worker_handoff import HANDOFF_MESSAGE
 

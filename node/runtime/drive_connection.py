@@ -12,14 +12,14 @@ import socket
 from collections.abc import Callable
 from functools import partial
 
-from node.errors import HoldfastError, Shed, TargetFailed
-from node.limits import DRIVE_QUEUE_CALLS
-from node.runtime.scheduling import call_after_pending_io
+from node.base.errors import HoldfastError, Shed, TargetFailed
+from node.base.limits import DRIVE_QUEUE_CALLS
+from node.runtime.system.scheduling import call_after_pending_io
 from node.storage_engine.message_reader import HEAD, FramingError, MessageReader
 
 Answered = Callable[[bytes | HoldfastError], None]
 
-_FAILED_TAG = 100  # node.protocol.drive_ops.Failed
+_FAILED_TAG = 100  # node.base.protocol.drive_ops.Failed
 _VECTOR = 512  # buffers per system call, below any IOV_MAX
 _SOCKET_BYTES = 1024 * 1024
 

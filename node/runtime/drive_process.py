@@ -16,9 +16,9 @@ import socket
 import sys
 import threading
 
-from node.config.drive_reserve import DriveReserve
-from node.limits import DRIVE_CACHE_BYTES
-from node.runtime.queued_stderr import drain_stderr, queue_stderr
+from node.base.config.drive_reserve import DriveReserve
+from node.base.limits import DRIVE_CACHE_BYTES
+from node.runtime.system.queued_stderr import drain_stderr, queue_stderr
 from node.storage_engine.ack_record import BYTES, AckRecord
 from node.storage_engine.drive_opening import DriveOptions
 from node.storage_engine.message_reader import FramingError

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import Protocol, TypeVar
 
-from node.errors import HoldfastError
+from node.base.errors import HoldfastError
 
 T = TypeVar("T")
 
@@ -112,10 +112,10 @@ class DataConnection(PeerConnection, Protocol):
 
 
 class PeerTransport(Protocol):
-    """The byte transport to peers, on which node.rpc builds authentication, calls and transfers."""
+    """The byte transport to peers, on which node.cluster.rpc builds authentication, calls and transfers."""
 
     def dial(self, peer: str, lane: str) -> PeerConnection:
-        """Returns a new connection for a lane (node.rpc.methods.Lane). Never blocks or raises."""
+        """Returns a new connection for a lane (node.cluster.rpc.methods.Lane). Never blocks or raises."""
         ...
 
     def dial_data_port(self, peer: str, port: int) -> DataConnection:

@@ -1,6 +1,6 @@
 """The storage engine, which keeps one drive's metadata and shards and runs in a separate process per drive.
 
-The node sends drive operations (node.protocol.drive_ops) over a socket and passes bulk data in shared memory.
+The node sends drive operations (node.base.protocol.drive_ops) over a socket and passes bulk data in shared memory.
 Metadata is stored in a RocksDB catalog, small shards in shared segment files, and larger shards in their own files.
 Operations that arrive together form one atomic batch, and a write is acknowledged only after the sync that covers it.
 

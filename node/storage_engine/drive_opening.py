@@ -10,9 +10,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 
-from node import limits
-from node.config.drive_reserve import DEFAULT_RESERVE, DriveReserve
-from node.protocol.drive_ops import DriveFault
+from node.base import limits
+from node.base.config.drive_reserve import DEFAULT_RESERVE, DriveReserve
+from node.base.protocol.drive_ops import DriveFault
 from node.storage_engine import layout, sync_failure_recovery
 from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog import row_format

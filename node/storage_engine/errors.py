@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import errno
 
-from node.protocol.drive_ops import DriveFault, Failed
+from node.base.protocol.drive_ops import DriveFault, Failed
 
 
 class DriveError(Exception):

@@ -14,11 +14,11 @@ import time
 
 import msgspec
 
-from node.config.drive_reserve import DriveReserve
-from node.config.file_modes import make_private
-from node.limits import DRIVE_MESSAGE_BYTES
-from node.protocol import drive_ops
-from node.protocol.drive_ops import DriveFault
+from node.base.config.drive_reserve import DriveReserve
+from node.base.config.file_modes import make_private
+from node.base.limits import DRIVE_MESSAGE_BYTES
+from node.base.protocol import drive_ops
+from node.base.protocol.drive_ops import DriveFault
 from node.storage_engine.errors import DriveError, from_os_error
 
 # A drive is reported as full for this long after refusing data, or until that data fits with this share to spare.
@@ -36,7 +36,7 @@ SPENT = "spent"  # marker in RETIRED: the rebuild has finished
 CATALOG, SHARDS, SEGMENTS, QUARANTINE = "catalog", "shards", "segments", "quarantine"
 # The drive's contents from before a rebuild. Intact shard files are salvaged from it.
 RETIRED = "retired"
-# Equals node.drives.format_file.VERSION, which drive processes do not import.
+# Equals node.cluster.drives.format_file.VERSION, which drive processes do not import.
 FORMAT_VERSION = 3
 # The generated secrets of a single node (node.app.launch.stored_secrets).
 SECRETS_NAME = "holdfast.env"

@@ -9,7 +9,7 @@ import mmap
 import socket
 import struct
 
-from node.limits import DRIVE_MESSAGE_BYTES, KIB
+from node.base.limits import DRIVE_MESSAGE_BYTES, KIB
 
 HEAD = struct.Struct(">II")
 Message = tuple[int, memoryview]  # call, body

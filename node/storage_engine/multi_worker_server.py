@@ -23,7 +23,7 @@ from itertools import chain
 
 import msgspec
 
-from node.protocol import drive_ops
+from node.base.protocol import drive_ops
 from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog.wal_flusher import EncodedReply
 from node.storage_engine.drive_opening import DriveOptions

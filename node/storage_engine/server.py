@@ -19,8 +19,8 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
-from node.protocol import drive_ops
-from node.protocol.drive_ops import DriveFault
+from node.base.protocol import drive_ops
+from node.base.protocol.drive_ops import DriveFault
 from node.storage_engine import layout
 from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog.rocksdb import RocksDatabase

@@ -1,7 +1,7 @@
 """A slow, obvious policy evaluator. It supports only what the generator produces.
 
 Comments that start with "AWS" name a page of the IAM User Guide or of an API reference. Comments that start with
-"Deviation" mark the differences from AWS that docs/SECURITY.md documents.
+"Deviation" mark the differences from AWS that docs/operate/security.md documents.
 """
 
 import ipaddress

@@ -25,11 +25,11 @@ from botocore.auth import S3SigV4Auth, SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
+from node.api.minio.body_encryption import encrypt_body
 from node.app.launch.prepare import prepare_launch
 from node.app.machine import build_real_machine
 from node.app.storage_node import Node
-from node.config.sources import resolve_settings
-from node.minio_admin.body_encryption import encrypt_body
+from node.base.config.sources import resolve_settings
 from node.runtime.drive_client import DriveProcess
 from tests.cluster.dev_cluster import run_cli
 from tests.servers.process import free_port, until
@@ -202,7 +202,7 @@ def run_server():
         _logging_to_stderr(),
         tempfile.TemporaryDirectory(prefix="holdfast-authorization-") as folder,
         # The interval would delay every IAM change, and every request with a deleted key.
-        mock.patch("node.limits.IDENTITY_READ_MIN_INTERVAL_S", 0.0),
+        mock.patch("node.base.limits.IDENTITY_READ_MIN_INTERVAL_S", 0.0),
     ):
         server = Server(Path(folder))
         try:

@@ -6,7 +6,7 @@ This is the only module of the package that may import `iam`.
 import pytest
 
 from iam import decide, evaluate, ids, principals
-from node.s3.authorization import principal_ids
+from node.api.s3.authorization import principal_ids
 from tests.authorization.comparison import WrongDecision
 from tests.authorization.properties import recreate
 from tests.authorization.run import check_seed, property_of

@@ -1,4 +1,4 @@
-"""Clients that keep writing and checking keys without retries, and the nginx of docs/GROWING.md in front of them."""
+"""Clients that write and check keys without retries, and the nginx of docs/operate/growing.md in front of them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Fills a node with one of everything that docs/GROWING.md promises to move, and describes what a server has."""
+"""Fills a node with everything that docs/operate/growing.md promises to move, and describes what a server has."""
 
 from __future__ import annotations
 

@@ -23,7 +23,7 @@ from chaos.cluster_probe import wait_for
 from chaos.environments import NODES, create_root_s3_client, find_free_port
 from chaos.http_client import Connection, TransportError
 from tests.servers.prometheus import scale_rule_durations
-from tests.unit import documents
+from tests.unit.project import documents
 
 from .dev_cluster import run_cli
 from .poweroff_report import REPORT

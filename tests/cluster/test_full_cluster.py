@@ -11,7 +11,7 @@ from collections.abc import Iterator
 import pytest
 from botocore.exceptions import ClientError
 
-from node.limits import MIB
+from node.base.limits import MIB
 from tests.cluster.dev_cluster import DevCluster
 
 SIZE = 8 * MIB  # at 2+2, each drive stores half of it

@@ -1,4 +1,4 @@
-"""Follows docs/GROWING.md from a single node to four, under load from clients that do not retry."""
+"""Follows docs/operate/growing.md from a single node to four, under load from clients that do not retry."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from tests.cluster.single_node import SingleNode
 from tests.servers.process import ROOT, Servers, aws_client, until
 
 pytestmark = pytest.mark.timeout(400)  # about 90 s alone, and it shares the CPU with two clusters
-PAGE = (ROOT / "docs/GROWING.md").read_text()
+PAGE = (ROOT / "docs/operate/growing.md").read_text()
 COMMANDS = "".join(re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)).splitlines()
 ROOT_KEYS = (CREDENTIALS.user, CREDENTIALS.password)
 SIGV4 = {"signature_version": "s3v4"}

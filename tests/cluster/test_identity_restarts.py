@@ -13,9 +13,9 @@ from typing import Any
 import pytest
 from botocore.exceptions import ClientError
 
+from node.base.config.options import Secret
 from node.cli.client import AdminClient, ClientConfig, default_console_endpoint
 from node.cli.dev import Credentials
-from node.config.options import Secret
 
 from .dev_cluster import DevCluster
 from .snapshots import make_client

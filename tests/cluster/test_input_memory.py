@@ -23,9 +23,9 @@ from botocore.exceptions import ClientError
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from iam.signer import sign_headers
-from node.http import tls_acceptor
-from node.http.input_budget import InputBudget
-from node.limits import KIB, MIB
+from node.api.http import tls_acceptor
+from node.api.http.input_budget import InputBudget
+from node.base.limits import KIB, MIB
 from tests.fakes.certificate_authority import CertAuthority
 from tests.fuzz.targets import forms
 from tests.servers.capped import BUCKET, CappedNode

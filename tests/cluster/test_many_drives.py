@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from chaos.environments import list_process_tree
-from node.limits import MIB
+from node.base.limits import MIB
 
 from .dev_cluster import DevCluster
 

@@ -3,9 +3,9 @@
 import os
 import socket
 
-from node.rpc.errors import decode_error
-from node.rpc.wire.holdfast import peer_pb2 as pb
-from node.runtime.tcp_frames import FrameKind
+from node.cluster.rpc.errors import decode_error
+from node.cluster.rpc.transport.tcp_frames import FrameKind
+from node.cluster.rpc.wire.holdfast import peer_pb2 as pb
 from tests.cluster.dev_cluster import CREDENTIALS, ROOT, DevCluster
 from tests.cluster.release import unpack_release
 from tests.fakes.peer_wire import frame, hello

@@ -7,9 +7,9 @@ import socket
 import grpc
 import pytest
 
-from node.limits import KIB, MIB
-from node.runtime.grpc_transport import BEAT
-from node.runtime.tcp_frames import FrameKind
+from node.base.limits import KIB, MIB
+from node.cluster.rpc.transport.grpc_transport import BEAT
+from node.cluster.rpc.transport.tcp_frames import FrameKind
 from tests.fakes.peer_wire import HTTP2_START, frame, grpc_call
 from tests.servers.capped import CappedNode
 from tests.servers.process import Servers, free_port

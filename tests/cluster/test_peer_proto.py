@@ -8,9 +8,9 @@ from functools import partial
 import grpc
 import pytest
 
-from node.rpc.auth import ClusterKeys
-from node.rpc.wire.holdfast import peer_pb2
-from node.runtime.grpc_transport import BEAT, BYTES, SERVICE, STREAM_KINDS
+from node.cluster.rpc.auth import ClusterKeys
+from node.cluster.rpc.transport.grpc_transport import BEAT, BYTES, SERVICE, STREAM_KINDS
+from node.cluster.rpc.wire.holdfast import peer_pb2
 from tests.cluster.dev_cluster import CREDENTIALS, ROOT, DevCluster
 from tests.cluster.release import unpack_release
 

@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from node.admin_api.routes.policy_audit import PAGE_POLICIES
+from node.api.admin.routes.policy_audit import PAGE_POLICIES
 from tests.servers.process import Servers, aws_client, until
 
 from .release import unpack_release

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from node.config.feature_levels import NEWEST
+from node.base.config.feature_levels import NEWEST
 
 from .dev_cluster import DevCluster
 from .ledger_client import LedgerClient

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from node.protocol import drive_ops
-from node.protocol import epoch as ep
+from node.base.protocol import drive_ops
+from node.base.protocol import epoch as ep
 from node.runtime import drive_client
 from tests.contract.drive_harness import (
     LONG_S,

@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from botocore.exceptions import ClientError
 
-from node.limits import MIB
+from node.base.limits import MIB
 from tests.servers.holdfast import PROGRAM, Holdfast
 from tests.servers.process import Servers, free_port, request, stop, until
 

@@ -13,8 +13,8 @@ import sys
 import pytest
 from botocore.exceptions import ClientError
 
+from node.base.config.settings import InvalidConfig
 from node.cli.client import load_client_config
-from node.config.settings import InvalidConfig
 from tests.servers.holdfast import PROGRAM
 from tests.servers.process import Servers, aws_client, free_port, request, stop, until
 

@@ -13,7 +13,7 @@ KEYS = ("test-root", "test-root-password")
 PROGRAM = """
 from node.app import http_apps
 from node.cli import main
-from node.s3.app import create_app
+from node.api.s3.app import create_app
 
 async def stamp(request, call_next):
     response = await call_next(request)

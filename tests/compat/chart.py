@@ -11,7 +11,7 @@ import yaml
 
 from tests.compat.client_installer import TOOLS, install_npm
 from tests.servers.process import find_program
-from tests.unit.documents import ROOT
+from tests.unit.project.documents import ROOT
 
 CHART = ROOT / "deploy/helm/holdfast"
 NAMESPACE = "storage"

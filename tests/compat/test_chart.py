@@ -16,11 +16,11 @@ import pytest
 import yaml
 
 from erasure.geometry import compute_tolerance
+from node.base.config.settings import Settings, load_settings
+from node.base.config.sizes import parse_binary_size
+from node.base.config.volumes import parse_volumes
+from node.base.config.workers import describe_insufficient_memory
 from node.cli.client import probe_http_status
-from node.config.settings import Settings, load_settings
-from node.config.sizes import parse_binary_size
-from node.config.volumes import parse_volumes
-from node.config.workers import describe_insufficient_memory
 from tests.cluster.dev_cluster import free_base_port
 from tests.compat.chart import (
     CHART,
@@ -34,8 +34,8 @@ from tests.compat.chart import (
     run_helm,
     validate_custom,
 )
-from tests.unit import documents
-from tests.unit.documents import ROOT
+from tests.unit.project import documents
+from tests.unit.project.documents import ROOT
 
 
 def pods(documents: list[Document]) -> dict[str, Document]:
@@ -171,7 +171,7 @@ def test_rules_and_dashboard_are_those_of_the_project() -> None:
 
 
 def test_documented_examples_render() -> None:
-    text = documents.read_document("docs/KUBERNETES.md")
+    text = documents.read_document("docs/deploy/kubernetes.md")
     found = 0
     for block in documents.parse_blocks(text):
         if block.language == "yaml":

@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.unit.alert_rules import CASES, ROOT, read_cases
-from tests.unit.test_dashboard import expressions
-from tests.unit.test_systemd_unit import unit
+from tests.unit.project.alert_rules import CASES, ROOT, read_cases
+from tests.unit.project.test_dashboard import expressions
+from tests.unit.project.test_systemd_unit import unit
 
 
 def promtool(*arguments: str | Path) -> subprocess.CompletedProcess[str]:

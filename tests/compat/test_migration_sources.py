@@ -13,13 +13,13 @@ from typing import Any
 
 import pytest
 
-from node.config.options import RemoteTargetConfig, Secret
-from node.errors import CodedError
+from node.base.config.options import RemoteTargetConfig, Secret
+from node.base.errors import CodedError
 from node.migration.job import TaskKind
-from node.runtime.http_client import HttpResponse
+from node.runtime.network.http_client import HttpResponse
 from tests.compat.cli_client import CLIENTS
 from tests.conformance.one_node import run_one_node
-from tests.contract.test_migration import ClusterWithTargets, Operator, no_poll_delay  # noqa: F401
+from tests.contract.migration.test_migration import ClusterWithTargets, Operator, no_poll_delay  # noqa: F401
 from tests.servers.process import Servers, aws_client, free_port, request
 
 pytestmark = pytest.mark.timeout(300)

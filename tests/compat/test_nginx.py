@@ -1,4 +1,4 @@
-"""Runs the nginx example from docs/DEPLOYMENT.md in front of an S3 server."""
+"""Runs the nginx example from docs/deploy/cluster.md in front of an S3 server."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ PAGES = [
 
 def configuration(directory: Path, port: int, upstream: int) -> str:
     """Returns the example with this machine's addresses and files."""
-    text = (ROOT / "docs/DEPLOYMENT.md").read_text()
+    text = (ROOT / "docs/deploy/cluster.md").read_text()
     example = text.partition("```nginx\n")[2].partition("```")[0]
     example = re.sub(r"node\d:9000", f"127.0.0.1:{upstream}", example)
     example = example.replace("listen 443 ssl", f"listen 127.0.0.1:{port} ssl")

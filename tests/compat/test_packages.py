@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from tests.compat.client_installer import install_pypi
-from tests.unit import documents
-from tests.unit.documents import ROOT
+from tests.unit.project import documents
+from tests.unit.project.documents import ROOT
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 VERSION = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
@@ -101,7 +101,7 @@ def test_rpm_installs_program_unit_and_user(packages: Path, overlay: Overlay) ->
 
 
 def test_systemd_unit_matches_the_manual() -> None:
-    blocks = documents.parse_blocks(documents.read_document("docs/DEPLOYMENT.md"))
+    blocks = documents.parse_blocks(documents.read_document("docs/deploy/cluster.md"))
     (unit,) = [block.text for block in blocks if block.language == "ini"]
     assert (ROOT / "deploy/packages/holdfast.service").read_text() == unit
 
@@ -116,7 +116,7 @@ def test_installs_with_uv_and_pipx(tool: str, tmp_path: Path) -> None:
     line = f"{tool} {' '.join(words[tool])}".replace(
         "=--constraint constraints.txt", "='--constraint constraints.txt'"
     )
-    assert line in documents.read_document("docs/DEPLOYMENT.md")
+    assert line in documents.read_document("docs/deploy/cluster.md")
     places = ("UV_TOOL_DIR", "UV_TOOL_BIN_DIR", "PIPX_HOME", "PIPX_BIN_DIR", "PIPX_MAN_DIR")
     environ = {**os.environ, **{name: str(tmp_path / name) for name in places}}
     subprocess.run([program, *words[tool]], cwd=ROOT, env=environ, check=True, timeout=600)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from node.buckets import listing, paged_scan
+from node.services.buckets import listing, paged_scan
 from tests.compat.cli_client import CLIENTS, CliClient, base_environ
 from tests.conformance.one_node import OneNode, run_one_node
 from tests.servers.process import find_program

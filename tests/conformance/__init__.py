@@ -1,6 +1,6 @@
 """S3 conformance tests, written independently with ceph/s3-tests (test_s3.py) as a reference.
 
-Passing them does not mean passing that suite; docs/S3_COMPATIBILITY.md has the results of a public suite.
+Passing them does not mean passing that suite; docs/reference/s3.md has the results of a public suite.
 The ceph/s3-tests cases below have no counterpart here. Their names omit the "test_" prefix.
 
 First half of test_s3.py, up to multipart_copy_improper_range. Holdfast follows AWS where AWS differs:

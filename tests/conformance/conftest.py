@@ -15,7 +15,7 @@ from tests.fakes.s3_server import S3TestServer
 @pytest.fixture(scope="module", autouse=True)
 def unthrottled_iam() -> Iterator[None]:
     """Removes the minimum interval between reads of the IAM directory, which delays every IAM change."""
-    with mock.patch("node.limits.IDENTITY_READ_MIN_INTERVAL_S", 0.0):
+    with mock.patch("node.base.limits.IDENTITY_READ_MIN_INTERVAL_S", 0.0):
         yield
 
 

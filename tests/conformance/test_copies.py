@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from node.limits import MIB
+from node.base.limits import MIB
 from tests.conformance.one_node import OneNode, expect_error
 from tests.conformance.test_policies import allow, set_policy
 

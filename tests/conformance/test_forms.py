@@ -14,7 +14,7 @@ import pytest
 
 from iam.canonical import ALGORITHM, sign_string, signing_key
 from iam.signer import sign_headers
-from node.limits import MIB
+from node.base.limits import MIB
 from tests.conformance.one_node import OneNode
 from tests.fakes.s3_server import HTTP
 

@@ -12,8 +12,8 @@ from xml.etree import ElementTree as ET
 import pytest
 from botocore.exceptions import ClientError
 
-from node.model.objects import NewObjectMetadata
-from node.shards.upload_bodies import BytesBody
+from node.base.model.objects import NewObjectMetadata
+from node.cluster.shards.upload_bodies import BytesBody
 from tests.conformance.one_node import OneNode, expect_error
 from tests.fakes.s3_server import HTTP
 

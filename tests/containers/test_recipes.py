@@ -1,4 +1,4 @@
-"""Runs the code in docs/RECIPES.md. Names and published ports are replaced, because the user's may be in use."""
+"""Runs the code in docs/deploy/recipes.md. Names and published ports are replaced, because the user's may be in use."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ from tests.containers.engine import (
 from tests.servers.holdfast import PROGRAM
 from tests.servers.process import Servers, find_program
 from tests.servers.process import request as fetch
-from tests.unit import documents
+from tests.unit.project import documents
 
 pytestmark = pytest.mark.timeout(1800)  # the first test that needs the image builds it
 
 
 def read_blocks(language: str) -> list[str]:
-    blocks = documents.parse_blocks(documents.read_document("docs/RECIPES.md"))
+    blocks = documents.parse_blocks(documents.read_document("docs/deploy/recipes.md"))
     return [block.text for block in blocks if block.language == language]
 
 

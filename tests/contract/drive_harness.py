@@ -9,12 +9,12 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from node.config.drive_reserve import DriveReserve
-from node.protocol import drive_ops
-from node.protocol import epoch as ep
-from node.protocol import record as rec
-from node.runtime.arena import Arena
+from node.base.config.drive_reserve import DriveReserve
+from node.base.protocol import drive_ops
+from node.base.protocol import epoch as ep
+from node.base.protocol import record as rec
 from node.runtime.drive_client import DriveProcess, DriveProcessOptions
+from node.runtime.system.arena import Arena
 from tests.fakes.waiting import until
 
 NO_DRIVE = bytes(16)

@@ -11,9 +11,9 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from node.runtime import grpc_tls
-from node.runtime.grpc_transport import GrpcServer
-from node.runtime.tls import CertificateStore
+from node.cluster.rpc.transport import grpc_tls
+from node.cluster.rpc.transport.grpc_transport import GrpcServer
+from node.runtime.network.tls import CertificateStore
 from tests.fakes.certificate_authority import CertAuthority
 
 RENEW_EVERY_S = 0.05

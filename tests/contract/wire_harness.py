@@ -6,15 +6,15 @@ import contextlib
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass, field
 
-from node.guard.guard import Guard
-from node.peer_api.server import CallContext, Handler, HandlerResult, PeerServer
-from node.rpc.auth import ClusterKeys, IncarnationTable
-from node.rpc.client import PeerClient
-from node.rpc.link import NodeCredentials
-from node.rpc.methods import LINK_LANES, Lane, RpcMethod
-from node.runtime.grpc_transport import GrpcConnection, GrpcServer, GrpcTransport
+from node.cluster.rpc.auth import ClusterKeys, IncarnationTable
+from node.cluster.rpc.client import PeerClient
+from node.cluster.rpc.link import NodeCredentials
+from node.cluster.rpc.methods import LINK_LANES, Lane, RpcMethod
+from node.cluster.rpc.server import CallContext, Handler, HandlerResult, PeerServer
+from node.cluster.rpc.transport.grpc_transport import GrpcConnection, GrpcServer, GrpcTransport
+from node.runtime.guard.guard import Guard
 from node.runtime.interfaces import PeerTransport
-from node.runtime.system_resources import SystemClock, SystemRng
+from node.runtime.system.system_resources import SystemClock, SystemRng
 from tests.fakes.waiting import until
 
 SECRET = b"a secret of the whole cluster"

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from node.errors import HoldfastError
-from node.model.objects import DeleteRequest
+from node.base.errors import HoldfastError
+from node.base.model.objects import DeleteRequest
 from tests.crash.cluster import COORDINATOR, CrashCluster
 from tests.crash.scenario import (
     KEY,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Iterable, Mapping
 
-from node.protocol.record import RecordKind, decode
+from node.base.protocol.record import RecordKind, decode
 from node.storage_engine.catalog import row_format
 from tests.crash.cluster import CrashCluster
 from tests.crash.drive import CrashDrive

@@ -8,14 +8,14 @@ import zlib
 from collections.abc import Callable
 from typing import Any
 
-from node.errors import Unavailable
-from node.identity.directory_encryption import DirectoryCipher, KeyEncryptionKeys
-from node.identity.key_usage import KeyUsageTracker
-from node.identity.local_copies import LocalDirectoryCopies
-from node.identity.replica import DirectoryReplica
-from node.identity.service import IdentityService
-from node.limits import DRIVE_STAGED_KEEP_S
-from node.peer_api.identity_broadcast import PeerIdentityBroadcaster
+from node.api.peer.identity_broadcast import PeerIdentityBroadcaster
+from node.base.errors import Unavailable
+from node.base.limits import DRIVE_STAGED_KEEP_S
+from node.services.identity.directory_encryption import DirectoryCipher, KeyEncryptionKeys
+from node.services.identity.key_usage import KeyUsageTracker
+from node.services.identity.local_copies import LocalDirectoryCopies
+from node.services.identity.replica import DirectoryReplica
+from node.services.identity.service import IdentityService
 from tests.crash.drive import CrashDrive
 from tests.crash.points import CrashPoint, CrashTiming, Event, EventKind, Unsynced, Victim
 from tests.fakes.in_process_cluster import REQUEST_TIMEOUT_S, FakeNode, InProcessCluster

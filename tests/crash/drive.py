@@ -12,9 +12,9 @@ import random
 from collections.abc import Callable
 from typing import Protocol
 
-from node.drives.dispatcher import peek_operation_name
-from node.limits import DRIVE_LAZY_SYNC_S
-from node.protocol import drive_ops
+from node.base.limits import DRIVE_LAZY_SYNC_S
+from node.base.protocol import drive_ops
+from node.cluster.drives.dispatcher import peek_operation_name
 from tests.crash.points import Unsynced
 from tests.fakes.memory_drive import MemoryDisk, MemoryDrive
 from tests.fakes.memory_segments import find_accounting_errors

@@ -6,13 +6,13 @@ import asyncio
 import contextlib
 from collections.abc import Hashable
 
-from node.errors import OutcomeUnknown, Unavailable
-from node.limits import COLLECT_AFTER_S, COLLECT_GRACE_S, COLLECT_STRAY_S
-from node.protocol import drive_ops
-from node.protocol import record as records
-from node.protocol.drive_ops import DriveFault
-from node.repair.queue import MIN_PAGE_ENTRIES
-from node.repair.work_assignment import TAKEOVER_DELAY_S
+from node.base.errors import OutcomeUnknown, Unavailable
+from node.base.limits import COLLECT_AFTER_S, COLLECT_GRACE_S, COLLECT_STRAY_S
+from node.base.protocol import drive_ops
+from node.base.protocol import record as records
+from node.base.protocol.drive_ops import DriveFault
+from node.services.repair.queue.drain import MIN_PAGE_ENTRIES
+from node.services.repair.work_assignment import TAKEOVER_DELAY_S
 from node.storage_engine.catalog import row_format
 from tests.crash.cluster import COORDINATOR, OTHER, READ_PEER, CrashCluster, retry_unavailable
 from tests.crash.scenario import (
@@ -27,8 +27,8 @@ from tests.crash.scenario import (
     prepare_bucket,
 )
 from tests.fakes.memory_drive import MemoryDisk
-from tests.unit.identity_cluster import change, create_user
-from tests.unit.test_identity_log import add_users
+from tests.unit.services.identity.identity_cluster import change, create_user
+from tests.unit.services.identity.test_log import add_users
 
 
 async def _users(world: CrashCluster) -> None:

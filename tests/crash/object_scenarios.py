@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import dataclasses
 
-from node.errors import NoSuchBucket
-from node.model.objects import Conditions, NewObjectMetadata
-from node.protocol.record import replace
-from node.shards.upload_bodies import BytesBody
+from node.base.errors import NoSuchBucket
+from node.base.model.objects import Conditions, NewObjectMetadata
+from node.base.protocol.record import replace
+from node.cluster.shards.upload_bodies import BytesBody
 from tests.crash.cluster import COORDINATOR, READ_PEER, CrashCluster, retry_unavailable
 from tests.crash.scenario import (
     KEY,

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import Any
 from unittest import mock
 
-from node.errors import HoldfastError, Unavailable
+from node.base.errors import HoldfastError, Unavailable
 from tests.crash import checkers
 from tests.crash.cluster import COORDINATOR, CrashCluster, EventCounter
 from tests.crash.points import CrashPoint, Event, RestartTiming, Victim
@@ -23,13 +23,13 @@ from tests.fakes.in_process_cluster import REQUEST_TIMEOUT_S, NodePoweredOff, si
 QUIET_S = 5.0  # until the preparation is finished and durable
 TAIL_S = 1.5  # covers the work after the response, including the last lazy flush
 _SIZES = {
-    "node.objects.multipart.MIN_PART_BYTES": PART_BYTES,
-    "node.shards.body_writer.STRIPE_DATA_BYTES": STRIPE_BYTES,
-    "node.shards.body_writer.INLINE_SHARD_BYTES": INLINE_SHARD_BYTES,
+    "node.services.objects.multipart.MIN_PART_BYTES": PART_BYTES,
+    "node.cluster.shards.body_writer.STRIPE_DATA_BYTES": STRIPE_BYTES,
+    "node.cluster.shards.body_writer.INLINE_SHARD_BYTES": INLINE_SHARD_BYTES,
     "node.storage_engine.catalog.row_format.DRIVE_EMBEDDED_SHARD_BYTES": 200,  # to use segments
-    "node.repair.rebuild_scan.RANGE_KEYS": 3,  # a rebuild has several ranges and checkpoints
-    "node.jobs.ranges.SAVE_INTERVAL_S": 0.001,
-    "node.drives.health_monitor.DRIVE_STATE_CHECK_S": 30.0,  # no scenario tests drive health checks
+    "node.services.repair.rebuild.scan.RANGE_KEYS": 3,  # a rebuild has several ranges and checkpoints
+    "node.services.jobs.ranges.SAVE_INTERVAL_S": 0.001,
+    "node.cluster.drives.health_monitor.DRIVE_STATE_CHECK_S": 30.0,  # no scenario tests drive health checks
 }
 READ_TIMEOUT_S = 5.0  # for reads while nodes are offline
 SETTLED_S = 11.0  # until every unrefreshed lease has expired

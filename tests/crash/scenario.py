@@ -7,8 +7,8 @@ from collections.abc import Awaitable, Callable, Hashable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from node.errors import NoSuchKey
-from node.limits import KIB
+from node.base.errors import NoSuchKey
+from node.base.limits import KIB
 from tests.crash.cluster import OTHER, CrashCluster, retry_unavailable
 from tests.fakes.in_process_cluster import make_data
 

@@ -19,11 +19,11 @@ from typing import Any, TypeVar
 from unittest import mock
 
 from erasure.frame import encode_all_inline
-from node import limits
-from node.protocol import drive_ops
-from node.protocol import epoch as ep
-from node.protocol import record as rec
-from node.runtime.arena import Arena
+from node.base import limits
+from node.base.protocol import drive_ops
+from node.base.protocol import epoch as ep
+from node.base.protocol import record as rec
+from node.runtime.system.arena import Arena
 from node.storage_engine import store
 from node.storage_engine.catalog import segment_store
 from node.storage_engine.catalog.catalog import Catalog

@@ -11,20 +11,20 @@ import msgspec
 import pytest
 
 from locks.messages import LockMode
-from node.buckets.listing import KeyLister
-from node.errors import OutcomeUnknown, Undecided
-from node.objects.upload_records import UploadRecords
-from node.protocol import drive_ops
-from node.protocol import register as reg
-from node.protocol.drive_ops import DriveFault
-from node.protocol.read_rules import ReadOutcome, ReadResult, determine_current_version
-from node.protocol.record import RecordKind
-from node.quorum import messages
-from node.quorum.lookup import QuorumLookup
-from node.repair.key_repair import KeyRepairer, RepairResult
-from node.repair.rebuild_scan import RebuildScan
-from node.repair.shard_count import ShardCounter
-from node.shards.upload_receiver import ShardReceiver
+from node.base.errors import OutcomeUnknown, Undecided
+from node.base.protocol import drive_ops
+from node.base.protocol import register as reg
+from node.base.protocol.drive_ops import DriveFault
+from node.base.protocol.read_rules import ReadOutcome, ReadResult, determine_current_version
+from node.base.protocol.record import RecordKind
+from node.cluster.quorum import messages
+from node.cluster.quorum.lookup import QuorumLookup
+from node.cluster.shards.upload_receiver import ShardReceiver
+from node.services.buckets.listing import KeyLister
+from node.services.objects.upload_records import UploadRecords
+from node.services.repair.key_repair import KeyRepairer, RepairResult
+from node.services.repair.rebuild.scan import RebuildScan
+from node.services.repair.shard_count import ShardCounter
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.key_ops import KeyOps
 from tests.crash import checkers
@@ -166,7 +166,7 @@ def test_detects_read_of_an_in_doubt_version(monkeypatch: pytest.MonkeyPatch) ->
             return replace(verdict, outcome=ReadOutcome.VERSION)
         return verdict
 
-    monkeypatch.setattr("node.quorum.lookup.determine_current_version", believe)
+    monkeypatch.setattr("node.cluster.quorum.lookup.determine_current_version", believe)
     assert "shows old, not one of ['new']" in failure_of(HALF_DELETED, None)
 
 

@@ -4,12 +4,24 @@ import asyncio
 
 import pytest
 
-from node.errors import NoSuchKey
-from node.limits import COLLECT_GRACE_S
-from node.model import cold_storage
+from node.base.errors import NoSuchKey
+from node.base.limits import COLLECT_GRACE_S
+from node.base.model import cold_storage
 from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate, simulate_with
-from tests.unit.test_cold_data import ARCHIVE, GRACE_S, LARGE, ColdCluster, small_and_quick  # noqa: F401
-from tests.unit.test_jobs_tombstones import KEYS, collect_all, deleted, repaired, run_collector
+from tests.unit.services.object_jobs.test_cold_data import (  # noqa: F401
+    ARCHIVE,
+    GRACE_S,
+    LARGE,
+    ColdCluster,
+    small_and_quick,
+)
+from tests.unit.services.repair.test_tombstone_collector import (
+    KEYS,
+    collect_all,
+    deleted,
+    repaired,
+    run_collector,
+)
 
 pytestmark = pytest.mark.system
 

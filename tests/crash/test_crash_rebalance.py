@@ -6,13 +6,13 @@ import random
 
 import pytest
 
-from node.errors import NoSuchKey, PreconditionFailed, Unavailable
-from node.model.objects import Conditions, NewObjectMetadata
-from node.shards.upload_bodies import BytesBody
+from node.base.errors import NoSuchKey, PreconditionFailed, Unavailable
+from node.base.model.objects import Conditions, NewObjectMetadata
+from node.cluster.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, simulate
 from tests.sim.history import Kind as Did
 from tests.sim.history import Operation, Outcome, check_linearizable
-from tests.unit.test_objects_rebalance import TWO_POOLS, move
+from tests.unit.services.object_jobs.test_rebalance import TWO_POOLS, move
 
 pytestmark = pytest.mark.system
 

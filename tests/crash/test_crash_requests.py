@@ -5,14 +5,14 @@ import contextlib
 
 import pytest
 
-from node.errors import (
+from node.base.errors import (
     HoldfastError,
     Unavailable,
 )
-from node.limits import MIB, OFFLINE_AFTER_S
-from node.protocol.record import RecordKind
+from node.base.limits import MIB, OFFLINE_AFTER_S
+from node.base.protocol.record import RecordKind
 from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, make_data, simulate
-from tests.unit.test_objects_bulk import (
+from tests.unit.services.objects.test_bulk import (
     assert_listings_empty,
     by_name,
     delete_all,
@@ -20,8 +20,8 @@ from tests.unit.test_objects_bulk import (
     kinds,
     names,
 )
-from tests.unit.test_objects_faults import upload_parts_that_were_missed
-from tests.unit.test_objects_versions import versioned, versions
+from tests.unit.services.objects.test_faults import upload_parts_that_were_missed
+from tests.unit.services.objects.test_versions import versioned, versions
 
 pytestmark = pytest.mark.system
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from node.protocol import drive_ops
+from node.base.protocol import drive_ops
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.segment_files import SegmentDirectory, SegmentFile
 from node.storage_engine.segments import conversion, entries

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from node.protocol import drive_ops
-from node.protocol.drive_ops import DriveFault
+from node.base.protocol import drive_ops
+from node.base.protocol.drive_ops import DriveFault
 from node.storage_engine.catalog import segment_store
 from node.storage_engine.segments import conversion
 from tests.crash.segment_drive import KIB, SLOT, Fate, PowerCut, SegmentDrive, run_on_drive

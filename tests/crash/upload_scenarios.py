@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Hashable
 
-from node.errors import NoSuchUpload
-from node.model.listings import CompletedPart
-from node.model.objects import NewObjectMetadata
-from node.shards.upload_bodies import BytesBody
+from node.base.errors import NoSuchUpload
+from node.base.model.listings import CompletedPart
+from node.base.model.objects import NewObjectMetadata
+from node.cluster.shards.upload_bodies import BytesBody
 from tests.crash.cluster import COORDINATOR, CrashCluster, retry_unavailable
 from tests.crash.scenario import (
     KEY,

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Hashable
 
-from node.model.objects import NewObjectMetadata
-from node.shards.upload_bodies import BytesBody
+from node.base.model.objects import NewObjectMetadata
+from node.cluster.shards.upload_bodies import BytesBody
 from tests.crash.cluster import COORDINATOR, CrashCluster, retry_unavailable
 from tests.crash.scenario import (
     KEY,

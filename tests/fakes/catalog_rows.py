@@ -10,9 +10,9 @@ from itertools import count
 from typing import Any
 from unittest import mock
 
-from node.protocol import epoch as ep
-from node.protocol import record as rec
-from node.protocol.record import RecordKind
+from node.base.protocol import epoch as ep
+from node.base.protocol import record as rec
+from node.base.protocol.record import RecordKind
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.usage_counters import usage_of_key_state
 from tests.fakes.in_process_cluster import InProcessCluster

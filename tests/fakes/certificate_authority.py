@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
-from node.config.tls import TlsFiles
+from node.base.config.tls import TlsFiles
 
 DAY = datetime.timedelta(days=1)
 

@@ -10,21 +10,21 @@ from typing import Any
 import httpx
 
 from iam.sigv4 import encode_pairs, sign_headers
-from node import limits
-from node.admin_api import models
-from node.console.app import create_console
-from node.errors import CodedError
-from node.guard.guard import Guard
-from node.iam_api.local_client import LocalIamClient
-from node.identity.openid import IdTokenVerifier
-from node.runtime.http_client import http_get
-from node.s3.app import create_app
+from node.api.admin import models
+from node.api.console.app import create_console
+from node.api.iam.local_client import LocalIamClient
+from node.api.s3.app import create_app
+from node.base import limits
+from node.base.errors import CodedError
+from node.runtime.guard.guard import Guard
+from node.runtime.network.http_client import http_get
+from node.services.identity.openid import IdTokenVerifier
 from tests.fakes.local_store import LocalStore
 from tests.fakes.s3_server import FakeHealth, FakeMetrics, recording_logger
 from tests.fakes.s3_server import FakeSettings as S3Settings
 from tests.fakes.virtual_time import LoopClock, SeededRng
-from tests.unit.identity_cluster import REGION, ROOT_PASSWORD, ROOT_USER
-from tests.unit.identity_cluster import IdentityCluster as Identities
+from tests.unit.services.identity.identity_cluster import REGION, ROOT_PASSWORD, ROOT_USER
+from tests.unit.services.identity.identity_cluster import IdentityCluster as Identities
 
 HOST = "node1:9001"
 TIB = 1 << 40

@@ -7,13 +7,13 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any
 
-from node import limits
 from node.app.engine import NodeEngine
-from node.errors import HoldfastError
-from node.model.notifications import RequestOrigin, removal_event_name
-from node.model.objects import NewObjectMetadata
-from node.protocol.record import Record
-from node.shards.upload_bodies import BytesBody
+from node.base import limits
+from node.base.errors import HoldfastError
+from node.base.model.notifications import RequestOrigin, removal_event_name
+from node.base.model.objects import NewObjectMetadata
+from node.base.protocol.record import Record
+from node.cluster.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff
 
 

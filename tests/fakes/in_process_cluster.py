@@ -19,20 +19,10 @@ from typing import Any, TypeVar
 
 from erasure.geometry import Geometry, default_parity, group_drives
 from node.app.engine import NodeEngine
-from node.buckets.event_feed import EventFeed, EventFilter
-from node.buckets.event_listeners import EventListeners
-from node.cluster.lock_server import LockServer
-from node.cluster.membership import PeerStatus
-from node.cluster.pools import LEVEL
-from node.cluster.topology import DriveSlot, ErasureSet, Topology
-from node.config.feature_levels import NEWEST
-from node.config.options import RemoteTargetConfig, Secret
-from node.drives.dispatcher import DriveDispatcher
-from node.errors import HoldfastError, TargetDown, TargetFailed
-from node.guard.guard import Guard
-from node.guard.policy import PEER_METHODS
-from node.identity.directory_encryption import KeyEncryptionKeys
-from node.limits import (
+from node.base.config.feature_levels import NEWEST
+from node.base.config.options import RemoteTargetConfig, Secret
+from node.base.errors import HoldfastError, TargetDown, TargetFailed
+from node.base.limits import (
     DRIVE_UNLINK_AFTER_S,
     MAX_CALL_S,
     MIB,
@@ -40,19 +30,29 @@ from node.limits import (
     QUIET_AFTER_S,
     SUSPECT_AFTER_S,
 )
-from node.model.objects import NewObjectMetadata
-from node.objects.store import ObjectStore
-from node.observe.failure_prediction import AvoidanceLevel
-from node.observe.metrics import Metrics
-from node.peer_api.server import CallContext
-from node.quorum.epoch_cache import EpochCache
-from node.quorum.erasure_sets import DRIVES_ONLINE, VIEW
-from node.repair.redundancy_report import RedundancyReport
-from node.rpc.methods import RpcMethod
-from node.runtime.arena import Arena
-from node.runtime.http_client import HttpResponse
+from node.base.model.objects import NewObjectMetadata
+from node.cluster.drives.dispatcher import DriveDispatcher
+from node.cluster.quorum.epoch_cache import EpochCache
+from node.cluster.quorum.erasure_sets import DRIVES_ONLINE, VIEW
+from node.cluster.rpc.methods import RpcMethod
+from node.cluster.rpc.server import CallContext
+from node.cluster.shards.upload_bodies import BytesBody
+from node.cluster.state.lock_server import LockServer
+from node.cluster.state.membership import PeerStatus
+from node.cluster.state.pools import LEVEL
+from node.cluster.state.topology import DriveSlot, ErasureSet, Topology
+from node.runtime.guard.guard import Guard
+from node.runtime.guard.policy import PEER_METHODS
 from node.runtime.interfaces import Clock
-from node.shards.upload_bodies import BytesBody
+from node.runtime.network.http_client import HttpResponse
+from node.runtime.observe.failure_prediction import AvoidanceLevel
+from node.runtime.observe.metrics import Metrics
+from node.runtime.system.arena import Arena
+from node.services.events.event_feed import EventFeed, EventFilter
+from node.services.events.event_listeners import EventListeners
+from node.services.identity.directory_encryption import KeyEncryptionKeys
+from node.services.objects.store import ObjectStore
+from node.services.repair.scan.report import RedundancyReport
 from tests.fakes.memory_drive import MemoryDisk, MemoryDrive
 from tests.fakes.virtual_time import LoopClock, SeededRng, run_virtual
 
@@ -199,7 +199,7 @@ class FakeMembership:
 
 
 class FakePeers:
-    """Replaces `node.rpc.client.PeerClient` with guarded calls of the peer's handlers."""
+    """Replaces `node.cluster.rpc.client.PeerClient` with guarded calls of the peer's handlers."""
 
     peers = ()  # at which event listeners subscribe
 

@@ -21,9 +21,9 @@ from botocore.serialize import create_serializer
 
 from iam.model import canonical_id
 from iam.signer import encode_pairs, sign_headers
-from node.s3.errors import http_status_for, known_error_codes
-from node.s3.operations.table import OPERATIONS
-from node.s3.types import BodyKind, Operation, ResourceLevel
+from node.api.s3.errors import http_status_for, known_error_codes
+from node.api.s3.operations.table import OPERATIONS
+from node.api.s3.types import BodyKind, Operation, ResourceLevel
 from tests.fakes.response_schema import service_model
 
 BUCKET, EMPTY_BUCKET, KEY = "abused-bucket", "empty-bucket", "abused-key"

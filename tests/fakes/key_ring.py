@@ -1,6 +1,6 @@
 """A key ring for tests that have no IAM directory to hold master keys."""
 
-from node import errors
+from node.base import errors
 
 
 class PlaintextKeyRing:

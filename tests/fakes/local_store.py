@@ -7,11 +7,11 @@ from collections import Counter
 from collections.abc import AsyncIterator, Callable
 from typing import Any
 
-from node.errors import QuorumLost
-from node.identity.service import IdentityService
-from node.model.buckets import BucketInfo
-from node.model.objects import ObjectReader
+from node.base.errors import QuorumLost
+from node.base.model.buckets import BucketInfo
+from node.base.model.objects import ObjectReader
 from node.runtime.interfaces import Clock
+from node.services.identity.service import IdentityService
 from tests.fakes.in_process_cluster import InProcessCluster
 
 

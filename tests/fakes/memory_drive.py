@@ -1,8 +1,9 @@
 """An in-memory drive: the real catalog code over a sorted dict, with shard files and segments in bytearrays.
 
 Unlike tests.sim.drive, it replaces the drive process instead of running it, so tests can edit shard files and refuse
-single operations. As on a real drive, `power_off` discards unflushed writes. tests/contract/test_drive_fake.py
-compares `MemoryEngine` with RocksDB. Segments are not compacted or converted here.
+single operations. As on a real drive, `power_off` discards unflushed writes.
+tests/contract/storage_engine/test_drive_fake.py compares `MemoryEngine` with RocksDB. Segments are not compacted or
+converted here.
 """
 
 from __future__ import annotations
@@ -14,16 +15,16 @@ from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from typing import Any
 
-from node.errors import HoldfastError, TargetFailed
-from node.limits import (
+from node.base.errors import HoldfastError, TargetFailed
+from node.base.limits import (
     DRIVE_LAZY_SYNC_S,
     DRIVE_STAGE_IDLE_S,
     DRIVE_STAGED_KEEP_S,
     DRIVE_UNLINK_AFTER_S,
 )
-from node.protocol import drive_ops
-from node.protocol.drive_ops import DriveFault
-from node.runtime.shared_memory import create_memory_file
+from node.base.protocol import drive_ops
+from node.base.protocol.drive_ops import DriveFault
+from node.runtime.system.shared_memory import create_memory_file
 from node.storage_engine.catalog.batched_ops import run_batched_ops
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.key_ops import KeyOps

@@ -8,11 +8,11 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from node import limits
+from node.base import limits
+from node.base.model.versions import VERSIONING
 from node.migration import job as jobs
 from node.migration.job import Job, TaskKind
-from node.model.versions import VERSIONING
-from tests.unit.test_objects_replication import ReplicatingCluster
+from tests.unit.services.replication.test_replication import ReplicatingCluster
 
 SOURCE, HERE = "there", "here"
 T = TypeVar("T")

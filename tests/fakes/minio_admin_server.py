@@ -9,19 +9,19 @@ from typing import Any
 import httpx
 
 from iam.sigv4 import encode_pairs, sign_headers
-from node.guard.guard import Guard
-from node.iam_api.local_client import LocalIamClient
-from node.identity.openid import IdTokenVerifier
-from node.minio_admin.api import MinioAdminApi
-from node.minio_admin.body_encryption import BodyCipher, decrypt_body, encrypt_body
-from node.minio_admin.dispatch import PREFIX, MinioAdminDispatcher
-from node.minio_admin.types import HandlerDependencies
-from node.runtime.http_client import http_get
+from node.api.iam.local_client import LocalIamClient
+from node.api.minio.api import MinioAdminApi
+from node.api.minio.body_encryption import BodyCipher, decrypt_body, encrypt_body
+from node.api.minio.dispatch import PREFIX, MinioAdminDispatcher
+from node.api.minio.types import HandlerDependencies
+from node.runtime.guard.guard import Guard
+from node.runtime.network.http_client import http_get
+from node.services.identity.openid import IdTokenVerifier
 from tests.fakes.console_server import Console, FakeSettings
 from tests.fakes.in_process_cluster import InlineCpu
 from tests.fakes.s3_server import FakeMetrics
 from tests.fakes.virtual_time import SeededRng
-from tests.unit.identity_cluster import REGION, ROOT_PASSWORD, ROOT_USER
+from tests.unit.services.identity.identity_cluster import REGION, ROOT_PASSWORD, ROOT_USER
 
 HOST = "node1:9000"
 ROOT = (ROOT_USER, ROOT_PASSWORD)

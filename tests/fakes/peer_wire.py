@@ -2,7 +2,7 @@
 
 import struct
 
-from node.rpc.wire.holdfast import peer_pb2 as pb
+from node.cluster.rpc.wire.holdfast import peer_pb2 as pb
 
 
 def frame(kind, data=b"", length=None):

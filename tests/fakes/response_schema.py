@@ -8,7 +8,7 @@ from xml.etree import ElementTree as ET
 
 import botocore.session
 
-from node.s3.messages.xml_bodies import strip_namespace
+from node.api.s3.messages.xml_bodies import strip_namespace
 
 _COMMON_HEADERS = {"x-amz-request-id", "x-amz-id-2"}
 # Like other servers, Holdfast also reports SSE-C on completion.

@@ -21,21 +21,21 @@ import uvloop
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
-from node.guard.guard import Guard
-from node.http.server import HttpServer
-from node.iam_api.api import IamApi
-from node.identity.key_usage import KeyUsageTracker
-from node.identity.openid import IdTokenVerifier
-from node.identity.service import IdentityService
-from node.observe.ring_buffers import RingBuffer, TracedRequest
-from node.runtime.http_client import http_get
-from node.runtime.system_resources import SystemClock, SystemRng
-from node.s3.app import S3App, create_app
-from node.s3.errors import bad_request_response
+from node.api.http.server import HttpServer
+from node.api.iam.api import IamApi
+from node.api.s3.app import S3App, create_app
+from node.api.s3.errors import bad_request_response
+from node.runtime.guard.guard import Guard
+from node.runtime.network.http_client import http_get
+from node.runtime.observe.ring_buffers import RingBuffer, TracedRequest
+from node.runtime.system.system_resources import SystemClock, SystemRng
+from node.services.identity.key_usage import KeyUsageTracker
+from node.services.identity.openid import IdTokenVerifier
+from node.services.identity.service import IdentityService
 from tests.fakes.in_process_cluster import InProcessCluster
 from tests.fakes.local_store import LocalStore
 from tests.fakes.response_schema import check_response
-from tests.unit import identity_cluster
+from tests.unit.services.identity import identity_cluster
 
 T = TypeVar("T")
 

@@ -7,7 +7,7 @@ Each module in `targets` defines:
     FINDINGS      inputs that once failed, by name
     TOKENS        optional: byte strings that the fuzzer should insert
 
-tests/unit/test_fuzz_targets.py runs the seeds and findings without atheris.
+tests/unit/project/test_fuzz_targets.py runs the seeds and findings without atheris.
 """
 
 import importlib

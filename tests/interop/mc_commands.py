@@ -198,7 +198,7 @@ rb s/site
 rb --force s/site
 """
 
-# By command: its name in docs/MINIO_CLIENT.md, and its exit status with MinIO and with Holdfast.
+# By command: its name in docs/minio/client.md, and its exit status with MinIO and with Holdfast.
 KNOWN_DIFFERENCES: dict[str, tuple[str, int, int]] = {
     "stat s/data/a.txt": ("stat", 0, 0),
     "ls --versions s/history": ("ls --versions", 0, 0),

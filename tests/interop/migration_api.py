@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from node.base.config.options import Secret
 from node.cli.client import AdminClient, ClientConfig
-from node.config.options import Secret
 from tests.servers.holdfast import PASSWORD, USER, Holdfast
 from tests.servers.process import until
 

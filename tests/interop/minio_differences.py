@@ -1,6 +1,6 @@
 """The known differences between MinIO and Holdfast in MinIO mode.
 
-Each topic is the first cell of a row in docs/MINIO_COMPATIBILITY.md. It lists its requests, each with what only
+Each topic is the first cell of a row in docs/minio/compatibility.md. It lists its requests, each with what only
 MinIO's response has and what only Holdfast's has.
 """
 

@@ -14,12 +14,12 @@ import tomli_w
 from botocore.exceptions import ClientError
 
 from iam.document import DIALECT, MINIO
+from node.api.s3.bucket_imports import read_bucket_settings
+from node.base.limits import ADMIN_PAGE
 from node.cli import client
 from node.cli.admin_requests import AdminApi
 from node.cli.declare.apply import plan_changes
 from node.cli.declare.config_file import parse_desired_state
-from node.limits import ADMIN_PAGE
-from node.s3.bucket_imports import read_bucket_settings
 from tests.cluster.dev_cluster import run_cli
 from tests.cluster.snapshots import result_or_code
 from tests.servers.holdfast import PASSWORD, USER, Holdfast

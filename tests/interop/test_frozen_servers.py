@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
-from node.limits import COLD_BLOCK_BYTES, EVENTS_CONCURRENCY
+from node.base.limits import COLD_BLOCK_BYTES, EVENTS_CONCURRENCY
 from tests.interop.remote_targets import NodeWithTargets
 from tests.interop.test_cold_data import bucket_with, classes, read, transition
 from tests.interop.test_replication import Pair

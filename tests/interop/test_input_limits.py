@@ -1,4 +1,4 @@
-"""Input at a limit of docs/LIMITS.md is stored whole, and input above it is refused and changes nothing."""
+"""Input at a limit of docs/reference/limits.md is stored whole, and input above it is refused and changes nothing."""
 
 from __future__ import annotations
 

@@ -199,7 +199,7 @@ def test_detaching_a_name_also_detaches_holdfasts_policy_of_that_name(clients, r
 
 
 def test_the_manual_lists_every_difference():
-    manual = (ROOT / "docs/MINIO_CLIENT.md").read_text().partition("## Differences")[2]
+    manual = (ROOT / "docs/minio/client.md").read_text().partition("## Differences")[2]
     assert [name for name, *_ in KNOWN_DIFFERENCES.values() if f"`mc {name}`" not in manual] == []
 
 

@@ -8,8 +8,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.buckets.event_feed import MAX_LISTENERS
-from node.s3.handlers.listing_metadata import MAX_KEYS
+from node.api.s3.handlers.listing_metadata import MAX_KEYS
+from node.services.events.event_feed import MAX_LISTENERS
 from tests.interop.event_watchers import CHANGES, Listener, RunningMc, Webhook, summarize
 from tests.interop.minio_identities import policy, statement
 from tests.servers import minio as theirs

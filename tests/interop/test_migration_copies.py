@@ -15,15 +15,15 @@ from typing import Any
 import pytest
 from botocore.exceptions import ClientError
 
-from node.config.options import RemoteTargetConfig, Secret
-from node.errors import CodedError
+from node.base.config.options import RemoteTargetConfig, Secret
+from node.base.errors import CodedError
+from node.base.model.objects import NewObjectMetadata
+from node.base.model.replication import ReplicaOrigin, replica_origin_to_metadata
+from node.cluster.shards.upload_bodies import BytesBody
 from node.migration.job import TaskKind
-from node.model.objects import NewObjectMetadata
-from node.model.replication import ReplicaOrigin, replica_origin_to_metadata
-from node.runtime.http_client import HttpResponse
-from node.shards.upload_bodies import BytesBody
+from node.runtime.network.http_client import HttpResponse
 from tests.conformance.one_node import run_one_node
-from tests.contract.test_migration import ClusterWithTargets, Operator, no_poll_delay  # noqa: F401
+from tests.contract.migration.test_migration import ClusterWithTargets, Operator, no_poll_delay  # noqa: F401
 from tests.interop import comparer
 from tests.interop.source_data import MIB, SSE_KMS, SSE_S3, put_parts, set_versioning
 from tests.servers.minio import KMS_KEY, PASSWORD, USER, Minio

@@ -55,7 +55,7 @@ def test_only_the_known_differences_remain(old, new):
 
 def test_the_manual_lists_exactly_the_known_differences():
     section = (
-        (ROOT / "docs/MINIO_COMPATIBILITY.md").read_text().split("## Remaining differences")[1]
+        (ROOT / "docs/minio/compatibility.md").read_text().split("## Remaining differences")[1]
     )
     topics = set(re.findall(r"^\| (.+?) \|", section, re.MULTILINE)) - {"request", "---"}
     assert topics == DIFFERENCES.keys()

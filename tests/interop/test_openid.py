@@ -21,7 +21,7 @@ from tests.servers.holdfast import PROGRAM, Holdfast
 from tests.servers.kubernetes import Kubernetes
 from tests.servers.process import Servers, request, until
 from tests.servers.vault import PROVIDER, Vault
-from tests.unit import documents
+from tests.unit.project import documents
 
 ACCOUNT = "arn:aws:iam::000000000000"
 GUIDS = [str(uuid.uuid5(uuid.NAMESPACE_DNS, str(number))) for number in range(200)]
@@ -362,9 +362,9 @@ def test_an_issuer_with_a_ca_in_the_system_store(
 
 # ---- Kubernetes ---------------------------------------------------------------------------------------
 def test_service_account_tokens_work_as_documented(servers: Servers, provider: Provider) -> None:
-    section = documents.read_document("docs/KUBERNETES.md").partition("## Service-account tokens")[
-        2
-    ]
+    section = documents.read_document("docs/deploy/kubernetes.md").partition(
+        "## Service-account tokens"
+    )[2]
     blocks = documents.parse_blocks(section.partition("\n## ")[0])
     lines = "\n".join(block.text for block in blocks).replace("\\\n", " ").splitlines()
     binding, discovery = (shlex.split(line)[1:] for line in lines if line.startswith("kubectl "))

@@ -9,17 +9,17 @@ import uuid
 import httpx
 import pytest
 
-from node.config.options import RemoteTargetConfig, Secret
-from node.model.notifications import NotificationEvent
-from node.model.object_lock_rules import OBJECT_LOCK
-from node.model.objects import Subresource
-from node.runtime.http_client import HttpResponse
+from node.base.config.options import RemoteTargetConfig, Secret
+from node.base.model.notifications import NotificationEvent
+from node.base.model.object_lock_rules import OBJECT_LOCK
+from node.base.model.objects import Subresource
+from node.runtime.network.http_client import HttpResponse
 from tests.fakes.in_process_cluster import simulate_with
 from tests.fakes.virtual_time import LoopClock
 from tests.servers.holdfast import Holdfast
 from tests.servers.minio import Minio
-from tests.unit.test_objects_replication import ReplicatingCluster, bucket, put, state
-from tests.unit.test_objects_replication_changes import protect, tag
+from tests.unit.services.replication.test_replication import ReplicatingCluster, bucket, put, state
+from tests.unit.services.replication.test_replication_changes import protect, tag
 
 
 class RealWallClock(LoopClock):

@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-from node.config.options import RemoteTargetConfig, Secret
+from node.base.config.options import RemoteTargetConfig, Secret
 from node.migration.source_lister import SourceLister
-from node.remote_s3.client import RemoteBucket
-from node.runtime.http_client import HttpClient
-from node.runtime.system_resources import SystemClock
+from node.runtime.network.http_client import HttpClient
+from node.runtime.system.system_resources import SystemClock
+from node.services.remote_s3.client import RemoteBucket
 from tests.interop.source_data import set_versioning
 from tests.servers import garage, minio, seaweedfs
 from tests.servers.process import Servers

@@ -6,8 +6,8 @@ import ssl
 
 import pytest
 
-from node.errors import Unavailable
-from node.runtime import http_client
+from node.base.errors import Unavailable
+from node.runtime.network import http_client
 from tests.servers.certificates import Certificates
 from tests.servers.vault import Vault
 

@@ -9,19 +9,19 @@ from dataclasses import replace
 import pytest
 import structlog
 
-from node.errors import CodedError, DataCorrupt, VaultUnavailable
-from node.identity.kms.client import VaultTransitClient
-from node.identity.kms.keys import VaultKeyRing
-from node.identity.kms.token_renewer import TokenRenewer
-from node.limits import (
+from node.base.errors import CodedError, DataCorrupt, VaultUnavailable
+from node.base.limits import (
     MAX_TRANSIT_REDIRECTS,
     TRANSIT_BACKOFF_S,
     TRANSIT_KEY_LIFETIME_S,
     VAULT_TOKEN_CHECK_INTERVAL_S,
 )
-from node.observe.metrics import Metrics
-from node.runtime.http_client import HttpClient, client_tls_context
-from node.runtime.system_resources import CpuThreadPool, SystemClock, SystemRng
+from node.runtime.network.http_client import HttpClient, client_tls_context
+from node.runtime.observe.metrics import Metrics
+from node.runtime.system.system_resources import CpuThreadPool, SystemClock, SystemRng
+from node.services.identity.kms.client import VaultTransitClient
+from node.services.identity.kms.keys import VaultKeyRing
+from node.services.identity.kms.token_renewer import TokenRenewer
 from tests.fakes.key_ring import PlaintextKeyRing
 from tests.servers.process import until
 from tests.servers.vault import POLICY, Vault
@@ -252,7 +252,7 @@ async def test_requests_do_not_pile_up_behind_a_frozen_vault(single):
 
 
 async def test_data_keys_change_and_their_cache_is_bounded(vault, monkeypatch):
-    monkeypatch.setattr("node.identity.kms.keys.TRANSIT_KEY_CACHE_SIZE", 2)
+    monkeypatch.setattr("node.services.identity.kms.keys.TRANSIT_KEY_CACHE_SIZE", 2)
     name, node, written = vault.new_key(), Process(vault), []
     for _ in range(3):
         written.append(await node.write(name))

@@ -1,4 +1,4 @@
-"""Explicit-state model of a rebuild's checkpoints (node.repair.rebuild_scan and rebuild_progress).
+"""Explicit-state model of a rebuild's checkpoints (node.services.repair.rebuild.scan and rebuild_progress).
 
 Each range is one key. Ranges finish in any order, and a drive may refuse any key. A drive's log holds keys and
 checkpoints, and any suffix of it may be lost when the drive is reopened, with or without its node. That is what relaxed

@@ -1,4 +1,4 @@
-"""Explicit-state model of one key that is relocated between erasure sets (implemented in node/objects).
+"""Explicit-state model of one key that is relocated between erasure sets (implemented in node/services/objects).
 
 `python -m tests.model.move_model` runs all searches and exits with 1 on an unexpected result.
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from node.protocol import drive_ops
+from node.base.protocol import drive_ops
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.backlog import Backlog
 from node.storage_engine.catalog.catalog import Catalog

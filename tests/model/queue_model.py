@@ -1,4 +1,4 @@
-"""Explicit-state model of the repair queue (node.repair.queue, queue_groups and queue_pages).
+"""Explicit-state model of the repair queue (node.services.repair.queue.drain, queue_groups and queue_pages).
 
 `python -m tests.model.queue_model` explores every scenario, and prints a counterexample for each missing rule.
 
@@ -24,8 +24,8 @@ from collections.abc import Iterator
 from types import SimpleNamespace
 from typing import NamedTuple
 
-from node.protocol.drive_ops import RepairGroup, SweepRepairs
-from node.repair.queue_groups import DriveCursors, QueueGroup, Sweep
+from node.base.protocol.drive_ops import RepairGroup, SweepRepairs
+from node.services.repair.queue.groups import DriveCursors, QueueGroup, Sweep
 from tests.model import queue_drive
 from tests.model.queue_drive import Entry, Rows, Slots
 

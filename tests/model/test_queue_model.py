@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from node.repair.queue_groups import DriveCursors
+from node.services.repair.queue.groups import DriveCursors
 from node.storage_engine.catalog.backlog import Backlog
 from tests.model.queue_model import (
     COUNTEREXAMPLES,

@@ -1,4 +1,4 @@
-"""Explicit-state model of the detection of a rolled-back drive (implemented in node/cluster/rollback_check.py).
+"""Explicit-state model of the detection of a rolled-back drive (implemented in node/cluster/state/rollback_check.py).
 
 `python -m tests.model.watermark_model` explores all states with and without each rule.
 

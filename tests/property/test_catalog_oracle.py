@@ -12,11 +12,11 @@ from pathlib import Path
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from node.protocol import drive_ops
-from node.protocol import epoch as ep
-from node.protocol import record as rec
-from node.protocol import register as reg
-from node.protocol.register import KeyRegister, RegisterEntry
+from node.base.protocol import drive_ops
+from node.base.protocol import epoch as ep
+from node.base.protocol import record as rec
+from node.base.protocol import register as reg
+from node.base.protocol.register import KeyRegister, RegisterEntry
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.key_ops import KeyOps
 from node.storage_engine.catalog.rocksdb import RocksDatabase

@@ -12,9 +12,9 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from node.protocol import drive_ops
-from node.protocol import epoch as ep
-from node.protocol import record as rec
+from node.base.protocol import drive_ops
+from node.base.protocol import epoch as ep
+from node.base.protocol import record as rec
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.key_ops import KeyOps

@@ -21,16 +21,16 @@ from iam.document import PolicyKind, parse
 from iam.errors import AuthError, MalformedPolicy
 from iam.evaluate import compile_policy
 from iam.sigv4 import PayloadKind
-from node.errors import CodedError
-from node.protocol.record import RecordError, decode
-from node.s3.handlers import bucket_configuration, website
-from node.s3.handlers.bucket_configuration import BucketSubresource
-from node.s3.messages import xml_bodies, xml_schema
-from node.s3.messages.forms import FormParser
-from node.shards.upload_bodies import BytesBody
+from node.api.s3.handlers import bucket_configuration, website
+from node.api.s3.handlers.bucket_configuration import BucketSubresource
+from node.api.s3.messages import xml_bodies, xml_schema
+from node.api.s3.messages.forms import FormParser
+from node.base.errors import CodedError
+from node.base.protocol.record import RecordError, decode
+from node.cluster.shards.upload_bodies import BytesBody
 from tests.fakes.invalid_requests import GOOD_DOCUMENTS
-from tests.unit.test_iam_chunked import CHUNKS, CRC, SIGNED_TRAILER, decoder, encode
-from tests.unit.test_iam_post_policy import form, signed, verify
+from tests.unit.iam.test_chunked import CHUNKS, CRC, SIGNED_TRAILER, decoder, encode
+from tests.unit.iam.test_post_policy import form, signed, verify
 
 _GOLDEN = Path(__file__).parents[1] / "golden/drive/format-1.json"
 _FRAMED = (PayloadKind.STREAMING_UNSIGNED_TRAILER, SIGNED_TRAILER)

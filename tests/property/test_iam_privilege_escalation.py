@@ -33,13 +33,13 @@ from iam.model import (
     principal_id,
 )
 from iam.signer import sign_headers
-from node.guard.guard import Guard
-from node.iam_api.api import IamApi
-from node.identity.openid import IdTokenVerifier
-from node.runtime.http_client import http_get
+from node.api.iam.api import IamApi
+from node.runtime.guard.guard import Guard
+from node.runtime.network.http_client import http_get
+from node.services.identity.openid import IdTokenVerifier
 from tests.fakes.s3_server import FakeMetrics
 from tests.fakes.virtual_time import SeededRng, run_virtual
-from tests.unit.identity_cluster import REGION, IdentityCluster
+from tests.unit.services.identity.identity_cluster import REGION, IdentityCluster
 
 HOME = f"arn:aws:iam::{ACCOUNT_ID}"
 PEOPLE = ("ann", "bob", "eve")

@@ -1,4 +1,4 @@
-"""Compares node.protocol.register and read_rules with the commit model: states, responses and verdicts."""
+"""Compares node.base.protocol.register and read_rules with the commit model: states, responses and verdicts."""
 
 from __future__ import annotations
 
@@ -7,15 +7,15 @@ from dataclasses import dataclass, field
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.protocol import epoch as ep
-from node.protocol import register as reg
-from node.protocol.read_rules import (
+from node.base.protocol import epoch as ep
+from node.base.protocol import register as reg
+from node.base.protocol.read_rules import (
     DriveResponse,
     ReadOutcome,
     ReportedEntry,
     determine_current_version,
 )
-from node.protocol.register import KeyRegister, RegisterEntry, RepairOutcome
+from node.base.protocol.register import KeyRegister, RegisterEntry, RepairOutcome
 from tests.model.commit_model import INIT, YES, Model
 
 ATTEMPTS = 6

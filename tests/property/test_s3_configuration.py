@@ -12,9 +12,9 @@ from botocore.serialize import create_serializer
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.s3.handlers import bucket_configuration, inventory, object_lock, website
-from node.s3.handlers.bucket_configuration import BucketSubresource
-from node.s3.messages import xml_schema
+from node.api.s3.handlers import bucket_configuration, inventory, object_lock, website
+from node.api.s3.handlers.bucket_configuration import BucketSubresource
+from node.api.s3.messages import xml_schema
 
 MODEL = botocore.session.get_session().get_service_model("s3")
 KEPT = {

@@ -18,17 +18,17 @@ from hypothesis import strategies as st
 
 from iam import sigv2
 from iam.sigv4 import Authentication, AuthKind, PayloadKind
-from node.errors import ClientError, CodedError
-from node.model import names
-from node.model.objects import ByteRange
-from node.s3 import routing
-from node.s3.messages import codec, xml_bodies
-from node.s3.messages import headers as wire
-from node.s3.messages.body import open_body
-from node.s3.operations.table import IMPLEMENTED, OPERATIONS
-from node.s3.operations.unsupported import FOREIGN_SUBRESOURCES
-from node.s3.types import Operation, Request
-from node.xml_writer import escape
+from node.api.s3 import routing
+from node.api.s3.messages import codec, xml_bodies
+from node.api.s3.messages import headers as wire
+from node.api.s3.messages.body import open_body
+from node.api.s3.operations.table import IMPLEMENTED, OPERATIONS
+from node.api.s3.operations.unsupported import FOREIGN_SUBRESOURCES
+from node.api.s3.types import Operation, Request
+from node.base.errors import ClientError, CodedError
+from node.base.model import names
+from node.base.model.objects import ByteRange
+from node.base.xml_writer import escape
 
 KEYS = st.text(st.characters(exclude_categories=["Cs"], exclude_characters="\0"), min_size=1)
 # Valid XML 1.0 text. S3 writes other characters as references that lenient parsers accept.

@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 from tests.servers.process import ROOT, Response, Servers, find_program, free_port, request, until
 
 # The tests use the policy that the manual prints.
-POLICY = (ROOT / "docs/VAULT.md").read_text().partition("```hcl\n")[2].partition("```")[0]
+POLICY = (ROOT / "docs/deploy/vault.md").read_text().partition("```hcl\n")[2].partition("```")[0]
 PROVIDER = "corp"
 
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 from iam.signer import encode_pairs, sign_headers
-from node.http.asgi import ABORT
+from node.api.http.asgi import ABORT
 
 if TYPE_CHECKING:
     from tests.sim.world import SimulatedCluster

@@ -19,10 +19,10 @@ from types import SimpleNamespace
 from typing import Any
 from unittest import mock
 
-from node import limits
-from node.errors import HoldfastError, Shed, TargetFailed
-from node.protocol.drive_ops import DriveFault
-from node.runtime.arena import Arena
+from node.base import limits
+from node.base.errors import HoldfastError, Shed, TargetFailed
+from node.base.protocol.drive_ops import DriveFault
+from node.runtime.system.arena import Arena
 from node.storage_engine import drive_opening, layout, segment_files, server, store, vectored_io
 from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog import segment_store, watermarks
@@ -399,7 +399,7 @@ class SimDrive:
 
 
 class SimDriveService:
-    """The part of `node.drives.monitored_drive.DriveProcessClient` that is the same for nodes and workers."""
+    """The part of `node.cluster.drives.monitored_drive.DriveProcessClient` that is the same for nodes and workers."""
 
     on_change: Callable[[bool], None] | None = None
     on_failed: Callable[[bytes], None] | None = None
@@ -423,7 +423,7 @@ def resolve_future(future: asyncio.Future[bytes], result: bytes | HoldfastError)
 
 
 class SimDriveProcess(SimDriveService):
-    """Implements `node.drives.monitored_drive.DriveProcessClient`, including the drive process behind it."""
+    """Implements `node.cluster.drives.monitored_drive.DriveProcessClient`, including the drive process behind it."""
 
     def __init__(
         self, drive: SimDrive, arena: Arena, owner: SimProcess, *, unlink_after_s: float

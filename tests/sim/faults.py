@@ -14,8 +14,8 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from locks.messages import ForceRelease, encode
-from node.drives.dispatcher import peek_operation_name
-from node.protocol import drive_ops
+from node.base.protocol import drive_ops
+from node.cluster.drives.dispatcher import peek_operation_name
 from tests.sim.filesystem import SimDisk
 from tests.sim.loop import SimProcess
 

@@ -1,8 +1,8 @@
 """Records the outgoing calls of simulated nodes, and makes chosen ones hang.
 
-- peer: an RPC method (node.rpc.methods) whose handler does not respond
+- peer: an RPC method (node.cluster.rpc.methods) whose handler does not respond
 - stream: a kind of stream (link, upload, download) whose messages are never received
-- drive: a drive operation (node.protocol.drive_ops) that gets no response
+- drive: a drive operation (node.base.protocol.drive_ops) that gets no response
 - cpu: thread pool work that never finishes
 
 `resume` lets all hung calls continue, because a late response must do no harm either.
@@ -18,9 +18,9 @@ from dataclasses import dataclass
 from typing import Any
 from unittest import mock
 
-from node.drives.dispatcher import peek_operation_name
-from node.drives.monitored_drive import NO_DRIVE
-from node.rpc.methods import RpcMethod
+from node.cluster.drives.dispatcher import peek_operation_name
+from node.cluster.drives.monitored_drive import NO_DRIVE
+from node.cluster.rpc.methods import RpcMethod
 from tests.sim import world as worlds
 from tests.sim.drive import SimDriveProcess
 from tests.sim.loop import current_process

@@ -12,9 +12,9 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 
-from node.cluster.membership import PeerStatus
-from node.drives.monitored_drive import DriveState, LocalDriveStatus
-from node.limits import KIB, MIB
+from node.base.limits import KIB, MIB
+from node.cluster.drives.monitored_drive import DriveState, LocalDriveStatus
+from node.cluster.state.membership import PeerStatus
 from tests.sim.world import SimulatedCluster, simulate
 
 SMALL = random.Random(1).randbytes(4 * KIB)

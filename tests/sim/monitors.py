@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING
 
 from locks.errors import LockError
 from locks.messages import LockMode
-from node.errors import HoldfastError
-from node.limits import LOCK_LEASE_S
-from node.protocol import drive_ops
-from node.protocol import record as records
-from node.protocol.record import RecordKind
-from node.quorum.erasure_sets import SetView
+from node.base.errors import HoldfastError
+from node.base.limits import LOCK_LEASE_S
+from node.base.protocol import drive_ops
+from node.base.protocol import record as records
+from node.base.protocol.record import RecordKind
+from node.cluster.quorum.erasure_sets import SetView
 
 if TYPE_CHECKING:
     from tests.sim.world import SimMachine, SimulatedCluster

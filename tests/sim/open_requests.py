@@ -5,9 +5,9 @@ import json
 import re
 from urllib.parse import urlencode
 
-from node.admin_api import session
-from node.http.asgi import ABORT
-from node.limits import KIB, MIB
+from node.api.admin import session
+from node.api.http.asgi import ABORT
+from node.base.limits import KIB, MIB
 from tests.sim.branch import BranchFailed, run_in_fork
 from tests.sim.client import S3_PORT, Client
 from tests.sim.sample_requests import CONSOLE_PORT

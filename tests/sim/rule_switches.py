@@ -9,11 +9,11 @@ from typing import Any
 from unittest import mock
 
 from locks.driver import HeldLock
-from node.protocol import drive_ops, read_rules
-from node.protocol import register as registers
-from node.protocol.read_rules import DriveResponse, ReadOutcome, ReadResult
-from node.protocol.register import KeyRegister, RegisterEntry
-from node.quorum import lookup
+from node.base.protocol import drive_ops, read_rules
+from node.base.protocol import register as registers
+from node.base.protocol.read_rules import DriveResponse, ReadOutcome, ReadResult
+from node.base.protocol.register import KeyRegister, RegisterEntry
+from node.cluster.quorum import lookup
 from node.storage_engine.catalog.superseded_commits import SupersededEpochs
 from node.storage_engine.catalog.wal_flusher import EncodedReply
 from node.storage_engine.store import DriveStore

@@ -14,11 +14,11 @@ from typing import Any
 from fastapi.routing import APIRoute
 from pydantic import BaseModel
 
-from node import limits
-from node.console.middleware import select_request_limits_policy
-from node.guard.policy import ADMIN, S3_OPERATIONS
-from node.s3.operations.table import IMPLEMENTED
-from node.s3.types import BodyKind, Operation, ResourceLevel
+from node.api.console.middleware import select_request_limits_policy
+from node.api.s3.operations.table import IMPLEMENTED
+from node.api.s3.types import BodyKind, Operation, ResourceLevel
+from node.base import limits
+from node.runtime.guard.policy import ADMIN, S3_OPERATIONS
 
 S3_PORT, CONSOLE_PORT = 9000, 9001
 LARGE_BYTES = 2 * limits.MIB  # large enough for streamed shard files

@@ -21,7 +21,7 @@ from random import Random
 from unittest import mock
 from xml.etree import ElementTree
 
-from node.repair import completion_check
+from node.services.repair import completion_check
 from tests.sim.client import Response
 from tests.sim.faults import NEMESES, WORKER_NEMESES, FaultInjector
 from tests.sim.history import (
@@ -44,7 +44,7 @@ from tests.sim.world import SimulatedCluster, simulate
 BUCKET = "bucket"
 CALM_S = 240.0
 XML = "{http://s3.amazonaws.com/doc/2006-03-01/}"
-# The timeouts of node.guard.policy (for bodies, limits.TRANSFER_BASE_S), plus some slack.
+# The timeouts of node.runtime.guard.policy (for bodies, limits.TRANSFER_BASE_S), plus some slack.
 # A request that starts while the cluster is slow also gets the extension that its node granted it then.
 BOUND_S = {
     "get": 16.0,

@@ -17,10 +17,10 @@ import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from typing import TYPE_CHECKING
 
-from node.drives.dispatcher import peek_operation_name
-from node.limits import DRIVE_LAZY_SYNC_S, DRIVE_RECALL_S
-from node.protocol import drive_ops
-from node.protocol import record as records
+from node.base.limits import DRIVE_LAZY_SYNC_S, DRIVE_RECALL_S
+from node.base.protocol import drive_ops
+from node.base.protocol import record as records
+from node.cluster.drives.dispatcher import peek_operation_name
 from tests.sim.faults import release_locks
 from tests.sim.history import Kind
 from tests.sim.monitors import collect_tombstones

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from node.limits import LOCK_LEASE_S, OFFLINE_AFTER_S
+from node.base.limits import LOCK_LEASE_S, OFFLINE_AFTER_S
 from tests.sim.sample_requests import CONSOLE_PORT
 from tests.sim.world import SimulatedCluster, simulate
 

@@ -11,9 +11,9 @@ from collections.abc import Callable
 
 import pytest
 
-from node.cluster.membership import PeerStatus
-from node.errors import HoldfastError
-from node.rpc.methods import RpcMethod
+from node.base.errors import HoldfastError
+from node.cluster.rpc.methods import RpcMethod
+from node.cluster.state.membership import PeerStatus
 from tests.sim.branch import run_in_fork
 from tests.sim.world import SimulatedCluster, simulate
 

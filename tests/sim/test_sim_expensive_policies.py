@@ -4,9 +4,9 @@ import asyncio
 
 import pytest
 
-from node import limits
-from node.s3.authorization import authorizer
-from node.s3.authorization.evaluation_pacer import EvaluationPacer
+from node.api.s3.authorization import authorizer
+from node.api.s3.authorization.evaluation_pacer import EvaluationPacer
+from node.base import limits
 from tests.sim.open_requests import Actor, run_branches, start_as_root
 
 pytestmark = pytest.mark.system

@@ -7,8 +7,8 @@ import itertools
 
 import pytest
 
-from node.limits import LOCK_LEASE_S
-from node.quorum.fencing import KeyFencer
+from node.base.limits import LOCK_LEASE_S
+from node.cluster.quorum.fencing import KeyFencer
 from tests.sim.branch import run_in_fork
 from tests.sim.version_requests import CASES, KeyHistory
 from tests.sim.world import simulate

@@ -18,8 +18,8 @@ from typing import Any
 
 import pytest
 
-from node.guard.policy import JOBS
-from node.limits import DRAIN_S, LOCK_LEASE_S, STALL_TIMEOUT_S
+from node.base.limits import DRAIN_S, LOCK_LEASE_S, STALL_TIMEOUT_S
+from node.runtime.guard.policy import JOBS
 from tests.sim.branch import run_in_fork
 from tests.sim.client import Response
 from tests.sim.hangs import Call, CallInterceptor, Hang, intercept_calls

@@ -1,4 +1,4 @@
-"""Tests that every action in node/iam_api/actions.py ends in time if all calls hang, and that key usage is durable."""
+"""Tests that every action in node/api/iam/actions.py ends in time if all calls hang, and that key usage is durable."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from urllib.parse import urlencode
 
 import pytest
 
-from node.guard.policy import ADMIN
-from node.iam_api.actions import ACTIONS
-from node.iam_api.types import ActionSpec
-from node.limits import KEY_USE_STORE_INTERVAL_S
+from node.api.iam.actions import ACTIONS
+from node.api.iam.types import ActionSpec
+from node.base.limits import KEY_USE_STORE_INTERVAL_S
+from node.runtime.guard.policy import ADMIN
 from tests.sim.client import Client, Response
 from tests.sim.hangs import Hang, intercept_calls
 from tests.sim.world import SimulatedCluster, simulate

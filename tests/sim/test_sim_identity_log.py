@@ -8,15 +8,15 @@ from typing import Any
 import pytest
 
 from iam.errors import AuthError
-from node import limits
-from node.cluster.pools import LEVEL
-from node.config.feature_levels import SCALE
-from node.identity import directory_log
-from node.identity.directory_log import segment_name
-from node.protocol import drive_ops
+from node.base import limits
+from node.base.config.feature_levels import SCALE
+from node.base.protocol import drive_ops
+from node.cluster.state.pools import LEVEL
+from node.services.identity import directory_log
+from node.services.identity.directory_log import segment_name
 from tests.sim.world import SimulatedCluster, simulate
-from tests.unit.identity_cluster import change
-from tests.unit.test_identity_log import SECRET, add_users
+from tests.unit.services.identity.identity_cluster import change
+from tests.unit.services.identity.test_log import SECRET, add_users
 
 
 async def _ask_drives(world: SimulatedCluster, number: int, op: drive_ops.DriveOp) -> list[Any]:

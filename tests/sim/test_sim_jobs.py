@@ -8,8 +8,8 @@ from dataclasses import replace
 
 import pytest
 
-from node.config.feature_levels import SCALE
-from node.jobs.scheduler import JobScheduler
+from node.base.config.feature_levels import SCALE
+from node.services.jobs.scheduler import JobScheduler
 from tests.sim.world import simulate
 
 CONSOLE_PORT = 9001

@@ -8,7 +8,7 @@ import re
 
 import pytest
 
-from node.limits import MIB, MIN_CLIENT_BYTES_PER_S
+from node.base.limits import MIB, MIN_CLIENT_BYTES_PER_S
 from tests.sim.world import SimulatedCluster, simulate
 
 pytestmark = pytest.mark.system

@@ -9,9 +9,9 @@ from dataclasses import replace
 
 import pytest
 
-from node.jobs import ranges
-from node.object_jobs import bucket_ranges
-from node.object_jobs.lifecycle_actions import LifecycleActions
+from node.services.jobs import ranges
+from node.services.object_jobs import bucket_ranges
+from node.services.object_jobs.lifecycle_actions import LifecycleActions
 from tests.sim.world import simulate
 
 pytestmark = pytest.mark.system

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from node.limits import UPLOAD_CONCURRENCY
+from node.base.limits import UPLOAD_CONCURRENCY
 from tests.sim.world import SimulatedCluster, simulate
 
 pytestmark = pytest.mark.system

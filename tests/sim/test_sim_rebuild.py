@@ -9,8 +9,8 @@ from dataclasses import replace
 
 import pytest
 
-from node.config.feature_levels import NEWEST, SCALE
-from node.protocol import drive_ops
+from node.base.config.feature_levels import NEWEST, SCALE
+from node.base.protocol import drive_ops
 from tests.sim.drive import SimDrive
 from tests.sim.test_sim_world import put
 from tests.sim.world import SimulatedCluster, simulate
@@ -72,9 +72,9 @@ class Workload:
 def test_power_off_in_the_middle_of_a_rebuild(
     victim: int, workers: int, executor_level: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.repair.rebuild_scan.RANGE_KEYS", 5)
-    monkeypatch.setattr("node.repair.rebuild_scan.MAX_RANGES", 4)
-    monkeypatch.setattr("node.jobs.ranges.SAVE_INTERVAL_S", 0.005)
+    monkeypatch.setattr("node.services.repair.rebuild.scan.RANGE_KEYS", 5)
+    monkeypatch.setattr("node.services.repair.rebuild.scan.MAX_RANGES", 4)
+    monkeypatch.setattr("node.services.jobs.ranges.SAVE_INTERVAL_S", 0.005)
 
     async def scenario(world: SimulatedCluster) -> None:
         settings = world.settings

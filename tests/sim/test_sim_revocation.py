@@ -10,7 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.minio_admin.body_encryption import encrypt_body
+from node.api.minio.body_encryption import encrypt_body
 from tests.sim.client import S3_PORT
 from tests.sim.open_requests import (
     LARGE,

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from node.limits import BOOTSTRAP_REPORT_S, WATERMARK_INTERVAL_S
+from node.base.limits import BOOTSTRAP_REPORT_S, WATERMARK_INTERVAL_S
 from tests.sim.monitors import collect_tombstones
 from tests.sim.test_sim_world import get, put
 from tests.sim.world import SimulatedCluster, simulate

@@ -9,7 +9,7 @@ from functools import partial
 
 import pytest
 
-from node.limits import MIB
+from node.base.limits import MIB
 from tests.sim.device import HARD_DISK, THROTTLED, DeviceModel
 from tests.sim.load import LARGE, SMALL, Load, run_with_load
 from tests.sim.saturation import freeze_file_systems, hang_drive, limit_drives, list_drives

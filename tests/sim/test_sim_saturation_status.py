@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from node.admin_api import models
-from node.console.health_summary import summarize_health
+from node.api.admin import models
+from node.api.console.health_summary import summarize_health
 from tests.sim.saturation import freeze_file_systems, hang_drive, list_drives
 from tests.sim.world import SimulatedCluster, simulate
 

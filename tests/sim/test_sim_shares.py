@@ -7,8 +7,8 @@ from unittest.mock import patch
 
 import pytest
 
-from node import limits
-from node.buckets import event_feed
+from node.base import limits
+from node.services.events import event_feed
 from tests.sim.open_requests import NODE, Actor, run_branches, start_as_root, statement
 
 pytestmark = pytest.mark.system

@@ -9,10 +9,10 @@ from collections.abc import Callable
 
 import pytest
 
-from node.cluster.delay_history import CALM_S
-from node.cluster.membership import Membership
-from node.limits import MIB
-from node.rpc.methods import LINK_LANES
+from node.base.limits import MIB
+from node.cluster.rpc.methods import LINK_LANES
+from node.cluster.state.delay_history import CALM_S
+from node.cluster.state.membership import Membership
 from tests.sim.load import LARGE, SMALL, Load, run_with_load
 from tests.sim.saturation import slow_network, starve_cpus
 from tests.sim.world import SimulatedCluster

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from node.limits import DRIVE_RECALL_S
-from node.observe.metrics.repair import RepairMetrics
+from node.base.limits import DRIVE_RECALL_S
+from node.runtime.observe.metrics.repair import RepairMetrics
 from tests.sim.scenario import Plan, run_seed
 
 pytestmark = pytest.mark.system
@@ -29,12 +29,14 @@ PLAN = Plan(
 def test_histories_stay_linearizable_while_tombstones_are_collected(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    collector = "node.repair.tombstone_collector"
+    collector = "node.services.repair.tombstones.collector"
     monkeypatch.setattr("node.storage_engine.catalog.tombstone_ops.COLLECT_GRACE_S", GRACE_S)
     monkeypatch.setattr(f"{collector}.COLLECT_GRACE_S", GRACE_S)
     for name in ("COLLECT_AFTER_S", "MIN_PASS_INTERVAL_S", "COLLECT_MAX_DEFER_S"):
         monkeypatch.setattr(f"{collector}.{name}", 0.0)
-    monkeypatch.setattr("node.repair.tombstone_pass.COLLECT_PAGE", 1)  # many ranges, on all nodes
+    monkeypatch.setattr(
+        "node.services.repair.tombstones.passes.COLLECT_PAGE", 1
+    )  # many ranges, on all nodes
     collected: list[int] = []
     monkeypatch.setattr(
         RepairMetrics, "count_collected_tombstones", lambda _, n: collected.append(n)

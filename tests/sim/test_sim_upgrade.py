@@ -7,8 +7,8 @@ import json
 from dataclasses import replace
 from typing import Any
 
-from node.config.feature_levels import NEWEST
-from node.protocol import drive_ops
+from node.base.config.feature_levels import NEWEST
+from node.base.protocol import drive_ops
 from tests.sim.drive import SimDrive
 from tests.sim.world import SimulatedCluster, simulate
 

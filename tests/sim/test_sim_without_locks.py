@@ -12,16 +12,16 @@ import random
 
 import pytest
 
-from node.buckets.listing import KeyLister
-from node.objects import batch_delete, versions
-from node.objects.multipart import MultipartUploader
-from node.objects.version_records import VersionRecords
-from node.quorum import coordinator, key_locks
-from node.quorum.coordinator import WriteCoordinator
-from node.quorum.fencing import KeyFencer
-from node.quorum.group_commit import GroupCommitter
-from node.quorum.lookup import QuorumLookup
-from node.shards.upload_bodies import BytesBody
+from node.cluster.quorum import coordinator, key_locks
+from node.cluster.quorum.coordinator import WriteCoordinator
+from node.cluster.quorum.fencing import KeyFencer
+from node.cluster.quorum.group_commit import GroupCommitter
+from node.cluster.quorum.lookup import QuorumLookup
+from node.cluster.shards.upload_bodies import BytesBody
+from node.services.buckets.listing import KeyLister
+from node.services.objects import batch_delete, versions
+from node.services.objects.multipart import MultipartUploader
+from node.services.objects.version_records import VersionRecords
 from tests.fakes.in_process_cluster import simulate
 from tests.sim.version_requests import CASES, KeyHistory
 

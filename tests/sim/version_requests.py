@@ -12,14 +12,14 @@ from contextlib import suppress
 from dataclasses import replace
 from types import SimpleNamespace
 
-from node.errors import ClientError, DataCorrupt, Unavailable
-from node.model.listings import CompletedPart
-from node.model.object_lock_rules import OBJECT_LOCK, RetentionMode
-from node.model.objects import DeleteRequest, NewObjectMetadata, Subresource
-from node.model.replication import ReplicaOrigin, replica_origin_to_metadata
-from node.model.versions import next_version_id
-from node.protocol import record as records
-from node.shards.upload_bodies import BytesBody
+from node.base.errors import ClientError, DataCorrupt, Unavailable
+from node.base.model.listings import CompletedPart
+from node.base.model.object_lock_rules import OBJECT_LOCK, RetentionMode
+from node.base.model.objects import DeleteRequest, NewObjectMetadata, Subresource
+from node.base.model.replication import ReplicaOrigin, replica_origin_to_metadata
+from node.base.model.versions import next_version_id
+from node.base.protocol import record as records
+from node.cluster.shards.upload_bodies import BytesBody
 from tests.sim.version_reference import AGES, MARKER, NULL, UPLOAD, Event, State, is_linearizable
 
 KEY = "key"

@@ -3,7 +3,7 @@
 A connection delivers messages in order. While a direction is blocked or its target has no power, messages queue,
 and they are delivered when the path is free again. A power-off sends no notification. A connection breaks after
 `KEEPALIVE_S` without a response, or immediately if it reaches a new process. A frozen process receives its messages
-when it thaws. Streams end, abort and cancel their handlers as in node.runtime.grpc_transport.
+when it thaws. Streams end, abort and cancel their handlers as in node.cluster.rpc.transport.grpc_transport.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from node.errors import HoldfastError, TargetFailed
-from node.limits import KEEPALIVE_INTERVAL_S, SLOWEST_PEER_S
-from node.runtime.grpc_heartbeats import HEARTBEATS_IN_FLIGHT, TRIAL_TIMEOUT_S
+from node.base.errors import HoldfastError, TargetFailed
+from node.base.limits import KEEPALIVE_INTERVAL_S, SLOWEST_PEER_S
+from node.cluster.rpc.transport.grpc_heartbeats import HEARTBEATS_IN_FLIGHT, TRIAL_TIMEOUT_S
 from tests.sim.loop import SimProcess
 from tests.sim.uplink import Uplink
 
@@ -494,7 +494,7 @@ class SimHeartbeatSender:
         if not beat:
             return
         sent_at, network = loop.time(), self.network
-        # As in node.runtime.grpc_heartbeats, a stalled connection leaves only short trials of new ones.
+        # As in node.cluster.rpc.transport.grpc_heartbeats, a stalled connection leaves only short trials of new ones.
         waiting = self._unanswered.setdefault(peer, [])
         waiting[:] = [at for at in waiting if sent_at - at <= SLOWEST_PEER_S]
         is_trial = len(waiting) >= HEARTBEATS_IN_FLIGHT

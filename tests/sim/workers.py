@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING, Any
 from node.app.worker import Worker
 from node.app.workers import messages
 from node.app.workers.shared_tables import SharedTables
-from node.errors import HoldfastError, TargetFailed
-from node.rpc.errors import decode_error, encode_error
-from node.runtime.arena import Arena
+from node.base.errors import HoldfastError, TargetFailed
+from node.cluster.rpc.errors import decode_error, encode_error
+from node.runtime.system.arena import Arena
 from tests.sim.drive import Answered, SimDriveProcess, SimDriveService, resolve_future
 from tests.sim.loop import SimProcess
 from tests.sim.wire import Network
@@ -113,7 +113,7 @@ def _as_received(error: BaseException) -> HoldfastError:
 
 
 class SimSharedDrive(SimDriveService):
-    """Implements `node.drives.monitored_drive.DriveProcessClient` for a worker."""
+    """Implements `node.cluster.drives.monitored_drive.DriveProcessClient` for a worker."""
 
     def __init__(self, node: SimDriveProcess, proc: SimProcess, number: int, arena: Arena) -> None:
         self._node, self._life, self._number, self._arena = node, proc, number, arena

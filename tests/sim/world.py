@@ -32,17 +32,17 @@ from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 
 import iam.secrets
 import node.app.storage_node
+from node.api.s3.pipeline import S3Pipeline
 from node.app.machine import Machine
 from node.app.storage_node import Node, StaleIncarnationError
-from node.config.options import Secret
-from node.config.settings import Settings
-from node.config.volumes import Volume
-from node.config.workers import extra_drive_memory_bytes
-from node.drives.monitored_drive import DriveState
-from node.guard.breaker import BreakerState
-from node.limits import MIB
-from node.runtime.shutdown import ShutdownSignal
-from node.s3.pipeline import S3Pipeline
+from node.base.config.options import Secret
+from node.base.config.settings import Settings
+from node.base.config.volumes import Volume
+from node.base.config.workers import extra_drive_memory_bytes
+from node.base.limits import MIB
+from node.cluster.drives.monitored_drive import DriveState
+from node.runtime.guard.breaker import BreakerState
+from node.runtime.system.shutdown import ShutdownSignal
 from tests.fakes.virtual_time import SeededRng
 from tests.sim.client import Client
 from tests.sim.drive import SimDrive, SimDriveProcess, SimDrives, patch_storage_engine

@@ -1,4 +1,4 @@
-# See docs/KUBERNETES.md for details.
+# See docs/deploy/kubernetes.md for details.
 
 image:
   repository: holdfast # build it with `docker build .` and push it to your registry

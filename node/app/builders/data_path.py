@@ -11,26 +11,26 @@ from locks.messages import Owner
 from locks.policy import LockPolicy
 from node.app.node_components import NodeComponents
 from node.app.workers.lock_owners import LOCK_SERVICE_OWNERS, first_lock_owner_id
-from node.buckets.bucket_cache import BucketCache
-from node.buckets.listing import KeyLister
-from node.buckets.registry import BucketRegistry
-from node.buckets.system_documents import DocumentStore
-from node.cluster.lock_server import LockServer
-from node.cluster.topology import Topology
-from node.limits import LOCK_ATTEMPT_S, LOCK_LATE_S, LOCK_LEASE_S, LOCK_REFRESH_S
-from node.observe.failure_prediction import AvoidanceLevel
-from node.protocol.epoch import AttemptIdGenerator
-from node.quorum.coordinator import WriteCoordinator
-from node.quorum.erasure_sets import Cluster, LocalState
-from node.quorum.group_commit import GroupCommitter
-from node.quorum.key_locks import KeyLocks
-from node.quorum.local_member import LocalSetMember
-from node.quorum.lookup import QuorumLookup
-from node.quorum.quorum_delay import QuorumDelayMeter
-from node.repair.key_repair import KeyRepairer
-from node.repair.relocate import KeyRelocator
-from node.shards.body_writer import BodyWriter
-from node.shards.download_streams import ShardStreamFactory
+from node.base.limits import LOCK_ATTEMPT_S, LOCK_LATE_S, LOCK_LEASE_S, LOCK_REFRESH_S
+from node.base.protocol.epoch import AttemptIdGenerator
+from node.cluster.quorum.coordinator import WriteCoordinator
+from node.cluster.quorum.erasure_sets import Cluster, LocalState
+from node.cluster.quorum.group_commit import GroupCommitter
+from node.cluster.quorum.key_locks import KeyLocks
+from node.cluster.quorum.local_member import LocalSetMember
+from node.cluster.quorum.lookup import QuorumLookup
+from node.cluster.quorum.quorum_delay import QuorumDelayMeter
+from node.cluster.shards.body_writer import BodyWriter
+from node.cluster.shards.download_streams import ShardStreamFactory
+from node.cluster.state.lock_server import LockServer
+from node.cluster.state.topology import Topology
+from node.runtime.observe.failure_prediction import AvoidanceLevel
+from node.services.buckets.bucket_cache import BucketCache
+from node.services.buckets.listing import KeyLister
+from node.services.buckets.registry import BucketRegistry
+from node.services.documents.store import DocumentStore
+from node.services.repair.key_repair import KeyRepairer
+from node.services.repair.relocate import KeyRelocator
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -10,24 +10,24 @@ from locks.errors import LockError
 from locks.messages import LockMode
 from node.app.builders.data_path import DataPath
 from node.app.node_components import NodeComponents
-from node.buckets.repair_pause import RepairPauseFlag
-from node.cluster.pools import PoolManager
-from node.drives.dispatcher import QUEUED_DRIVE_S
-from node.errors import ClientError
-from node.jobs.client_load import ClientLoad
-from node.jobs.controls import JobControls
-from node.jobs.job import Job
-from node.jobs.scheduler import JobScheduler
-from node.object_jobs.key_mover import KeyMover
-from node.object_jobs.rebalance import Rebalancer
-from node.observe.log import get_logger
-from node.quorum.erasure_sets import SetView
-from node.repair.completion_check import RepairCompletionCheck
-from node.repair.queue import RepairQueue
-from node.repair.queue_pages import QueuePageRepairer
-from node.repair.rebuild import DriveRebuilder
-from node.repair.redundancy_scan import RedundancyScanner
-from node.repair.rollback_recovery import RollbackRecovery
+from node.base.errors import ClientError
+from node.cluster.drives.dispatcher import QUEUED_DRIVE_S
+from node.cluster.quorum.erasure_sets import SetView
+from node.cluster.state.pools import PoolManager
+from node.runtime.observe.log import get_logger
+from node.services.jobs.client_load import ClientLoad
+from node.services.jobs.controls import JobControls
+from node.services.jobs.job import Job
+from node.services.jobs.repair_pause import RepairPauseFlag
+from node.services.jobs.scheduler import JobScheduler
+from node.services.object_jobs.key_mover import KeyMover
+from node.services.object_jobs.rebalance import Rebalancer
+from node.services.repair.completion_check import RepairCompletionCheck
+from node.services.repair.queue.drain import RepairQueue
+from node.services.repair.queue.pages import QueuePageRepairer
+from node.services.repair.rebuild.rebuilder import DriveRebuilder
+from node.services.repair.rollback_recovery import RollbackRecovery
+from node.services.repair.scan.scanner import RedundancyScanner
 
 _TOPOLOGY_LOCK = "cluster/shape"
 

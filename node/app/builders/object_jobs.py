@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from node.app.builders.data_path import DataPath
 from node.app.node_components import NodeComponents
-from node.buckets import event_outbox
-from node.jobs.scheduler import JobScheduler
-from node.object_jobs.cold_storage import ColdStorageJob
-from node.object_jobs.event_delivery import DeliveryJob
-from node.object_jobs.inventory import InventoryJob
-from node.object_jobs.lifecycle import LifecycleJob
-from node.object_jobs.replication_resync import ResyncJob
-from node.object_jobs.replicator import Replicator
-from node.object_jobs.webhooks import WebhookSender
-from node.objects.store import ObjectStore
-from node.observe.log import get_logger
-from node.remote_s3.client import RemoteTargets
+from node.runtime.observe.log import get_logger
+from node.services.events import event_outbox
+from node.services.events.event_delivery import DeliveryJob
+from node.services.events.webhooks import WebhookSender
+from node.services.jobs.scheduler import JobScheduler
+from node.services.object_jobs.cold_storage import ColdStorageJob
+from node.services.object_jobs.inventory import InventoryJob
+from node.services.object_jobs.lifecycle import LifecycleJob
+from node.services.objects.store import ObjectStore
+from node.services.remote_s3.client import RemoteTargets
+from node.services.replication.replicator import Replicator
+from node.services.replication.resync import ResyncJob
 
 
 def build_lifecycle_jobs(

@@ -4,39 +4,39 @@ from __future__ import annotations
 
 from node.app.builders.data_path import DataPath
 from node.app.node_components import NodeComponents
-from node.buckets.access_events import AccessEventQueue
-from node.buckets.access_log import AccessLog
-from node.buckets.emptiness import EmptinessChecker
-from node.buckets.encryption import DataKeyManager, KeyRing
-from node.buckets.notification_outbox import NotificationOutbox
-from node.buckets.quota import QuotaEnforcer
-from node.buckets.replication_outbox import ReplicationOutbox
-from node.buckets.resync_progress import ResyncScanStore
-from node.buckets.usage import UsageReader
-from node.buckets.version_listing import VersionLister
-from node.identity.kms.client import VaultTransitClient
-from node.identity.kms.keys import VaultKeyRing
-from node.identity.kms.token_renewer import TokenRenewer
-from node.model.minio_events import MinioEventFormat
-from node.object_jobs.cold_transfer import ColdRangeReader
-from node.objects.batch_delete import BatchDeleter
-from node.objects.batch_delete_versions import VersionBatchDeleter
-from node.objects.metadata_committer import MetadataCommitter
-from node.objects.multipart import MultipartUploader
-from node.objects.object_committer import ObjectCommitter
-from node.objects.object_lock import ObjectLockManager
-from node.objects.store import ObjectStore
-from node.objects.upload_records import UploadRecords
-from node.objects.use_cases.replication import ReplicationQueue
-from node.objects.use_cases.writing import WriteOperations
-from node.objects.version_finder import VersionFinder
-from node.objects.version_reader import VersionReader
-from node.objects.versions import VersionStore
-from node.observe.log import get_logger
-from node.quorum.erasure_sets import Cluster
-from node.remote_s3.client import RemoteTargets
-from node.remote_s3.credential_reload import CredentialReloader
-from node.repair.multipart_repair import PartRepairer
+from node.base.model.minio_events import MinioEventFormat
+from node.cluster.quorum.erasure_sets import Cluster
+from node.runtime.observe.log import get_logger
+from node.services.buckets.access_log import AccessLog
+from node.services.buckets.emptiness import EmptinessChecker
+from node.services.buckets.quota import QuotaEnforcer
+from node.services.buckets.usage import UsageReader
+from node.services.buckets.version_listing import VersionLister
+from node.services.encryption import DataKeyManager, KeyRing
+from node.services.events.access_events import AccessEventQueue
+from node.services.events.notification_outbox import NotificationOutbox
+from node.services.identity.kms.client import VaultTransitClient
+from node.services.identity.kms.keys import VaultKeyRing
+from node.services.identity.kms.token_renewer import TokenRenewer
+from node.services.object_jobs.cold_transfer import ColdRangeReader
+from node.services.objects.batch_delete import BatchDeleter
+from node.services.objects.batch_delete_versions import VersionBatchDeleter
+from node.services.objects.metadata_committer import MetadataCommitter
+from node.services.objects.multipart import MultipartUploader
+from node.services.objects.object_committer import ObjectCommitter
+from node.services.objects.object_lock import ObjectLockManager
+from node.services.objects.store import ObjectStore
+from node.services.objects.upload_records import UploadRecords
+from node.services.objects.use_cases.replication import ReplicationQueue
+from node.services.objects.use_cases.writing import WriteOperations
+from node.services.objects.version_finder import VersionFinder
+from node.services.objects.version_reader import VersionReader
+from node.services.objects.versions import VersionStore
+from node.services.remote_s3.client import RemoteTargets
+from node.services.remote_s3.credential_reload import CredentialReloader
+from node.services.repair.multipart_repair import PartRepairer
+from node.services.replication.outbox import ReplicationOutbox
+from node.services.replication.resync_progress import ResyncScanStore
 
 
 def build_remote_targets(node: NodeComponents) -> RemoteTargets:

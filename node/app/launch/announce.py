@@ -17,9 +17,9 @@ from node.app.launch.folders import list_bucket_folders
 from node.app.launch.local_credentials import serve_credential_location
 from node.app.launch.prepare import Launch
 from node.app.storage_node import Node
-from node.config.options import build_local_url
-from node.errors import BucketAlreadyExists, HoldfastError
-from node.observe.log import is_text_format
+from node.base.config.options import build_local_url
+from node.base.errors import BucketAlreadyExists, HoldfastError
+from node.runtime.observe.log import is_text_format
 
 _FIRST_POLL_S, _LONGEST_POLL_S = 0.01, 1.0
 _CREATE_BUCKET_S = 20.0
@@ -114,6 +114,6 @@ def _is_one_device(paths: Sequence[str]) -> bool:
 
 
 def _print(text: str) -> None:
-    with contextlib.suppress(OSError, ValueError):  # as in node.observe.log
+    with contextlib.suppress(OSError, ValueError):  # as in node.runtime.observe.log
         sys.stderr.write(text)
         sys.stderr.flush()

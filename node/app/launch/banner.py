@@ -6,8 +6,8 @@ import shlex
 
 from erasure.geometry import compute_tolerance
 from node.app.launch.prepare import Launch
-from node.config.options import LOOPBACK_BY_WILDCARD, Address, build_local_url
-from node.config.settings import Settings
+from node.base.config.options import LOOPBACK_BY_WILDCARD, Address, build_local_url
+from node.base.config.settings import Settings
 
 
 def format_banner(launch: Launch, version: str, parity: int, *, is_one_device: bool) -> str:

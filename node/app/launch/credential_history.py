@@ -16,10 +16,10 @@ from iam.errors import CorruptDirectory
 from iam.secrets import derive_kek
 from node.app.launch.folders import Folder, run_on_each_folder
 from node.app.launch.stored_secrets import MINIO_DEFAULT, StoredSecrets
-from node.config.settings import Settings
-from node.drives.format_file import FormatError, decode_format
-from node.errors import ConfigError
-from node.identity.directory_encryption import kek_id, read_current_kek_id
+from node.base.config.settings import Settings
+from node.base.errors import ConfigError
+from node.cluster.drives.format_file import FormatError, decode_format
+from node.services.identity.directory_encryption import kek_id, read_current_kek_id
 from node.storage_engine import layout
 from node.storage_engine.errors import DriveError
 from node.storage_engine.layout import CONFIGURED_CREDENTIALS, DEFAULT_CREDENTIALS

@@ -10,9 +10,9 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TypeVar
 
-from node.drives.format_file import MAX_FORMAT_BYTES, FormatError, decode_format
-from node.errors import ConfigError
-from node.model.names import is_valid_bucket_name
+from node.base.errors import ConfigError
+from node.base.model.names import is_valid_bucket_name
+from node.cluster.drives.format_file import MAX_FORMAT_BYTES, FormatError, decode_format
 from node.storage_engine import layout
 
 _T = TypeVar("_T")
@@ -156,7 +156,7 @@ def _describe_other_server(path: Path) -> str:
             return (
                 f"{path} holds {server}'s data and was left untouched. Holdfast cannot read {server}'s "
                 f"format: keep {server} running on it, start Holdfast on an empty folder or volume, and copy "
-                "the buckets with `holdfast migrate` (docs/MIGRATION.md)"
+                "the buckets with `holdfast migrate` (docs/minio/migration.md)"
             )
     return ""
 

@@ -20,9 +20,9 @@ import msgspec
 from node.app.launch.folders import run_on_each_folder
 from node.app.launch.prepare import Launch
 from node.app.launch.stored_secrets import MINIO_DEFAULT
-from node.config.env_files import read_env_file
-from node.config.options import Secret
-from node.limits import MAX_CONFIG_BYTES
+from node.base.config.env_files import read_env_file
+from node.base.config.options import Secret
+from node.base.limits import MAX_CONFIG_BYTES
 from node.storage_engine.layout import SECRETS_NAME
 
 _TIMEOUT_S = 10.0

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from node.config import cgroup_limits
-from node.config.settings import Settings
-from node.config.workers import (
+from node.base.config import cgroup_limits
+from node.base.config.settings import Settings
+from node.base.config.workers import (
     MAX_UNBUDGETED_DRIVES,
     describe_insufficient_memory,
     describe_unbudgeted_drives,
@@ -14,8 +14,8 @@ from node.config.workers import (
     recommended_memory_bytes,
     unbudgeted_drive_bytes,
 )
-from node.errors import ConfigError
-from node.limits import MIB, MIN_MEMORY_BYTES
+from node.base.errors import ConfigError
+from node.base.limits import MIB, MIN_MEMORY_BYTES
 
 _REMEDY = "--memory (Docker), resources.limits.memory (Kubernetes) or MemoryMax= (systemd)"
 

@@ -9,10 +9,10 @@ from node.app.launch import stored_secrets
 from node.app.launch.credential_history import check_fallback, record_credentials
 from node.app.launch.folders import check_folders, create_missing_folders, inspect_folders
 from node.app.launch.memory import fit_to_available_memory
-from node.config.settings import Settings, build_settings, parse_setting_values
-from node.config.sources import ResolvedSettings
-from node.config.volumes import LOCAL_HOST
-from node.errors import ConfigError
+from node.base.config.settings import Settings, build_settings, parse_setting_values
+from node.base.config.sources import ResolvedSettings
+from node.base.config.volumes import LOCAL_HOST
+from node.base.errors import ConfigError
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -12,10 +12,10 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from node.app.launch.folders import Folder
-from node.config.env_files import read_env_file
-from node.config.options import BY_NAME
-from node.config.sources import ResolvedSettings, SettingValue
-from node.errors import ConfigError
+from node.base.config.env_files import read_env_file
+from node.base.config.options import BY_NAME
+from node.base.config.sources import ResolvedSettings, SettingValue
+from node.base.errors import ConfigError
 from node.storage_engine import layout
 
 _CREDENTIALS = ("root_user", "root_password")

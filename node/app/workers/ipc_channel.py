@@ -15,9 +15,9 @@ import struct
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Protocol
 
-from node.errors import TargetFailed
-from node.limits import MIB
-from node.rpc.errors import decode_error, encode_error
+from node.base.errors import TargetFailed
+from node.base.limits import MIB
+from node.cluster.rpc.errors import decode_error, encode_error
 
 MAX_UNSENT_BYTES = 64 * MIB  # a larger backlog closes the connection
 

@@ -10,14 +10,14 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Protocol
 
+from node.api.http.server import open_listener
 from node.app.workers import messages
 from node.app.workers.fork_server import ForkServer
 from node.app.workers.ipc_channel import MessageChannel, Response, SocketChannel
 from node.app.workers.shared_tables import SharedTables
-from node.errors import CannotListen
-from node.http.server import open_listener
-from node.runtime.arena import create_shared_memory
+from node.base.errors import CannotListen
 from node.runtime.drive_client import DriveProcess
+from node.runtime.system.arena import create_shared_memory
 
 Handlers = Mapping[int, Callable[[bytes], Response]]
 

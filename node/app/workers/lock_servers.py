@@ -29,14 +29,14 @@ from locks.table import LockTable
 from node.app.workers.ipc_channel import MessageChannel
 from node.app.workers.lock_slots import LockSlots, SlotBusy
 from node.app.workers.messages import MessageType
-from node.cluster.lock_server import LockServer, decode_lock_request
-from node.cluster.membership import Membership
-from node.cluster.topology import Topology
-from node.errors import TargetFailed
-from node.limits import LOCK_LEASE_S
-from node.rpc.client import PeerClient
+from node.base.errors import TargetFailed
+from node.base.limits import LOCK_LEASE_S
+from node.cluster.rpc.client import PeerClient
+from node.cluster.state.lock_server import LockServer, decode_lock_request
+from node.cluster.state.membership import Membership
+from node.cluster.state.topology import Topology
 from node.runtime.interfaces import Clock
-from node.runtime.scheduling import align_delay_to_tick
+from node.runtime.system.scheduling import align_delay_to_tick
 
 SWEEP_INTERVAL_S = 0.5
 ADOPT_AFTER_S = 1.0  # an older grant moves to the table, where its lease starts

@@ -18,7 +18,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from locks.messages import Owner, Release, decode, encode
-from node.runtime.shared_memory import SharedMemory
+from node.runtime.system.shared_memory import SharedMemory
 
 SLOTS_PER_WORKER = 8192  # so that about one lock in a hundred collides with another
 _RECORD_BYTES = 512  # locks of longer names are left to the main process

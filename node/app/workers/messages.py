@@ -7,12 +7,12 @@ from collections.abc import Callable
 
 import msgspec
 
-from node.drives.drive_load import DriveLoad
-from node.guard.targets import RequestCounts
-from node.jobs.scheduler import SchedulerState
-from node.observe.ring_buffers import TracedRequest
-from node.observe.worker_metrics import MetricsReport
-from node.runtime.name_resolver import AddressTable
+from node.cluster.drives.drive_load import DriveLoad
+from node.runtime.guard.targets import RequestCounts
+from node.runtime.network.name_resolver import AddressTable
+from node.runtime.observe.ring_buffers import TracedRequest
+from node.runtime.observe.worker_metrics import MetricsReport
+from node.services.jobs.scheduler import SchedulerState
 
 REPORT_INTERVAL_S = 0.5  # between a worker's reports to the main process
 
@@ -61,7 +61,7 @@ class NodeStateUpdate(msgspec.Struct, array_like=True, frozen=True):
     audit_full: bool
     jobs: SchedulerState | None
     trace_details_until: float = 0.0  # on the monotonic clock, which the processes share
-    capacity: dict[str, int] = {}  # the node's heartbeat fields of node.objects.capacity
+    capacity: dict[str, int] = {}  # the node's heartbeat fields of node.services.objects.capacity
     addresses: AddressTable = {}  # those that changed; a new worker gets all, in case DNS is down
 
 

@@ -10,9 +10,9 @@ from collections.abc import Callable
 from contextlib import suppress
 from itertools import count
 
+from node.api.http.asgi import Receive, Send, wait_for_disconnect
 from node.app.workers.messages import MessageType, RelayedResponse, decode_response, encode
-from node.errors import HoldfastError
-from node.http.asgi import Receive, Send, wait_for_disconnect
+from node.base.errors import HoldfastError
 
 TIMEOUT_S = 60.0  # for either side to take or send the next chunk; streams send keep-alives sooner
 

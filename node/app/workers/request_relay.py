@@ -8,6 +8,16 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
+from node.api.http.asgi import (
+    EVENT_STREAM,
+    RELAYED,
+    TLS,
+    Message,
+    Receive,
+    Scope,
+    Send,
+)
+from node.api.http.body_buffer import BodyBuffer
 from node.app.workers.messages import (
     MessageType,
     RelayedRequest,
@@ -17,19 +27,9 @@ from node.app.workers.messages import (
     encode,
 )
 from node.app.workers.relayed_streams import RelayedStream, RelayedStreams, send_relayed_stream
-from node.errors import HoldfastError, Shed
-from node.guard.bulkhead import Bulkhead
-from node.http.asgi import (
-    EVENT_STREAM,
-    RELAYED,
-    TLS,
-    Message,
-    Receive,
-    Scope,
-    Send,
-)
-from node.http.body_buffer import BodyBuffer
-from node.limits import ARCHIVES_WAITING, FORM_CONCURRENCY, FORMS_WAITING, QUERY_BODY_BYTES
+from node.base.errors import HoldfastError, Shed
+from node.base.limits import ARCHIVES_WAITING, FORM_CONCURRENCY, FORMS_WAITING, QUERY_BODY_BYTES
+from node.runtime.guard.bulkhead import Bulkhead
 
 RELAY_TIMEOUT_S = 60.0
 _UNAVAILABLE = b"the node is busy, or stopping"

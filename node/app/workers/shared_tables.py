@@ -6,8 +6,8 @@ from dataclasses import dataclass
 
 from node.app.workers.lock_slots import SLOTS_PER_WORKER, LockSlots
 from node.app.workers.shared_writes import SharedRecentWrites
-from node.limits import EPOCH_CACHE_KEYS
-from node.runtime.shared_memory import SharedMemory
+from node.base.limits import EPOCH_CACHE_KEYS
+from node.runtime.system.shared_memory import SharedMemory
 
 
 @dataclass(frozen=True, slots=True)

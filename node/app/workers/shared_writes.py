@@ -10,9 +10,9 @@ import struct
 import zlib
 from hashlib import blake2b
 
-from node.protocol.epoch import EPOCH_BYTES
-from node.quorum.epoch_cache import LastWrite, SetKey
-from node.runtime.shared_memory import SharedMemory
+from node.base.protocol.epoch import EPOCH_BYTES
+from node.cluster.quorum.epoch_cache import LastWrite, SetKey
+from node.runtime.system.shared_memory import SharedMemory
 
 _VALUE = struct.Struct(f"<{EPOCH_BYTES}s??")
 _CHECKSUM_BYTES = 14

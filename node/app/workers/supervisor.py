@@ -18,6 +18,8 @@ from typing import Protocol
 
 from locks.messages import Owner, Release
 from locks.messages import encode as encode_lock
+from node.api.s3.app import S3App
+from node.api.status import interfaces
 from node.app.audit import AuditSink
 from node.app.machine import App
 from node.app.workers import messages as ipc
@@ -29,33 +31,31 @@ from node.app.workers.relayed_streams import RelayedStreams
 from node.app.workers.request_relay import handle_relayed_request
 from node.app.workers.shared_tables import SharedTables
 from node.app.workers.worker_slot import NO_REVISION, WorkerSlot
-from node.buckets.event_feed import EventFeed, decode_event
-from node.buckets.registry import BucketRegistry
-from node.cluster.delay_history import compute_timeout_extension_s
-from node.drives.drive_load import DriveLoad, merge_drive_loads
-from node.drives.format_file import DriveFormat, encode_format
-from node.drives.startup_classification import DriveClassification
-from node.errors import HoldfastError, TargetDown
-from node.guard.targets import RequestCounts
-from node.identity.replica import VERSION_NAME
-from node.limits import (
+from node.base.errors import HoldfastError, TargetDown
+from node.base.limits import (
     BUCKET_NOTIFY_TIMEOUT_S,
     LOCK_ATTEMPT_S,
     LOCK_TABLE_ENTRIES,
     SUSPECT_AFTER_S,
     WORKER_TIMEOUT_S,
 )
-from node.objects import capacity
-from node.observe.log import get_logger, recent
-from node.observe.worker_metrics import MetricsMerger
-from node.quorum import messages
-from node.quorum.erasure_sets import SetMember
-from node.rpc.wire.holdfast import peer_pb2 as pb
-from node.runtime.memory_usage import proportional_set_size_bytes
-from node.runtime.name_resolver import RESOLVER, AddressTable
-from node.runtime.scheduling import align_delay_to_tick
-from node.s3.app import S3App
-from node.status import interfaces
+from node.cluster.drives.drive_load import DriveLoad, merge_drive_loads
+from node.cluster.drives.format_file import DriveFormat, encode_format
+from node.cluster.drives.startup_classification import DriveClassification
+from node.cluster.quorum import messages
+from node.cluster.quorum.erasure_sets import SetMember
+from node.cluster.rpc.wire.holdfast import peer_pb2 as pb
+from node.cluster.state.delay_history import compute_timeout_extension_s
+from node.runtime.guard.targets import RequestCounts
+from node.runtime.network.name_resolver import RESOLVER, AddressTable
+from node.runtime.observe.log import get_logger, recent
+from node.runtime.observe.worker_metrics import MetricsMerger
+from node.runtime.system.memory_usage import proportional_set_size_bytes
+from node.runtime.system.scheduling import align_delay_to_tick
+from node.services.buckets.registry import BucketRegistry
+from node.services.events.event_feed import EventFeed, decode_event
+from node.services.identity.replica import VERSION_NAME
+from node.services.objects import capacity
 from node.storage_engine.worker_handoff import MAX_CALLERS
 
 WORKER_TICK_S = 0.1  # between state updates to the workers

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from node.app.workers import messages as ipc
 from node.app.workers.launcher import WorkerHandle
-from node.cluster.delay_history import DelayHistory
-from node.drives.drive_load import DriveLoad
+from node.cluster.drives.drive_load import DriveLoad
+from node.cluster.state.delay_history import DelayHistory
 
 NO_REVISION = 1 << 62  # newer than every revision; used when there are no workers
 

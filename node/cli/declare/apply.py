@@ -15,6 +15,7 @@ import typer
 
 from iam.document import DIALECT
 from iam.foreign_policies import as_list
+from node.base.errors import ConfigError
 from node.cli.admin_requests import AdminApi, quote_path_segment
 from node.cli.archive_import import DryRun
 from node.cli.client import RequestFailed
@@ -22,9 +23,8 @@ from node.cli.declare.bucket_settings import BucketClient, Table, produce_same_x
 from node.cli.declare.config_file import DeclaredQuota, DesiredState, read_config_file
 from node.cli.declare.identities import PlannedChange, fetch_identities, plan_identity_changes
 from node.cli.terminal_output import print_line
-from node.errors import ConfigError
-from node.identity.declarations import KINDS
-from node.identity.portable_policies import drop_deleted_principals
+from node.services.identity.declarations import KINDS
+from node.services.identity.portable_policies import drop_deleted_principals
 
 _POLICY_LIMITS = {"ownership", "public_access", "request_payment"}  # limit what a policy grants
 _BLOCK_PUBLIC_POLICY = "BlockPublicPolicy"  # refuses new policies, but limits no stored one

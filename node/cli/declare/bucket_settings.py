@@ -10,9 +10,9 @@ from xml.etree.ElementTree import Element, SubElement, tostring
 
 from defusedxml.ElementTree import ParseError, fromstring
 
+from node.base.limits import MAX_BUCKETS_LISTED
 from node.cli.admin_requests import Query, quote_path_segment
 from node.cli.client import ClientConfig, RequestFailed, send_signed_request
-from node.limits import MAX_BUCKETS_LISTED
 
 Table = dict[str, Any]
 

@@ -14,11 +14,11 @@ from typing import Any, TypeVar
 
 import msgspec
 
+from node.base.config import text_files
+from node.base.config.sizes import parse_binary_size
+from node.base.errors import ConfigError
 from node.cli.declare.bucket_settings import SETTINGS
-from node.config import text_files
-from node.config.sizes import parse_binary_size
-from node.errors import ConfigError
-from node.identity.declarations import (
+from node.services.identity.declarations import (
     Declarations,
     DeclaredGroup,
     DeclaredKey,

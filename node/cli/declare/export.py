@@ -13,14 +13,14 @@ import tomli_w
 import typer
 
 from iam.model import ACCOUNT_ID, BUILT_IN_POLICIES
+from node.base.config.file_modes import make_private
 from node.cli.admin_requests import AdminApi
 from node.cli.client import RequestFailed
 from node.cli.declare.bucket_settings import SETTINGS, BucketClient, Table
 from node.cli.declare.identities import CurrentIdentities, fetch_identities, require_readable
 from node.cli.terminal_output import print_document, print_line
-from node.config.file_modes import make_private
-from node.identity.declarations import KINDS, Declarations
-from node.identity.portable_policies import (
+from node.services.identity.declarations import KINDS, Declarations
+from node.services.identity.portable_policies import (
     describe_restricted_id,
     drop_deleted_principals,
     find_restricted_id,

@@ -12,11 +12,12 @@ import msgspec
 from msgspec.structs import asdict, replace
 
 from iam.errors import DirectoryError
+from node.base.errors import ConfigError
+from node.base.limits import MIB
 from node.cli.admin_requests import AdminApi
 from node.cli.client import RequestFailed
 from node.cli.declare.config_file import resolve_secret
-from node.errors import ConfigError
-from node.identity.declarations import (
+from node.services.identity.declarations import (
     KINDS,
     MAX_APPLY_BYTES,
     MAX_APPLY_STEPS,
@@ -24,8 +25,7 @@ from node.identity.declarations import (
     Declarations,
     DeclaredUser,
 )
-from node.identity.declared_changes import list_steps
-from node.limits import MIB
+from node.services.identity.declared_changes import list_steps
 
 _BATCH_STEPS, _BATCH_BYTES = 200, MAX_APPLY_BYTES // 8
 

@@ -7,11 +7,11 @@ from collections.abc import Callable, Mapping, Sequence
 
 import typer
 
+from node.base.config.sources import get_os_environ
+from node.base.errors import ConfigError
 from node.cli.client import RequestFailed
 from node.cli.mc import admin, aliases, anonymous, buckets, objects
 from node.cli.terminal_output import enable_output_escaping, print_line
-from node.config.sources import get_os_environ
-from node.errors import ConfigError
 
 _COMMANDS: Mapping[str, Callable[..., None]] = {
     **aliases.COMMANDS,
@@ -24,7 +24,7 @@ _DISPLAY_FLAGS = ("--quiet", "-q", "--no-color", "--disable-pager", "--dp")
 _EXIT_USAGE = 2
 _SCOPE = (
     "mc: this is Holdfast's mc, which has only the commands of set-up scripts. For others, use "
-    "MinIO's mc, which you can mount at /usr/bin/mc (docs/REPLACING_MINIO.md)"
+    "MinIO's mc, which you can mount at /usr/bin/mc (docs/minio/README.md)"
 )
 
 

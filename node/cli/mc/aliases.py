@@ -14,14 +14,14 @@ from typing import Annotated, Any
 
 import typer
 
+from node.base.config import text_files
+from node.base.config.options import Secret
+from node.base.errors import ConfigError
 from node.cli.admin_requests import Command
 from node.cli.client import ClientConfig, RequestFailed, probe_http_status
 from node.cli.healthcheck import find_local_endpoint
 from node.cli.mc.server import POLL_S, STARTUP_WAIT_S, Server
 from node.cli.terminal_output import print_line
-from node.config import text_files
-from node.config.options import Secret
-from node.errors import ConfigError
 
 _URL = re.compile(r"(https?://)(?:([^:]+):(.+)@)?((?:[\w.-]+|\[[\w:.]+\])(?::\d{1,5})?)/?")
 Entry = Mapping[str, str]

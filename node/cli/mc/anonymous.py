@@ -9,11 +9,11 @@ from typing import NamedTuple
 import typer
 
 from iam.foreign_policies import as_list
+from node.base.errors import ConfigError
 from node.cli.admin_requests import Command
 from node.cli.declare.bucket_settings import Table
 from node.cli.mc.aliases import read_json_object, resolve_bucket, resolve_target
 from node.cli.terminal_output import print_line
-from node.errors import ConfigError
 
 _READ = ("s3:GetObject",)
 _WRITE = (

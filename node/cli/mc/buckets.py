@@ -8,13 +8,13 @@ from typing import Annotated
 
 import typer
 
+from node.base.config.sizes import parse_decimal_or_binary_size
 from node.cli.admin_requests import Command
 from node.cli.client import RequestFailed
 from node.cli.declare.bucket_settings import Table, produce_same_xml
 from node.cli.mc.aliases import Target, resolve_bucket, resolve_target
 from node.cli.mc.objects import object_path
 from node.cli.terminal_output import print_line
-from node.config.sizes import parse_decimal_or_binary_size
 
 IgnoreExisting = Annotated[bool, typer.Option("--ignore-existing", "-p")]
 _EVENTS = {

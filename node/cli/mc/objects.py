@@ -16,6 +16,8 @@ from xml.etree.ElementTree import tostring
 import typer
 from defusedxml.ElementTree import fromstring
 
+from node.base.errors import ConfigError
+from node.base.limits import GIB, MIB
 from node.cli.admin_requests import Command, Query
 from node.cli.client import RequestFailed
 from node.cli.declare.bucket_settings import bucket_path, table_to_xml
@@ -23,8 +25,6 @@ from node.cli.mc.aliases import Target, resolve_target
 from node.cli.mc.server import Server
 from node.cli.status_output import format_bytes
 from node.cli.terminal_output import print_line
-from node.errors import ConfigError
-from node.limits import GIB, MIB
 
 PART_BYTES = 8 * MIB
 MAX_FILE_BYTES = 5 * GIB  # its parts fit on one page of ListParts

@@ -11,11 +11,11 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
+from node.api.minio.body_encryption import decrypt_body, encrypt_body, new_head
 from node.cli.admin_requests import Query
 from node.cli.client import ClientConfig, ConnectionFailed, RequestFailed, send_signed_request
 from node.cli.declare.bucket_settings import BucketClient
-from node.minio_admin.body_encryption import decrypt_body, encrypt_body, new_head
-from node.runtime.system_resources import SystemRng
+from node.runtime.system.system_resources import SystemRng
 
 # Scripts start the server in the background, and pause only for as long as MinIO needs to start.
 STARTUP_WAIT_S = 30.0

@@ -17,7 +17,7 @@ from collections.abc import Iterator
 
 import msgspec
 
-from node.protocol import drive_ops
+from node.base.protocol import drive_ops
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog_rows import CatalogRows
 from node.storage_engine.catalog.row_format import IndexedQueueRow, RepairGroupRow, RepairQueueRow

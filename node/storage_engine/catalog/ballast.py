@@ -12,7 +12,7 @@ import os
 from collections.abc import Callable
 from typing import TypeVar
 
-from node.limits import MIB
+from node.base.limits import MIB
 from node.storage_engine.errors import DriveError
 from node.storage_engine.layout import FreeSpace
 

@@ -6,8 +6,8 @@ from collections.abc import Callable
 
 import msgspec
 
-from node.protocol import drive_ops
-from node.protocol.drive_ops import DriveFault
+from node.base.protocol import drive_ops
+from node.base.protocol.drive_ops import DriveFault
 from node.storage_engine.errors import DriveError
 
 OpResult = tuple[drive_ops.Reply, bool]

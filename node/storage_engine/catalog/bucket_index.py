@@ -1,4 +1,4 @@
-"""A drive's index of buckets by label (node.protocol.bucket_labels), and their number.
+"""A drive's index of buckets by label (node.base.protocol.bucket_labels), and their number.
 
 A bucket has one row for each label of each version in its register. The rows change in the same batch as the register,
 so they survive a power failure together. A deleted bucket has no rows, and costs a listing nothing.
@@ -16,11 +16,11 @@ from itertools import islice
 
 import msgspec
 
-from node.protocol import bucket_labels, drive_ops
-from node.protocol import record as rec
-from node.protocol.bucket_labels import CATALOG_PREFIX, EVERY, UNLABELED
-from node.protocol.drive_ops import DriveFault, IndexedBucket
-from node.protocol.register import EntryRow
+from node.base.protocol import bucket_labels, drive_ops
+from node.base.protocol import record as rec
+from node.base.protocol.bucket_labels import CATALOG_PREFIX, EVERY, UNLABELED
+from node.base.protocol.drive_ops import DriveFault, IndexedBucket
+from node.base.protocol.register import EntryRow
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog_rows import CatalogRows
 from node.storage_engine.errors import DriveError

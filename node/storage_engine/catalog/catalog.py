@@ -15,12 +15,12 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator
 from operator import attrgetter
 
-from node.protocol import drive_ops
-from node.protocol import epoch as ep
-from node.protocol import record as rec
-from node.protocol.bucket_labels import CATALOG_PREFIX as BUCKET_KEY_PREFIX
-from node.protocol.drive_ops import DriveFault
-from node.protocol.register import KeyRegister, RegisterEntry
+from node.base.protocol import drive_ops
+from node.base.protocol import epoch as ep
+from node.base.protocol import record as rec
+from node.base.protocol.bucket_labels import CATALOG_PREFIX as BUCKET_KEY_PREFIX
+from node.base.protocol.drive_ops import DriveFault
+from node.base.protocol.register import KeyRegister, RegisterEntry
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.backlog import Backlog
 from node.storage_engine.catalog.bucket_index import BucketIndex

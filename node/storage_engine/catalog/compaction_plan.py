@@ -11,7 +11,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from itertools import groupby
 
-from node.limits import KIB, MIB
+from node.base.limits import KIB, MIB
 
 MIN_GARBAGE_BYTES = 32 * KIB  # less is not worth the syncs of a compaction
 

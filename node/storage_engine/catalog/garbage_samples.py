@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 
-from node.protocol.register import RegisterEntry
+from node.base.protocol.register import RegisterEntry
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.rocksdb import RocksDatabase
 from node.storage_engine.errors import DriveError

@@ -9,11 +9,11 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterable
 
-from node.protocol import drive_ops
-from node.protocol import record as rec
-from node.protocol import register as reg
-from node.protocol.drive_ops import DriveFault
-from node.protocol.register import KeyRegister, RegisterEntry
+from node.base.protocol import drive_ops
+from node.base.protocol import record as rec
+from node.base.protocol import register as reg
+from node.base.protocol.drive_ops import DriveFault
+from node.base.protocol.register import KeyRegister, RegisterEntry
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import (
     MAX_KEY_BYTES,

@@ -11,9 +11,9 @@ from __future__ import annotations
 from collections.abc import Generator, Iterator
 from itertools import islice
 
-from node.limits import MIB, SCAN_PAGE_BYTES
-from node.protocol import drive_ops
-from node.protocol import record as rec
+from node.base.limits import MIB, SCAN_PAGE_BYTES
+from node.base.protocol import drive_ops
+from node.base.protocol import record as rec
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.deleted_runs import RunTracker

@@ -1,11 +1,11 @@
-"""Executes the drive operations that start, checkpoint and finish a rebuild (node.repair.rebuild)."""
+"""Executes the drive operations that start, checkpoint and finish a rebuild (node.services.repair.rebuild)."""
 
 from __future__ import annotations
 
 from itertools import islice
 
-from node.protocol import drive_ops
-from node.protocol.drive_ops import DriveFault
+from node.base.protocol import drive_ops
+from node.base.protocol.drive_ops import DriveFault
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.row_format import ROW_REBUILD_CHECKPOINT

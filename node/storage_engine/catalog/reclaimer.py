@@ -16,8 +16,8 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 from itertools import islice
 
-from node.config.drive_reserve import DEFAULT_RESERVE
-from node.limits import KIB, MIB
+from node.base.config.drive_reserve import DEFAULT_RESERVE
+from node.base.limits import KIB, MIB
 from node.storage_engine.catalog import compaction_plan, row_format
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.compaction_plan import (

@@ -6,7 +6,7 @@ import bisect
 import functools
 from collections.abc import Callable
 
-from node.protocol import drive_ops
+from node.base.protocol import drive_ops
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.repair_sweep import sweep_repairs

@@ -1,14 +1,14 @@
-"""Reads a page of keys with their records and inline shards, as a source for node.repair.page_repair."""
+"""Reads a page of keys with their records and inline shards, as a source for node.services.repair.page_repair."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
-from node.limits import KIB
-from node.protocol import drive_ops
-from node.protocol import record as rec
-from node.protocol.drive_ops import DriveFault
-from node.protocol.register import EntryRow, RegisterEntry
+from node.base.limits import KIB
+from node.base.protocol import drive_ops
+from node.base.protocol import record as rec
+from node.base.protocol.drive_ops import DriveFault
+from node.base.protocol.register import EntryRow, RegisterEntry
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.row_format import REGISTER

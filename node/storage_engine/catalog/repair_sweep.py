@@ -7,7 +7,7 @@ The index still lists those.
 
 from __future__ import annotations
 
-from node.protocol import drive_ops
+from node.base.protocol import drive_ops
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.rocksdb import TooManyDeletedRows

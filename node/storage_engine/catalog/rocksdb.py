@@ -17,8 +17,8 @@ from typing import cast
 
 import rocksdict
 
-from node import limits
-from node.protocol.drive_ops import DriveFault
+from node.base import limits
+from node.base.protocol.drive_ops import DriveFault
 from node.storage_engine.catalog.compaction_plan import BlobFile, CatalogSizes, TableFile
 from node.storage_engine.errors import DriveError
 

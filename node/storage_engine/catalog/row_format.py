@@ -35,12 +35,12 @@ from typing import NamedTuple, TypeVar
 import msgspec
 from xxhash import xxh3_64_digest, xxh3_64_intdigest
 
-from node.limits import DRIVE_EMBEDDED_SHARD_BYTES
-from node.protocol import epoch as ep
-from node.protocol import record as rec
-from node.protocol.drive_ops import DriveFault, RebuildCheckpoint, ScrubState, UsageCounts
-from node.protocol.register import EntryRow as EntryRow
-from node.protocol.register import KeyRegister, RegisterEntry
+from node.base.limits import DRIVE_EMBEDDED_SHARD_BYTES
+from node.base.protocol import epoch as ep
+from node.base.protocol import record as rec
+from node.base.protocol.drive_ops import DriveFault, RebuildCheckpoint, ScrubState, UsageCounts
+from node.base.protocol.register import EntryRow as EntryRow
+from node.base.protocol.register import KeyRegister, RegisterEntry
 from node.storage_engine.errors import DriveError
 
 T = TypeVar("T")

@@ -10,10 +10,10 @@ from __future__ import annotations
 
 from erasure import frame
 from erasure.placement import shard_of_slot
-from node.protocol import drive_ops
-from node.protocol import epoch as ep
-from node.protocol import record as rec
-from node.protocol.register import RegisterEntry
+from node.base.protocol import drive_ops
+from node.base.protocol import epoch as ep
+from node.base.protocol import record as rec
+from node.base.protocol.register import RegisterEntry
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog, shard_file_ids
 from node.storage_engine.catalog.segment_scrub import (

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import msgspec
 
-from node.protocol import drive_ops
+from node.base.protocol import drive_ops
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.segment_table import IndexedShard

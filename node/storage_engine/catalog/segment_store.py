@@ -14,9 +14,9 @@ import struct
 import threading
 from dataclasses import dataclass
 
-from node.limits import MIB
-from node.protocol import drive_ops
-from node.protocol.drive_ops import DriveFault
+from node.base.limits import MIB
+from node.base.protocol import drive_ops
+from node.base.protocol.drive_ops import DriveFault
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog_rows import CatalogRows
 from node.storage_engine.catalog.row_format import ShardLocation

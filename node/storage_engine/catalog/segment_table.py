@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from node.protocol import epoch as ep
+from node.base.protocol import epoch as ep
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog_rows import CatalogRows
 from node.storage_engine.catalog.row_format import ShardLocation

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Callable
 
-from node.limits import DRIVE_RECALL_S, DRIVE_SUPERSEDED_KEPT
+from node.base.limits import DRIVE_RECALL_S, DRIVE_SUPERSEDED_KEPT
 
 
 class SupersededEpochs:

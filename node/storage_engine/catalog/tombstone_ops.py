@@ -1,4 +1,4 @@
-"""Checks and removes pages of tombstones for the collector (node.repair.tombstone_collector).
+"""Checks and removes pages of tombstones for the collector (node.services.repair.tombstones.collector).
 
 The drive itself vouches for the grace period, so the collector need not remember a tombstone while it waits. A
 tombstone's index row has the wall-clock time at which the drive accepted it. That gives its age only if the clock has
@@ -9,10 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from node.limits import COLLECT_GRACE_S
-from node.protocol import drive_ops
-from node.protocol import epoch as ep
-from node.protocol.drive_ops import DriveFault, TombstoneState
+from node.base.limits import COLLECT_GRACE_S
+from node.base.protocol import drive_ops
+from node.base.protocol import epoch as ep
+from node.base.protocol.drive_ops import DriveFault, TombstoneState
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.key_ops import KeyOps, OpResult

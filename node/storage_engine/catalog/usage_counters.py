@@ -1,11 +1,11 @@
 """Per-bucket counters of the objects and bytes on one drive.
 
 A key counts only if its committed version is an object. A register and its bucket's counters change in the same
-batch, so they stay consistent across a power failure. node.buckets.usage combines the counters of all drives.
+batch, so they stay consistent across a power failure. node.services.buckets.usage combines the counters of all drives.
 
 Each bucket also has a checksum of its current objects and delete markers, and one of its multipart uploads: the sum of
-a positive hash of each committed version. node.buckets.emptiness uses them instead of scanning tombstones. Older
-releases do not maintain them, so they are trusted after a restart only on a drive that those cannot open.
+a positive hash of each committed version. node.services.buckets.emptiness uses them instead of scanning tombstones.
+Older releases do not maintain them, so they are trusted after a restart only on a drive that those cannot open.
 
 Rows are read on demand, so neither memory nor the start depends on the number of buckets. Their total has a row too,
 but only on a drive that older releases cannot open; other drives add it up when they start. A recount
@@ -20,11 +20,11 @@ from collections.abc import Iterator, Sequence
 
 import msgspec
 
-from node.protocol import drive_ops
-from node.protocol import record as rec
-from node.protocol.drive_ops import UsageCounts
-from node.protocol.record import NOTHING, UsageDelta
-from node.protocol.register import KeyRegister
+from node.base.protocol import drive_ops
+from node.base.protocol import record as rec
+from node.base.protocol.drive_ops import UsageCounts
+from node.base.protocol.record import NOTHING, UsageDelta
+from node.base.protocol.register import KeyRegister
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog_rows import CatalogRows
 from node.storage_engine.catalog.row_format import CURRENT_COUNT, KEY_CHECKSUM, UPLOAD_CHECKSUM

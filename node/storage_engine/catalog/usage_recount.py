@@ -18,9 +18,9 @@ from typing import Protocol
 
 import msgspec
 
-from node.protocol import drive_ops
-from node.protocol import record as rec
-from node.protocol.record import NOTHING, UsageDelta
+from node.base.protocol import drive_ops
+from node.base.protocol import record as rec
+from node.base.protocol.record import NOTHING, UsageDelta
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog_rows import CatalogRows
 from node.storage_engine.catalog.row_format import RECOUNTED, ROW_RECOUNT, USAGE

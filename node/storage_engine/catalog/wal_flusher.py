@@ -15,7 +15,7 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 
-from node import limits
+from node.base import limits
 from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.errors import DriveError

@@ -16,9 +16,9 @@ from collections.abc import Iterable
 
 import msgspec
 
-from node.protocol import drive_ops
-from node.protocol.drive_ops import DriveFault, Watermark
-from node.protocol.watermarks import Watermarks
+from node.base.protocol import drive_ops
+from node.base.protocol.drive_ops import DriveFault, Watermark
+from node.base.protocol.watermarks import Watermarks
 from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog

@@ -11,7 +11,7 @@ import errno
 from collections.abc import Sequence
 from functools import partial
 
-from node.protocol.drive_ops import DriveFault
+from node.base.protocol.drive_ops import DriveFault
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.segment_table import IndexedShard

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from node.protocol import register as reg
-from node.protocol.drive_ops import DriveFault
-from node.protocol.register import KeyRegister
+from node.base.protocol import register as reg
+from node.base.protocol.drive_ops import DriveFault
+from node.base.protocol.register import KeyRegister
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.segment_table import IndexedShard

@@ -16,8 +16,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from node import limits
-from node.limits import MIB
+from node.base import limits
+from node.base.limits import MIB
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.segment_table import SegmentUsage
 from node.storage_engine.catalog.wal_flusher import EncodedReply

@@ -12,7 +12,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from node.limits import DRIVE_LOW_SPACE_PIN_S, DRIVE_LOW_SPACE_UNLINK_AFTER_S
+from node.base.limits import DRIVE_LOW_SPACE_PIN_S, DRIVE_LOW_SPACE_UNLINK_AFTER_S
 
 
 @dataclass(slots=True)

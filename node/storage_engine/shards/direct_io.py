@@ -3,7 +3,7 @@
 Cached writes cost CPU for every page and evict data that readers and the catalog need. Direct writes must be whole,
 aligned blocks, but frames are not. A partial block therefore waits for the next frame, and the final one is written
 through the cache. All other data is written without copying, because it has the same page offset in the arena as in
-the file (node.shards.upload_receiver). Durability depends only on the file's sync.
+the file (node.cluster.shards.upload_receiver). Durability depends only on the file's sync.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import errno
 import mmap
 import os
 
-from node.limits import MIB
+from node.base.limits import MIB
 from node.storage_engine.vectored_io import write_all
 
 DRIVE_ALLOCATE_AHEAD_BYTES = 16 * MIB  # space is preallocated this far ahead

@@ -23,9 +23,9 @@ from functools import partial
 
 from erasure.errors import ShardHeaderError
 from erasure.frame import HEADER_BYTES, ShardHeader
-from node import limits
-from node.protocol import drive_ops
-from node.protocol.drive_ops import DriveFault
+from node.base import limits
+from node.base.protocol import drive_ops
+from node.base.protocol.drive_ops import DriveFault
 from node.storage_engine import layout
 from node.storage_engine.errors import DriveError, from_os_error
 from node.storage_engine.shards.direct_io import DirectFile

@@ -7,7 +7,7 @@ import os
 
 from erasure import frame
 from erasure.errors import ErasureError
-from node.protocol.drive_ops import DriveFault
+from node.base.protocol.drive_ops import DriveFault
 from node.storage_engine.errors import DriveError
 
 

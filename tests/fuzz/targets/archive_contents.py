@@ -8,8 +8,8 @@ import json
 from iam.imports import plan_import_in_steps
 from iam.model import Directory
 from iam.row_map import run_steps
-from node.identity.minio_archive import read_archive
-from node.model.archives import InvalidArchive
+from node.base.model.archives import InvalidArchive
+from node.services.identity.minio_archive import read_archive
 from tests.fakes.minio_archives import iam_archive, iam_export
 from tests.fuzz import json_edits
 

@@ -3,8 +3,8 @@
 import io
 import zipfile
 
-from node import limits
-from node.model.archives import InvalidArchive, pack_archive, unpack_archive
+from node.base import limits
+from node.base.model.archives import InvalidArchive, pack_archive, unpack_archive
 
 
 def zipped(method, zip64=False):

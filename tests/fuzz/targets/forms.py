@@ -3,9 +3,9 @@
 import io
 import logging
 
-from node import limits
-from node.errors import CodedError
-from node.s3.messages.forms import FormParser
+from node.api.s3.messages.forms import FormParser
+from node.base import limits
+from node.base.errors import CodedError
 
 CODES = {
     "PreconditionFailed",

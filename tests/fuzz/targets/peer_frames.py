@@ -7,10 +7,10 @@ import asyncio
 import contextlib
 import types
 
-from node.errors import TargetFailed
-from node.limits import PEER_MAX_MESSAGE_BYTES
-from node.runtime.grpc_relay import Allowance
-from node.runtime.tcp_frames import (
+from node.base.errors import TargetFailed
+from node.base.limits import PEER_MAX_MESSAGE_BYTES
+from node.cluster.rpc.transport.grpc_relay import Allowance
+from node.cluster.rpc.transport.tcp_frames import (
     UNAUTHENTICATED_BYTES,
     UNAUTHENTICATED_FRAMES,
     AcceptedConnection,

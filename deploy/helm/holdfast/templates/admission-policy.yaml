@@ -41,7 +41,7 @@ spec:
       message: >-
         this change would remove or reshape a pool, and its objects would become unreadable. Keep the installed
         `pools`, and use `helm upgrade` to return to an earlier image or settings. To remove a pool, run
-        `holdfast pool drain` and `holdfast pool remove`, and then add its name to `removedPools` (docs/KUBERNETES.md)
+        `holdfast pool drain` and `holdfast pool remove`, and then add its name to `removedPools` (docs/deploy/kubernetes.md)
     - expression: >-
         request.kind.kind != 'Certificate' || oldObject.spec.dnsNames.all(host, host in object.spec.dnsNames ||
         !host.endsWith('.{{ include "holdfast.domain" $ }}') ||

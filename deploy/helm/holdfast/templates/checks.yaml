@@ -23,7 +23,7 @@
 {{- end }}
 {{- end }}
 
-{{- /* Memory. As in node/config/workers.py, a node with more than 16 drives refuses a limit that does not cover them. */}}
+{{- /* Memory. As in node/base/config/workers.py, a node with more than 16 drives refuses a limit that does not cover them. */}}
 {{- $limit := .Values.memoryLimit | toString | upper | nospace }}
 {{- $limitBytes := printf "%s%si" (regexFind "^[0-9]+" $limit) (regexFind "[KMGT]" $limit) | include "holdfast.bytes" | int64 }}
 {{- range .Values.pools }}
@@ -63,10 +63,10 @@
 {{- if not (or (has $pool $pools) (has $name $removed)) }}
 {{- range $.Values.pools }}
 {{- if eq .name $name }}
-{{- fail (printf "the nodes, drives, sites and cluster domain of pool %s cannot change; it is installed as %s. Restore its values. To resize the cluster, add a new pool and drain this one (docs/KUBERNETES.md)" $name $pool) }}
+{{- fail (printf "the nodes, drives, sites and cluster domain of pool %s cannot change; it is installed as %s. Restore its values. To resize the cluster, add a new pool and drain this one (docs/deploy/kubernetes.md)" $name $pool) }}
 {{- end }}
 {{- end }}
-{{- fail (printf "pool %s is installed but missing from `pools`, and its objects would become unreadable. Restore it, or run `holdfast pool drain` and `holdfast pool remove`, and then add %s to `removedPools` (docs/KUBERNETES.md)" $name $name) }}
+{{- fail (printf "pool %s is installed but missing from `pools`, and its objects would become unreadable. Restore it, or run `holdfast pool drain` and `holdfast pool remove`, and then add %s to `removedPools` (docs/deploy/kubernetes.md)" $name $name) }}
 {{- end }}
 {{- end }}
 {{- end }}
@@ -74,7 +74,7 @@
 {{- /* Immutable fields. Kubernetes would refuse them only after Helm has changed other resources. */}}
 {{- range $set := $sets }}
 {{- $class := ternary .storageClass (printf "%s-local" $fullname) (empty .paths) }}
-{{- $recreate := printf "run `kubectl -n %s delete statefulset %s --cascade=orphan`, which leaves the pods running, and upgrade again (docs/KUBERNETES.md)" $.Release.Namespace .name }}
+{{- $recreate := printf "run `kubectl -n %s delete statefulset %s --cascade=orphan`, which leaves the pods running, and upgrade again (docs/deploy/kubernetes.md)" $.Release.Namespace .name }}
 {{- range $installed }}
 {{- if eq .name $set.name }}
 {{- if ne (include "holdfast.bytes" .size) (include "holdfast.bytes" $set.size) }}

@@ -6,7 +6,7 @@
 {{- with (lookup "v1" "PersistentVolume" "" $name).spec }}
 {{- $machine := first (first (first .nodeAffinity.required.nodeSelectorTerms).matchExpressions).values }}
 {{- if or (ne .local.path $path) (ne $machine $host) }}
-{{- fail (printf "the PersistentVolume %s is %s on %s, and Kubernetes cannot move it. Restore `hosts` and `paths`. To replace the machine or the drive, delete this volume, its claim and the pod %s-%d first, one node at a time (docs/KUBERNETES.md)" $name .local.path $machine $set.name $node) }}
+{{- fail (printf "the PersistentVolume %s is %s on %s, and Kubernetes cannot move it. Restore `hosts` and `paths`. To replace the machine or the drive, delete this volume, its claim and the pod %s-%d first, one node at a time (docs/deploy/kubernetes.md)" $name .local.path $machine $set.name $node) }}
 {{- end }}
 {{- end }}
 ---

@@ -1,0 +1,1 @@
+"""The APIs: they parse, authenticate and authorize requests, and call the services."""

@@ -1,0 +1,81 @@
+"""Admin API routes for migrating buckets from other S3 endpoints."""
+
+from __future__ import annotations
+
+from fastapi import APIRouter, Request
+
+from node.api.admin import models
+from node.api.admin.access_control import AccessControl
+from node.api.admin.models.migrations import MigrationTaskOptions
+from node.api.admin.routes.identity_copy import add_identity_copy_routes
+from node.api.admin.services import RouteServices, get_request_deadline
+
+
+def add_migration_routes(router: APIRouter, services: RouteServices, access: AccessControl) -> None:
+    add_identity_copy_routes(router, services, access)
+    may_read = access.require_action("GetMigration")
+    may_start = access.require_action("StartMigration")
+    may_finish = access.require_action("FinishMigration")
+
+    @router.get("/migrations", dependencies=may_read)
+    async def list_migrations(request: Request) -> models.Migrations:
+        """Lists all migrations with their progress."""
+        found = await services.migrations.list_migrations(deadline=get_request_deadline(request))
+        return models.Migrations(migrations=found)
+
+    @router.get("/migrations/sources/{target}", dependencies=may_start)
+    async def list_source_buckets(target: str) -> models.SourceBuckets:
+        """Lists the buckets at a configured remote target."""
+        return models.SourceBuckets(buckets=await services.migrations.list_source_buckets(target))
+
+    @router.post("/migrations/plan", dependencies=may_start)
+    async def plan_migration(request: Request, wanted: models.NewMigration) -> models.MigrationPlan:
+        """Returns which settings a migration would copy or lose, without changing anything."""
+        requester = await access.authenticate(request)
+        return await services.migrations.plan(
+            request.scope, requester.caller, wanted, deadline=get_request_deadline(request)
+        )
+
+    @router.post("/migrations", status_code=201, dependencies=may_start)
+    async def start_migration(request: Request, wanted: models.NewMigration) -> models.Migration:
+        """Creates the bucket and starts copying from the source. Clients can use the bucket immediately."""
+        requester = await access.authenticate(request)
+        return await services.migrations.start(
+            request.scope, requester.caller, wanted, deadline=get_request_deadline(request)
+        )
+
+    @router.get("/migrations/{bucket}", dependencies=may_read)
+    async def get_migration(request: Request, bucket: str) -> models.Migration:
+        """Returns a migration's progress and the results of its last tasks."""
+        return await services.migrations.get_migration(
+            bucket, deadline=get_request_deadline(request)
+        )
+
+    @router.post("/migrations/{bucket}/pause", dependencies=may_start)
+    async def pause_migration(
+        request: Request, bucket: str, wanted: models.PauseRepairRequest
+    ) -> models.Migration:
+        """Pauses or resumes a migration on all nodes. The setting survives restarts."""
+        return await services.migrations.set_paused(
+            bucket, wanted.paused, deadline=get_request_deadline(request)
+        )
+
+    @router.post("/migrations/{bucket}/tasks/{task}", dependencies=may_start)
+    async def start_task(
+        request: Request, bucket: str, task: str, wanted: MigrationTaskOptions | None = None
+    ) -> models.Migration:
+        """Starts a task without waiting for it: copy, switch, verify, content, repair or back."""
+        requester = await access.authenticate(request)
+        options, deadline = wanted or MigrationTaskOptions(), get_request_deadline(request)
+        return await services.migrations.request_task(
+            request.scope, requester.caller, bucket, task, options, deadline=deadline
+        )
+
+    @router.post("/migrations/{bucket}/finish", dependencies=may_finish)
+    async def finish_migration(
+        request: Request, bucket: str, wanted: models.FinishMigrationRequest
+    ) -> models.Migration:
+        """Finishes a migration. The bucket becomes an ordinary one and no longer reads from the source."""
+        return await services.migrations.finish(
+            bucket, wanted.force, deadline=get_request_deadline(request)
+        )

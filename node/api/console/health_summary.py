@@ -1,0 +1,218 @@
+"""Summarizes the cluster status for the Health page: overall state, fault tolerance and a list of problems.
+
+The summary is a pure function of the status, so that it is independent of the page layout.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import StrEnum
+
+from node.api.admin.models import ClusterStatus, ErasureSet, Node
+from node.base.limits import RESOLVE_AFTER_S
+
+STALE_S = 10.0  # older status reports are shown with their age
+
+
+class Severity(StrEnum):
+    GOOD = "good"
+    DEGRADED = "degraded"
+    BAD = "bad"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HealthSummary:
+    """The text at the top of the Health page.
+
+    `scan_outdated` means that the last redundancy scan found every object healthy, which is no longer true.
+    `notes` describe conditions that do not make the cluster degraded.
+    """
+
+    level: Severity
+    headline: str
+    tolerance: str
+    problems: tuple[str, ...]
+    notes: tuple[str, ...]
+    scan_outdated: bool
+
+
+def summarize_health(status: ClusterStatus) -> HealthSummary:
+    problems = [
+        *_list_remaining_notices(status),
+        *_list_node_problems(status),
+        *_list_drive_problems(status),
+        *_list_repair_problems(status),
+    ]
+    if status.durability == "relaxed":
+        problems.append(
+            "durability is relaxed: a power failure on several nodes can lose acknowledged writes"
+        )
+    if not status.ready:
+        level, headline = Severity.BAD, "Not ready: this node cannot serve reads"
+    elif not status.write_ready:
+        level, headline = Severity.BAD, "Read-only: writes are rejected"
+    elif problems:
+        level, headline = Severity.DEGRADED, "Degraded: reads and writes are available"
+    else:
+        level, headline = Severity.GOOD, "Healthy: all nodes and drives are online"
+    return HealthSummary(
+        level=level,
+        headline=headline,
+        tolerance=_describe_cluster_fault_tolerance(status.sets),
+        problems=tuple(problems),
+        notes=(*_list_load_notes(status), *_list_upgrade_notes(status)),
+        scan_outdated=_is_redundancy_scan_outdated(status),
+    )
+
+
+def _list_load_notes(status: ClusterStatus) -> list[str]:
+    drives = [drive for node in status.nodes for drive in node.drives]
+    delays_s = [drive.delay_s or 0.0 for drive in drives if drive.saturated]
+    if not delays_s:
+        return []
+    return [
+        f"Saturated: {len(delays_s)} of {len(drives)} drives work at their limit, so clients are "
+        f"slowed down. Operations wait up to {max(delays_s):.1f} s."
+    ]
+
+
+def _list_upgrade_notes(status: ClusterStatus) -> list[str]:
+    upgrade = status.upgrade
+    if upgrade.finalized is False:
+        blocked = f" It would be refused now: {', '.join(upgrade.blockers)}."
+        return [
+            "The upgrade is not finalized. When you no longer need a downgrade, run "
+            f"holdfast upgrade finalize.{blocked if upgrade.blockers else ''}"
+        ]
+    if upgrade.unconverted_bytes:
+        return [
+            f"The upgrade is finalized: {upgrade.converted_drives} of {upgrade.drives} drives are "
+            f"converted, and {format_size(upgrade.unconverted_bytes)} are left."
+        ]
+    return []
+
+
+def _is_redundancy_scan_outdated(status: ClusterStatus) -> bool:
+    repair = status.repair
+    if repair.census is None or not repair.census.whole:
+        return False
+    short = any(each.online - each.rebuilding < each.n for each in status.sets)
+    return short or bool(repair.queue or repair.fills)
+
+
+def _describe_cluster_fault_tolerance(sets: tuple[ErasureSet, ...]) -> str:
+    if not sets:
+        return "erasure set status is not available yet"
+    reads = min(sets, key=lambda found: found.read_tolerance)
+    writes = min(sets, key=lambda found: found.write_tolerance)
+    return (
+        f"reads {_format_tolerated_failures(reads.read_tolerance, reads.drives_per_node)}; "
+        f"writes {_format_tolerated_failures(writes.write_tolerance, writes.drives_per_node)}"
+    )
+
+
+def _format_tolerated_failures(drives: int, per_node: int) -> str:
+    if drives < 0:
+        return f"need {format_count(-drives, 'more drive')}"
+    if drives == 0:
+        return "tolerate no further failure"
+    nodes = drives // max(per_node, 1)
+    if nodes == 0 or per_node == 1:
+        return f"tolerate {format_count(drives, 'drive failure')}"
+    return f"tolerate {format_count(nodes, 'node failure')} ({format_count(drives, 'drive')})"
+
+
+def _list_node_problems(status: ClusterStatus) -> list[str]:
+    lines = []
+    for node in status.nodes:
+        if node.state == "dead":
+            lines.append(_describe_node_state(node, "offline"))
+        elif node.state == "suspect":
+            lines.append(_describe_node_state(node, "unresponsive"))
+        elif node.state == "unknown":
+            lines.append(f"{node.name} has not sent a heartbeat yet")
+        else:
+            opened = sorted(name for name, state in node.breakers.items() if state != "closed")
+            if opened:
+                lines.append(f"circuit breakers to {node.name} are not closed: {', '.join(opened)}")
+    return lines
+
+
+def _describe_node_state(node: Node, what: str) -> str:
+    if node.since_s is None:
+        return f"{node.name} is {what}"
+    return f"{node.name} has been {what} for {format_duration(node.since_s)}"
+
+
+def _list_remaining_notices(status: ClusterStatus) -> list[str]:
+    """Returns the node's notices, except those about unresponsive drives that are already listed."""
+    listed = tuple(f"{drive}: does not respond" for drive in _find_failed_drives(status))
+    return [notice for notice in status.notices if not notice.startswith(listed)]
+
+
+def _list_drive_problems(status: ClusterStatus) -> list[str]:
+    return [f"{drive} is {state}" for drive, state in _find_failed_drives(status).items()]
+
+
+def _find_failed_drives(status: ClusterStatus) -> dict[str, str]:
+    """Returns the state of each failed drive by name. The drives of offline nodes are not listed separately."""
+    return {
+        f"{node.name}{drive.path}": drive.state
+        for node in status.nodes
+        if node.state in ("up", "suspect")
+        for drive in node.drives
+        if drive.state not in ("online", "unknown")
+    }
+
+
+def _list_repair_problems(status: ClusterStatus) -> list[str]:
+    repair = status.repair
+    lines = []
+    if repair.queue:
+        line = f"{format_count(repair.queue, 'object')} being repaired"
+        if repair.paused:
+            line = f"repair is paused with {format_count(repair.queue, 'object')} queued"
+        elif repair.eta_s is not None:
+            line += f", about {format_duration(repair.eta_s)} left"
+        lines.append(line)
+    elif repair.paused:
+        lines.append("repair is paused")
+    for rebuild in repair.fills:
+        line = f"{rebuild.node}{rebuild.path} is being rebuilt"
+        lines.append(
+            line
+            if rebuild.eta_s is None
+            else f"{line}, about {format_duration(rebuild.eta_s)} left"
+        )
+    # Heartbeats report a replaced drive before its node reports the progress.
+    if not repair.fills and (rebuilding := sum(each.rebuilding for each in status.sets)):
+        lines.append(f"{format_count(rebuilding, 'drive')} being rebuilt")
+    scan = repair.census
+    if scan is not None and scan.finished_s and not scan.whole and not repair.queue:
+        lines.append("the last redundancy scan found objects with missing shards")
+    # Every write is briefly in doubt, so only old ones are reported.
+    if repair.undecided and repair.undecided_oldest_s >= RESOLVE_AFTER_S:
+        lines.append(f"{format_count(repair.undecided, 'write')} in doubt")
+    return lines
+
+
+def format_count(number: int, what: str) -> str:
+    return f"{number:,} {what}{'' if number == 1 else 's'}"
+
+
+def format_duration(seconds: float) -> str:
+    for unit, length in (("d", 86400), ("h", 3600), ("min", 60)):
+        if seconds >= 2 * length:
+            return f"{seconds / length:.0f} {unit}"
+    return f"{seconds:.0f} s"
+
+
+def format_size(count_bytes: float) -> str:
+    value = float(count_bytes)
+    if value < 1024:
+        return f"{value:.0f} B"
+    for unit in ("KiB", "MiB", "GiB", "TiB"):
+        value /= 1024
+        if value < 1024:
+            return f"{value:.3g} {unit}" if value < 999.5 else f"{value:.0f} {unit}"
+    return f"{value / 1024:,.3g} PiB"

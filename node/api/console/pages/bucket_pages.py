@@ -1,0 +1,91 @@
+"""Console pages for the bucket list, the object browser, and each bucket's summary and settings."""
+
+from __future__ import annotations
+
+from urllib.parse import quote
+
+from fastapi import Request
+from fastapi.responses import RedirectResponse, Response
+
+from iam.errors import AuthError
+from node.api.admin.routes.buckets import list_visible_buckets
+from node.api.admin.services import get_request_deadline
+from node.api.console.object_routes import list_objects_page
+from node.api.console.pages.rendering import MenuEntry, PageRenderer, PageRouter
+
+NAVIGATION = (MenuEntry(group="Storage", title="Buckets", path="/buckets", icon="bucket"),)
+
+
+def add_pages(router: PageRouter, pages: PageRenderer) -> None:
+    access, services = pages.access, pages.services
+
+    @router.page_route("/buckets")
+    async def buckets(request: Request, name: str = "", after: str = "") -> Response:
+        """Lists buckets, or redirects to `name`. A user limited to a prefix may not find their bucket in the list."""
+        requester = await access.authenticate(request)
+        if name:
+            return RedirectResponse(f"/buckets/{quote(name, safe='')}", status_code=303)
+        found = await list_visible_buckets(request, services, requester, after)
+        may_limit = access.is_allowed(request, requester, "admin:SetBucketQuota")
+        return pages.render(
+            request,
+            "buckets.html",
+            requester,
+            buckets=found.buckets,
+            next_after=found.next_after,
+            may_limit=may_limit,
+        )
+
+    @router.page_route("/buckets/{bucket}")
+    async def objects(request: Request, bucket: str, prefix: str = "") -> Response:
+        requester = await access.authenticate(request)
+        try:
+            first = await list_objects_page(request, services, requester, bucket, prefix, "", "/")
+        except AuthError as error:
+            if error.code != "AccessDenied":
+                raise
+            # A policy may allow some prefixes only, so the page asks for a folder.
+            denied = pages.render(request, "objects.html", requester, bucket=bucket, first="null")
+            denied.status_code = 403
+            return denied
+        return pages.render(
+            request, "objects.html", requester, bucket=bucket, first=first.model_dump_json()
+        )
+
+    @router.page_route("/buckets/{bucket}/summary")
+    async def summary(request: Request, bucket: str) -> Response:
+        """Renders the summary. Its script reads each setting with a separately authorized S3 operation."""
+        requester = await access.authenticate(request)
+        deadline = get_request_deadline(request)
+        status = 200
+        try:
+            await services.data.head_bucket(
+                request.scope, requester.caller, bucket, deadline=deadline
+            )
+        except AuthError as error:
+            if error.code != "AccessDenied":
+                raise
+            status = 403  # a user who may not list the whole bucket may still read some settings
+        s3 = services.data.services
+        page = pages.render(
+            request,
+            "summary.html",
+            requester,
+            bucket=bucket,
+            may_limit=access.is_allowed(request, requester, "admin:SetBucketQuota"),
+            website_domain=services.settings.website_domain or "",
+            cors_origins=s3.cors_origins if s3.minio_compatible else (),
+        )
+        page.status_code = status
+        return page
+
+    @router.page_route("/buckets/{bucket}/settings")
+    async def settings(request: Request, bucket: str) -> Response:
+        """Renders the settings page. Its script reads each setting with a separately authorized S3 operation."""
+        requester = await access.authenticate(request)
+        deadline = get_request_deadline(request)
+        await services.data.run_operation(
+            request.scope, requester.caller, "HeadBucket", bucket, deadline=deadline
+        )
+        may_limit = access.is_allowed(request, requester, "admin:SetBucketQuota")
+        return pages.render(request, "settings.html", requester, bucket=bucket, may_limit=may_limit)

@@ -1,0 +1,153 @@
+"""Console pages for cluster health, alerts, metrics, logs, jobs, locks, migration and replication."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+
+from fastapi import Request
+from fastapi.responses import Response
+
+from node.api.admin import models, runbooks
+from node.api.admin.routes.router import get_cluster_status, list_active_alerts
+from node.api.admin.services import RouteServices, get_request_deadline
+from node.api.console import health_summary
+from node.api.console.pages.rendering import MenuEntry, PageRenderer, PageRouter, format_utc_time
+from node.base.errors import CodedError, HoldfastError
+from node.base.model.replication import REPLICATION
+
+NAVIGATION = (
+    MenuEntry(group="Cluster", title="Health", path="/cluster", icon="cluster", action="admin:GetCluster"),
+    MenuEntry(group="Cluster", title="Alerts", path="/alerts", icon="bell", action="admin:GetCluster"),
+    MenuEntry(group="Cluster", title="Metrics", path="/load", icon="chart", action="admin:GetCluster"),
+    MenuEntry(group="Cluster", title="Logs", path="/logs", icon="log", action="admin:GetLogs"),
+    MenuEntry(group="Cluster", title="Jobs", path="/jobs", icon="refresh", action="admin:ListJobs"),
+    MenuEntry(group="Cluster", title="Migration", path="/migrations", icon="move", action="admin:GetMigration"),
+    MenuEntry(group="Cluster", title="Locks", path="/locks", icon="lock", action="admin:ListLocks"),
+)  # fmt: skip
+_REPLICATED = 20  # buckets shown; each needs its own status query
+
+May = Callable[[str], bool]  # whether the user is allowed an admin action
+Values = dict[str, object]  # template variables
+LoadValues = Callable[[RouteServices, Request, May], Awaitable[Values]]
+
+
+def add_pages(router: PageRouter, pages: PageRenderer) -> None:
+    _add_auto_refresh_page(router, pages, "cluster", "GetCluster", _load_health_page)
+    _add_auto_refresh_page(router, pages, "alerts", "GetCluster", _load_alerts_page)
+    _add_auto_refresh_page(router, pages, "jobs", "ListJobs", _load_jobs_page)
+    _add_auto_refresh_page(router, pages, "migrations", "GetMigration", _load_migrations_page)
+    _add_auto_refresh_page(router, pages, "locks", "ListLocks", _load_locks_page)
+    access, services = pages.access, pages.services
+
+    @router.page_route("/manual/{page}")
+    async def manual(request: Request, page: str) -> Response:
+        """Renders a page of the bundled manual."""
+        requester = await access.make_permission_dependency("GetCluster")(request)
+        text = runbooks.render_manual_page(page)
+        if text is None:
+            raise CodedError("NoSuchPage", "Manual page not found.")
+        return pages.render(request, "manual.html", requester, text=text, title=page.capitalize())
+
+    @router.page_route("/load")
+    async def metrics(request: Request, node: str = "", hours: bool = False) -> Response:
+        """Renders the metrics page. Its script draws the charts from /admin/v1/history."""
+        requester = await access.make_permission_dependency("GetCluster")(request)
+        nodes = services.view.cluster_status().nodes
+        return pages.render(request, "load.html", requester, nodes=nodes, chosen=node, hours=hours)
+
+    @router.page_route("/logs")
+    async def logs(request: Request, view: str = "log") -> Response:
+        """Renders the log viewer. Its script polls every node for new log lines or requests."""
+        requests = view == "requests"
+        requester = await access.make_permission_dependency("GetTrace" if requests else "GetLogs")(
+            request
+        )
+        nodes = services.view.cluster_status().nodes
+        return pages.render(request, "logs.html", requester, nodes=nodes, requests=requests)
+
+
+def _add_auto_refresh_page(
+    router: PageRouter, pages: PageRenderer, name: str, action: str, load_values: LoadValues
+) -> None:
+    """Adds the page /NAME, and the fragment /NAME/part that it reloads every two seconds.
+
+    Both require the admin action `action`. Their templates can test other admin actions with `may`.
+    """
+
+    async def render(request: Request, template: str) -> Response:
+        requester = await pages.access.make_permission_dependency(action)(request)
+
+        def may(other: str) -> bool:
+            return pages.access.is_allowed(request, requester, f"admin:{other}")
+
+        values = await load_values(pages.services, request, may)
+        return pages.render(request, template, requester, may=may, **values)
+
+    @router.page_route(f"/{name}")
+    async def page(request: Request) -> Response:
+        return await render(request, f"{name}.html")
+
+    @router.page_route(f"/{name}/part")
+    async def fragment(request: Request) -> Response:
+        return await render(request, f"_{name}.html")
+
+
+async def _load_health_page(services: RouteServices, request: Request, may: May) -> Values:
+    status = get_cluster_status(services)
+    return {
+        "status": status,
+        "alerts": services.view.list_alerts(),
+        "summary": health_summary.summarize_health(status),
+        "stale_s": health_summary.STALE_S,
+        "as_of": format_utc_time(services.clock.now()),
+    }
+
+
+async def _load_alerts_page(services: RouteServices, request: Request, may: May) -> Values:
+    return {
+        "found": list_active_alerts(services),
+        "nodes": len(services.view.cluster_status().nodes),
+        "render_markdown": runbooks.render_markdown,
+    }
+
+
+async def _load_jobs_page(services: RouteServices, request: Request, may: May) -> Values:
+    return {"found": await services.view.list_jobs(deadline=get_request_deadline(request))}
+
+
+async def _load_locks_page(services: RouteServices, request: Request, may: May) -> Values:
+    return {"locks": services.view.list_locks(), "may_release": may("ReleaseLock")}
+
+
+async def _load_migrations_page(services: RouteServices, request: Request, may: May) -> Values:
+    deadline = get_request_deadline(request)
+    replicated, more = (
+        await _fetch_replication_statuses(services, deadline)
+        if may("GetReplication")
+        else ([], False)
+    )
+    migrations = await services.migrations.list_migrations(deadline=deadline)
+    return {"migrations": migrations, "replicated": replicated, "more": more}
+
+
+async def _fetch_replication_statuses(
+    services: RouteServices, deadline: float
+) -> tuple[list[models.ReplicationStatus], bool]:
+    """Returns the status of the first replicated buckets, and whether there are more."""
+    page = await services.store.list_bucket_page(
+        "", _REPLICATED, setting=REPLICATION, deadline=deadline
+    )
+    shown = [info.name for info in page.buckets]
+    found = await asyncio.gather(
+        *(services.view.replication_status(name, deadline=deadline) for name in shown),
+        return_exceptions=True,
+    )
+    statuses = []
+    for name, each in zip(shown, found, strict=True):
+        if isinstance(each, HoldfastError):
+            each = models.ReplicationStatus(bucket=name, problem=str(each))
+        if isinstance(each, BaseException):
+            raise each
+        statuses.append(each)
+    return statuses, page.next_after is not None

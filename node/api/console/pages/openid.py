@@ -1,0 +1,146 @@
+"""Console login through the OpenID Connect providers in HOLDFAST_OPENID_LOGINS.
+
+The provider redirects the browser back with a code, and STS assigns a role. The session cookie is SameSite=Strict
+and is not sent after a cross-site redirect, so a console page performs the final navigation.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+
+from fastapi import Request
+from fastapi.responses import RedirectResponse, Response
+
+from iam.errors import AuthError
+from node.api.admin.access_control import AccessControl
+from node.api.admin.errors import TooManyAttempts
+from node.api.admin.services import RouteServices, get_request_deadline
+from node.api.console.pages.rendering import PageRenderer, PageRouter, is_local_path
+from node.base import limits
+from node.base.errors import ClientError, CodedError, Unavailable
+from node.services.identity.callers import Credential
+from node.services.identity.openid_login import PURPOSE, LoginResult, OpenIdLoginFlow
+
+_PATH = "/login/openid"
+_COOKIE = "holdfast_login"
+_SESSION_NAME_CHARS = 64
+_NEXT_BYTES = 2560  # a longer address would not fit into the ticket's cookie
+
+
+def add_openid_pages(router: PageRouter, pages: PageRenderer) -> None:
+    access, services = pages.access, pages.services
+    flow = services.authorizer.logins
+    if flow is None or not flow.login_provider_names:
+        return
+    pages.login_options += [
+        (f"Log in with {name}", f"{_PATH}/{name}") for name in flow.login_provider_names
+    ]
+
+    @router.page_route(f"{_PATH}/{{name}}")
+    async def start_login(request: Request, name: str, next: str = "/") -> Response:
+        """Redirects to the provider. `next` is the console page to open after login."""
+        begun = await flow.start_login(
+            name,
+            _build_redirect_uri(request, access, name),
+            next if is_local_path(next) and len(next.encode()) <= _NEXT_BYTES else "/",
+            services.identity.derive_session_keys(PURPOSE),
+            deadline=get_request_deadline(request),
+        )
+        response = RedirectResponse(begun.address, status_code=303)
+        _set_login_state_cookie(request, response, access, begun.ticket)
+        return response
+
+    @router.page_route(f"{_PATH}/{{name}}/back")
+    async def finish_login(request: Request, name: str) -> Response:
+        """Handles the provider's callback and starts the session."""
+        login = await _complete_login(request, services, access, flow, name)
+        credential, token = await _assume_login_role(request, services, login)
+        cookie, _, _ = access.start_session(credential.caller, credential.secret, token)
+        services.log.info("console login succeeded", user=credential.caller.name, issuer=name)
+        # A node of an older version may have issued the ticket.
+        then = login.then if is_local_path(login.then) else "/"
+        response = pages.render(request, "openid.html", None, then=then)
+        access.set_session_cookies(request, response, cookie)
+        _set_login_state_cookie(request, response, access, "")
+        return response
+
+
+async def _complete_login(
+    request: Request,
+    services: RouteServices,
+    access: AccessControl,
+    flow: OpenIdLoginFlow,
+    name: str,
+) -> LoginResult:
+    """Completes the code flow. Attempts are throttled like other logins, because each one calls the provider."""
+    now = services.clock.monotonic()
+    source = access.get_client_address(request)
+    if wait_s := services.throttle.take_token_or_get_delay(source, now):
+        raise TooManyAttempts(wait_s)
+    try:
+        login = await flow.finish_login(
+            name,
+            request.cookies.get(_login_state_cookie_name(request, access), ""),
+            _build_redirect_uri(request, access, name),
+            request.query_params,
+            services.identity.derive_session_keys(PURPOSE),
+            deadline=get_request_deadline(request),
+        )
+    except Unavailable:
+        services.throttle.refund_token(source, now)
+        raise
+    services.throttle.refund_token(source, now)
+    return login
+
+
+async def _assume_login_role(
+    request: Request, services: RouteServices, login: LoginResult
+) -> tuple[Credential, str]:
+    """Assumes the first of the login's roles whose trust policy allows the user."""
+    name = _make_role_session_name(login.name)
+    for role in login.roles:
+        try:
+            return await services.authorizer.assume_role(
+                request.scope, login.token, role, name, deadline=get_request_deadline(request)
+            )
+        except (AuthError, ClientError) as error:
+            if error.code != "AccessDenied":
+                raise
+    raise CodedError(
+        "AccessDenied",
+        f"You authenticated as {login.name}, but may not assume any of these roles: {', '.join(login.roles)}",
+    )
+
+
+def _make_role_session_name(person: str) -> str:
+    """Returns a RoleSessionName. It is part of `aws:userid`, so where characters of the person's name
+    are lost, a digest keeps two people apart."""
+    name = re.sub(r"[^\w+=,.@-]", "-", person, flags=re.ASCII).ljust(2, "-")
+    if len(name) <= _SESSION_NAME_CHARS and person.isascii():
+        return name
+    digest = hashlib.sha256(person.encode(errors="replace")).hexdigest()[:16]
+    return f"{name[: _SESSION_NAME_CHARS - len(digest) - 1]}-{digest}"
+
+
+def _build_redirect_uri(request: Request, access: AccessControl, name: str) -> str:
+    """Returns the redirect URI, built from the Host header. The provider rejects unregistered URIs."""
+    return f"{access.get_client_url_scheme(request)}://{request.headers.get('host', '')}{_PATH}/{name}/back"
+
+
+def _login_state_cookie_name(request: Request, access: AccessControl) -> str:
+    return f"__Host-{_COOKIE}" if access.get_client_url_scheme(request) == "https" else _COOKIE
+
+
+def _set_login_state_cookie(
+    request: Request, response: Response, access: AccessControl, ticket: str
+) -> None:
+    """Sets the cookie that holds the login's state. It is SameSite=Lax, so that the provider's redirect includes it."""
+    response.set_cookie(
+        _login_state_cookie_name(request, access),
+        ticket,
+        max_age=int(limits.OPENID_LOGIN_TIMEOUT_S) if ticket else 0,
+        httponly=True,
+        samesite="lax",
+        secure=access.get_client_url_scheme(request) == "https",
+    )

@@ -1,0 +1,105 @@
+"""Creates presigned S3 URLs for direct browser uploads and for sharing objects.
+
+A URL is signed with the session's credentials. It has their permissions and stops working when they do.
+Root's download URLs use a temporary key instead, because a signature lets its holder test guesses of the secret.
+"""
+
+from __future__ import annotations
+
+from typing import Literal
+from urllib.parse import quote, urlsplit
+
+from fastapi import APIRouter, Request
+from pydantic import BaseModel, ConfigDict, Field
+
+from iam.sigv4 import presign
+from node.api.admin.access_control import AccessControl
+from node.api.admin.services import RouteServices, get_request_deadline
+from node.api.console.object_transfer import format_content_disposition
+from node.base.errors import CodedError
+
+MAX_EXPIRY_S = 7 * 86_400  # maximum lifetime of a presigned URL
+
+# Lets the page that created the URL use it regardless of the bucket's CORS rules. See node.api.s3.cors.
+_ORIGIN = "X-Holdfast-Origin"
+
+
+class PresignRequest(BaseModel):
+    """Requests a presigned URL. `upload_id` and `part` select a part of a multipart upload.
+
+    `save` makes the browser download the object. `show_pdf` forces the PDF content type.
+    """
+
+    model_config = ConfigDict(extra="forbid")
+
+    key: str = Field(min_length=1)
+    version: str = ""
+    method: Literal["GET", "PUT"] = "GET"
+    upload_id: str = ""
+    part: int = 0
+    save: bool = False
+    show_pdf: bool = False
+    expires_s: int = Field(default=3600, ge=1, le=MAX_EXPIRY_S)
+
+
+class PresignedUrl(BaseModel):
+    url: str
+    expires_s: float  # Unix time
+
+
+def add_presign_route(router: APIRouter, services: RouteServices, access: AccessControl) -> None:
+    @router.post("/buckets/{bucket}/links")
+    async def create_presigned_url(
+        request: Request, bucket: str, wanted: PresignRequest
+    ) -> PresignedUrl:
+        """Returns a presigned URL. A GET URL requires permission to read the object."""
+        requester = await access.authenticate(request)
+        s3 = urlsplit(access.get_browser_s3_url(request))
+        if not requester.secret or not s3.netloc:
+            raise CodedError(
+                "InvalidRequest", "A presigned URL requires a console session and a Host header."
+            )
+        query = [("versionId", wanted.version)] if wanted.version else []
+        if wanted.method == "GET":
+            await services.data.run_operation(
+                request.scope,
+                requester.caller,
+                "HeadObject",
+                bucket,
+                wanted.key,
+                query=dict(query),
+                deadline=get_request_deadline(request),
+            )
+        if wanted.upload_id:
+            query += [("uploadId", wanted.upload_id), ("partNumber", str(wanted.part))]
+        if wanted.save:
+            name = wanted.key.rstrip("/").rpartition("/")[2] or "object"
+            query.append(("response-content-disposition", format_content_disposition(name)))
+        if wanted.show_pdf:
+            query.append(("response-content-type", "application/pdf"))
+        if origin := request.headers.get("origin"):
+            query.append((_ORIGIN, origin))
+        caller = requester.caller
+        access_key, secret, token = caller.access_key, requester.secret, requester.session_token
+        if wanted.method == "GET" and caller.is_root and not token:
+            # The key outlives the URL, so that a late visitor is told that the URL has expired.
+            session, token = await services.identity.token_service.issue_for_caller(
+                caller, wanted.expires_s + MAX_EXPIRY_S, deadline=get_request_deadline(request)
+            )
+            access_key, secret = session.access_key_id, session.secret
+        now_s = services.clock.now()
+        path = presign(
+            wanted.method,
+            s3.netloc,
+            f"/{bucket}/{quote(wanted.key, safe='/~')}",
+            query,
+            access_key,
+            secret,
+            services.settings.region,
+            now_s,
+            wanted.expires_s,
+            session_token=token,
+        )
+        return PresignedUrl(
+            url=f"{s3.scheme}://{s3.netloc}{path}", expires_s=now_s + wanted.expires_s
+        )

@@ -1,0 +1,237 @@
+"""Implements `mc admin accesskey` and `mc admin user svcacct`: a user's additional access keys."""
+
+from __future__ import annotations
+
+import json
+from datetime import UTC, datetime
+from typing import Any
+
+import msgspec
+
+from iam import directory as ops
+from iam.canonical import format_iso_date
+from iam.errors import NoSuchAccessKey
+from iam.foreign_policies import (
+    as_list,
+    inherits_user_policy,
+    is_empty_policy,
+    strip_dialect_marker,
+)
+from iam.model import AccessKey, Directory, Holder, KeyStatus, PrincipalKind, User
+from node.api.iam.local_client import AuthorizedDirectory
+from node.api.minio import root_keys
+from node.api.minio.policies import from_minio_document, to_minio_document
+from node.api.minio.types import MinioAdminError, MinioAdminRequest, invalid_argument_error
+from node.services.identity.steps import iter_in_steps
+
+_STATUS = {"on": KeyStatus.ACTIVE, "off": KeyStatus.INACTIVE}
+
+
+class _AddKeyRequest(msgspec.Struct, rename="camel"):
+    policy: msgspec.Raw = msgspec.Raw(b"")
+    target_user: str = ""
+    access_key: str = ""
+    secret_key: str = ""
+    name: str = ""
+    description: str = ""
+    comment: str = ""  # the older name of `description`
+    expiration: datetime | None = None
+
+
+class _UpdateKeyRequest(msgspec.Struct, rename="camel"):
+    new_policy: msgspec.Raw = msgspec.Raw(b"")
+    new_secret_key: str = ""
+    new_status: str = ""
+    new_name: str = ""
+    new_description: str = ""
+    new_expiration: datetime | None = None
+
+
+def _parse_key_policy(raw: msgspec.Raw) -> str:
+    """Returns "" for a key without a policy: Terraform's provider sends one without statements then."""
+    source = bytes(raw)
+    if not source or inherits_user_policy(msgspec.json.decode(source)):
+        return ""
+    return from_minio_document(source)
+
+
+def _parse_expiration(when: datetime | None) -> float:
+    """Returns an expiration as a timestamp, or 0.0 for never (which clients send as the year 1 or 1970)."""
+    return 0.0 if when is None else max(0.0, when.replace(tzinfo=when.tzinfo or UTC).timestamp())
+
+
+def _resolve_user(call: MinioAdminRequest, name: str) -> str:
+    """Returns the user whose access keys a request means. An empty name means the caller."""
+    if call.caller.is_root and name in ("", call.caller.access_key):
+        return root_keys.HOLDER
+    if name:
+        return name
+    if call.caller.principal.kind is not PrincipalKind.USER:
+        raise MinioAdminError(
+            "NotImplemented",
+            "this API cannot manage access keys of a role or of an account; specify a user",
+        )
+    return call.caller.name
+
+
+# ---- changes ----------------------------------------------------------------------------------------
+async def add_key(call: MinioAdminRequest) -> Any:
+    wanted = call.parse_body(_AddKeyRequest)
+    owner = _resolve_user(call, wanted.target_user)
+    allowed = await call.authorize_iam_action("iam:CreateAccessKey", UserName=owner)
+    key = msgspec.structs.replace(
+        allowed.new_access_key(wanted.access_key, wanted.secret_key),
+        policy=_parse_key_policy(wanted.policy),
+        expires_s=_parse_expiration(wanted.expiration),
+        title=wanted.name,
+        description=wanted.description or wanted.comment,
+    )
+
+    def add(directory: Directory) -> Directory:
+        if call.caller.is_root and owner == root_keys.HOLDER:
+            directory = root_keys.ensure_holder(directory, allowed.now_s)
+        return ops.add_access_key(directory, owner, key)
+
+    await allowed.update(add)
+    expiration = format_iso_date(key.expires_s)
+    return {"credentials": {"accessKey": key.id, "secretKey": key.secret, "expiration": expiration}}
+
+
+async def authorize_update_key(
+    call: MinioAdminRequest,
+) -> tuple[AuthorizedDirectory, User, AccessKey]:
+    return await _authorize_key_action(call, "iam:UpdateAccessKey")
+
+
+async def update_key(call: MinioAdminRequest) -> None:
+    wanted = call.parse_body(_UpdateKeyRequest)
+    if wanted.new_status and wanted.new_status not in _STATUS:
+        raise invalid_argument_error("the status must be on or off")
+    allowed, owner, _ = await authorize_update_key(call)
+    if wanted.new_secret_key or wanted.new_policy:
+        for action in ("iam:CreateAccessKey", "iam:DeleteAccessKey"):  # equivalent to a new key
+            allowed.require_allowed(action, UserName=owner.name)
+    change: dict[str, Any] = {
+        "secret": wanted.new_secret_key,
+        "status": _STATUS.get(wanted.new_status),
+        "title": wanted.new_name,
+        "description": wanted.new_description,
+    }
+    change = {name: value for name, value in change.items() if value}
+    if wanted.new_expiration is not None:
+        change["expires_s"] = _parse_expiration(wanted.new_expiration)
+    if bytes(wanted.new_policy):
+        document = msgspec.json.decode(wanted.new_policy)
+        # As at MinIO, a policy with a version and no statement leaves the key's policy as it is.
+        if inherits_user_policy(document) or not is_empty_policy(document):
+            change["policy"] = _parse_key_policy(wanted.new_policy)
+
+    def modify(directory: Directory) -> Directory:
+        _, key = _get_service_account(directory, call["accessKey"])
+        return ops.change_access_key(directory, msgspec.structs.replace(key, **change))
+
+    await allowed.update(modify)
+
+
+async def remove_key(call: MinioAdminRequest) -> None:
+    allowed, _, key = await _authorize_key_action(call, "iam:DeleteAccessKey")
+    await allowed.update(lambda directory: ops.remove_access_key(directory, key.id))
+
+
+# ---- queries -------------------------------------------------------------------------------------
+def _get_service_account(directory: Directory, identifier: str) -> tuple[User, AccessKey]:
+    found = directory.key_index.get(identifier)
+    if found is None or found[0].name == identifier:
+        raise NoSuchAccessKey(identifier)
+    return found
+
+
+async def _authorize_key_action(
+    call: MinioAdminRequest, action: str
+) -> tuple[AuthorizedDirectory, User, AccessKey]:
+    """Authorizes `action` on the key's user and returns the key. A denial does not reveal who owns it."""
+    identifier, given = call["accessKey"], {"UserName": ""}
+
+    def of_its_user(current: Directory) -> str:
+        if identifier in current.key_index:
+            given["UserName"] = current.key_index[identifier][0].name
+        return action
+
+    allowed = await call.authorize_iam_action(of_its_user, given)
+    owner, key = _get_service_account(allowed.directory, identifier)
+    return allowed, owner, key
+
+
+def _display_name(call: MinioAdminRequest, name: str) -> str:
+    return call.caller.access_key if call.caller.is_root and name == root_keys.HOLDER else name
+
+
+def _render_key(call: MinioAdminRequest, owner: User, key: AccessKey) -> dict[str, Any]:
+    return {
+        "parentUser": _display_name(call, owner.name),
+        "accountStatus": "on" if key.status is KeyStatus.ACTIVE else "off",
+        "impliedPolicy": not key.policy,
+        "accessKey": key.id,
+        "name": key.title,
+        "description": key.description,
+        "expiration": format_iso_date(key.expires_s),
+    }
+
+
+def _render_user_keys(
+    call: MinioAdminRequest, directory: Directory, name: str
+) -> list[dict[str, Any]]:
+    if name == root_keys.HOLDER and name not in directory.user_index:
+        return []
+    user = ops.get_user(directory, name)
+    return [_render_key(call, user, key) for key in user.access_keys if key.id != user.name]
+
+
+async def list_keys(call: MinioAdminRequest) -> Any:
+    name = _resolve_user(call, call.get_parameter("user"))
+    allowed = await call.authorize_iam_action("iam:ListAccessKeys", UserName=name)
+    return {"accounts": _render_user_keys(call, allowed.directory, name)}
+
+
+async def list_keys_of_users(call: MinioAdminRequest) -> Any:
+    """Lists the access keys of several users. Temporary credentials are not stored, so they are never listed."""
+    all_users = call.get_parameter("all") == "true"
+    wanted = (
+        [] if all_users else [_resolve_user(call, name) for name in call.query.get("users", ("",))]
+    )
+    action = "iam:ListUsers" if all_users else "iam:ListAccessKeys"
+    allowed = await call.authorize_iam_action(action, {} if all_users else {"UserName": wanted[0]})
+    shows = call.get_parameter("listType") in ("", "all", "svcacc-only")
+    found = {}
+    async for name in iter_in_steps(allowed.directory.user_index if all_users else wanted):
+        if not allowed.is_allowed("iam:ListAccessKeys", UserName=name):
+            continue
+        keys = _render_user_keys(call, allowed.directory, name)
+        found[_display_name(call, name)] = {"serviceAccounts": keys if shows else [], "stsKeys": []}
+    return found
+
+
+async def get_key(call: MinioAdminRequest) -> Any:
+    allowed, owner, key = await _authorize_key_action(call, "iam:ListAccessKeys")
+    policy = key.policy and strip_dialect_marker(key.policy)
+    if not policy and allowed.is_allowed("iam:ListAttachedUserPolicies", UserName=owner.name):
+        policy = _merge_user_policies(allowed, owner)
+    return {
+        **_render_key(call, owner, key),
+        # In a list, clients read 1970 as "never". Here they would show it as a date.
+        "expiration": format_iso_date(key.expires_s) if key.expires_s else None,
+        "AccessKey": key.id,
+        "policy": policy,
+        "userType": "Service Account",
+        "userProvider": "builtin",
+    }
+
+
+def _merge_user_policies(allowed: AuthorizedDirectory, owner: User) -> str:
+    directory = allowed.directory
+    holders: tuple[Holder, ...] = (owner, *directory.list_groups_without_members(owner.name))
+    texts = [each.document for holder in holders for each in holder.inline]
+    for name in dict.fromkeys(name for holder in holders for name in holder.policies):
+        texts.append(to_minio_document(directory.policy_index[name]))
+    statements = [each for text in texts for each in as_list(json.loads(text)["Statement"])]
+    return json.dumps({"Version": "2012-10-17", "Statement": statements})

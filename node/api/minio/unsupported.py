@@ -1,0 +1,51 @@
+"""Explains what to use instead of the calls of MinIO's admin API that Holdfast does not serve."""
+
+from __future__ import annotations
+
+from node.api.minio.types import MinioAdminError
+
+# The first entry with a word that occurs in the call's path applies.
+_ALTERNATIVES: tuple[tuple[tuple[str, ...], str], ...] = (
+    (("ldap",), "LDAP is not supported; connect the directory through an OpenID Connect provider"),
+    (
+        ("idp", "revoke-tokens", "temporary-account"),
+        "register an OpenID Connect provider with `aws iam create-open-id-connect-provider`, "
+        "and give its users a role",
+    ),
+    (
+        ("config",),
+        "set HOLDFAST_ environment variables, such as HOLDFAST_WEBHOOKS for notification targets, "
+        "and restart the node; `holdfast config` shows the settings",
+    ),
+    (("import-bucket-metadata",), "use `holdfast bucket import ARCHIVE`"),
+    (
+        ("site-replication", "remote-target", "replication", "bandwidth"),
+        "name the other site in HOLDFAST_REPLICATION_TARGETS, and add rules to each bucket with "
+        "`aws s3api put-bucket-replication`",
+    ),
+    (("tier",), "define cold storage in HOLDFAST_STORAGE_CLASSES, and use it in lifecycle rules"),
+    (("pools", "rebalance"), "use `holdfast pool`; data is rebalanced automatically"),
+    (("kms",), "use `holdfast encryption` to manage master keys"),
+    (
+        ("heal",),
+        "repair is automatic; `holdfast heal` shows it and starts a scrub",
+    ),
+    (("lock",), "use `holdfast locks`"),
+    (("update",), "install the new version on each node, and run `holdfast upgrade`"),
+    (("-job",), "use `holdfast migrate` to copy buckets and lifecycle rules to expire objects"),
+    (("speedtest",), "use an S3 benchmark such as `warp`"),
+    (("metrics", "scanner"), "read /metrics, or use `holdfast status` and `holdfast jobs`"),
+    (("healthinfo", "inspect", "profil"), "use `holdfast support`"),
+    (("accountinfo",), "use `mc ls`, `mc du` and `holdfast bucket`"),
+)
+_OTHERWISE = "`holdfast --help` lists the administration commands"
+
+
+def unsupported_call_error(method: str, path: str) -> MinioAdminError:
+    advice = next(
+        (text for words, text in _ALTERNATIVES if any(word in path for word in words)), _OTHERWISE
+    )
+    return MinioAdminError(
+        "NotImplemented",
+        f"Holdfast does not implement {method} {path[:100]} of the MinIO admin API: {advice}",
+    )

@@ -1,0 +1,192 @@
+"""Implements `mc admin user` and `mc admin group`. As in MinIO, a user's name is also an access key id."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+
+from iam import directory as ops
+from iam.canonical import format_iso_date
+from iam.model import Directory, User
+from node.api.iam.local_client import AuthorizedDirectory
+from node.api.minio.types import MinioAdminError, MinioAdminRequest, invalid_argument_error
+from node.services.identity.steps import iter_in_steps
+
+_ENABLED = {"": True, "enabled": True, "disabled": False}
+
+
+class _AddUserRequest(msgspec.Struct, rename="camel"):
+    secret_key: str = ""
+    policy: str = ""  # comma-separated names
+    status: str = ""
+
+
+class _GroupMembersRequest(msgspec.Struct):
+    group: str
+    members: list[str] | None = None
+    is_remove: bool = msgspec.field(default=False, name="isRemove")
+
+
+def _parse_enabled_status(status: str) -> bool:
+    if status not in _ENABLED:
+        raise invalid_argument_error("the status must be enabled or disabled")
+    return _ENABLED[status]
+
+
+# ---- users ------------------------------------------------------------------------------------------
+def _render_user(
+    call: MinioAdminRequest, allowed: AuthorizedDirectory, user: User
+) -> dict[str, Any]:
+    directory = allowed.directory
+    sees = allowed.is_allowed("iam:ListAttachedUserPolicies", UserName=user.name)
+    return {
+        "policyName": call.policy_names.format_list(user.policies) if sees else "",
+        "status": "enabled" if user.enabled else "disabled",
+        "memberOf": directory.list_group_names(user.name),
+        "updatedAt": format_iso_date(user.created_s),
+    }
+
+
+def _encode_json(value: Any) -> msgspec.Raw:
+    """Encodes an entry of a long response, which spares the garbage collector and the final encoding the work."""
+    return msgspec.Raw(msgspec.json.encode(value))
+
+
+async def list_users(call: MinioAdminRequest) -> Any:
+    allowed = await call.authorize_iam_action("iam:ListUsers")
+    users = iter_in_steps(allowed.directory.user_index.iter_after())
+    return {user.name: _encode_json(_render_user(call, allowed, user)) async for user in users}
+
+
+async def get_user(call: MinioAdminRequest) -> Any:
+    name = call["accessKey"]
+    allowed = await call.authorize_iam_action("iam:GetUser", UserName=name)
+    user = ops.get_user(allowed.directory, name)
+    return _render_user(call, allowed, user)
+
+
+async def authorize_put_user(call: MinioAdminRequest) -> AuthorizedDirectory:
+    name = call["accessKey"]
+    return await call.authorize_iam_action(
+        lambda current: "iam:SetUserEnabled" if name in current.user_index else "iam:CreateUser",
+        UserName=name,
+    )
+
+
+async def put_user(call: MinioAdminRequest) -> None:
+    """Creates a user, or updates an existing user's secret, status or policies."""
+    name, wanted = call["accessKey"], call.parse_body(_AddUserRequest)
+    enabled = _parse_enabled_status(wanted.status)
+    allowed = await authorize_put_user(call)
+    before = allowed.directory.user_index.get(name)
+    if before is None and not wanted.secret_key:
+        raise invalid_argument_error("a new user needs a secret key")
+    key = allowed.new_access_key(name, wanted.secret_key)
+    if wanted.secret_key:
+        allowed.require_allowed("iam:CreateAccessKey", UserName=name)
+        if before is not None:
+            allowed.require_allowed("iam:DeleteAccessKey", UserName=name)
+    attached = call.policy_names.parse_list(wanted.policy)
+    for policy in attached:
+        allowed.require_allowed("iam:AttachUserPolicy", UserName=name, PolicyName=policy)
+
+    def modify(directory: Directory) -> Directory:
+        if before is None:
+            directory = ops.add_user(directory, name, now_s=allowed.now_s)
+        if wanted.secret_key:
+            found = directory.key_index.get(name)
+            if found is None or found[0].name != name:
+                directory = ops.add_access_key(directory, name, key)
+            elif found[1].secret != key.secret:
+                changed = msgspec.structs.replace(found[1], secret=key.secret)
+                directory = ops.change_access_key(directory, changed)
+        for policy in attached:
+            directory = call.policy_names.attach(directory, policy, user=name)
+        if directory.user_index[name].enabled != enabled:
+            directory = ops.set_user_enabled(directory, name, enabled)
+        return directory
+
+    await allowed.update(modify)
+
+
+async def remove_user(call: MinioAdminRequest) -> None:
+    name = call["accessKey"]
+    allowed = await call.authorize_iam_action("iam:DeleteUser", UserName=name)
+    await allowed.update(lambda directory: ops.remove_user(directory, name))
+
+
+async def set_user_status(call: MinioAdminRequest) -> None:
+    name, enabled = call["accessKey"], _parse_enabled_status(call["status"])
+    allowed = await call.authorize_iam_action("iam:SetUserEnabled", UserName=name)
+    await allowed.update(lambda directory: ops.set_user_enabled(directory, name, enabled))
+
+
+# ---- groups -----------------------------------------------------------------------------------------
+async def list_groups(call: MinioAdminRequest) -> Any:
+    allowed = await call.authorize_iam_action("iam:ListGroups")
+    return list(allowed.directory.group_index)
+
+
+async def get_group(call: MinioAdminRequest) -> Any:
+    name = call["group"]
+    allowed = await call.authorize_iam_action("iam:GetGroup", GroupName=name)
+    found = ops.get_group(allowed.directory, name)
+    sees = allowed.is_allowed("iam:ListAttachedGroupPolicies", GroupName=name)
+    return {
+        "name": name,
+        "status": "enabled",
+        "members": found.members,
+        "policy": call.policy_names.format_list(found.policies) if sees else "",
+        "updatedAt": format_iso_date(found.created_s),
+    }
+
+
+async def update_group_members(call: MinioAdminRequest) -> None:
+    """Adds members, creating the group if necessary, or removes them. Removing no members deletes the group."""
+    wanted = call.parse_body(_GroupMembersRequest)
+    name, members = wanted.group, wanted.members or []
+    if wanted.is_remove:
+        await _remove_group_members(call, name, members)
+        return
+    allowed = await call.authorize_iam_action(
+        lambda current: "iam:AddUserToGroup" if name in current.group_index else "iam:CreateGroup",
+        GroupName=name,
+    )
+    if members:
+        allowed.require_allowed("iam:AddUserToGroup", GroupName=name)
+
+    def add(directory: Directory) -> Directory:
+        if name not in directory.group_index:
+            allowed.require_allowed("iam:CreateGroup", GroupName=name)
+            directory = ops.add_group(directory, name, now_s=allowed.now_s)
+        for member in members:
+            directory = ops.add_member(directory, name, member)
+        return directory
+
+    await allowed.update(add)
+
+
+async def _remove_group_members(call: MinioAdminRequest, name: str, members: list[str]) -> None:
+    action = "iam:RemoveUserFromGroup" if members else "iam:DeleteGroup"
+    allowed = await call.authorize_iam_action(action, GroupName=name)
+
+    def take_out(directory: Directory) -> Directory:
+        if not members:
+            return ops.remove_group(directory, name)
+        for member in members:
+            directory = ops.remove_member(directory, name, member)
+        return directory
+
+    await allowed.update(take_out)
+
+
+async def set_group_status(call: MinioAdminRequest) -> None:
+    """Accepts "enabled" for an existing group. Groups cannot be disabled."""
+    name, enabled = call["group"], _parse_enabled_status(call["status"])
+    allowed = await call.authorize_iam_action("iam:GetGroup", GroupName=name)
+    ops.get_group(allowed.directory, name)
+    if not enabled:
+        raise MinioAdminError(
+            "NotImplemented", "groups cannot be disabled; detach their policies instead"
+        )

@@ -1,0 +1,29 @@
+"""Reads or updates the metadata record of the object that an S3 request addresses."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from node.api.s3.response_fields import parse_version_id
+from node.api.s3.types import Request
+from node.base.protocol.record import Record
+
+
+async def require_list_permission(request: Request, bucket: str = "", key: str = "") -> None:
+    """Raises AuthError unless the caller may list the missing key, which defaults to the request's."""
+    request.context = {**request.context, "s3:prefix": key or request.key}
+    await request.authorize("s3:ListBucket", bucket or request.bucket)
+
+
+async def read_object_record(request: Request) -> Record:
+    version = parse_version_id(request.query.get("versionId"))
+    return await request.store.head(
+        request.bucket, request.key, version=version, deadline=request.deadline
+    )
+
+
+async def update_object_record(request: Request, change: Callable[[Record], Record]) -> Record:
+    version = parse_version_id(request.query.get("versionId"))
+    return await request.store.update_metadata(
+        request.bucket, request.key, change, version=version, deadline=request.deadline
+    )

@@ -1,0 +1,39 @@
+"""Authorizes and runs an operation's handler, for both HTTP and in-process requests."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
+
+from node.api.s3.authorization.condition_keys import build_condition_keys
+from node.api.s3.handlers.steps.object_records import require_list_permission
+from node.api.s3.types import Operation, Request
+from node.base.errors import NoSuchKey, NoSuchVersion
+
+T = TypeVar("T")
+
+
+async def authorize_operation(request: Request, operation: Operation) -> None:
+    assert request.caller is not None, "authentication comes first"
+    if request.caller.is_root:  # root bypasses policies
+        return
+    request.context = build_condition_keys(request)
+    if operation.conditions is not None:
+        request.context |= operation.conditions(request)
+    if operation.authorizes_itself:
+        return
+    action = operation.action
+    if operation.version_action and "versionId" in request.query:
+        action = operation.version_action
+    await request.authorize(action, request.bucket, request.key or None)
+
+
+async def run_handler(request: Request, handler: Callable[[Request], Awaitable[T]]) -> T:
+    """Runs an authorized handler. Only a caller who may list the key learns that it or its version is missing."""
+    assert request.operation is not None
+    try:
+        return await handler(request)
+    except (NoSuchKey, NoSuchVersion):
+        if "x-amz-copy-source" not in request.operation.headers:  # copies check their source
+            await require_list_permission(request)
+        raise

@@ -1,0 +1,353 @@
+"""In-process S3 client for callers that the console or an admin API has already authenticated.
+
+It uses the same operations, authorization, condition keys and handlers as HTTP requests. The console has no other
+access to objects.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from functools import partial
+from typing import TypeVar
+
+from iam.claim import Authentication, AuthKind
+from iam.errors import AuthError
+from node.api.http.asgi import Message, Receive, Scope, with_receive_timeout
+from node.api.http.proxies import resolve_client_origin
+from node.api.s3 import errors
+from node.api.s3.access_log import format_log_line
+from node.api.s3.authorization import acl
+from node.api.s3.authorization.reauthorization import check_download, check_upload
+from node.api.s3.handlers import bucket_listing, buckets, objects, self_copy
+from node.api.s3.handlers.steps.events import publishing_bucket_event
+from node.api.s3.handlers.steps.object_records import read_object_record
+from node.api.s3.handlers.steps.run_handler import authorize_operation, run_handler
+from node.api.s3.messages import header_support
+from node.api.s3.operations.table import OPERATIONS
+from node.api.s3.routing import headers_to_dict
+from node.api.s3.types import BodyKind, Operation, Reply, Request, ResourceLevel, S3Services
+from node.base.errors import CodedError, HoldfastError
+from node.base.limits import CONSOLE_PAGE
+from node.base.model.buckets import BucketInfo, BucketPage
+from node.base.model.encryption import master_key_name
+from node.base.model.listings import ObjectListing
+from node.base.model.names import check_bucket_name, check_object_key
+from node.base.model.objects import MetadataEdit, ObjectReader
+from node.runtime.guard.shares import Share
+from node.runtime.observe.log import request_id as request_ids
+from node.services.identity.account_shares import get_caller_share
+from node.services.identity.callers import AuthenticatedRequest, Caller
+from node.services.identity.revocation import Check, refresh_caller, while_authorized
+
+_OPERATIONS: Mapping[str, Operation] = {row.name: row for row in OPERATIONS}
+# The calling API has authenticated the request, so there is no signature.
+_ALREADY_AUTHENTICATED = Authentication(kind=AuthKind.ANONYMOUS)
+# Headers copied from the caller's request.
+_SAME_HEADERS = ("user-agent", "referer", "host", "content-length", "content-type")
+
+_OF_BUCKETS = (ResourceLevel.BUCKET, ResourceLevel.OBJECT)
+_SMALL = (BodyKind.NONE, BodyKind.XML)
+_NOTHING: Mapping[str, str] = {}
+
+T = TypeVar("T")
+RequestHandler = Callable[[Request], Awaitable[T]]
+
+
+class LocalS3Client:
+    """Runs S3 operations in process on behalf of an authenticated `caller`, whose HTTP request is `scope`."""
+
+    def __init__(self, services: S3Services) -> None:
+        self.services = services
+
+    def get_share(self, caller: Caller) -> Share | None:
+        return get_caller_share(self.services.identity, caller)
+
+    # ---- buckets --------------------------------------------------------------------------------------
+    async def list_buckets(
+        self, scope: Scope, caller: Caller, after: str = "", *, deadline: float
+    ) -> BucketPage[tuple[BucketInfo, bool]]:
+        """Returns a page of the visible buckets of the caller's account, with whether the caller may list each.
+
+        Without s3:ListAllMyBuckets, only the buckets whose objects the caller may list are visible.
+        """
+        request = self._build_request("ListBuckets", scope, caller, deadline=deadline)
+        can_list_all = True
+        try:
+            await authorize_operation(request, _OPERATIONS["ListBuckets"])
+            await request.authorize("s3:ListAllMyBuckets", "")
+        except AuthError:
+            can_list_all = False
+        # The condition keys of a top-level listing.
+        request.context = {**request.context, "s3:prefix": "", "s3:delimiter": "/"}
+
+        async def select(info: BucketInfo) -> tuple[BucketInfo, bool] | None:
+            can_list = await self.services.authorizer.may_list_objects(request, info)
+            return (info, can_list) if can_list or can_list_all else None
+
+        until = bucket_listing.compute_page_time_limit(request)
+        return await bucket_listing.select_account_buckets(
+            request, select, after, CONSOLE_PAGE, until=until
+        )
+
+    async def create_bucket(
+        self, scope: Scope, caller: Caller, bucket: str, *, deadline: float
+    ) -> BucketInfo:
+        request = self._build_request("CreateBucket", scope, caller, bucket, deadline=deadline)
+
+        async def create(request: Request) -> BucketInfo:
+            async with publishing_bucket_event(request, "BucketCreated:*"):
+                return await request.store.create_bucket(bucket, caller.owner, deadline=deadline)
+
+        return await self._authorize_and_run(request, create)
+
+    async def delete_bucket(
+        self, scope: Scope, caller: Caller, bucket: str, *, deadline: float
+    ) -> None:
+        request = self._build_request("DeleteBucket", scope, caller, bucket, deadline=deadline)
+        await self._authorize_and_run(request, buckets.delete_bucket)
+
+    async def head_bucket(
+        self, scope: Scope, caller: Caller, bucket: str, *, deadline: float
+    ) -> BucketInfo:
+        request = self._build_request("HeadBucket", scope, caller, bucket, deadline=deadline)
+        head = self.services.store.head_bucket
+        return await self._authorize_and_run(request, lambda _: head(bucket, deadline=deadline))
+
+    async def is_bucket_public(self, info: BucketInfo, *, deadline: float) -> bool:
+        """Returns whether the bucket's policy or ACL grants public access that Block Public Access does not stop."""
+        if info.settings:
+            await asyncio.sleep(0)  # a list of buckets may parse thousands of policies
+        rules = await self.services.authorizer.access_rules_from_info(info, deadline=deadline)
+        by_policy = rules.policy_is_public and "RestrictPublicBuckets" not in rules.blocked
+        acls_count = rules.acls_enabled and "IgnorePublicAcls" not in rules.blocked
+        return by_policy or (acls_count and acl.is_public_acl(rules.acl))
+
+    async def check_master_key_usable(
+        self, scope: Scope, caller: Caller, bucket: str, key_id: str, *, deadline: float
+    ) -> None:
+        """Raises the error that uploads would get if this master key were the bucket's default."""
+        operation = "PutBucketEncryption"
+        request = self._build_request(operation, scope, caller, bucket, deadline=deadline)
+        await authorize_operation(request, _OPERATIONS[operation])
+        info = await request.load_bucket_info()
+        await request.store.check_master_key_usable(info, master_key_name(key_id))
+
+    async def run_operation(
+        self,
+        scope: Scope,
+        caller: Caller,
+        operation: str,
+        bucket: str,
+        key: str = "",
+        *,
+        query: Mapping[str, str] = _NOTHING,
+        headers: Mapping[str, str] = _NOTHING,
+        document: bytes = b"",
+        deadline: float,
+    ) -> Reply:
+        """Runs any bucket or object operation whose request and response bodies are small documents."""
+        row = _OPERATIONS.get(operation)
+        is_small = row is not None and row.level in _OF_BUCKETS and row.body in _SMALL
+        if row is None or not is_small or not row.implemented:
+            raise CodedError(
+                "InvalidRequest", f"{operation[:100]} is not available through this API"
+            )
+        if (row.level is ResourceLevel.OBJECT) != bool(key):
+            raise CodedError("InvalidRequest", f"{operation} takes {'a' if not key else 'no'} key")
+        required = row.required_query_parameters
+        if unknown := query.keys() - required - row.optional:
+            raise CodedError(
+                "InvalidRequest", f"{operation} does not accept the parameter {min(unknown)[:100]}"
+            )
+        header_support.reject_unsupported_headers(headers)
+        request = self._build_request(operation, scope, caller, bucket, key, deadline=deadline)
+        request.query = {**dict.fromkeys(required, ""), **query}
+        request.headers |= headers
+        request.document = document
+        return await self._authorize_and_run(request, row.handler)
+
+    # ---- objects --------------------------------------------------------------------------------------
+    async def list_objects(
+        self,
+        scope: Scope,
+        caller: Caller,
+        bucket: str,
+        *,
+        prefix: str,
+        delimiter: str,
+        after: str,
+        limit: int,
+        deadline: float,
+    ) -> ObjectListing:
+        request = self._build_request("ListObjects", scope, caller, bucket, deadline=deadline)
+        request.query = {"prefix": prefix, "delimiter": delimiter, "max-keys": str(limit)}
+        fetch = partial(
+            request.store.list_objects, prefix=prefix, delimiter=delimiter, after=after, limit=limit
+        )
+        return await self._authorize_and_run(request, lambda _: fetch(bucket, deadline=deadline))
+
+    async def get_object(
+        self,
+        scope: Scope,
+        caller: Caller,
+        bucket: str,
+        key: str,
+        *,
+        version: str = "",
+        byte_range: str = "",
+        deadline: float,
+    ) -> tuple[ObjectReader, Check]:
+        """Opens an object, and returns it with the check for `while_authorized`. `byte_range` is a Range header."""
+        # A zip download opens objects long after its caller was authenticated.
+        now_s = self.services.clock.now()
+        caller = refresh_caller(self.services.identity, caller, now_s, is_transfer=True)
+        request = self._build_request("GetObject", scope, caller, bucket, key, deadline=deadline)
+        request.query = {"versionId": version} if version else {}
+        if byte_range:
+            request.headers["range"] = byte_range
+        reply = await self._authorize_and_run(request, objects.get_object)
+        assert reply.reading is not None, "a successful GET returns an open object"
+        return reply.reading, partial(check_download, request, reply.reading.record)
+
+    async def put_object(
+        self,
+        scope: Scope,
+        caller: Caller,
+        bucket: str,
+        key: str,
+        receive: Receive,
+        *,
+        upload_id: str = "",
+        part: int = 0,
+        deadline: float,
+    ) -> str:
+        """Stores the caller's request body as an object, or as a part of `upload_id`. Returns the ETag."""
+        operation = "UploadPart" if upload_id else "PutObject"
+        request = self._build_request(operation, scope, caller, bucket, key, deadline=deadline)
+        if upload_id:
+            request.query = {"uploadId": upload_id, "partNumber": str(part)}
+        if condition := headers_to_dict(scope["headers"]).get("if-none-match"):
+            request.headers["if-none-match"] = condition
+        request.receive = with_receive_timeout(receive)
+        async with while_authorized(self.services.clock, partial(check_upload, request)):
+            reply = await self._authorize_and_run(request, _OPERATIONS[operation].handler)
+        return dict(reply.headers)[b"ETag"].decode().strip('"')
+
+    async def copy_onto_itself(
+        self,
+        scope: Scope,
+        caller: Caller,
+        bucket: str,
+        key: str,
+        edit: MetadataEdit,
+        *,
+        version: str = "",
+        accept_standard_class: bool = False,
+        deadline: float,
+    ) -> None:
+        """Writes a version ("": the current one) again as the current object; see node.api.s3.handlers.self_copy."""
+        reading = self._build_request("HeadObject", scope, caller, bucket, key, deadline=deadline)
+        reading.query = {"versionId": version} if version else {}
+        source = await self._authorize_and_run(reading, read_object_record)
+        request = self._build_request("CopyObject", scope, caller, bucket, key, deadline=deadline)
+        request.headers.pop("content-type", None)  # the type of the console's own request
+        request.headers |= await self_copy.build_copy_headers(request, source, version, edit)
+
+        async def copy(request: Request) -> None:
+            if not accept_standard_class:
+                self_copy.reject_transitioned_object(source)
+            await self_copy.copy_onto_itself(request, source, version)
+
+        await self._authorize_and_run(request, copy)
+
+    async def delete_object(
+        self,
+        scope: Scope,
+        caller: Caller,
+        bucket: str,
+        key: str,
+        *,
+        version: str = "",
+        deadline: float,
+    ) -> None:
+        request = self._build_request("DeleteObject", scope, caller, bucket, key, deadline=deadline)
+        request.query = {"versionId": version} if version else {}
+        await self._authorize_and_run(request, objects.delete_object)
+
+    # ---- helpers ---------------------------------------------------------------------------------
+    async def _authorize_and_run(self, request: Request, handler: RequestHandler[T]) -> T:
+        """Authorizes and runs the handler, and records the outcome in the bucket's access log."""
+        assert request.operation is not None
+        clock, code, status, sent_bytes = self.services.clock, "", 200, 0
+        began = clock.monotonic()
+        try:
+            await authorize_operation(request, request.operation)
+            result = await run_handler(request, handler)
+            if isinstance(result, Reply):
+                status = result.status
+                sent_bytes = result.reading.end - result.reading.start if result.reading else 0
+            return result
+        except Exception as error:
+            fault = errors.to_error_response(error)
+            code, status = fault.code, fault.status
+            raise
+        finally:
+            seconds = clock.monotonic() - began
+            with suppress(HoldfastError):  # there is no access log before the cluster is ready
+                request.store.log_access(
+                    request.bucket,
+                    lambda info: format_log_line(
+                        request,
+                        info,
+                        status=status,
+                        code=code,
+                        sent_bytes=sent_bytes,
+                        seconds=seconds,
+                        first_byte_s=None,
+                    ),
+                )
+
+    def _build_request(
+        self,
+        name: str,
+        scope: Scope,
+        caller: Caller,
+        bucket: str = "",
+        key: str = "",
+        *,
+        deadline: float,
+    ) -> Request:
+        if _OPERATIONS[name].level is not ResourceLevel.SERVICE:
+            check_bucket_name(bucket)
+            check_object_key(key)
+        services = self.services
+        client_ip, scheme = resolve_client_origin(scope, services.trusted_proxies)
+        given = headers_to_dict(scope["headers"])
+        request = Request(
+            method=_OPERATIONS[name].method,
+            raw_path=scope["path"].encode(),
+            raw_query=scope["query_string"],
+            header_list=[],
+            receive=_receive_empty_body,
+            services=services,
+            request_id=request_ids.get() or services.rng.bytes(8).hex().upper(),
+            client_ip=client_ip,
+            scheme=scheme,
+            headers={header: given[header] for header in _SAME_HEADERS if header in given},
+            bucket=bucket,
+            key=key,
+            operation=_OPERATIONS[name],
+            deadline=deadline,
+            auth=AuthenticatedRequest(
+                caller=caller, verification=None, auth=_ALREADY_AUTHENTICATED
+            ),
+            caller=caller,
+        )
+        request.store = services.store
+        return request
+
+
+async def _receive_empty_body() -> Message:
+    return {"type": "http.request", "body": b"", "more_body": False}

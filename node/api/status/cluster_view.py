@@ -1,0 +1,381 @@
+"""Implements the admin API's cluster status and operations, using local state and the peers' status reports."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from importlib.metadata import version
+from typing import Any
+
+import msgspec
+
+from locks.messages import ForceRelease, Reply
+from node.api.admin import models
+from node.api.status import alerts as alert_status
+from node.api.status import job_progress as repair_status
+from node.api.status import jobs as job_status
+from node.api.status import metrics_history as history_status
+from node.api.status import node_logs, safe_shutdown
+from node.api.status import nodes as member_status
+from node.api.status import pools as pool_status
+from node.api.status import replication as replication_status
+from node.api.status import upgrade as upgrade_status
+from node.api.status import vault_keys as encryption_status
+from node.api.status.interfaces import EngineStatusSource, NodeStatusSource
+from node.api.status.notices import collect_operator_notices
+from node.api.status.reports import (
+    ActivateDriveRequest,
+    NodeReport,
+    PauseRepairRequest,
+    ReadLogRequest,
+    ReadTraceRequest,
+    ReloadJobSettingsRequest,
+    StartScrubRequest,
+    StatusExchange,
+    build_redundancy_scan_report,
+)
+from node.api.status.safe_shutdown import NodeReadiness, ReadinessRequest, StopNodeRequest
+from node.base.config.feature_levels import OLDEST
+from node.base.errors import Unavailable
+from node.base.limits import ADMIN_PAGE, LOCK_ATTEMPT_S
+from node.base.model.buckets import BucketUsage
+from node.cluster.quorum.fan_out import FanOut
+from node.cluster.state.pools import LEVEL
+from node.runtime.observe.ring_buffers import RecordPage, TracedRequest
+
+_readiness_decoder = msgspec.msgpack.Decoder(NodeReadiness)
+
+
+class ClusterAdminService:
+    """Reports cluster status and runs administrative actions. It is loaded lazily, with the console."""
+
+    def __init__(self, node: NodeStatusSource, exchange: StatusExchange) -> None:
+        self._node = node
+        self._exchange = exchange
+
+    def _require_engine(self) -> EngineStatusSource:
+        engine = self._node.engine
+        if engine is None:
+            raise Unavailable("the node is waiting for its cluster")
+        return engine
+
+    # ---- status ---------------------------------------------------------------------------------
+    def cluster_status(self) -> models.ClusterStatus:
+        node = self._node
+        self._exchange.record_status_viewed()
+        engine = node.engine
+        topology = engine.topology if engine is not None else None
+        ready, details = self._node.health.check_read_ready()
+        now = node.clock.monotonic()
+        reports = {name: (now - at, report) for name, (at, report) in self._exchange.cached.items()}
+        reports[node.settings.node] = (0.0, self._exchange.build_local_report())
+        online = self._exchange.reports_of_online_nodes().values()
+        durability: Any = topology.durability if topology else node.settings.durability or "strict"
+        return models.ClusterStatus(
+            cluster_id=topology.cluster_id.hex() if topology else "",
+            node=node.settings.node,
+            version=version("holdfast"),
+            parity=topology.parity if topology else 0,
+            durability=durability,
+            ready=ready,
+            write_ready=self._node.health.check_write_ready()[0],
+            notices=collect_operator_notices(
+                node,
+                details.get("reasons", ()),
+                replication=self._replication_blocked_reason(),
+                inventory=max(report.inventory_problem for report in online),
+            ),
+            nodes=member_status.describe_nodes(node, reports),
+            sets=member_status.describe_erasure_sets(engine.cluster) if engine is not None else (),
+            placement=self.list_pools(),
+            upgrade=self.upgrade_status(),
+            repair=self.repair_status(),
+            lifecycle=repair_status.describe_lifecycle(online),
+            holds=_summarize_usage(engine.usages.total) if engine is not None else None,
+        )
+
+    def repair_status(self) -> models.RepairStatus:
+        """Returns the repair status: the longest queue of any online node, and the sum of their repairs."""
+        self._exchange.record_status_viewed()
+        reports = self._exchange.reports_of_online_nodes()
+        every = list(reports.values())
+        queue = max(f.queue for f in every)
+        repaired = sum(f.repaired for f in every)
+        rate = self._exchange.repairs_per_second(repaired)
+        rebuilds = [(name, fill) for name, f in reports.items() for fill in f.fills]
+        return models.RepairStatus(
+            queue=queue,
+            oldest_s=max(f.oldest_s for f in every) if queue else 0.0,
+            undecided=max(f.undecided for f in every),
+            undecided_oldest_s=max(f.undecided_oldest_s for f in every),
+            repaired=repaired,
+            rate_per_s=rate,
+            eta_s=queue / rate if queue and rate > 0 else None,
+            paused=any(f.paused for f in every),
+            fills=tuple(repair_status.describe_rebuild(name, fill) for name, fill in rebuilds),
+            census=repair_status.find_newest_redundancy_scan(reports),
+        )
+
+    # ---- actions --------------------------------------------------------------------------------
+    async def set_repair_paused(self, paused: bool, *, deadline: float) -> models.RepairStatus:
+        """Stores the setting first, so that it survives restarts and nodes that miss the notification read it."""
+        await self._require_engine().scheduler.controls.set_repair_paused(paused, deadline=deadline)
+        await self._exchange.broadcast_admin_request(PauseRepairRequest(paused), deadline=deadline)
+        return self.repair_status()
+
+    async def list_jobs(self, *, deadline: float) -> models.Jobs:
+        engine = self._require_engine()
+        await self._exchange.refresh_stale_reports(deadline)
+        return job_status.describe_jobs(engine, self._exchange.reports_of_online_nodes())
+
+    async def update_job(
+        self, name: str, wanted: models.UpdateJobRequest, *, deadline: float
+    ) -> models.Jobs:
+        await job_status.store_job_settings(self._require_engine(), name, wanted, deadline=deadline)
+        await self._exchange.broadcast_admin_request(ReloadJobSettingsRequest(), deadline=deadline)
+        return await self.list_jobs(deadline=deadline)
+
+    def _replication_blocked_reason(self) -> str:
+        return max(
+            each.replication_problem for each in self._exchange.reports_of_online_nodes().values()
+        )
+
+    async def replication_status(self, bucket: str, *, deadline: float) -> models.ReplicationStatus:
+        return await replication_status.fetch_replication_status(
+            self._require_engine(), bucket, self._replication_blocked_reason(), deadline=deadline
+        )
+
+    async def run_redundancy_scan_and_wait(self, *, deadline: float) -> models.RedundancyScan:
+        await self._require_engine().redundancy_scanner.scan_now(deadline=deadline)
+        return self.get_redundancy_scan_progress()
+
+    def start_redundancy_scan(self) -> models.RedundancyScan:
+        self._require_engine().redundancy_scanner.request_scan()
+        return self.get_redundancy_scan_progress()
+
+    def get_redundancy_scan_progress(self) -> models.RedundancyScan:
+        report = build_redundancy_scan_report(
+            self._require_engine().redundancy_scanner, self._node.clock.monotonic()
+        )
+        return repair_status.describe_redundancy_scan(self._node.settings.node, report)
+
+    async def start_scrub(self, *, deadline: float) -> models.ScrubStatus:
+        self._require_engine().scrubber.request_scrub()
+        await self._exchange.broadcast_admin_request(StartScrubRequest(), deadline=deadline)
+        return self.scrub_status()
+
+    def scrub_status(self) -> models.ScrubStatus:
+        self._exchange.record_status_viewed()
+        return repair_status.describe_scrub(self._exchange.reports_of_online_nodes())
+
+    async def list_vault_keys(self) -> models.VaultKeys:
+        return await encryption_status.list_vault_keys(self._require_engine())
+
+    async def scan_master_key_usage(
+        self, scan_request: models.KeyScanRequest, *, rewrap: bool, deadline: float
+    ) -> models.KeyScanResult:
+        return await encryption_status.scan_master_key_usage(
+            self._require_engine(), scan_request, rewrap=rewrap, deadline=deadline
+        )
+
+    def list_locks(self, after: str | None = None) -> tuple[models.Lock, ...]:
+        table, now = self._require_engine().locks.collect_table(), self._node.clock.monotonic()
+        found = (
+            table.snapshot(now, limit=ADMIN_PAGE)
+            if after is None
+            else table.list_by_name(now, after and after + "\0", limit=ADMIN_PAGE)
+        )
+        return tuple(
+            models.Lock(
+                resource=entry.resource,
+                holder=entry.owner.node,
+                age_s=entry.age_s,
+                waiters=entry.waiters,
+                mode=entry.mode.name.lower(),
+            )
+            for entry in found
+        )
+
+    async def force_release_lock(self, resource: str, *, deadline: float) -> bool:
+        locks, membership = self._require_engine().locks, self._node.membership
+        held = locks.collect_table().list_by_name(self._node.clock.monotonic(), resource, limit=1)
+        if not held or held[0].resource != resource:
+            return False
+        await locks.handle_request(ForceRelease(resource))
+        fan_out: FanOut[str, Reply] = FanOut()
+        for server in membership.online_peers():
+            call = locks.transport.call(server, ForceRelease(resource), LOCK_ATTEMPT_S)
+            task = asyncio.ensure_future(call)
+            fan_out.add(server, task)
+        await fan_out.wait_for_responsive_nodes(membership.has_no_recent_traffic)
+        return True
+
+    async def put_drive_into_service(
+        self, node: str, path: str, *, rebuild: bool = False, deadline: float
+    ) -> None:
+        if node == self._node.settings.node:
+            await self._exchange.put_drive_into_service(path, rebuild=rebuild)
+            return
+        node_logs.require_configured_node(self._node, node)
+        await self._exchange.send_admin_request(
+            node, ActivateDriveRequest(path, rebuild), deadline=deadline
+        )
+
+    # ---- pools ----------------------------------------------------------------------------------
+    def list_pools(self) -> models.Pools:
+        node, engine = self._node, self._node.engine
+        cluster = node.bootstrap.cluster
+        peers = node.membership.peer_states()
+        drives = {name: reports.drives for name, (_, reports) in self._exchange.cached.items()}
+        drives[node.settings.node] = self._exchange.build_local_report().drives
+        levels = [peer.versions.get(LEVEL, OLDEST) for peer in peers]
+        move = None
+        if cluster and cluster.former_weights:
+            move = pool_status.describe_rebalance_progress(self._exchange.reports_of_online_nodes())
+        return models.Pools(
+            pools=pool_status.describe_pools(cluster, node.settings.pools, drives),
+            revision=cluster.revision if cluster else 0,
+            feature_level=min([node.settings.feature_level, *levels]),
+            change=pool_status.current_rebalance_phase(cluster),
+            awaited=engine.pools.awaited if engine else (),
+            move=move,
+        )
+
+    async def add_pool(self, parity: int | None, *, deadline: float) -> models.Pools:
+        await self._require_engine().pools.add(parity, deadline=deadline)
+        return self.list_pools()
+
+    async def drain_pool(self, number: int, *, force: bool, deadline: float) -> models.Pools:
+        await self._require_engine().pools.drain(number - 1, force=force, deadline=deadline)
+        return self.list_pools()
+
+    async def remove_pool(self, number: int, *, deadline: float) -> models.Pools:
+        await self._require_engine().pools.remove(number - 1, deadline=deadline)
+        return self.list_pools()
+
+    async def replace_node(self, old: str, new: str, *, deadline: float) -> models.Pools:
+        await self._require_engine().pools.replace_node(old, new, deadline=deadline)
+        return self.list_pools()
+
+    # ---- upgrades -------------------------------------------------------------------------------
+    def upgrade_status(self) -> models.Upgrade:
+        self._exchange.record_status_viewed()
+        reports = {name: report for name, (_, report) in self._exchange.cached.items()}
+        reports[self._node.settings.node] = self._exchange.build_local_report()
+        return upgrade_status.describe_upgrade(self._node, reports)
+
+    async def finalize_upgrade(self, *, deadline: float) -> models.Upgrade:
+        await self._node.upgrade.finalize(deadline=deadline)
+        return self.upgrade_status()
+
+    # ---- nodes ------------------------------------------------------------------------------------
+    async def fetch_readiness(self, node: str, *, deadline: float) -> models.NodeReadiness:
+        return await self._send_readiness_or_stop_request(node, ReadinessRequest(), deadline)
+
+    async def stop_node(
+        self, node: str, *, restart: bool, force: bool, deadline: float
+    ) -> models.NodeReadiness:
+        return await self._send_readiness_or_stop_request(
+            node, StopNodeRequest(restart, force), deadline
+        )
+
+    async def _send_readiness_or_stop_request(
+        self, name: str, request: ReadinessRequest | StopNodeRequest, deadline: float
+    ) -> models.NodeReadiness:
+        node = self._node
+        if name == node.settings.node:
+            report = await safe_shutdown.handle_readiness_or_stop_request(
+                node, request, deadline=deadline
+            )
+        else:
+            response = await node_logs.send_admin_request(
+                node, self._exchange, name, request, deadline
+            )
+            report = _readiness_decoder.decode(response)
+        return models.NodeReadiness(
+            node=name,
+            incarnation=report.incarnation,
+            takes_writes=not report.reasons,
+            hindrances=report.reasons,
+        )
+
+    # ---- logs, metrics and alerts -----------------------------------------------------------------
+    async def fetch_log(
+        self, node: str, after: int | None, level: models.LogLevel, *, deadline: float
+    ) -> models.RecentLogLines:
+        return await node_logs.fetch_log(
+            self._node, self._exchange, node, ReadLogRequest(after, level), deadline=deadline
+        )
+
+    async def fetch_recent_requests(
+        self, node: str, after: int | None, *, failed: bool, slow: bool, deadline: float
+    ) -> models.RecentRequests:
+        request = ReadTraceRequest(after, failed, slow)
+        return await node_logs.fetch_request_trace(
+            self._node, self._exchange, node, request, deadline=deadline
+        )
+
+    def list_node_names(self) -> tuple[str, ...]:
+        return tuple(self._node.settings.node_names)
+
+    async def follow_log(
+        self, node: str, after: int | None, *, deadline: float
+    ) -> RecordPage[bytes]:
+        request = ReadLogRequest(after)
+        page = await node_logs.fetch_log_page(self._node, self._exchange, node, request, deadline)
+        return RecordPage(page.lines, page.next_after, page.overwritten)
+
+    async def follow_requests(
+        self, node: str, after: int | None, *, deadline: float
+    ) -> RecordPage[TracedRequest]:
+        request = ReadTraceRequest(after, details=True)
+        page = await node_logs.fetch_trace_page(self._node, self._exchange, node, request, deadline)
+        return RecordPage(page.requests, page.next_after, page.overwritten, page.dropped)
+
+    async def fetch_support_bundle(self, node: str, *, deadline: float) -> models.SupportBundle:
+        return await node_logs.fetch_support_bundle(
+            self._node, self._exchange, node, deadline=deadline
+        )
+
+    async def fetch_metrics_history(
+        self, node: str, *, coarse: bool, deadline: float
+    ) -> models.MetricsHistory:
+        return await history_status.collect_metrics_history(
+            self._node, self._exchange, node, coarse=coarse, deadline=deadline
+        )
+
+    def list_alerts(self) -> models.Alerts:
+        self._exchange.record_status_viewed()
+        online = self._exchange.reports_of_online_nodes()
+        silent = tuple(
+            models.UnreportedNode(node=name, reason=reason)
+            for name in self._node.settings.node_names
+            if (reason := self._reason_alerts_are_unknown(name, online))
+        )
+        return alert_status.merge_alerts(online, silent)
+
+    def _reason_alerts_are_unknown(self, name: str, reports: Mapping[str, NodeReport]) -> str:
+        """Returns why a node's current alerts are unknown, or "" if they are known."""
+        membership = self._node.membership
+        if name == self._node.settings.node:
+            return ""
+        if name not in membership.online_peers():
+            return "offline"
+        if membership.is_suspect_or_offline(name):
+            return "not responding"
+        return "" if name in reports else "no status report yet"
+
+    def list_settings(self) -> tuple[models.ConfigValue, ...]:
+        return tuple(
+            models.ConfigValue(name=name, value=value, origin=origin)
+            for name, value, origin in self._node.settings.shown
+        )
+
+
+def _summarize_usage(total: BucketUsage | None) -> models.ClusterUsage | None:
+    if total is None:
+        return None
+    return models.ClusterUsage(
+        objects=total.objects + total.older_versions,
+        size_bytes=total.size_bytes + total.older_bytes,
+    )

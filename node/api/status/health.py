@@ -1,0 +1,49 @@
+"""Builds the snapshot that the /health endpoints evaluate, from membership and local drives, without peer calls."""
+
+from __future__ import annotations
+
+from node.api.status.interfaces import NodeStatusSource
+from node.runtime.observe.health import ClusterSnapshot, SetLayout
+
+
+def build_health_snapshot(node: NodeStatusSource) -> ClusterSnapshot:
+    engine, me = node.engine, node.settings.node
+    members = node.settings.node_names if engine is None else engine.cluster.nodes
+    names = members if me in members else (*members, me)
+    # Heartbeats use a separate channel: a peer that sends them but is not yet connected cannot serve reads.
+    online_peers = node.membership.online_peers()
+    linked = (peer for peer in online_peers if peer in names and node.peers.is_connected(peer))
+    alive = frozenset((me, *linked))
+    differences = node.handshake.incompatible_peers()
+    not_ready = ""
+    if differences:
+        peer, why = next(iter(differences.items()))
+        not_ready = f"configuration mismatch with {peer}: {'; '.join(why)}"
+    if engine is None:
+        faults = node.certificate_monitor.faults.values() if node.certificate_monitor else ()
+        awaited = (*faults, *node.bootstrap.waiting_for)
+        not_ready = f"waiting for the cluster: {awaited[0]}" if awaited else "starting"
+        return ClusterSnapshot(me=me, nodes=names, alive=alive, sets=(), not_ready_reason=not_ready)
+    if me not in members:
+        not_ready = "this node was removed from the cluster: stop it"
+    cluster = engine.cluster
+    shapes, offline = [], {}
+    for view in cluster.views:
+        online = cluster.online_slots(view) - cluster.rebuilding_slots(view)
+        counts = {member.node: len(member.slots) for member in view.members}
+        shapes.append(SetLayout(index=view.index, k=view.geometry.k, drives=counts))
+        for member in view.members:
+            missing = sum(slot not in online for slot in member.slots)
+            if missing and member.node in alive:
+                offline[member.node, view.index] = missing
+    return ClusterSnapshot(
+        me=me,
+        nodes=names,
+        alive=alive,
+        sets=tuple(shapes),
+        offline=offline,
+        lock_servers=engine.count_ready_lock_servers(),
+        lock_nodes=cluster.lock_servers,
+        identity_ready=engine.identity.ready,
+        not_ready_reason=not_ready,
+    )

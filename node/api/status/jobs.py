@@ -1,0 +1,91 @@
+"""Combines the nodes' reports of their background jobs, and changes the jobs' settings."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from node.api.admin import models
+from node.api.admin.models.jobs import JobState
+from node.api.status.interfaces import EngineStatusSource
+from node.api.status.reports import NodeReport
+from node.base.config.feature_levels import SCALE
+from node.base.errors import ClientError
+from node.services.jobs.catalog import JOB_SPECS, JobSpec
+from node.services.jobs.progress import ProgressReport
+from node.services.jobs.scheduler import JobScheduler
+
+
+def describe_jobs(engine: EngineStatusSource, reports: Mapping[str, NodeReport]) -> models.Jobs:
+    runs: dict[str, list[models.JobRun]] = {}
+    for node, report in sorted(reports.items()):
+        for run in report.jobs or ():
+            runs.setdefault(run.job, []).append(_describe_run(node, run))
+    scheduler = engine.scheduler
+    return models.Jobs(
+        jobs=tuple(
+            _describe_job(scheduler, spec, runs.get(name, [])) for name, spec in JOB_SPECS.items()
+        ),
+        client_load=scheduler.get_load(),
+        unreported=tuple(
+            node
+            for node in engine.cluster.nodes
+            if node not in reports or reports[node].jobs is None
+        ),
+    )
+
+
+def _describe_job(scheduler: JobScheduler, spec: JobSpec, runs: list[models.JobRun]) -> models.Job:
+    state: JobState = "running" if runs else "idle"
+    if scheduler.is_paused(spec.name):
+        state = "paused"
+        runs = [
+            run.model_copy(update={"rate_per_s": 0.0, "bytes_per_s": 0.0, "eta_s": None})
+            for run in runs
+        ]
+    elif any(run.blocked for run in runs):
+        state = "blocked"
+    priority: Any = spec.priority.name.lower()
+    return models.Job(
+        name=spec.name,
+        description=spec.description,
+        priority=priority,
+        state=state,
+        share=scheduler.controls.get_share(spec.name),
+        effective_share=scheduler.get_share(spec.name),
+        unit=spec.unit,
+        runs=tuple(runs),
+    )
+
+
+def _describe_run(node: str, run: ProgressReport) -> models.JobRun:
+    # An estimate that the run has already passed says nothing about what is left.
+    total = run.total if run.total >= max(run.done, 1) else None
+    is_moving = run.rate_per_s > 0 and not run.blocked
+    return models.JobRun(
+        node=node,
+        subject=run.subject,
+        done=run.done,
+        total=total,
+        size_bytes=run.size_bytes,
+        rate_per_s=run.rate_per_s,
+        bytes_per_s=run.bytes_per_s,
+        eta_s=(total - run.done) / run.rate_per_s if total is not None and is_moving else None,
+        blocked=run.blocked,
+    )
+
+
+async def store_job_settings(
+    engine: EngineStatusSource, name: str, wanted: models.UpdateJobRequest, *, deadline: float
+) -> None:
+    """Raises ClientError while a node would ignore the settings, so that nobody relies on a partial pause."""
+    if older := engine.pools.nodes_below_feature_level(SCALE):
+        raise ClientError(
+            f"job settings need feature level {SCALE} on every node: upgrade {', '.join(older)} "
+            "first. `holdfast heal pause` works on all versions"
+        )
+    controls = engine.scheduler.controls
+    if wanted.share is not None:
+        await controls.set_share(name, wanted.share, deadline=deadline)
+    if wanted.paused is not None:
+        await controls.set_paused(name, wanted.paused, deadline=deadline)

@@ -1,0 +1,181 @@
+"""Builds the admin API's status of nodes, drives and erasure sets."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Literal
+
+import msgspec
+
+from node.api.admin import models
+from node.api.status.interfaces import NodeStatusSource
+from node.api.status.reports import DriveReport, NodeReport
+from node.base.config.volumes import sites_by_node
+from node.cluster.quorum.erasure_sets import DRIVES_ONLINE, Cluster
+from node.cluster.state.membership import PeerStatus
+from node.runtime.guard.breaker import BreakerState
+
+_BREAKERS: dict[BreakerState, models.BreakerName] = {
+    BreakerState.CLOSED: "closed",
+    BreakerState.HALF_OPEN: "half-open",
+    BreakerState.OPEN: "open",
+}
+
+
+def describe_nodes(
+    node: NodeStatusSource, reports: Mapping[str, tuple[float, NodeReport]]
+) -> tuple[models.Node, ...]:
+    """Returns the status of every node that is configured or is still a cluster member.
+
+    `reports` maps each node, including this one, to the age of its status report in seconds and the report.
+    """
+    cluster = node.bootstrap.cluster
+    members = () if cluster is None else cluster.nodes
+    sites = sites_by_node(node.settings.volumes)
+    names = dict.fromkeys((*node.settings.node_names, *members))
+    return tuple(
+        _describe_node(node, name, sites.get(name, ""), reports.get(name)) for name in names
+    )
+
+
+def _describe_node(
+    node: NodeStatusSource, name: str, site: str, reports: tuple[float, NodeReport] | None
+) -> models.Node:
+    node_report = reports[1] if reports else None
+    slow = node.engine is not None and node.engine.cluster.latencies.is_slow(name)
+    if name == node.settings.node:
+        return models.Node(
+            name=name,
+            site=site,
+            state="up",
+            slow=slow,
+            self=True,
+            incarnation=node.incarnation,
+            rtt_ms=0.0,
+            lag_ms=node.membership.event_loop_lag_s * 1000,
+            facts_age_s=0.0,
+            drives=_describe_drives(node, name, node_report, alive=True),
+        )
+    state = node.membership.peer_state(name)
+    alive = state.status in (PeerStatus.UP, PeerStatus.SUSPECT)
+    return models.Node(
+        name=name,
+        site=site,
+        state=state.status.value,
+        slow=slow,
+        incarnation=state.incarnation,
+        rtt_ms=state.rtt_s * 1000,
+        lag_ms=state.lag_s * 1000,
+        since_s=state.since_s,
+        facts_age_s=reports[0] if reports else None,
+        breakers={
+            target.klass: _BREAKERS[target.breaker.state]
+            for target in node.guard.list_targets("peer")
+            if target.name == name
+        },
+        drives=_describe_drives(node, name, node_report, alive=alive),
+    )
+
+
+def _describe_drives(
+    node: NodeStatusSource, name: str, node_report: NodeReport | None, *, alive: bool
+) -> tuple[models.Drive, ...]:
+    """Returns a node's drives in configured order. Their reported state is used only if the node is online."""
+    sets = _set_index_by_drive(node, name)
+    drives = node_report.drives if node_report else ()
+    report = {each.index: _update_drive_state_from_heartbeat(node, name, each) for each in drives}
+    paths = [v.path for v in node.settings.volumes if v.node == name]
+    now = node.clock.now()
+    return tuple(
+        _describe_drive(name, index, path, sets.get(index), report.get(index), alive=alive, now=now)
+        for index, path in enumerate(paths)
+    )
+
+
+def _update_drive_state_from_heartbeat(
+    node: NodeStatusSource, name: str, drive: DriveReport
+) -> DriveReport:
+    """Updates a peer's drive report, which may be seconds old, if heartbeats show that the drive has started."""
+    if name == node.settings.node or drive.state != "starting":
+        return drive
+    if node.membership.peer_heartbeat_value(name, DRIVES_ONLINE) >> drive.index & 1:
+        return msgspec.structs.replace(drive, state="online", problem="")
+    return drive
+
+
+def _suggest_drive_fix_command(report: DriveReport) -> Literal["", "accept", "rebuild"]:
+    """Returns the `holdfast drive` subcommand that fixes the drive's problem, or "" if there is none."""
+    if report.state == "unformatted":
+        return "accept"
+    named = re.search(r"`holdfast drive (accept|rebuild)", report.problem)
+    return "" if named is None else "accept" if named[1] == "accept" else "rebuild"
+
+
+def _describe_drive(
+    node: str,
+    index: int,
+    path: str,
+    set_index: int | None,
+    report: DriveReport | None,
+    *,
+    alive: bool,
+    now: float,
+) -> models.Drive:
+    if report is None:
+        return models.Drive(index=index, path=path, drive_id="", set=set_index, state="unknown")
+    remedy = _suggest_drive_fix_command(report) if alive else ""
+    return models.Drive(
+        index=index,
+        path=path,
+        drive_id=report.drive_id,
+        set=set_index,
+        state=report.state if alive else "unknown",
+        total_bytes=report.total_bytes,
+        free_bytes=report.free_bytes,
+        live_bytes=report.live_bytes,
+        reclaimable_bytes=report.reclaimable_bytes,
+        delay_s=report.delay_s if alive else None,
+        saturated=report.saturated and alive,
+        scrub_age_s=max(now - report.scrubbed_s, 0.0) if report.scrubbed_s else None,
+        scrubbing=report.scrubbing,
+        scrub_faults=report.scrub_faults,
+        full=report.full,
+        problem=report.problem if alive else "",
+        remedy=remedy,
+        command=f"holdfast drive {remedy} {node}:{path}" if remedy else "",
+    )
+
+
+def _set_index_by_drive(node: NodeStatusSource, name: str) -> dict[int, int]:
+    if node.engine is None:
+        return {}
+    return {
+        slot.drive: view.index
+        for view in node.engine.cluster.views
+        for slot in view.slots
+        if slot.node == name
+    }
+
+
+def describe_erasure_sets(cluster: Cluster) -> tuple[models.ErasureSet, ...]:
+    found = []
+    for view in cluster.views:
+        online = cluster.online_slots(view)
+        rebuilt = len(online - cluster.rebuilding_slots(view))
+        geometry = view.geometry
+        found.append(
+            models.ErasureSet(
+                index=view.index,
+                online=len(online),
+                rebuilding=len(online) - rebuilt,
+                n=view.n,
+                k=geometry.k,
+                write_quorum=geometry.write_quorum,
+                read_tolerance=rebuilt - max(geometry.k, view.read_quorum),
+                write_tolerance=rebuilt - geometry.write_quorum,
+                margin=rebuilt - geometry.k,
+                drives_per_node=view.drives_per_node,
+            )
+        )
+    return tuple(found)

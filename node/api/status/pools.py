@@ -1,0 +1,86 @@
+"""Builds the admin API's status of pools: state, capacity and rebalancing progress."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from node.api.admin import models
+from node.api.status.reports import DriveReport, NodeReport
+from node.base.config.settings import ConfiguredPool
+from node.cluster.drives.format_file import DriveFormat, Pool
+from node.cluster.state.topology import choose_parity
+
+
+def describe_pools(
+    cluster: DriveFormat | None,
+    listed: tuple[ConfiguredPool, ...],
+    drives: Mapping[str, tuple[DriveReport, ...]],
+) -> tuple[models.Pool, ...]:
+    """Returns the cluster's pools, then the configured ones that are not yet added. `drives` is keyed by node."""
+    found = []
+    for number, pool in enumerate(cluster.pools if cluster is not None else ()):
+        if cluster is not None and not pool.removed:
+            found.append(
+                models.Pool(
+                    number=number + 1,
+                    nodes=pool.nodes,
+                    drives_per_node=pool.drives_per_node,
+                    parity=pool.parity,
+                    state=_pool_state(cluster, number),
+                    share=cluster.weights[number] / sum(cluster.weights),
+                    **_sum_capacity(pool, drives),
+                )
+            )
+    members = cluster.nodes if cluster is not None else ()
+    for each in listed:
+        if not set(each.nodes) & set(members):
+            found.append(
+                models.Pool(
+                    nodes=each.nodes,
+                    drives_per_node=each.drives_per_node,
+                    parity=choose_parity(each, None),
+                    state="listed",
+                    **_sum_capacity(each, drives),
+                )
+            )
+    return tuple(found)
+
+
+def current_rebalance_phase(cluster: DriveFormat | None) -> models.ChangeName:
+    if cluster is None or not cluster.is_placement_changing:
+        return ""
+    return "moving" if cluster.former_weights else "starting"
+
+
+def _pool_state(cluster: DriveFormat, number: int) -> models.PoolState:
+    before = cluster.former_weights or cluster.weights
+    after = cluster.coming_weights or cluster.weights
+    if before[number] and after[number]:
+        return "active"
+    if after[number]:
+        return "joining"
+    return "draining" if before[number] else "empty"
+
+
+def _sum_capacity(
+    pool: Pool | ConfiguredPool, drives: Mapping[str, tuple[DriveReport, ...]]
+) -> dict[str, int]:
+    known = [drive for node in pool.nodes for drive in drives.get(node, ())]
+    return {
+        "total_bytes": sum(drive.total_bytes for drive in known),
+        "free_bytes": sum(drive.free_bytes for drive in known),
+    }
+
+
+def describe_rebalance_progress(reports: Mapping[str, NodeReport]) -> models.RebalanceProgress:
+    """Returns the combined rebalancing progress of the nodes, each of which moves the keys of its erasure sets."""
+    every = [(node, each.move) for node, each in reports.items()]
+    left, rate = sum(m.keys_left for _, m in every), sum(m.rate for _, m in every)
+    return models.RebalanceProgress(
+        moved=sum(m.moved for _, m in every),
+        left=left,
+        bytes=sum(m.moved_bytes for _, m in every),
+        rate_per_s=rate,
+        eta_s=left / rate if rate > 0 else None,
+        problem="; ".join(f"{node}: {m.problem}" for node, m in every if m.problem),
+    )

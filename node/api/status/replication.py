@@ -1,0 +1,43 @@
+"""Builds a bucket's replication status from the cluster-wide queues and resync state, on any node."""
+
+from __future__ import annotations
+
+from node.api.admin import models
+from node.api.status.interfaces import EngineStatusSource
+from node.base.errors import CodedError
+from node.base.model.replication import REPLICATION, parse_stored_rules
+
+
+async def fetch_replication_status(
+    engine: EngineStatusSource, bucket: str, problem: str, *, deadline: float
+) -> models.ReplicationStatus:
+    """Returns the bucket's status. `problem` comes from the sending node. Raises if the bucket has no rules."""
+    info = await engine.objects.head_bucket(bucket, deadline=deadline)
+    if REPLICATION not in info.settings:
+        raise CodedError(
+            "ReplicationConfigurationNotFoundError", f"{bucket} has no replication configuration"
+        )
+    queued = await engine.replication_backlog.count_queued(bucket, deadline=deadline)
+    names = {rule.destination for rule in parse_stored_rules(info.settings[REPLICATION])}
+    now_s = engine.cluster.clock.now()
+    destinations = []
+    for name in sorted(names | queued.keys()):
+        waiting, oldest_s = 0, None
+        if name in queued:
+            waiting, oldest_s = len(queued[name].versions), max(now_s - queued[name].oldest_s, 0.0)
+        destinations.append(
+            models.DestinationBacklog(name=name, waiting=waiting, oldest_s=oldest_s)
+        )
+    scan = await engine.replication_scans.read(bucket, deadline=deadline)
+    return models.ReplicationStatus(
+        bucket=bucket,
+        destinations=tuple(destinations),
+        problem=problem if queued else "",
+        resync=models.ResyncProgress(
+            begun_s=scan.begun_s or None,
+            everything=scan.everything,
+            seen=scan.seen,
+            lined_up=scan.lined_up,
+            finished_s=scan.finished_s or None,
+        ),
+    )

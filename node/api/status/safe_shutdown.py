@@ -1,0 +1,108 @@
+"""Stops or restarts a node on request: one node at a time, and only if the cluster stays writable without it.
+
+The node runs the check of /health/cluster?maintenance=true. That check relies on heartbeats, in which a node that
+was just stopped still looks healthy, so the node also queries its peers. A cluster lock serializes concurrent
+requests: the later node finds the earlier one shutting down or unresponsive.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from locks.errors import LockError
+from locks.messages import LockMode
+from node.api.status.interfaces import EngineStatusSource, NodeStatusSource
+from node.base.errors import CodedError
+from node.base.limits import HANDSHAKE_REQUEST_TIMEOUT_S
+from node.cluster.quorum.fan_out import FanOut
+from node.cluster.rpc.methods import RpcMethod
+
+NEEDED = "NodeNeeded"
+_LOCK = "cluster/departure"
+
+
+class ReadinessRequest(msgspec.Struct, array_like=True, frozen=True, tag=5):
+    """Requests whether a node accepts writes. Returns `NodeReadiness`."""
+
+
+class StopNodeRequest(msgspec.Struct, array_like=True, frozen=True, tag=6):
+    """Tells a node to stop or restart gracefully. `force` skips the safety check. Returns `NodeReadiness`."""
+
+    restart: bool
+    force: bool = False
+
+
+class NodeReadiness(msgspec.Struct, array_like=True, frozen=True):
+    """A node's readiness. `reasons` lists why it rejects writes. `incarnation` changes with each start."""
+
+    incarnation: int
+    reasons: tuple[str, ...] = ()
+    leaving: bool = False
+
+
+_READINESS_REQUEST = msgspec.msgpack.encode(ReadinessRequest())
+_readiness_decoder = msgspec.msgpack.Decoder(NodeReadiness)
+
+
+async def handle_readiness_or_stop_request(
+    node: NodeStatusSource, request: ReadinessRequest | StopNodeRequest, *, deadline: float
+) -> NodeReadiness:
+    """Handles a request for this node, idempotently. Raises CodedError if the cluster needs the node."""
+    if isinstance(request, StopNodeRequest):
+        engine = node.engine  # a node without one serves nothing, so it can stop safely
+        if engine is not None and not (request.force or node.shutdown.is_requested):
+            await _shut_down_if_safe(node, engine, request, deadline)
+        else:
+            _shut_down(node, request)
+    _, details = node.health.check_write_ready()
+    return NodeReadiness(node.incarnation, tuple(details["reasons"]), node.shutdown.is_requested)
+
+
+def _shut_down(node: NodeStatusSource, request: StopNodeRequest) -> None:
+    node.shutdown.request(restart=request.restart)
+    node.log.warning(
+        "node shutdown requested by operator", restart=node.shutdown.restart, force=request.force
+    )
+
+
+async def _shut_down_if_safe(
+    node: NodeStatusSource, engine: EngineStatusSource, request: StopNodeRequest, deadline: float
+) -> None:
+    try:
+        async with await engine.lock_service.acquire(
+            (_LOCK,), LockMode.WRITE, deadline, lock_class="config"
+        ) as held:
+            reasons = await _describe_unavailable_peers(node, deadline)
+            reasons += node.health.check_cluster_write_quorum(maintenance=True)[1]["reasons"]
+            if reasons:
+                me = node.settings.node
+                raise CodedError(NEEDED, f"{me} cannot be stopped safely: {'; '.join(reasons)}")
+            held.check()
+            _shut_down(node, request)
+    except LockError as error:
+        raise CodedError(NEEDED, f"the cluster is not writable ({error})") from error
+
+
+async def _describe_unavailable_peers(node: NodeStatusSource, deadline: float) -> list[str]:
+    """Describes the peers that look online but are stopping, unresponsive or newly restarted."""
+    membership = node.membership
+    alive = membership.online_peers()
+    until = min(deadline, node.clock.monotonic() + HANDSHAKE_REQUEST_TIMEOUT_S)
+    fan_out: FanOut[str, bytes] = FanOut()
+    for peer in alive:
+        fan_out.add(
+            peer, node.peers.call(peer, RpcMethod.ADMIN, _READINESS_REQUEST, deadline=until)
+        )
+    await fan_out.wait_for_responsive_nodes(membership.has_no_recent_traffic)
+    found = []
+    for peer in alive:
+        if peer in fan_out.results:
+            readiness = _readiness_decoder.decode(fan_out.results[peer])
+            if (
+                readiness.leaving
+                or readiness.incarnation != membership.peer_state(peer).incarnation
+            ):
+                found.append(f"{peer} is being restarted or stopped")
+        elif not getattr(fan_out.errors.get(peer), "answered", False):  # older nodes reject it
+            found.append(f"{peer} is not responding")
+    return found

@@ -1,0 +1,26 @@
+"""Reads files of NAME=VALUE lines, as systemd, Docker and a shell's `source` do."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+from node.base.config import text_files
+
+_ASSIGNMENT = re.compile(r"(?:export\s+)?([A-Za-z_][A-Za-z0-9_]*)\s*=\s*(.*)")
+_QUOTED = re.compile(r"""(["'])(.*?)\1(?:\s+#.*)?""")
+
+
+def read_env_file(path: Path) -> dict[str, str]:
+    """Returns the variables. Raises OSError or ValueError, which never quotes a line: it may hold a secret."""
+    variables = {}
+    for number, line in enumerate(text_files.read(path).split("\n"), start=1):
+        text = line.strip()
+        if not text or text.startswith("#"):
+            continue
+        assignment = _ASSIGNMENT.fullmatch(text)
+        if assignment is None:
+            raise ValueError(f"line {number} is not of the form NAME=VALUE")
+        quoted = _QUOTED.fullmatch(assignment[2])
+        variables[assignment[1]] = quoted[2] if quoted else assignment[2]
+    return variables

@@ -1,0 +1,452 @@
+"""Validates a node's configuration and builds its `Settings`. node.base.config.sources provides the raw values.
+
+All problems are reported together, each with its remedy. A node does not start with an invalid configuration.
+"""
+
+from __future__ import annotations
+
+import difflib
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from itertools import groupby
+from typing import Any, Literal, cast
+
+from erasure.errors import ErasureError
+from erasure.geometry import group_drives
+from erasure.sites import default_pool_parity, interleave_sites
+from node.base.config import feature_levels
+from node.base.config.data_ports import AUTO_DATA_PORTS, DataPorts, describe_data_port_problems
+from node.base.config.drive_reserve import DEFAULT_RESERVE, DriveReserve
+from node.base.config.options import (
+    BY_NAME,
+    Address,
+    OpenIdProviderConfig,
+    RemoteTargetConfig,
+    Secret,
+)
+from node.base.config.sources import (
+    ResolvedSettings,
+    SettingValue,
+    get_os_environ,
+    resolve_settings,
+)
+from node.base.config.tls import TlsFiles
+from node.base.config.volumes import (
+    LOCAL_HOST,
+    Volume,
+    format_host_port,
+    node_names,
+    parse_volume_entries,
+    sites_by_node,
+)
+from node.base.config.workers import (
+    default_memory_limit,
+    default_worker_count,
+    describe_insufficient_memory,
+    describe_unbudgeted_drives,
+)
+from node.base.errors import ConfigError
+from node.base.limits import MAX_NODE_DRIVES, MIB, MIN_PASSWORD_CHARACTERS
+
+Durability = Literal["strict", "relaxed"]
+
+
+class InvalidConfig(ConfigError):
+    """The configuration is invalid. `problems` has one sentence per problem."""
+
+    def __init__(self, problems: tuple[str, ...]) -> None:
+        super().__init__("\n".join(problems))
+        self.problems = problems
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ConfiguredPool:
+    """A pool as the volume list defines it. `sites` has one entry per node, or is empty."""
+
+    nodes: tuple[str, ...]
+    drives_per_node: int
+    sites: tuple[str, ...] = ()
+
+    @property
+    def nodes_interleaved_by_site(self) -> tuple[str, ...]:
+        """The permanent node order of a new pool, interleaved so that each erasure set has drives at every site."""
+        return interleave_sites(self.nodes, self.sites)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Settings:
+    """The validated configuration of one node."""
+
+    volumes: tuple[Volume, ...]
+    node: str  # "host:port" of this node in the volume list
+    root_user: str
+    root_password: Secret
+    cluster_secret: Secret | None = None
+    previous_cluster_secret: Secret | None = None
+    adopted_cluster: tuple[bytes, Secret] | None = None  # its id and cluster secret
+    s3_listen: Address = ("0.0.0.0", 9000)
+    console_listen: Address = ("0.0.0.0", 9001)
+    peer_listen: Address = ("0.0.0.0", 9002)
+    data_ports: DataPorts = AUTO_DATA_PORTS
+    grpc_only: bool = False  # neither open data ports nor use those of peers
+    parity: int | None = None  # None: as stored in the cluster, or the default of its geometry
+    durability: Durability | None = None  # None: as stored in the cluster, or strict
+    region: str = "us-east-1"
+    any_region: bool = True  # no region is configured, so signatures for any region are accepted
+    minio_compatible: bool = False  # behave like MinIO where it differs from AWS
+    cors_origins: tuple[str, ...] = ("*",)  # for buckets without rules, if `minio_compatible`
+    domains: tuple[str, ...] = ()
+    website_domain: str | None = None
+    s3_url: str | None = None
+    webhooks: Mapping[str, Secret] = field(default_factory=dict)  # URL by name
+    webhook_tokens: Mapping[str, Secret] = field(default_factory=dict)  # by webhook name
+    replication_targets: Mapping[str, RemoteTargetConfig] = field(default_factory=dict)  # by name
+    replication_targets_file: str | None = None  # read again for renewed credentials
+    storage_classes: Mapping[str, str] = field(default_factory=dict)  # TARGET/BUCKET by name
+    openid_logins: Mapping[str, OpenIdProviderConfig] = field(default_factory=dict)  # by name
+    lifecycle_day_s: float = 86400.0
+    endpoint: str | None = None
+    memory_limit_bytes: int = 512 * MIB
+    workers: int = 1  # processes that serve clients, including the main process
+    drive_reserve: DriveReserve = DEFAULT_RESERVE
+    direct_io: bool = True
+    feature_level: int = feature_levels.NEWEST
+    guarded: bool = True  # False only to measure the guard's overhead
+    log_level: str = "info"
+    log_format: str = "auto"
+    url_file: str | None = None
+    trusted_proxies: tuple[str, ...] = ()
+    vault: str | None = None  # URL of a transit engine
+    vault_token_file: str | None = None  # set if `vault` is
+    audit: Secret | None = None  # a path or a URL
+    audit_outbox: str | None = None  # set unless `audit` is a path
+    audit_when_full: str = "drop"
+    tls: TlsFiles | None = None
+    warnings: tuple[str, ...] = ()
+    shown: tuple[tuple[str, str, str], ...] = ()  # (variable, masked value, origin) of each option
+
+    @property
+    def node_names(self) -> tuple[str, ...]:
+        return node_names(self.volumes)
+
+    @property
+    def local_drive_paths(self) -> tuple[str, ...]:
+        """The paths of this node's drives, ordered by drive index."""
+        return tuple(volume.path for volume in self.volumes if volume.node == self.node)
+
+    @property
+    def pools(self) -> tuple[ConfiguredPool, ...]:
+        """The configured pools, in order. The drive format records which of them the cluster has adopted."""
+        return group_into_pools(self.volumes)
+
+
+def load_settings(
+    flags: Mapping[str, str | None] | None = None, environ: Mapping[str, str] | None = None
+) -> Settings:
+    """Returns the validated configuration. Raises InvalidConfig with every problem."""
+    return build_settings(
+        resolve_settings(flags or {}, get_os_environ() if environ is None else environ)
+    )
+
+
+def parse_setting_values(resolved: ResolvedSettings, problems: list[str]) -> dict[str, Any]:
+    """Returns each option's parsed value, or None if it is unset or invalid. Appends errors to `problems`."""
+    parsed: dict[str, Any] = {}
+    for name, value in resolved.values.items():
+        parsed[name] = None
+        if value.text is None:
+            continue
+        try:
+            parsed[name] = (
+                parse_volume_entries(value.entries)
+                if value.entries
+                else value.option.parse(value.text)
+            )
+        except (ValueError, ConfigError) as error:
+            source = (
+                ""
+                if value.origin == f"environment {value.option.env_variable}"
+                else f" ({value.origin})"
+            )
+            problems.append(f"{value.option.env_variable}{source}: {error}")
+    return parsed
+
+
+def build_settings(resolved: ResolvedSettings) -> Settings:
+    """Validates the values individually and in combination. Raises InvalidConfig with every problem."""
+    problems = list(resolved.problems)
+    parsed = parse_setting_values(resolved, problems)
+    for name, advice in _REQUIRED.items():
+        variable = BY_NAME[name].env_variable
+        if resolved.values[name].text is None and not any(p.startswith(variable) for p in problems):
+            problems.append(f"{variable} is not set: {advice}")
+    volumes = cast(tuple[Volume, ...] | None, parsed["volumes"])
+    node = None
+    if volumes is not None:
+        node = _resolve_node_name(volumes, parsed["node"], problems)
+        for pool, members in groupby(volumes, key=lambda volume: volume.pool):
+            # The configured parity applies to the first pool.
+            check_pool_geometry(tuple(members), None if pool else parsed["parity"], problems)
+    _set_default_peer_listen_address(volumes, node, resolved, parsed)
+    for domain in parsed["domain"] or ():
+        _check_domains_do_not_overlap(domain, parsed["website_domain"], problems)
+    tls = _parse_tls_files(parsed, problems)
+    _reject_placeholder_secrets(parsed, problems)
+    if parsed["audit"] and parsed["audit"].value[0] != "/" and not parsed["audit_outbox"]:
+        problems.append(
+            "HOLDFAST_AUDIT_OUTBOX is not set: specify a directory for queued audit records, "
+            "such as /var/lib/holdfast/audit"
+        )
+    if parsed["vault"] and not parsed["vault_token_file"]:
+        problems.append(
+            "HOLDFAST_VAULT_TOKEN_FILE is not set: specify the file that contains the Vault token"
+        )
+    for name in sorted((parsed["webhook_tokens"] or {}).keys() - (parsed["webhooks"] or {}).keys()):
+        problems.append(f"HOLDFAST_WEBHOOK_TOKENS: HOLDFAST_WEBHOOKS has no webhook {name}")
+    drives = sum(volume.node == node for volume in volumes or ())
+    memory_warnings = _resolve_memory_and_workers(drives, resolved, parsed, problems)
+    _disable_data_ports_for_grpc(resolved, parsed)
+    _check_port_conflicts(parsed, problems)
+    if problems:
+        raise InvalidConfig(tuple(problems))
+    assert volumes is not None and node is not None
+    return Settings(
+        volumes=volumes,
+        node=node,
+        root_user=parsed["root_user"],
+        root_password=parsed["root_password"],
+        cluster_secret=parsed["cluster_secret"],
+        adopted_cluster=parsed["adopted_cluster"],
+        previous_cluster_secret=parsed["cluster_secret_previous"]
+        or _legacy_secret_with_byte_order_mark(resolved),
+        s3_listen=parsed["s3_listen"],
+        console_listen=parsed["console_listen"],
+        peer_listen=parsed["peer_listen"],
+        data_ports=parsed["data_ports"] or AUTO_DATA_PORTS,
+        grpc_only=parsed["peer_transport"] == "grpc",
+        parity=parsed["parity"],
+        durability=parsed["durability"],
+        region=parsed["region"],
+        any_region=resolved.values["region"].origin == "default",
+        minio_compatible=parsed["compatibility"] == "minio",
+        cors_origins=parsed["cors_origins"] or (),
+        domains=parsed["domain"] or (),
+        website_domain=parsed["website_domain"],
+        s3_url=parsed["s3_url"],
+        webhooks=parsed["webhooks"] or {},
+        webhook_tokens=parsed["webhook_tokens"] or {},
+        replication_targets=parsed["replication_targets"] or {},
+        replication_targets_file=resolved.values["replication_targets"].path,
+        storage_classes=parsed["storage_classes"] or {},
+        openid_logins=parsed["openid_logins"] or {},
+        lifecycle_day_s=parsed["lifecycle_day_s"],
+        endpoint=parsed["endpoint"],
+        memory_limit_bytes=parsed["memory_limit"],
+        workers=parsed["workers"],
+        drive_reserve=parsed["drive_reserve"] or DEFAULT_RESERVE,
+        direct_io=parsed["direct_io"] != "off",
+        log_level=parsed["log_level"],
+        log_format=parsed["log_format"] or "auto",
+        url_file=parsed["url_file"],
+        feature_level=parsed["feature_level"],
+        guarded=parsed["guard"] != "off",
+        trusted_proxies=parsed["trusted_proxies"] or (),
+        vault=parsed["vault"],
+        vault_token_file=parsed["vault_token_file"],
+        audit=parsed["audit"],
+        audit_outbox=parsed["audit_outbox"],
+        audit_when_full=parsed["audit_when_full"],
+        tls=tls,
+        warnings=(*resolved.warnings, *memory_warnings),
+        shown=tuple(
+            (v.option.env_variable, v.display_value, v.origin if v.text else "not set")
+            for v in resolved.values.values()
+        ),
+    )
+
+
+_REQUIRED = {
+    "volumes": "list the drives of all nodes, such as node{1...4}:9002/data/disk{1...4}, or name a "
+    "folder for a single node, as in `holdfast serve /data`",
+    "root_user": "choose the root user's access key; there is no default",
+    "root_password": f"choose a secret of {MIN_PASSWORD_CHARACTERS} or more characters, or name its file "
+    "in HOLDFAST_ROOT_PASSWORD_FILE; there is no default",
+}
+
+
+_PLACEHOLDER = "replace-me"
+
+
+def _resolve_memory_and_workers(
+    drives: int, resolved: ResolvedSettings, parsed: dict[str, Any], problems: list[str]
+) -> tuple[str, ...]:
+    """Sets the default memory limit and number of workers, and checks them together. Returns warnings."""
+    if resolved.values["memory_limit"].text is None:
+        parsed["memory_limit"] = default_memory_limit(parsed["workers"], drives)
+    limit = parsed["memory_limit"]
+    if limit is None:  # invalid, and already reported
+        return ()
+    workers = parsed["workers"] = parsed["workers"] or default_worker_count(limit, drives)
+    problems += filter(None, [describe_insufficient_memory(workers, limit, drives)])
+    return tuple(filter(None, [describe_unbudgeted_drives(workers, limit, drives)]))
+
+
+def _legacy_secret_with_byte_order_mark(resolved: ResolvedSettings) -> Secret | None:
+    """Returns the cluster secret with its file's byte order mark, which earlier versions treated as part of it.
+
+    As the previous secret, it decrypts what those versions stored and authenticates their nodes.
+    """
+    secret = resolved.values["cluster_secret"]
+    with_bom = (secret if secret.text else resolved.values["root_password"]).with_bom
+    return Secret(with_bom) if with_bom else None
+
+
+def _resolve_node_name(
+    volumes: tuple[Volume, ...], node: str | None, problems: list[str]
+) -> str | None:
+    names = node_names(volumes)
+    if node in names:
+        return node
+    if node is None and len(names) == 1:
+        return names[0]
+    listed = ", ".join(names)
+    if node is None:
+        problems.append(
+            f"HOLDFAST_NODE is not set: set it to this node's name in the volume list, one of {listed}"
+        )
+        return None
+    near = difflib.get_close_matches(node, names, n=1, cutoff=0.5)
+    hint = f"; did you mean {near[0]}?" if near else ""
+    problems.append(f"HOLDFAST_NODE={node} is not in HOLDFAST_VOLUMES, which has {listed}{hint}")
+    return None
+
+
+def group_into_pools(volumes: tuple[Volume, ...]) -> tuple[ConfiguredPool, ...]:
+    """Groups a validated volume list into pools. All nodes of a pool have the same number of drives."""
+    pools = []
+    for _, members in groupby(volumes, key=lambda volume: volume.pool):
+        listed = tuple(members)
+        nodes = node_names(listed)
+        pools.append(
+            ConfiguredPool(
+                nodes=nodes,
+                drives_per_node=len(listed) // len(nodes),
+                sites=tuple(sites_by_node(listed).values()),
+            )
+        )
+    return tuple(pools)
+
+
+def check_pool_geometry(
+    volumes: tuple[Volume, ...], parity: int | None, problems: list[str]
+) -> None:
+    """Appends to `problems` why these drives cannot form one pool."""
+    names = node_names(volumes)
+    counts = [sum(volume.node == name for volume in volumes) for name in names]
+    if len(set(counts)) > 1:
+        listed = ", ".join(f"{name}: {count}" for name, count in zip(names, counts, strict=True))
+        problems.append(f"HOLDFAST_VOLUMES: give every node the same number of drives ({listed})")
+        return
+    if counts[0] > MAX_NODE_DRIVES:
+        problems.append(
+            f"HOLDFAST_VOLUMES lists {counts[0]} drives per node, but the limit is "
+            f"{MAX_NODE_DRIVES}: list fewer, or run several nodes on each machine and name the "
+            "machine as their site"
+        )
+        return
+    try:
+        sets = group_drives(counts)
+    except ErasureError as error:
+        problems.append(f"HOLDFAST_VOLUMES: {error}")
+        return
+    drives, sites = len(sets[0]), tuple(sites_by_node(volumes).values())
+    if parity is None or (parity == 0 and drives == 1):
+        return
+    if not 1 <= parity <= drives // 2:
+        problems.append(
+            f"HOLDFAST_PARITY={parity} is not valid for stripes of {drives} drives: use 1 to "
+            f"{drives // 2}, or unset it for the default of "
+            f"{default_pool_parity(len(names), counts[0], sites)}"
+            if drives > 1
+            else f"HOLDFAST_PARITY={parity}: a single drive has no parity; unset it"
+        )
+
+
+def _set_default_peer_listen_address(
+    volumes: tuple[Volume, ...] | None,
+    node: str | None,
+    resolved: ResolvedSettings,
+    parsed: dict[str, Any],
+) -> None:
+    """Defaults the peer listen address to the port in this node's name, which is where peers connect."""
+    value = resolved.values["peer_listen"]
+    if value.text is not None:
+        return
+    mine = next((volume for volume in volumes or () if volume.node == node), None)
+    if mine is None:
+        parsed["peer_listen"], origin = ("0.0.0.0", 9002), "default"
+    elif mine.host == LOCAL_HOST:
+        parsed["peer_listen"], origin = ("127.0.0.1", 0), "default (a single node has no peers)"
+    else:
+        parsed["peer_listen"], origin = ("0.0.0.0", mine.port), "default (port of this node)"
+    text = format_host_port(*parsed["peer_listen"])
+    resolved.values["peer_listen"] = SettingValue(option=value.option, text=text, origin=origin)
+
+
+def _disable_data_ports_for_grpc(resolved: ResolvedSettings, parsed: dict[str, Any]) -> None:
+    if parsed["peer_transport"] == "grpc":
+        parsed["data_ports"] = DataPorts(enabled=False)
+        resolved.values["data_ports"] = SettingValue(
+            option=BY_NAME["data_ports"], text="off", origin="HOLDFAST_PEER_TRANSPORT=grpc"
+        )
+
+
+def _parse_tls_files(parsed: dict[str, Any], problems: list[str]) -> TlsFiles | None:
+    certificate, key, ca = parsed["tls_certificate"], parsed["tls_key"], parsed["tls_ca"]
+    if certificate and key:
+        return TlsFiles(certificate=certificate, key=key, ca=ca)
+    if certificate or key or ca:
+        problems.append(
+            "HOLDFAST_TLS_CERTIFICATE and HOLDFAST_TLS_KEY must be set together: set both or neither"
+        )
+    return None
+
+
+def _reject_placeholder_secrets(parsed: dict[str, Any], problems: list[str]) -> None:
+    """Rejects the documentation's placeholder secrets. One is allowed as the previous secret, to rotate it out."""
+    for name in ("root_password", "cluster_secret"):
+        secret = cast(Secret | None, parsed[name])
+        if secret is not None and secret.value.lower().startswith(_PLACEHOLDER):
+            problems.append(
+                f"{BY_NAME[name].env_variable} is a publicly known placeholder from an example: "
+                "generate a secret with `openssl rand -hex 32`. If a cluster already uses "
+                f"the placeholder, keep it in {BY_NAME['cluster_secret_previous'].env_variable} "
+                "until every node has the new secret"
+            )
+
+
+def _check_domains_do_not_overlap(domain: str, website: str | None, problems: list[str]) -> None:
+    if website and f".{domain}".endswith(f".{website}"):
+        problems.append(
+            f"HOLDFAST_WEBSITE_DOMAIN {website} overlaps the host names of HOLDFAST_DOMAIN: "
+            f"use a separate domain, such as web.{domain}"
+        )
+
+
+def _check_port_conflicts(parsed: dict[str, Any], problems: list[str]) -> None:
+    taken: dict[int, str] = {}
+    for name in ("s3_listen", "console_listen", "peer_listen"):
+        address = cast(Address | None, parsed[name])
+        if address is None:
+            continue
+        other = taken.setdefault(address[1], name)
+        if other != name:
+            problems.append(
+                f"{BY_NAME[name].env_variable} uses the same port as {BY_NAME[other].env_variable} "
+                f"({address[1]}): use different ports"
+            )
+    if parsed["data_ports"] is not None:
+        others = {BY_NAME[name].env_variable: port for port, name in taken.items()}
+        problems += describe_data_port_problems(
+            parsed["data_ports"], parsed["workers"] or 1, others
+        )

@@ -1,0 +1,281 @@
+"""Parses a bucket's NotificationConfiguration and builds event messages.
+
+A queue in the configuration refers to a webhook that the operator has defined. Bucket owners choose among those, so
+they cannot make the nodes call arbitrary addresses.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+from urllib.parse import quote_plus, unquote_plus
+from xml.etree.ElementTree import Element
+
+import msgspec
+from defusedxml.ElementTree import fromstring
+
+from iam.model import canonical_id
+from iam.sized_cache import parsed_text_cache
+from node.base.errors import CodedError
+from node.base.limits import MAX_KEY_BYTES
+from node.base.model.buckets import BucketInfo
+from node.base.model.config_xml import child_text, invalid_argument_error
+from node.base.model.minio_events import (
+    SOURCE,
+    MinioEventFormat,
+    encode_webhook_key,
+    format_event_time,
+)
+from node.base.model.minio_events import RequestOrigin as RequestOrigin
+from node.base.model.versions import client_visible_id
+from node.base.protocol.record import Record, RecordKind
+
+NOTIFICATION = "notification"  # the bucket's setting
+MAX_RULES = 100
+CREATED = ("Put", "Post", "Copy", "CompleteMultipartUpload")
+REMOVED = ("Delete", "DeleteMarkerCreated")
+ACCESSED = ("Get", "Head")  # MinIO's extension
+_GROUPS = {"ObjectCreated": CREATED, "ObjectRemoved": REMOVED, "ObjectAccessed": ACCESSED}
+KNOWN = frozenset(
+    f"s3:{group}:{name}" for group, names in _GROUPS.items() for name in ("*", *names)
+)
+_NAME = "([A-Za-z0-9_-]{1,80})"
+_QUEUE = re.compile(rf"arn:[a-z-]+:sqs:[A-Za-z0-9_-]*:[0-9]*:{_NAME}")
+_QUEUE_OF_MINIO = re.compile(rf"arn:(?:minio|rustfs):sqs:[A-Za-z0-9_-]*:{_NAME}:webhook")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NotificationRule:
+    """A notification rule (QueueConfiguration): which events and keys are sent to which webhook."""
+
+    rule_id: str
+    target: str  # the webhook's name
+    events: tuple[str, ...]
+    prefix: str = ""
+    suffix: str = ""
+
+    def matches(self, event: str, key: str) -> bool:
+        """Returns whether the rule matches the key and an event such as ObjectCreated:Put."""
+        return (
+            matches_event_name(self.events, event)
+            and any(
+                matches_wildcard(f"{form}*", key)
+                for form in _literal_and_url_decoded_forms(self.prefix)
+            )
+            and any(
+                matches_wildcard(f"*{form}", key)
+                for form in _literal_and_url_decoded_forms(self.suffix)
+            )
+        )
+
+    @property
+    def reports_reads(self) -> bool:
+        return any(event.startswith("s3:ObjectAccessed:") for event in self.events)
+
+    def check_filter_length(self) -> None:
+        """Raises InvalidArgument for a filter that no key can match."""
+        for value in (self.prefix, self.suffix):
+            if all(
+                len(form.replace("*", "").encode()) > MAX_KEY_BYTES
+                for form in _literal_and_url_decoded_forms(value)
+            ):
+                raise invalid_argument_error(
+                    f"A filter value cannot be longer than a key: {MAX_KEY_BYTES} bytes"
+                )
+
+
+def matches_event_name(wanted: tuple[str, ...], event: str) -> bool:
+    """Returns whether names such as s3:ObjectCreated:* include an event such as ObjectCreated:Put."""
+    return f"s3:{event}" in wanted or f"s3:{event.partition(':')[0]}:*" in wanted
+
+
+def _literal_and_url_decoded_forms(value: str) -> set[str]:
+    """Returns the readings of a filter value: literal, as MinIO takes it, and URL-encoded, as AWS does."""
+    return {value, unquote_plus(value)}
+
+
+def matches_wildcard(pattern: str, key: str) -> bool:
+    """Returns whether the key matches a pattern with at least one `*`, which stands for any characters."""
+    first, *middle, last = pattern.split("*")
+    if not key.startswith(first):
+        return False
+    position = len(first)
+    for piece in middle:
+        position = key.find(piece, position)
+        if position < 0:
+            return False
+        position += len(piece)
+    return key.endswith(last, position)
+
+
+class NotificationEvent(msgspec.Struct, frozen=True, array_like=True):
+    """A bucket notification for one webhook. `order` grows with each write of a key; `record` is its JSON."""
+
+    target: str
+    bucket: str
+    key: str
+    order: str
+    time_s: float
+    record: str
+
+    @property
+    def deduplication_key(self) -> tuple[str, str, str, str]:
+        return self.target, self.bucket, self.key, self.order
+
+    @property
+    def webhook_body(self) -> bytes:
+        """The request body, in the format that the record got when it was queued."""
+        record = msgspec.json.decode(self.record)
+        envelope = {}
+        if record.get("eventSource") == SOURCE:
+            envelope = {"EventName": record["eventName"], "Key": f"{self.bucket}/{self.key}"}
+        return msgspec.json.encode({**envelope, "Records": [record]})
+
+
+@parsed_text_cache(256)
+def parse_stored_rules(text: str) -> tuple[NotificationRule, ...]:
+    """Parses a stored configuration, which was validated when it was written."""
+    return parse_rules(fromstring(text))
+
+
+def parse_rules(document: Element) -> tuple[NotificationRule, ...]:
+    """Validates and parses a configuration. Raises CodedError if a rule is invalid or unsupported."""
+    elements = document.findall("{*}QueueConfiguration")
+    if len(elements) < len(document):
+        raise CodedError(
+            "NotImplemented",
+            "Only QueueConfiguration is implemented: its queues are the webhooks of this server",
+        )
+    if len(elements) > MAX_RULES:
+        raise invalid_argument_error(
+            f"There cannot be more than {MAX_RULES} notification configurations"
+        )
+    rules = tuple(_parse_rule(element) for element in elements)
+    ids = [rule.rule_id for rule in rules if rule.rule_id]
+    if len(set(ids)) < len(ids):
+        raise invalid_argument_error("Configurations must have different IDs")
+    return rules
+
+
+def remove_repeated_rules(document: Element) -> None:
+    """Removes each rule without an id that repeats an earlier one.
+
+    `mc event add --ignore-existing` leaves that to the server, so a set-up script would add a rule at every start.
+    """
+    seen = set()
+    for element, rule in zip(list(document), parse_rules(document), strict=True):
+        meaning = rule.target, frozenset(rule.events), rule.prefix, rule.suffix
+        if meaning in seen and not rule.rule_id:
+            document.remove(element)
+        seen.add(meaning)
+
+
+def _parse_rule(element: Element) -> NotificationRule:
+    arn = child_text(element, "Queue")
+    queue = _QUEUE_OF_MINIO.fullmatch(arn) or _QUEUE.fullmatch(arn)
+    if queue is None:
+        raise invalid_argument_error(
+            "The ARN is not well formed: write arn:aws:sqs:REGION:ACCOUNT:WEBHOOK"
+        )
+    events = tuple((event.text or "").strip() for event in element.findall("{*}Event"))
+    for event in events:
+        if event not in KNOWN:
+            raise CodedError("NotImplemented", f"The event {event[:100]} is not implemented")
+    ends = {"prefix": "", "suffix": ""}
+    given = set()
+    for item in element.findall("{*}Filter/{*}S3Key/{*}FilterRule"):
+        name = child_text(item, "Name").lower()
+        if name not in ends or name in given:
+            raise invalid_argument_error(
+                "A filter can have at most one prefix rule and one suffix rule"
+            )
+        given.add(name)
+        ends[name] = item.findtext("{*}Value") or ""
+    return NotificationRule(
+        rule_id=child_text(element, "Id"), target=queue[1], events=events, **ends
+    )
+
+
+def removal_event_name(delete_result: Record, version: str = "") -> str:
+    """Returns the event name of a delete. `delete_result` is what ObjectStore.delete returned for `version`."""
+    marked = delete_result.kind == RecordKind.MARKER and not version
+    return "ObjectRemoved:DeleteMarkerCreated" if marked else "ObjectRemoved:Delete"
+
+
+def is_permanent_version_delete(event: str, record: Record) -> bool:
+    return event == "ObjectRemoved:Delete" and record.kind != RecordKind.TOMBSTONE
+
+
+def make_sequencer(event: str, record: Record) -> str:
+    """Returns a value that grows with each write of a key. A deleted version's sorts after that of its creation."""
+    return record.epoch.hex().upper() + ("1" if is_permanent_version_delete(event, record) else "")
+
+
+def build_events(
+    info: BucketInfo,
+    key: str,
+    event: str,
+    record: Record,
+    origin: RequestOrigin,
+    now_s: float,
+    minio: MinioEventFormat | None = None,
+) -> Iterator[NotificationEvent]:
+    """Yields one event for each webhook with a matching rule, in AWS's format unless `minio` is given.
+
+    `record` is the record that was written or read, or the version that was permanently deleted.
+    """
+    order = sequencer = make_sequencer(event, record)
+    if event.startswith("ObjectAccessed:"):
+        order += (
+            f"0{origin.request_id}"  # each read is an event, between the creation and the deletion
+        )
+    notified: set[str] = set()
+    for rule in parse_stored_rules(info.settings[NOTIFICATION]):
+        if rule.target in notified or not rule.matches(event, key):
+            continue
+        notified.add(rule.target)
+        facts = event, record, origin, now_s, sequencer
+        if minio is None:
+            entry = msgspec.json.encode(_build_event_record(info, key, *facts, rule.rule_id))
+        else:
+            entry = minio.build_record(info.name, encode_webhook_key(key), *facts)
+        yield NotificationEvent(rule.target, info.name, key, order, now_s, entry.decode())
+
+
+def _build_event_record(
+    info: BucketInfo,
+    key: str,
+    event: str,
+    record: Record,
+    origin: RequestOrigin,
+    now_s: float,
+    order: str,
+    rule_id: str,
+) -> dict[str, object]:
+    """Returns an event record in AWS's message structure 2.5."""
+    about: dict[str, object] = {"key": quote_plus(key, safe="/")}
+    if not event.startswith("ObjectRemoved:"):
+        about |= {"size": record.size, "eTag": record.etag}
+    if record.version_id:
+        about["versionId"] = client_visible_id(record)
+    return {
+        "eventVersion": "2.5",
+        "eventSource": "aws:s3",
+        "awsRegion": info.region or "us-east-1",
+        "eventTime": format_event_time(now_s),
+        "eventName": event,
+        "userIdentity": {"principalId": origin.principal},
+        "requestParameters": {"sourceIPAddress": origin.address},
+        "responseElements": {"x-amz-request-id": origin.request_id, "x-amz-id-2": origin.host_id},
+        "s3": {
+            "s3SchemaVersion": "1.0",
+            "configurationId": rule_id,
+            "bucket": {
+                "name": info.name,
+                "ownerIdentity": {"principalId": canonical_id(info.owner)},
+                "arn": f"arn:aws:s3:::{info.name}",
+            },
+            "object": {**about, "sequencer": order},
+        },
+    }

@@ -1,0 +1,379 @@
+"""The format.json file, which identifies a drive and describes the topology of its cluster.
+
+Every drive stores the full matrix (pools of erasure sets of drive ids, in slot order), so a node can learn the
+topology from its own drives. A replacement drive gets a new id and increments its slot's generation. Pool data
+(nodes, weights and any placement change in progress) has a single revision. The higher generation or revision wins,
+so matrices merge in any order and a returning old drive is distinguished from its replacement.
+
+`state` is `forming` until every drive of the cluster or joining pool is formatted, then `formed`. One formed drive
+proves that all were written, so an interrupted bootstrap is never mistaken for a cluster with empty drives.
+
+The file is written in the oldest version that can express its content, so that older releases can read it. Files are
+upgraded to the newest version on reading (`STEPS`).
+"""
+
+from __future__ import annotations
+
+import enum
+import functools
+from collections.abc import Callable
+from functools import cached_property
+from typing import Any, TypeVar
+
+import msgspec
+
+from erasure.errors import GeometryError
+from erasure.geometry import Geometry, group_drives
+from node.base.errors import ConfigError
+from node.base.limits import MAX_NODE_DRIVES, MIB
+
+MAX_FORMAT_BYTES = 4 * MIB  # four times the size needed for MAX_VOLUMES drives
+T = TypeVar("T")
+
+VERSION = 3
+ID_BYTES = 16
+
+
+class FormatError(ConfigError):
+    """A format.json that is unusable or conflicts with the configuration. The message gives the remedy."""
+
+
+class BootstrapState(enum.StrEnum):
+    FORMING = "forming"
+    FORMED = "formed"
+
+
+class Pool(msgspec.Struct, frozen=True, kw_only=True, dict=True):
+    """A group of nodes and their erasure sets. `generations` counts the drive replacements in each slot of `sets`.
+
+    A removed pool stays in the list, so that pool and set numbers never change.
+    """
+
+    nodes: tuple[str, ...]
+    drives_per_node: int
+    parity: int
+    sets: tuple[tuple[str, ...], ...]
+    generations: tuple[tuple[int, ...], ...]
+    removed: bool = False
+
+    @cached_property
+    def slots_by_drive(self) -> dict[tuple[str, int], tuple[int, int]]:
+        """Maps (node, drive index) to (set, slot)."""
+        sets = group_drives([self.drives_per_node] * len(self.nodes))
+        return {
+            (self.nodes[node], drive): (set_index, position)
+            for set_index, members in enumerate(sets)
+            for position, (node, drive) in enumerate(members)
+        }
+
+    def merge_drive_replacements(self, other: Pool) -> Pool:
+        """Returns this pool with, in each slot, the drive of the higher generation."""
+        rows = [
+            [max(one, two) for one, two in zip(mine, theirs, strict=True)]
+            for mine, theirs in zip(
+                self._zip_generations_with_ids(), other._zip_generations_with_ids(), strict=True
+            )
+        ]
+        return msgspec.structs.replace(
+            self,
+            sets=tuple(tuple(drive_id for _, drive_id in row) for row in rows),
+            generations=tuple(tuple(generation for generation, _ in row) for row in rows),
+        )
+
+    def _zip_generations_with_ids(self) -> list[list[tuple[int, str]]]:
+        pairs = zip(self.generations, self.sets, strict=True)
+        return [list(zip(numbers, ids, strict=True)) for numbers, ids in pairs]
+
+    def has_same_layout(self, other: Pool) -> bool:
+        return (len(self.nodes), self.drives_per_node) == (len(other.nodes), other.drives_per_node)
+
+
+class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
+    """The contents of one format.json. Only `drive_id`, `node`, `drive` and `state` are specific to the drive.
+
+    `revision` counts changes to the pools, and `placement` counts those that move keys. `weights` is each pool's
+    share of the keys. `former_weights` is set while keys may still be placed by the previous weights.
+    `coming_weights` takes effect once the nodes of a new pool are serving. `uses_segments` is never cleared, so it
+    needs no revision (node.cluster.state.upgrade).
+    """
+
+    cluster_id: str
+    drive_id: str
+    node: str
+    drive: int
+    state: BootstrapState
+    created: str
+    durability: str
+    revision: int = 0
+    placement: int = 0
+    weights: tuple[int, ...] = (1,)
+    former_weights: tuple[int, ...] | None = None
+    coming_weights: tuple[int, ...] | None = None
+    uses_segments: bool = False
+    pools: tuple[Pool, ...]
+
+    @property
+    def is_placement_changing(self) -> bool:
+        """Returns whether a placement change is in progress, which blocks the next one."""
+        return self.former_weights is not None or self.coming_weights is not None
+
+    @property
+    def has_changed_pools(self) -> bool:
+        return len(self.pools) > 1 or self.revision > 0
+
+    @property
+    def first_pool(self) -> Pool:
+        return self.pools[0]
+
+    @cached_property
+    def nodes(self) -> tuple[str, ...]:
+        """Returns the nodes of all pools that have not been removed, in order."""
+        return tuple(node for pool in self.pools if not pool.removed for node in pool.nodes)
+
+    @cached_property
+    def _slots_by_drive(self) -> dict[tuple[str, int], tuple[int, int, int]]:
+        """Maps (node, drive index) to (pool, set, slot). A removed pool's node may have joined another pool."""
+        removed_first = sorted(enumerate(self.pools), key=lambda found: not found[1].removed)
+        return {
+            slot: (set_index, *place)
+            for set_index, pool in removed_first
+            for slot, place in pool.slots_by_drive.items()
+        }
+
+    @property
+    def cluster_wide_fields(self) -> object:
+        fields = (self.weights, self.former_weights, self.coming_weights)
+        return (self.revision, self.placement, fields, self.uses_segments, self.pools)
+
+    @property
+    def _revision_sort_key(self) -> tuple[int, bytes]:
+        """Orders formats by age. The encoding breaks ties, although a revision should be created only once."""
+        pools = [(pool.nodes, pool.parity, pool.removed) for pool in self.pools]
+        fields = (pools, self.placement, self.weights, self.former_weights, self.coming_weights)
+        return self.revision, msgspec.msgpack.encode(fields)
+
+    def has_active_drive(self, node: str, drive: int) -> bool:
+        place = self._slots_by_drive.get((node, drive))
+        return place is not None and not self.pools[place[0]].removed
+
+    def has_drive_in_any_pool(self, node: str, drive: int) -> bool:
+        return (node, drive) in self._slots_by_drive
+
+    def drive_id_at(self, node: str, drive: int) -> str:
+        """Returns the hex id of the drive in this slot."""
+        pool, set_index, position = self._slots_by_drive[node, drive]
+        return self.pools[pool].sets[set_index][position]
+
+    def replacement_count_at(self, node: str, drive: int) -> int:
+        pool, set_index, position = self._slots_by_drive[node, drive]
+        return self.pools[pool].generations[set_index][position]
+
+    def copy_for_drive(
+        self, node: str, drive: int, state: BootstrapState | None = None
+    ) -> DriveFormat:
+        drive_id = self.drive_id_at(node, drive)
+        state = self.state if state is None else state
+        return msgspec.structs.replace(self, drive_id=drive_id, node=node, drive=drive, state=state)
+
+    def replace_drive(self, node: str, drive: int, drive_id: str) -> DriveFormat:
+        """Returns the format with a new drive in this slot and the slot's generation incremented."""
+        set_index, row, position = self._slots_by_drive[node, drive]
+        pool, generation = self.pools[set_index], self.replacement_count_at(node, drive) + 1
+        changed = msgspec.structs.replace(
+            pool,
+            sets=_replace_matrix_cell(pool.sets, row, position, drive_id),
+            generations=_replace_matrix_cell(pool.generations, row, position, generation),
+        )
+        pools = (*self.pools[:set_index], changed, *self.pools[set_index + 1 :])
+        mine = drive_id if (node, drive) == (self.node, self.drive) else self.drive_id
+        return msgspec.structs.replace(self, pools=pools, drive_id=mine)
+
+    def merge(self, other: DriveFormat) -> DriveFormat:
+        """Merges two formats of the same cluster (see `is_compatible`), taking the newer value of each field.
+
+        A forming format adds nothing to a formed one, because its bootstrap may never finish.
+        """
+        if self.state is not other.state:
+            return self if self.state is BootstrapState.FORMED else other
+        if self.cluster_wide_fields == other.cluster_wide_fields:
+            return self  # the usual case, which each periodic probe meets once per drive
+        is_other_newer = other._revision_sort_key > self._revision_sort_key
+        newer, older = (other, self) if is_other_newer else (self, other)
+        pools = [
+            mine.merge_drive_replacements(theirs)
+            for mine, theirs in zip(newer.pools, older.pools, strict=False)
+        ]
+        combined = msgspec.structs.replace(
+            newer,
+            pools=(*pools, *newer.pools[len(pools) :]),
+            uses_segments=self.uses_segments or other.uses_segments,
+        )
+        return combined.copy_for_drive(newer.node, newer.drive)
+
+    def is_compatible(self, other: DriveFormat) -> bool:
+        # A revision has exactly one node list; replacing a node creates a new revision.
+        same = (self.revision, self.state) == (other.revision, other.state)
+        return self.cluster_id == other.cluster_id and all(
+            mine.has_same_layout(theirs) and not (same and mine.nodes != theirs.nodes)
+            for mine, theirs in zip(self.pools, other.pools, strict=False)
+        )
+
+
+def _replace_matrix_cell(
+    rows: tuple[tuple[T, ...], ...], set_index: int, position: int, value: T
+) -> tuple[tuple[T, ...], ...]:
+    row = (*rows[set_index][:position], value, *rows[set_index][position + 1 :])
+    return (*rows[:set_index], row, *rows[set_index + 1 :])
+
+
+def new_pool(
+    *, nodes: tuple[str, ...], drives_per_node: int, parity: int, drive_ids: tuple[bytes, ...]
+) -> Pool:
+    """Creates a pool. `drive_ids` is ordered by erasure set."""
+    sets = group_drives([drives_per_node] * len(nodes))
+    size = len(sets[0])
+    rows = [drive_ids[start : start + size] for start in range(0, len(drive_ids), size)]
+    return Pool(
+        nodes=nodes,
+        drives_per_node=drives_per_node,
+        parity=parity,
+        sets=tuple(tuple(drive_id.hex() for drive_id in row) for row in rows),
+        generations=tuple((0,) * size for _ in rows),
+    )
+
+
+def new_format(*, cluster_id: bytes, pool: Pool, durability: str, created: str) -> DriveFormat:
+    """Creates the format of a new single-pool cluster, for its first drive."""
+    return DriveFormat(
+        cluster_id=cluster_id.hex(),
+        drive_id=pool.sets[0][0],
+        node=pool.nodes[0],
+        drive=0,
+        state=BootstrapState.FORMING,
+        created=created,
+        durability=durability,
+        pools=(pool,),
+    )
+
+
+# ---- bytes -------------------------------------------------------------------------------------------
+Json = dict[str, Any]
+
+_HEAD = ("cluster_id", "drive_id", "node", "drive", "state", "created")
+
+
+def _upgrade_to_v2(old: Json) -> Json:
+    """Moves parity into the pool and gives the only pool all keys."""
+    pools = [{**pool, "parity": old["parity"]} for pool in old["pools"]]
+    kept = {name: value for name, value in old.items() if name != "parity"}
+    return {**kept, "version": 2, "revision": 0, "placement": 0, "weights": [1], "pools": pools}
+
+
+def _upgrade_to_v3(old: Json) -> Json:
+    return {**old, "version": 3, "uses_segments": False}
+
+
+# Pure upgrades from each version to the next. They must preserve the meaning.
+STEPS: dict[int, Callable[[Json], Json]] = {1: _upgrade_to_v2, 2: _upgrade_to_v3}
+
+
+def _downgrade_to_v1(value: Json) -> Json:
+    """Converts a format that version 1 can express to version 1."""
+    (pool,) = value["pools"]
+    bare = {name: pool[name] for name in ("nodes", "drives_per_node", "sets", "generations")}
+    head = {name: value[name] for name in _HEAD}
+    rest = {"parity": pool["parity"], "durability": value["durability"], "pools": [bare]}
+    return {"version": 1, **head, **rest}
+
+
+def encode_format(value: DriveFormat) -> bytes:
+    """Encodes a format as readable, deterministic JSON."""
+    version = _min_format_version(value)
+    fields = {"version": version, **msgspec.to_builtins(value)}
+    if version < 3:
+        del fields["uses_segments"]
+    if version == 1:
+        fields = _downgrade_to_v1(fields)
+    return msgspec.json.format(msgspec.json.encode(fields), indent=1) + b"\n"
+
+
+def _min_format_version(value: DriveFormat) -> int:
+    if value.uses_segments:
+        return 3
+    return 2 if value.has_changed_pools else 1
+
+
+class _VersionField(msgspec.Struct):
+    version: int
+
+
+# A node rereads its drives' formats every few seconds, and also receives its peers'.
+@functools.lru_cache(maxsize=MAX_NODE_DRIVES + 32)
+def decode_format(data: bytes) -> DriveFormat:
+    """Decodes and validates a format.json. Raises FormatError."""
+    if len(data) > MAX_FORMAT_BYTES:
+        raise FormatError("format.json is too large to be a Holdfast format file")
+    try:
+        version = msgspec.json.decode(data, type=_VersionField).version
+        if not 1 <= version <= VERSION:
+            raise FormatError(
+                f"format.json has version {version}, but this release supports versions 1 to "
+                f"{VERSION}: run the release that wrote it, or a newer one"
+            )
+        value = msgspec.convert(upgrade_format(msgspec.json.decode(data)), DriveFormat)
+        _validate_format(value)
+    except (
+        msgspec.MsgspecError,
+        UnicodeDecodeError,
+        GeometryError,
+        LookupError,
+        TypeError,
+    ) as error:
+        raise FormatError(
+            f"format.json is damaged ({error}): restore it, or rebuild the drive with `holdfast drive rebuild`"
+        ) from error
+    return value
+
+
+def upgrade_format(fields: Json) -> Json:
+    while fields["version"] < VERSION:
+        fields = STEPS[fields["version"]](fields)
+    return fields
+
+
+def _validate_format(value: DriveFormat) -> None:
+    for pool in value.pools:
+        _validate_pool(pool)
+    for weights in (value.weights, value.former_weights, value.coming_weights):
+        if weights is not None:
+            _require(len(weights) == len(value.pools), "expected one weight per pool")
+            _require(min(weights) >= 0 and sum(weights) > 0, "invalid weights")
+    _require(len(set(value.nodes)) == len(value.nodes), "a node is listed twice")
+    ids = [drive_id for pool in value.pools for row in pool.sets for drive_id in row]
+    _require(len(set(ids)) == len(ids), "a drive id is listed twice")
+    _require(
+        all(_is_valid_id(text) for text in (value.cluster_id, value.drive_id, *ids)), "invalid id"
+    )
+    _require(value.durability in ("strict", "relaxed"), "unknown durability")
+    _require((value.node, value.drive) in value._slots_by_drive, "its slot is not in the matrix")
+    _require(
+        value.drive_id_at(value.node, value.drive) == value.drive_id, "its id is not in its slot"
+    )
+
+
+def _validate_pool(pool: Pool) -> None:
+    shape = group_drives([pool.drives_per_node] * len(pool.nodes))
+    for rows in (pool.sets, pool.generations):
+        _require(
+            [len(row) for row in rows] == [len(row) for row in shape], "wrong erasure set sizes"
+        )
+    Geometry(k=len(shape[0]) - pool.parity, n=len(shape[0]))
+
+
+def _is_valid_id(text: str) -> bool:
+    return len(text) == 2 * ID_BYTES and all(character in "0123456789abcdef" for character in text)
+
+
+def _require(condition: bool, what: str) -> None:
+    if not condition:
+        raise msgspec.ValidationError(what)

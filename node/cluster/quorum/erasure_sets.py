@@ -1,0 +1,461 @@
+"""Maps keys to erasure sets, tracks which nodes and drives of a set are reachable, and sends requests to them.
+
+A slot is a position in a set, and the slots of one node are consecutive. Requests identify drives by id, so a
+replacement drive never responds for its predecessor.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import weakref
+from collections.abc import Callable, Collection, Coroutine, Iterable
+from dataclasses import dataclass
+from functools import cache
+from typing import TypeVar
+
+import msgspec
+
+from erasure.geometry import Geometry
+from erasure.placement import compute_rotation, shard_of_slot
+from node.base.config.feature_levels import OLDEST
+from node.base.errors import PlacementChanged
+from node.base.protocol import drive_ops
+from node.base.protocol import epoch as ep
+from node.base.protocol import record as records
+from node.cluster.quorum import messages
+from node.cluster.quorum.latency_tracker import LatencyTracker
+from node.cluster.quorum.local_member import LocalSetMember
+from node.cluster.rpc.client import PeerClient
+from node.cluster.rpc.methods import RpcMethod
+from node.cluster.state.membership import Membership
+from node.cluster.state.pools import LEVEL, NEWEST_LEVEL
+from node.cluster.state.topology import ErasureSet, Topology
+from node.runtime.guard.backpressure import Backpressure
+from node.runtime.interfaces import Clock
+
+SYSTEM_BUCKET = records.SYSTEM_BUCKET
+DRIVES_ONLINE = "drives_online"  # heartbeat field: bit mask of the node's drives
+DRIVES_REBUILDING = "drives_filling"  # heartbeat field: mask of drives being rebuilt
+DRIVES_AVOIDED = "drives_avoided"  # heartbeat field: mask of drives that reads avoid
+VIEW = "view"  # heartbeat field: number of drive replacements that the node knows of
+CLIENTS = "clients"  # heartbeat field: client requests in the last half second
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True)
+class SetMember:
+    """One node of an erasure set, with its slots and their drives in order."""
+
+    node: str
+    slots: tuple[int, ...]
+    drives: tuple[bytes, ...]
+    set_index: int = 0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Reachability:
+    """The nodes that requests to a set can reach. Valid until a node's status changes."""
+
+    online_members: tuple[SetMember, ...]  # in set order
+    nearest: tuple[SetMember, ...]  # online members: this node, its site, the rest
+    slots: int  # number of slots of online members
+    all_lock_servers: tuple[str, ...]
+    lock_servers: tuple[SetMember, ...]  # online ones, with their drives in the set
+    can_lock: bool  # the online lock servers are a majority
+    not_offline: tuple[SetMember, ...]  # recipients of one-way messages
+
+
+class SetView:
+    """A snapshot of one erasure set's nodes, drives and geometry.
+
+    A request keeps the view that it started with, and so the placement of that moment: `revision` and the previous
+    sets of keys. Cluster.oldest_placement_revision_in_use uses the live views to detect requests in flight.
+    """
+
+    def __init__(self, erasure_set: ErasureSet, topology: Topology) -> None:
+        self._topology = topology
+        self.revision = topology.revision
+        # The first epoch of later placements.
+        self.horizon = ep.first_epoch_of_revision(self.revision + 1)
+        self.index = erasure_set.index
+        self.number = erasure_set.view
+        self.geometry: Geometry = erasure_set.geometry
+        self.system_geometry: Geometry = erasure_set.system_geometry
+        self.slots = erasure_set.slots
+        self.n = len(erasure_set.slots)
+        self.drive_of = tuple(slot.drive_id for slot in erasure_set.slots)
+        self.node_of = tuple(slot.node for slot in erasure_set.slots)
+        names = list(dict.fromkeys(self.node_of))
+        self.members = tuple(
+            SetMember(
+                name,
+                tuple(i for i, node in enumerate(self.node_of) if node == name),
+                tuple(slot.drive_id for slot in erasure_set.slots if slot.node == name),
+                erasure_set.index,
+            )
+            for name in names
+        )
+        self.by_node = {member.node: member for member in self.members}
+        self.drives_per_node = len(self.members[0].slots)
+        # Indexed by a record's rotation, then by slot: the shard number.
+        self.shards = _build_slot_to_shard_tables(self.drives_per_node, self.n)
+        self.read_quorum = self.n - self.n // 2
+        self.is_rebalancing = topology.former_weights is not None  # keys may be in a previous set
+        self.reach: tuple[int, Topology, Reachability] | None = None  # cached by Cluster
+        sites = [topology.sites.get(node, "") for node in self.node_of]
+        self.slots_by_site = tuple(
+            frozenset(slot for slot in range(self.n) if sites[slot] == site)
+            for site in dict.fromkeys(sites)
+        )
+
+    def previous_set_for_key(self, bucket: str, key: str) -> SetView | None:
+        """Returns the previous erasure set that may still hold a key of this set."""
+        if not self.is_rebalancing:
+            return None
+        found = self._topology.previous_set_for_key(bucket, key)
+        return None if found is None else SetView(found, self._topology)
+
+    def geometry_for(self, bucket: str) -> Geometry:
+        return self.system_geometry if bucket == SYSTEM_BUCKET else self.geometry
+
+    def shard_at(self, slot: int, rotation_index: int) -> int:
+        return self.shards[rotation_index % self.n][slot]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LocalState:
+    """Callbacks that report this node's own drives (as bit masks), slow peers and worker revisions."""
+
+    online_drives: Callable[[], int]
+    rebuilding_drives: Callable[[], int]
+    avoided_drives: Callable[[], int]  # reads prefer other drives
+    avoided_for_reads: Callable[[], Collection[str]]  # slow peers that are read last
+    avoided_for_writes: Callable[[], Collection[str]]  # slow peers that writes do not wait for
+    worker_revisions: Callable[[], tuple[int, int]]  # the workers' oldest view and placement
+
+
+class Cluster:
+    """Maps keys to erasure sets and sends requests to the members of a set."""
+
+    def __init__(
+        self,
+        topology: Topology,
+        member: LocalSetMember,
+        peers: PeerClient,
+        membership: Membership,
+        clock: Clock,
+        local: LocalState,
+        backpressure: Backpressure,
+    ) -> None:
+        self.me = topology.me
+        self.cluster_id = topology.cluster_id
+        self._earlier: list[weakref.ref[SetView]] = []
+        self.views: tuple[SetView, ...] = ()
+        self.update_topology(topology)
+        self.member = member
+        self.peers = peers
+        self.membership = membership
+        self.clock = clock
+        self.backpressure = backpressure
+        self.latencies = LatencyTracker(clock, lambda node: self.topology.sites.get(node, ""))
+        self.own_drives = local.online_drives
+        self.own_rebuilding = local.rebuilding_drives
+        self.own_avoided = local.avoided_drives
+        self.avoided_for_reads = local.avoided_for_reads
+        self.avoided_for_writes = local.avoided_for_writes
+        self.worker_revisions = local.worker_revisions
+        self._tasks: set[asyncio.Task[object]] = set()
+        self._rebuilding_nodes: dict[int, set[str]] = {}  # by set
+
+    def update_topology(self, topology: Topology) -> None:
+        """Applies a drive replacement or pool change to all requests that start from now on."""
+        self._earlier = [seen for seen in self._earlier if seen() is not None]
+        self._earlier += [weakref.ref(view) for view in self.views]
+        self.nodes = topology.nodes
+        self.lock_servers = topology.lock_servers
+        self.topology = topology
+        # A pool that is waiting for its share or was drained owns no keys, and its nodes may be offline.
+        self.views = tuple(
+            SetView(s, topology) for s in topology.sets if topology.pool_may_hold_objects(s.pool)
+        )
+        self._by_index = {view.index: view for view in self.views}
+
+    def set_for_key(self, bucket: str, key: str) -> SetView:
+        if len(self.views) == 1:
+            return self.views[0]
+        return self._by_index[self.topology.set_for_key(bucket, key).index]
+
+    @property
+    def is_rebalancing(self) -> bool:
+        """Whether keys may still be in a previous erasure set."""
+        return self.topology.former_weights is not None
+
+    def oldest_placement_revision_in_use(self) -> int:
+        """Returns the oldest placement revision that a request on this node still uses."""
+        alive = (seen() for seen in self._earlier)
+        own = min(
+            (view.revision for view in alive if view is not None), default=self.topology.revision
+        )
+        return min(own, self.worker_revisions()[1])
+
+    def set_replacement_count(self, view: SetView) -> int:
+        return self._by_index.get(view.index, view).number
+
+    def check_placement_is_current(self, highest: bytes, view: SetView) -> None:
+        """Raises PlacementChanged if a drive has seen a newer placement than that of `view`."""
+        if highest >= view.horizon:  # heartbeats update this node shortly
+            raise PlacementChanged("objects are being relocated to other drives; try again")
+
+    def is_leader(self) -> bool:
+        """Returns whether this is the first online node, which runs cluster-wide jobs. Two may briefly both be."""
+        alive = {self.me, *self.membership.online_peers()}
+        return next(node for node in self.nodes if node in alive) == self.me
+
+    def shard_rotation(self, view: SetView, bucket: str, key: str) -> int:
+        return compute_rotation(self.cluster_id, bucket, key, len(view.members))
+
+    def set_for_drive(self, drive_id: bytes) -> SetView | None:
+        for view in self.views:
+            if drive_id in view.drive_of:
+                return view
+        return None
+
+    def supports_feature_level(self, level: int) -> bool:
+        """Returns whether this node and every node it has ever seen support a feature level."""
+        if level <= OLDEST:
+            return True
+        published = [state.versions for state in self.membership.peer_states() if state.versions]
+        mine = self.membership.local_heartbeat_value(LEVEL)
+        return min([mine, *(versions.get(LEVEL, OLDEST) for versions in published)]) >= level
+
+    def understands_feature_level(self, level: int) -> bool:
+        """Returns whether every node that was ever seen knows a level's messages, even if it is held below it."""
+        return all(
+            max(state.versions.get(LEVEL, OLDEST), state.versions.get(NEWEST_LEVEL, OLDEST))
+            >= level
+            for state in self.membership.peer_states()
+            if state.versions
+        )
+
+    @property
+    def is_upgrade_finalized(self) -> bool:
+        """Whether a downgrade is ruled out, so that new stored formats may be used."""
+        return self.topology.is_upgrade_finalized
+
+    def reachability(self, view: SetView) -> Reachability:
+        known, changes = view.reach, self.membership.changes
+        if known is None or known[0] != changes or known[1] is not self.topology:
+            known = view.reach = changes, self.topology, self._compute_reachability(view)
+        return known[2]
+
+    def _compute_reachability(self, view: SetView) -> Reachability:
+        def members(nodes: Iterable[str]) -> tuple[SetMember, ...]:
+            return tuple(view.by_node.get(node) or SetMember(node, (), ()) for node in nodes)
+
+        alive, is_far = {self.me, *self.membership.online_peers()}, self.topology.is_at_other_site
+        online_members = members(node for node in view.by_node if node in alive)
+        lock_servers = members(node for node in self.lock_servers if node in alive)
+        # Each node starts at another member. Otherwise the first member would serve a part of every read.
+        order = list(view.by_node)
+        callers = order if self.me in order else sorted({self.me, *self.nodes})
+        first = callers.index(self.me) % len(order)
+        in_turn = members(node for node in order[first:] + order[:first] if node in alive)
+        nearest = sorted(in_turn, key=lambda member: is_far(member.node))
+        return Reachability(
+            online_members=online_members,
+            nearest=tuple(nearest),
+            slots=sum(len(member.slots) for member in online_members),
+            all_lock_servers=self.lock_servers,
+            lock_servers=lock_servers,
+            can_lock=len(lock_servers) > len(self.lock_servers) // 2,
+            not_offline=members(self.non_offline_nodes()),
+        )
+
+    def online_members(self, view: SetView) -> list[SetMember]:
+        """Returns the online members in set order."""
+        return list(self.reachability(view).online_members)
+
+    def members_by_preference(self, view: SetView) -> list[SetMember]:
+        """Returns the online members by preference: this node, its site, the rest; quiet and slow ones last.
+
+        Within a site, nodes with a replacement drive come last, because asking them may cost another round trip.
+        """
+        found = list(self.reachability(view).nearest)
+        if rebuilding := self._rebuilding_nodes.get(view.index):
+            is_far = self.topology.is_at_other_site
+            found.sort(key=lambda member: (is_far(member.node), member.node in rebuilding))
+        if last := self._nodes_avoided_for_reads():
+            found.sort(key=lambda member: member.node in last)
+        return found
+
+    def update_rebuilding_nodes(self) -> None:
+        """Notes which members have a replacement drive. Call it periodically, so that requests need not check."""
+        self._rebuilding_nodes = {
+            view.index: {view.node_of[slot] for slot in self.rebuilding_slots(view)}
+            for view in self.views
+        }
+
+    def is_set_responsive(self, view: SetView) -> bool:
+        """Returns whether every member is online and none is unresponsive."""
+        all_live = self.reachability(view).slots == view.n
+        return all_live and view.by_node.keys().isdisjoint(
+            self.membership.peers_without_recent_traffic()
+        )
+
+    def non_offline_nodes(self) -> tuple[str, ...]:
+        """Returns the nodes that are not declared offline, which receive one-way messages."""
+        return tuple(n for n in self.nodes if n == self.me or not self.membership.is_offline(n))
+
+    def is_straggler(self, node: str) -> bool:
+        """Returns whether requests should not wait for a node, because it is unresponsive, slow or degraded."""
+        if self.latencies.is_slow(node):
+            return True
+        return self.is_unresponsive(node) or (node != self.me and node in self.avoided_for_writes())
+
+    def is_unresponsive(self, node: str) -> bool:
+        """Returns whether nothing was received from a node recently. It may be offline."""
+        return node != self.me and self.membership.has_no_recent_traffic(node)
+
+    def _nodes_avoided_for_reads(self) -> frozenset[str]:
+        return self.latencies.slow.union(
+            self.membership.peers_without_recent_traffic(), self.avoided_for_reads()
+        )
+
+    def slots_avoided_for_reads(self, view: SetView) -> frozenset[int]:
+        """Returns the slots that reads avoid while others suffice, because the drive or its node is degraded."""
+        found = self._slots_from_heartbeat_mask(view, DRIVES_AVOIDED, self.own_avoided)
+        last = self._nodes_avoided_for_reads()
+        return found.union(*(m.slots for m in view.members if m.node in last))
+
+    def can_reconstruct(self, view: SetView, held: int, k: int, needed: int) -> bool:
+        """Returns whether data on `held` drives can be rebuilt from k shards onto `needed` drives."""
+        return held >= k and len(self.online_slots(view)) >= needed
+
+    def online_slots(self, view: SetView) -> frozenset[int]:
+        """Returns the slots whose drive is online, according to heartbeats."""
+        return self._slots_from_heartbeat_mask(view, DRIVES_ONLINE, self.own_drives)
+
+    def rebuilding_slots(self, view: SetView) -> frozenset[int]:
+        """Returns the slots whose drive is being rebuilt, according to heartbeats."""
+        return self._slots_from_heartbeat_mask(view, DRIVES_REBUILDING, self.own_rebuilding)
+
+    def latest_set_view(self, view: SetView) -> SetView:
+        """Returns the latest view of the same set, or `view` itself if its pool was removed."""
+        return self._by_index.get(view.index, view)
+
+    @property
+    def replacements_known_to_process(self) -> int:
+        return sum(view.number for view in self.views)
+
+    @property
+    def replacements_known_to_node(self) -> int:
+        return min(self.replacements_known_to_process, self.worker_revisions()[0])
+
+    def do_all_nodes_know_replacements(self) -> bool:
+        if self.replacements_known_to_node < self.replacements_known_to_process:
+            return False
+        alive = set(self.membership.online_peers())
+        states = [self.membership.peer_state(node) for node in self.nodes if node in alive]
+        return all(
+            state.versions.get(VIEW, 0) >= self.replacements_known_to_process for state in states
+        )
+
+    def _slots_from_heartbeat_mask(
+        self, view: SetView, name: str, own: Callable[[], int]
+    ) -> frozenset[int]:
+        found: set[int] = set()
+        for member in self.online_members(view):
+            if member.node == self.me:
+                mask = own()
+            else:
+                mask = self.membership.peer_heartbeat_value(member.node, name)
+            for slot in member.slots:
+                if mask >> view.slots[slot].drive & 1:
+                    found.add(slot)
+        return frozenset(found)
+
+    def spawn_task(self, work: Coroutine[object, None, T]) -> asyncio.Future[T]:
+        """Runs `work` as a background task. An exception that is never awaited is not logged."""
+        task = asyncio.ensure_future(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._on_task_done)
+        return task
+
+    def _on_task_done(self, task: asyncio.Task[object]) -> None:
+        self._tasks.discard(task)
+        ignore_result(task)
+
+    # ---- requests to one member, as futures -----------------------------------------------------
+    def send_prepare(
+        self, member: SetMember, key: bytes, lock: bytes, *, epochs: bool = True, deadline: float
+    ) -> asyncio.Future[bytes]:
+        """Sends PREPARE and returns an encoded PrepareResponse. `epochs`: also read the highest epochs."""
+        request = messages.PrepareRequest(lock, key, member.drives if epochs else ())
+        if member.node == self.me:
+            return self.member.handle_prepare(request, deadline=deadline)
+        return self.peers.call(
+            member.node, RpcMethod.PREPARE, messages.encode(request), deadline=deadline
+        )
+
+    def send_commit(
+        self, member: SetMember, request: messages.CommitRequest, *, deadline: float
+    ) -> asyncio.Future[bytes]:
+        """Sends COMMIT and returns encoded Replies."""
+        if member.node == self.me:
+            return self.member.handle_commit(request, deadline=deadline)
+        return self.peers.call(
+            member.node, RpcMethod.COMMIT, messages.encode(request), deadline=deadline
+        )
+
+    def run_drive_ops(
+        self, member: SetMember, items: tuple[tuple[bytes, bytes], ...], *, deadline: float
+    ) -> asyncio.Future[tuple[bytes, ...] | bytes]:
+        if member.node == self.me:
+            return self.member.run_drive_ops(items, tuple, deadline=deadline)
+        request = messages.encode(messages.DriveOpsRequest(items))
+        return self.peers.call(member.node, RpcMethod.DRIVE_OPS, request, deadline=deadline)  # type: ignore[return-value]
+
+    def send_commit_notification(
+        self,
+        members: Iterable[SetMember],
+        notification: messages.CommitNotification,
+        *,
+        deadline: float,
+    ) -> None:
+        """Sends the commit notification and lock release to each member, addressed to its own drives."""
+        for member in members:
+            request = msgspec.structs.replace(notification, drives=member.drives)
+            if member.node == self.me:
+                self.member.handle_commit_notification(request, deadline=deadline)
+            else:
+                self.peers.send_one_way(member.node, RpcMethod.FINISH, messages.encode(request))
+
+    def send_one_way_ops(
+        self, view: SetView, slots: Collection[int], *ops: drive_ops.DriveOp, deadline: float
+    ) -> None:
+        """Sends operations and ignores their replies. Background jobs recover from a lost one."""
+        encoded = [drive_ops.encode(op) for op in ops]
+        for member in self.members_by_preference(view):
+            drives = [view.drive_of[slot] for slot in member.slots if slot in slots]
+            items = tuple((drive, op) for drive in drives for op in encoded)
+            if items:
+                self.run_drive_ops(member, items, deadline=deadline).add_done_callback(
+                    ignore_result
+                )
+
+
+@cache
+def _build_slot_to_shard_tables(drives_per_node: int, n: int) -> tuple[tuple[int, ...], ...]:
+    return tuple(
+        tuple(shard_of_slot(slot, rotation_index, drives_per_node, n) for slot in range(n))
+        for rotation_index in range(n)
+    )
+
+
+def unpack_replies(response: tuple[bytes, ...] | bytes) -> tuple[bytes, ...]:
+    return messages.decode_replies(response).replies if isinstance(response, bytes) else response
+
+
+def ignore_result(future: asyncio.Future[T]) -> None:
+    if not future.cancelled():
+        future.exception()

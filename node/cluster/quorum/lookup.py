@@ -1,0 +1,608 @@
+"""Finds the current version of a key with a quorum read, and resolves in-doubt writes that it encounters.
+
+A lookup queries this node's drives and enough others for R responses. It adds nodes when a response is late (a
+hedged read) or inconclusive; node.base.protocol.read_rules interprets the responses. An UNKNOWN version is completed
+under its own epoch and base if k of its shards were seen. Otherwise it is fenced on at least R drives and evaluated
+again, or else the read fails with 503. A fence is tried only if the plain responses leave the version short of its
+quorum, because a futile fence costs availability. The older version is never served in the meantime.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+from itertools import repeat
+from operator import attrgetter
+from typing import Protocol
+
+import msgspec
+
+from node.base.errors import DeadlineExceeded, PlacementChanged, QuorumLost, Undecided
+from node.base.limits import HEDGE_CEILING_S
+from node.base.protocol import drive_ops
+from node.base.protocol import epoch as ep
+from node.base.protocol import record as records
+from node.base.protocol.read_rules import (
+    DriveResponse,
+    ReadOutcome,
+    ReadResult,
+    ReportedEntry,
+    determine_current_version,
+)
+from node.base.protocol.record import Record, RecordKind
+from node.cluster.quorum import messages
+from node.cluster.quorum.erasure_sets import Cluster, SetMember, SetView
+from node.cluster.quorum.fan_out import FanOut
+from node.cluster.quorum.latency_tracker import RequestKind
+from node.cluster.quorum.slot_requests import SkipNode, run_ops_on_slots
+
+_highest = attrgetter("highest")
+
+_RESOLVE_ROUNDS = 6
+_ROUNDS_BEFORE_WAITING = 2  # evaluations without stragglers before waiting for them again
+_MAX_RETRIES = 3  # retries of unresponsive drives when the others do not suffice
+_RETRY_TIMEOUT_S = 1.0  # timeout of each retry
+
+
+@dataclass(slots=True)
+class LookupResult:
+    """The result of a lookup. `record` is None if the key is absent; a tombstone is returned as it is."""
+
+    view: SetView
+    key: bytes
+    record: Record | None
+    encoded: bytes
+    responses: dict[int, drive_ops.KeyState]
+    holders: frozenset[int] = frozenset()
+    decided: bool = False
+    dead: tuple[bytes, ...] = ()
+
+    @property
+    def highest_epoch(self) -> bytes:
+        """The highest epoch in any response, which is the base for a write on top of this result."""
+        return max(map(_highest, self.responses.values()), default=ep.ZERO)
+
+    @property
+    def is_safe_to_overwrite(self) -> bool:
+        """Whether a write based on `highest_epoch` replaces exactly the record found."""
+        highest = self.highest_epoch
+        if highest == (self.record.epoch if self.record is not None else ep.ZERO):
+            return True
+        agreeing = sum(state.highest >= highest for state in self.responses.values())
+        return agreeing >= self.view.read_quorum
+
+    @property
+    def supersedes_previous_set(self) -> bool:
+        """Whether a key that is being relocated has been written in its new erasure set, which this result is from.
+
+        A tombstone from before this placement does not count. It remains from when the key last left this set.
+        """
+        record = self.record
+        if record is None or record.kind != RecordKind.TOMBSTONE:
+            return record is not None
+        return record.epoch >= ep.min_epoch_after_relocation(self.view.revision)
+
+    def inline_shards(self) -> dict[int, drive_ops.Shard]:
+        """Returns the framed inline shards that the holders sent, by slot."""
+        assert self.record is not None
+        epoch, answers = self.record.epoch, self.responses
+        return {
+            slot: entry.shard
+            for slot in self.holders
+            for entry in answers[slot].entries
+            if entry.shard and entry.epoch == epoch
+        }
+
+
+class InDoubtCompleter(Protocol):
+    """Completes in-doubt writes on drives that missed them (node.services.repair.key_repair)."""
+
+    async def resend_commit(
+        self, version: LookupResult, slots: frozenset[int], *, deadline: float
+    ) -> None:
+        """Rebuilds the shards of an in-doubt version at `slots` and resends its original commit."""
+        ...
+
+
+class _Responses(msgspec.Struct):
+    """The drive responses that one lookup has collected."""
+
+    view: SetView
+    key: bytes
+    states: dict[int, drive_ops.KeyState] = {}
+    quorums: dict[bytes, int] = {}
+    encoded: dict[bytes, bytes] = {}
+    decoded: dict[bytes, Record] = {}
+    cleared: dict[int, bytes] = {}  # rule 0 of node.base.protocol.read_rules
+
+    def add_replies(self, answers: Iterable[tuple[int, drive_ops.Reply]]) -> None:
+        for slot, state in answers:
+            if not isinstance(state, drive_ops.KeyState):
+                continue
+            self.states[slot] = state
+            self.cleared.pop(slot, None)
+            for entry in state.entries:
+                if entry.epoch not in self.quorums:
+                    record = self.decoded[entry.epoch] = records.decode(entry.record)
+                    self.quorums[entry.epoch] = max(record.k, self.view.n // 2 + 1)
+                    self.encoded[entry.epoch] = entry.record
+
+    def discard_stale_responses(self, epoch: bytes) -> list[int]:
+        """Applies rule 0: returns the slots to query again, and clears the floors of the others up to `epoch`."""
+        again = [
+            slot
+            for slot, state in self.states.items()
+            if any(entry.epoch <= epoch for entry in state.entries)
+        ]
+        for slot in self.states.keys() - set(again):
+            self.cleared[slot] = max(self.cleared.get(slot, b""), epoch)
+        for slot in again:
+            del self.states[slot]
+        return again
+
+    def determine_read_result(self) -> ReadResult:
+        quorums = self.quorums
+        if len(quorums) == 1:
+            # Fast path: nearly always, all drives hold the same committed version.
+            flags = [entry.decided for state in self.states.values() for entry in state.entries]
+            if len(flags) == len(self.states) and any(flags):
+                (epoch,), unanswered = quorums, self.view.n - len(flags)
+                holders = frozenset(self.states)
+                return ReadResult(ReadOutcome.VERSION, epoch, holders, 0, unanswered, decided=True)
+        answers = {}
+        for slot, state in self.states.items():
+            entries = [
+                ReportedEntry(e.epoch, e.base, e.decided, quorums[e.epoch]) for e in state.entries
+            ]
+            answers[slot] = DriveResponse(state.highest, state.floor, tuple(entries))
+        return determine_current_version(answers, n=self.view.n, cleared=self.cleared)
+
+
+class QuorumLookup:
+    """Performs quorum reads of keys."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        forwarder: Callable[[], InDoubtCompleter],
+        hedged: Callable[[str], None],
+    ) -> None:
+        self._cluster = cluster
+        self._clock = cluster.clock
+        self._took = partial(cluster.latencies.record_latency, RequestKind.READ)
+        self._forwarder = forwarder  # set later: the repairer needs this QuorumLookup
+        self.hedged = hedged  # counts hedged reads
+
+    async def find(
+        self,
+        view: SetView,
+        key: bytes,
+        *,
+        inline: bool = False,
+        everywhere: bool = False,
+        fence: bytes = b"",
+        resolve: bool = True,
+        deadline: float,
+    ) -> LookupResult:
+        """Returns the resolved version of a key. Raises QuorumLost or Undecided (503) if it cannot be determined.
+
+        `inline`: also collect k inline shards. `everywhere`: wait for all reachable members. `fence`: first raise
+        the highest epoch of every responding drive to this epoch, for a conditional write.
+        """
+        collected = _Responses(view, key)
+        fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut(self._took, self._clock.monotonic)
+        queue = self._cluster.members_by_preference(view)
+        if self._cluster.reachability(view).slots < view.read_quorum:
+            raise QuorumLost(
+                f"no read quorum: {self._cluster.reachability(view).slots} of {view.n} drives reachable, "
+                f"{view.read_quorum} needed"
+            )
+        request = drive_ops.Fence(key, fence) if fence else drive_ops.Read(key, inline)
+        op = drive_ops.encode(request)
+        wanted = view.n if everywhere else view.read_quorum
+        resolving_rounds = late_rounds = retries = 0
+        forwarded: set[bytes] = set()
+        while True:
+            wait_for_slow = late_rounds >= _ROUNDS_BEFORE_WAITING
+            await self._query_members(
+                collected, fan_out, queue, op, wanted, deadline, wait_for_slow=wait_for_slow
+            )
+            if len(collected.states) < view.read_quorum:
+                if retries < _MAX_RETRIES and await self._retry_unanswered_drives(
+                    collected, request, deadline
+                ):
+                    retries += 1
+                    continue
+                self._check_quorum(collected)
+            verdict = collected.determine_read_result()
+            if verdict.outcome is ReadOutcome.VERSION:
+                version = self._build_result(collected, verdict)
+                if inline and not self._has_enough_shards(version):
+                    if (queue or fan_out.pending) and self._clock.monotonic() < deadline:
+                        wanted = view.n
+                        # Their shards are needed, so wait for quiet nodes too. Otherwise this would loop forever.
+                        late_rounds = max(late_rounds, _ROUNDS_BEFORE_WAITING)
+                        continue
+                    if not version.inline_shards():
+                        # The response to a fence carries no shards.
+                        holders, read = sorted(version.holders), drive_ops.Read(key, True)
+                        await self._query_slots(collected, holders, read, deadline)
+                    elif retries < _MAX_RETRIES and await self._retry_unanswered_drives(
+                        collected, request, deadline
+                    ):
+                        retries += 1
+                        continue
+                self._cluster.check_placement_is_current(version.highest_epoch, view)
+                return version
+            if verdict.outcome is ReadOutcome.ABSENT:
+                version = LookupResult(view, key, None, b"", collected.states, dead=verdict.dead)
+                self._cluster.check_placement_is_current(version.highest_epoch, view)
+                return version
+            if verdict.outcome is ReadOutcome.STALE:
+                again = collected.discard_stale_responses(verdict.epoch)
+                await self._query_slots(collected, again, drive_ops.Read(key, True), deadline)
+                continue
+            if self._clock.monotonic() >= deadline:
+                raise DeadlineExceeded("timed out resolving an in-doubt write of this key")
+            if queue:
+                wanted = view.n
+                continue
+            if fan_out.pending:
+                # The stragglers may be offline, and then nothing arrives until the failure detector declares it.
+                late_rounds += 1
+                await self._retry_without_stragglers(
+                    collected, verdict, forwarded, resolve and late_rounds > 1, deadline
+                )
+                wanted = view.read_quorum if late_rounds <= _ROUNDS_BEFORE_WAITING else view.n
+                continue
+            resolving_rounds += 1
+            if not resolve or resolving_rounds > _RESOLVE_ROUNDS:
+                raise Undecided("the latest write of this key is in doubt")
+            await self.resolve_in_doubt(collected, verdict, forwarded, deadline)
+
+    async def find_many_on_all_drives(
+        self, view: SetView, keys: Sequence[bytes], *, deadline: float
+    ) -> dict[bytes, LookupResult]:
+        """Returns the versions of many keys, without data, using one request per online drive.
+
+        Omits keys that need `find`: too few responses, an in-doubt write or a placement change.
+        """
+        collected = {key: _Responses(view, key) for key in keys}
+        await self._query_keys_on_members(
+            view, collected, self._cluster.online_members(view), deadline
+        )
+        return self._build_conclusive_results(collected.values())
+
+    async def find_many_on_quorum(
+        self,
+        view: SetView,
+        keys: Sequence[bytes],
+        *,
+        whole: bool = False,
+        inline: bool = False,
+        deadline: float,
+    ) -> dict[bytes, LookupResult]:
+        """Looks up keys for a waiting client: queries R drives first, and the rest only for unresolved keys.
+
+        `whole`: return only versions that k drives were seen to hold. `inline`: also collect their inline shards.
+        """
+        collected = {key: _Responses(view, key) for key in keys}
+        members, first, promised = self._cluster.members_by_preference(view), 0, 0
+        while first < len(members) and promised < view.read_quorum:
+            promised += len(members[first].slots)
+            first += 1
+        versions: dict[bytes, LookupResult] = {}
+        for some in (members[:first], members[first:]):
+            left = {key: one for key, one in collected.items() if key not in versions}
+            if left and some:
+                without = partial(self._is_node_late, self._clock.monotonic())
+                await self._query_keys_on_members(
+                    view, left, some, deadline, without=without, inline=inline
+                )
+                for key, one in self._build_conclusive_results(left.values()).items():
+                    if not whole or one.record is None or len(one.holders) >= one.record.k:
+                        versions[key] = one
+        return versions
+
+    def _is_node_late(self, asked_at: float, node: str) -> bool:
+        """Returns whether to continue without a node. One that is not known to be slow gets the hedge delay."""
+        waited_s = self._clock.monotonic() - asked_at
+        return self._cluster.is_straggler(node) or (
+            waited_s > self._cluster.backpressure.extend(HEDGE_CEILING_S)
+        )
+
+    async def _query_keys_on_members(
+        self,
+        view: SetView,
+        collected: Mapping[bytes, _Responses],
+        members: Sequence[SetMember],
+        deadline: float,
+        *,
+        without: SkipNode = None,
+        inline: bool = False,
+    ) -> None:
+        questions = [drive_ops.Read(key, inline) for key in collected]
+        slots = [slot for member in members for slot in member.slots]
+        wanted = dict.fromkeys(slots, questions)
+        responses = await run_ops_on_slots(
+            self._cluster, view, wanted, deadline=deadline, without=without
+        )
+        for slot, answers in responses.items():
+            for one, state in zip(collected.values(), answers, strict=True):
+                one.add_replies([(slot, state)])
+
+    def _build_conclusive_results(
+        self, responses_per_key: Iterable[_Responses]
+    ) -> dict[bytes, LookupResult]:
+        versions: dict[bytes, LookupResult] = {}
+        for collected in responses_per_key:
+            view, key = collected.view, collected.key
+            if len(collected.states) < view.read_quorum:
+                continue
+            verdict = collected.determine_read_result()
+            if verdict.outcome is ReadOutcome.VERSION:
+                one = self._build_result(collected, verdict)
+            elif verdict.outcome is ReadOutcome.ABSENT:
+                one = LookupResult(view, key, None, b"", collected.states, dead=verdict.dead)
+            else:
+                continue
+            with contextlib.suppress(PlacementChanged):
+                self._cluster.check_placement_is_current(one.highest_epoch, view)
+                versions[key] = one
+        return versions
+
+    async def read_key_states(
+        self, view: SetView, key: bytes, *, fence: bytes = b"", deadline: float
+    ) -> dict[int, drive_ops.KeyState]:
+        """Returns the raw register states of a key from at least R drives, after any `fence`. Raises QuorumLost."""
+        collected = _Responses(view, key)
+        fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut(self._took, self._clock.monotonic)
+        request = drive_ops.Fence(key, fence) if fence else drive_ops.Read(key)
+        wanted = view.read_quorum
+        queue = self._cluster.members_by_preference(view)
+        op = drive_ops.encode(request)
+        await self._query_members(
+            collected, fan_out, queue, op, wanted, deadline, wait_for_slow=False
+        )
+        for _ in range(_MAX_RETRIES):
+            if len(collected.states) >= wanted or not await self._retry_unanswered_drives(
+                collected, request, deadline
+            ):
+                break
+        self._check_quorum(collected)
+        return collected.states
+
+    async def find_in_current_or_previous_set(
+        self,
+        view: SetView,
+        key: bytes,
+        former: SetView | None,
+        *,
+        inline: bool = False,
+        deadline: float,
+    ) -> LookupResult:
+        """Returns the version of a key from its owning erasure set or, if it has not moved yet, from `former`."""
+        version = await self.find(view, key, inline=inline, deadline=deadline)
+        if former is None or version.supersedes_previous_set:
+            return version
+        left = await self.find(former, key, inline=inline, deadline=deadline)
+        if left.record is not None and left.record.kind != RecordKind.TOMBSTONE:
+            return left
+        # It may have been relocated between the two reads.
+        return await self.find(view, key, inline=inline, deadline=deadline)
+
+    async def fence_and_find_in_previous_set(
+        self, former: SetView, key: bytes, *, inline: bool = False, deadline: float
+    ) -> LookupResult:
+        """Returns a key's version in its previous erasure set, and fences it there against older writes.
+
+        A reader that uses the old placement sees the fence and learns of the new one. Raises QuorumLost.
+        """
+        horizon = ep.first_epoch_of_revision(former.revision)
+        version = await self.find(
+            former, key, inline=inline, everywhere=True, fence=horizon, deadline=deadline
+        )
+        frozen = sum(state.highest >= horizon for state in version.responses.values())
+        if frozen <= former.n - former.read_quorum:
+            raise QuorumLost(
+                f"cannot fence the key in its previous erasure set: {frozen} of {former.n} drives "
+                f"responded, {former.n - former.read_quorum + 1} needed"
+            )
+        return version
+
+    async def _query_members(
+        self,
+        collected: _Responses,
+        fan_out: FanOut[str, tuple[bytes, ...] | bytes],
+        queue: list[SetMember],
+        op: bytes,
+        wanted: int,
+        deadline: float,
+        *,
+        wait_for_slow: bool,
+    ) -> None:
+        """Queries nodes until `wanted` drives have responded or none is left, hedging when a response is late.
+
+        `wait_for_slow`: beyond the quorum, wait for quiet and slow nodes like any other.
+        """
+        view = collected.view
+
+        def enough() -> bool:
+            while fan_out.results:
+                node = next(iter(fan_out.results))
+                raw = fan_out.results.pop(node)
+                responses = messages.decode_in_place(raw).replies if isinstance(raw, bytes) else raw
+                replies = map(drive_ops.decode_reply, responses)
+                collected.add_replies(zip(view.by_node[node].slots, replies, strict=False))
+            return len(collected.states) >= wanted
+
+        def or_only_quiet_left() -> bool:
+            if enough():
+                return True
+            has_quorum = len(collected.states) >= view.read_quorum
+            return has_quorum and all(map(self._cluster.is_straggler, fan_out.pending))
+
+        done = enough if wait_for_slow or wanted <= view.read_quorum else or_only_quiet_left
+        while not enough():
+            promised = len(collected.states)
+            for node in fan_out.pending:
+                promised += len(view.by_node[node].slots)
+            while queue and promised < wanted:
+                member = queue.pop(0)
+                self._send_to_member(fan_out, member, op, deadline)
+                promised += len(member.slots) if member.node in fan_out.pending else 0
+            if not fan_out.pending:
+                return
+            left = deadline - self._clock.monotonic()
+            late_s = self._cluster.latencies.adaptive_timeout_s(RequestKind.READ, fan_out.pending)
+            wait_s = min(left, late_s) if queue else left
+            # The quorum is enough to evaluate. The rest of `wanted` gets only the adaptive timeout.
+            if len(collected.states) >= view.read_quorum:
+                wait_s = min(left, late_s)
+            if await fan_out.wait_until(done, wait_s):
+                return
+            if queue and fan_out.pending:
+                self.hedged("lookup")
+                self._send_to_member(fan_out, queue.pop(0), op, deadline)
+            elif left <= wait_s or len(collected.states) >= view.read_quorum:
+                return
+
+    @staticmethod
+    def _check_quorum(collected: _Responses) -> None:
+        view = collected.view
+        if len(collected.states) < view.read_quorum:
+            raise QuorumLost(
+                f"no read quorum: {len(collected.states)} of {view.n} drives responded, {view.read_quorum} needed"
+            )
+
+    async def _retry_unanswered_drives(
+        self, collected: _Responses, op: drive_ops.DriveOp, deadline: float
+    ) -> bool:
+        """Queries the drives that did not respond again. Returns whether there were any.
+
+        A node omits a busy drive that lags behind its other drives (node.cluster.quorum.local_member). Queried alone,
+        the drive has none to lag behind.
+        """
+        missing = [
+            slot
+            for member in self._cluster.members_by_preference(collected.view)
+            for slot in member.slots
+            if slot not in collected.states
+        ]
+        if missing:
+            timeout_s = self._cluster.backpressure.extend(_RETRY_TIMEOUT_S)
+            again_by = min(deadline, self._clock.monotonic() + timeout_s)
+            await self._query_slots(collected, missing, op, again_by, wait_for_slow=True)
+        return bool(missing)
+
+    def _send_to_member(
+        self,
+        fan_out: FanOut[str, tuple[bytes, ...] | bytes],
+        member: SetMember,
+        op: bytes,
+        deadline: float,
+    ) -> None:
+        items = tuple(zip(member.drives, repeat(op)))
+        fan_out.add(member.node, self._cluster.run_drive_ops(member, items, deadline=deadline))
+
+    def _build_result(self, collected: _Responses, verdict: ReadResult) -> LookupResult:
+        return LookupResult(
+            collected.view,
+            collected.key,
+            collected.decoded[verdict.epoch],
+            collected.encoded[verdict.epoch],
+            collected.states,
+            verdict.holders,
+            verdict.decided,
+            verdict.dead,
+        )
+
+    @staticmethod
+    def _has_enough_shards(version: LookupResult) -> bool:
+        record = version.record
+        if (
+            record is None
+            or record.kind != RecordKind.OBJECT
+            or not record.inline
+            or not record.size
+        ):
+            return True
+        return len(version.inline_shards()) >= record.k
+
+    async def _query_slots(
+        self,
+        collected: _Responses,
+        slots: list[int],
+        op: drive_ops.DriveOp,
+        deadline: float,
+        *,
+        wait_for_slow: bool = False,
+    ) -> None:
+        """Queries specific slots, so it waits for slow nodes. `wait_for_slow`: wait for unresponsive ones too."""
+        wanted = dict.fromkeys(slots, (op,))
+        without = None if wait_for_slow else self._cluster.is_unresponsive
+        responses = await run_ops_on_slots(
+            self._cluster, collected.view, wanted, deadline=deadline, without=without
+        )
+        collected.add_replies((slot, reply) for slot, (reply,) in responses.items())
+
+    async def _retry_without_stragglers(
+        self,
+        collected: _Responses,
+        verdict: ReadResult,
+        forwarded: set[bytes],
+        resolve: bool,
+        deadline: float,
+    ) -> None:
+        """Takes a resolution step if `resolve`. Otherwise rereads the drives: a write may have been in flight."""
+        if resolve:
+            with contextlib.suppress(Undecided):  # the stragglers may still decide it
+                await self.resolve_in_doubt(collected, verdict, forwarded, deadline)
+                return
+        await self._query_slots(
+            collected, sorted(collected.states), drive_ops.Read(collected.key, True), deadline
+        )
+
+    async def resolve_in_doubt(
+        self, collected: _Responses, verdict: ReadResult, forwarded: set[bytes], deadline: float
+    ) -> None:
+        """Takes one step to resolve `verdict.epoch`; the caller then evaluates again. Raises Undecided if stuck.
+
+        `forwarded` has the epochs that were already resent. Drives that refused one for a reason other than its
+        base (deleted bucket, no space) would refuse it again, so only a fence can resolve it.
+        """
+        record = collected.decoded[verdict.epoch]
+        quorum = collected.quorums[verdict.epoch]
+        needed = record.k if record.kind == RecordKind.OBJECT and record.size else 1
+        held = len(verdict.holders)
+        if held >= needed and held + verdict.acceptors >= quorum and verdict.epoch not in forwarded:
+            forwarded.add(verdict.epoch)
+            read = drive_ops.Read(collected.key, True)
+            if (
+                record.inline
+                and record.size
+                and not self._has_enough_shards(self._build_result(collected, verdict))
+            ):
+                await self._query_slots(collected, sorted(verdict.holders), read, deadline)
+            acceptors = frozenset(
+                slot
+                for slot, state in collected.states.items()
+                if slot not in verdict.holders and state.highest <= record.base
+            )
+            version = self._build_result(collected, verdict)
+            with contextlib.suppress(QuorumLost):  # too few intact shards: fence it next
+                await self._forwarder().resend_commit(version, acceptors, deadline=deadline)
+            await self._query_slots(collected, sorted(collected.states), read, deadline)
+            return
+        if (
+            held + verdict.unanswered < quorum
+            and len(collected.states) >= collected.view.read_quorum
+        ):
+            slots = sorted(collected.states)
+            collected.states.clear()
+            fence = drive_ops.Fence(collected.key, verdict.epoch)
+            await self._query_slots(collected, slots, fence, deadline)
+            return
+        raise Undecided("the latest write of this key is in doubt")

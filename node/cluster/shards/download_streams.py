@@ -1,0 +1,367 @@
+"""Streams shard data from local and remote drives for reads, and serves the shard reads of other nodes.
+
+A download message carries frames of one stripe: stripe (u32), index of the first shard in request order (u8), count
+(u8), mask of the shards that could be read (u16), then those frames.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import struct
+from collections import deque
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
+from contextlib import aclosing, suppress
+from dataclasses import dataclass
+from functools import partial
+
+from erasure.stripe import StripeLayout
+from node.base.errors import HoldfastError, TargetFailed
+from node.base.limits import (
+    BUFFER_WAIT_S,
+    MAX_CALL_S,
+    PEER_FRAME_BYTES,
+    STRIPE_BATCH,
+    TRANSFER_LIMIT_S,
+)
+from node.base.protocol import drive_ops
+from node.cluster.drives.dispatcher import DriveDispatcher
+from node.cluster.quorum import messages
+from node.cluster.quorum.erasure_sets import Cluster
+from node.cluster.quorum.latency_tracker import RequestKind
+from node.cluster.shards.active_reads import ActiveReads
+from node.cluster.shards.buffers import wait_for_buffer
+from node.cluster.shards.stripes import stripes_per_batch
+from node.runtime.guard.extensible_timeout import ExtensibleTimeout
+from node.runtime.interfaces import Clock
+from node.runtime.system.arena import Arena, Slab, SlabQuota
+
+ROW_READ_CONCURRENCY = 16  # for clients in row-by-row mode
+ROW_REBUILD_CONCURRENCY = 4  # of those, rows being reconstructed
+SHARD_READ_AHEAD = 2  # stripes that a shard stream prefetches
+_QUICK_READ_S = 0.02  # after a faster read, the next one may be twice the usual size
+TimeLimit = Callable[[], ExtensibleTimeout]  # entered only if there is a wait
+_MESSAGE = struct.Struct("<IBBH")
+
+
+@dataclass(slots=True)
+class StripeFrames:
+    """The checksummed blocks (frames) of one stripe from one node, in request order. None marks a missing one."""
+
+    stripe: int
+    frames: list[bytes | memoryview | None]
+    slab: Slab | None = None
+    shards: tuple[int, ...] = ()
+
+    def release_all_but_shard(self, shard: int) -> int:
+        """Releases all frames except that of `shard`, if present. Returns the bytes still held."""
+        frames, self.frames = self.frames, []
+        if shard not in self.shards:
+            self.release()
+            return 0
+        index = self.shards.index(shard)
+        if self.slab is not None:
+            size = len(self.slab.view) // len(frames)
+            return self.slab.free_pages_outside(index * size, (index + 1) * size)
+        frame = frames[index]
+        if isinstance(frame, memoryview):  # a view that keeps its whole message alive
+            return memoryview(frame.obj).nbytes
+        return 0
+
+    def release(self) -> None:
+        if self.slab is not None:
+            self.slab.release()
+            self.slab = None
+
+
+@dataclass(frozen=True, slots=True)
+class LocalShardReader:
+    """Reads one part's shard files on this node's drives. `lead` bytes stay free before each stripe."""
+
+    dispatcher: DriveDispatcher
+    arena: Arena
+    clock: Clock
+    data_id: bytes
+    drives: Sequence[bytes]
+    layout: StripeLayout
+    share: SlabQuota = SlabQuota.CLIENT
+    lead: int = 0
+    bulk: bool = False  # no client is waiting, so reads are as large as memory allows
+
+    async def read_stripes(
+        self, first: int, last: int, *, ahead: bool = False
+    ) -> AsyncGenerator[StripeFrames, None]:
+        """Yields each stripe in its own slab, which the caller releases. `ahead`: prefetch the next stripes."""
+        read: deque[StripeFrames] = deque()
+        fetching: asyncio.Task[list[StripeFrames]] | None = None
+        usual_count = stripes_per_batch(self.layout, bulk=self.bulk)
+        # Read the first of many stripes alone: a client is waiting for it and may want no more.
+        count = usual_count if self.bulk or last - first <= SHARD_READ_AHEAD else 1
+
+        async def read_from(stripe: int) -> list[StripeFrames]:
+            nonlocal count
+            began = self.clock.monotonic()
+            batch = await self._read_batch(range(stripe, last)[:count])
+            # Larger reads save wake-ups, but would make a slow drive late.
+            is_quick = not self.bulk and self.clock.monotonic() - began < _QUICK_READ_S
+            count = 2 * usual_count if is_quick else usual_count
+            return batch
+
+        try:
+            for stripe in range(first, last):
+                if fetching is not None:
+                    fetched, fetching = fetching, None
+                    read += await fetched
+                elif not read:
+                    read += await read_from(stripe)
+                if ahead and len(read) == 1 and stripe + 1 < last:
+                    fetching = asyncio.ensure_future(read_from(stripe + 1))
+                yield read.popleft()
+        finally:
+            _release_frames(read)
+            if fetching is not None:
+                fetching.add_done_callback(_release_frames_of_task)
+
+    async def _read_batch(self, stripes: range) -> list[StripeFrames]:
+        """Reads the first stripe, and as many more as spare memory allows, with one operation per drive."""
+        sizes = list(map(self.layout.frame_bytes, stripes))
+        wanted = [self.lead + size * len(self.drives) for size in sizes]
+        slabs = [
+            await wait_for_buffer(
+                self.arena, self.dispatcher.backpressure, wanted[0], self.share, BUFFER_WAIT_S
+            )
+        ]
+        while len(slabs) < len(wanted) and (
+            slab := self.arena.try_alloc_low_priority(wanted[len(slabs)])
+        ):
+            slabs.append(slab)
+        read = [
+            StripeFrames(stripe, [], slab) for stripe, slab in zip(stripes, slabs, strict=False)
+        ]
+        offset, calls = self.layout.frame_offset(stripes.start), []
+        for index, drive in enumerate(self.drives):
+            run, *more = [
+                (size, slab.offset + self.lead + index * size)
+                for size, slab in zip(sizes, slabs, strict=False)
+            ]
+            op = drive_ops.ShardRead(self.data_id, offset, *run, tuple(more))
+            calls.append((drive, drive_ops.encode(op)))
+        try:
+            answers = await self.dispatcher.submit_to_drives(
+                calls,
+                tuple,
+                operation="ShardRead",
+                deadline=self.clock.monotonic() + MAX_CALL_S,
+                slabs=slabs,
+            )
+        except BaseException:
+            _release_frames(read)
+            raise
+        for index, reply in enumerate(map(drive_ops.decode_reply, answers)):
+            left = reply.count if isinstance(reply, drive_ops.ByteCount) else 0
+            for frames, size, slab in zip(read, sizes, slabs, strict=False):
+                left, at = left - size, self.lead + index * size
+                frames.frames.append(slab.view[at : at + size] if left >= 0 else None)
+        return read
+
+
+async def serve_download(
+    dispatcher: DriveDispatcher, arena: Arena, clock: Clock, header: bytes
+) -> AsyncIterator[bytes | memoryview]:
+    """Serves a peer's shard download. Each message is valid until the next is requested."""
+    request = messages.decode_shard_read(header)
+    layout = StripeLayout(request.size, request.k, request.stripe_bytes)
+    data_id, drives = request.data_id, request.drives
+    shards = LocalShardReader(
+        dispatcher,
+        arena,
+        clock,
+        data_id,
+        drives,
+        layout,
+        SlabQuota.PEER,
+        _MESSAGE.size,
+        request.bulk,
+    )
+    async with aclosing(shards.read_stripes(request.first, request.last, ahead=True)) as stripes:
+        async for frames in stripes:
+            try:
+                size = layout.frame_bytes(frames.stripe)
+                group = max(1, PEER_FRAME_BYTES // size)
+                for first in range(0, len(frames.frames), group):
+                    yield _build_download_message(frames, first, group, size)
+            finally:
+                frames.release()
+
+
+def _build_download_message(
+    read: StripeFrames, first: int, max_frames: int, size: int
+) -> bytes | memoryview:
+    """Builds a message of up to `max_frames` frames of `size` bytes. The frames before `first` were already sent."""
+    frames = read.frames[first : first + max_frames]
+    there = {index: data for index, data in enumerate(frames) if data is not None}
+    head = _MESSAGE.pack(read.stripe, first, len(frames), sum([1 << index for index in there]))
+    if len(there) < len(frames) or read.slab is None:
+        return b"".join([head, *there.values()])
+    # Avoid a copy: the header goes in front of the frames, over the end of the data already sent.
+    message = read.slab.view[first * size : len(head) + (first + len(frames)) * size]
+    message[: len(head)] = head
+    return message
+
+
+def _release_frames(read: Iterable[StripeFrames]) -> None:
+    for frames in read:
+        frames.release()
+
+
+def _release_frames_of_task(task: asyncio.Future[list[StripeFrames]]) -> None:
+    if not task.cancelled() and task.exception() is None:
+        _release_frames(task.result())
+
+
+class ShardStream:
+    """A prefetching stream of frames from some shards on one node, stripe by stripe."""
+
+    def __init__(self, node: str, shards: tuple[int, ...], first: int, last: int) -> None:
+        self.node = node
+        self.shards = shards
+        self.first = first
+        self.last = last
+        self._ready: asyncio.Queue[StripeFrames | HoldfastError] = asyncio.Queue(SHARD_READ_AHEAD)
+        self._task: asyncio.Task[None] | None = None
+
+    def start(
+        self, frames: AsyncGenerator[StripeFrames, None], report_latency: Callable[[float], None]
+    ) -> None:
+        """Starts fetching. `report_latency(seconds)` receives the wait per stripe, averaged over one batch."""
+        self._task = asyncio.get_running_loop().create_task(self._prefetch(frames, report_latency))
+
+    async def _prefetch(
+        self, frames: AsyncGenerator[StripeFrames, None], report_latency: Callable[[float], None]
+    ) -> None:
+        time = asyncio.get_running_loop().time
+        began, waits_s = time(), deque[float](maxlen=STRIPE_BATCH)
+        try:
+            async for item in frames:
+                waits_s.append(time() - began)
+                report_latency(sum(waits_s) / len(waits_s))
+                try:
+                    await self._ready.put(item)
+                except BaseException:
+                    item.release()
+                    raise
+                began = time()
+        except HoldfastError as error:
+            await self._ready.put(error)
+        except asyncio.CancelledError:
+            # Cancelled by `close`. A cancelled task would keep its traceback, and megabytes in a reference cycle.
+            return
+        else:
+            await self._ready.put(TargetFailed(f"{self.node} ended the stream"))
+        finally:
+            await frames.aclose()
+
+    async def next_stripe(self, time_limit: TimeLimit) -> StripeFrames:
+        """Returns the next stripe's frames. Raises HoldfastError if the stream failed, TimeoutError if it is late."""
+        if self._ready.empty():
+            async with time_limit():
+                item = await self._ready.get()
+        else:
+            item = self._ready.get_nowait()
+        if isinstance(item, HoldfastError):
+            raise item
+        item.shards = self.shards
+        return item
+
+    def close(self) -> None:
+        if self._task is not None:
+            self._task.cancel()
+        while not self._ready.empty():
+            item = self._ready.get_nowait()
+            if isinstance(item, StripeFrames):
+                item.release()
+
+
+class ShardStreamFactory:
+    """Opens shard streams to any node of an erasure set."""
+
+    def __init__(self, cluster: Cluster, dispatcher: DriveDispatcher, arena: Arena) -> None:
+        self.cluster = cluster
+        self.active_reads = ActiveReads(cluster)
+        self._drives = dispatcher
+        self._arena = arena
+        # Each row is buffered several times in transit.
+        self.row_reads = asyncio.Semaphore(ROW_READ_CONCURRENCY)
+        self.rebuilding = asyncio.Semaphore(ROW_REBUILD_CONCURRENCY)  # each holds a whole stripe
+
+    def open_stream(
+        self,
+        node: str,
+        drives: Sequence[bytes],
+        shards: tuple[int, ...],
+        data_id: bytes,
+        layout: StripeLayout,
+        first: int,
+        last: int,
+        *,
+        bulk: bool = False,
+    ) -> ShardStream:
+        stream = ShardStream(node, shards, first, last)
+        if node == self.cluster.me:
+            local = LocalShardReader(
+                self._drives, self._arena, self.cluster.clock, data_id, drives, layout, bulk=bulk
+            )
+            frames = local.read_stripes(first, last)
+        else:
+            frames = self._read_from_peer(node, data_id, drives, layout, first, last, bulk)
+        record_latency = partial(self.cluster.latencies.record_latency, RequestKind.FETCH, node)
+        # The wait for a large read would make the node look slow to clients' reads.
+        stream.start(frames, (lambda _seconds: None) if bulk else record_latency)
+        return stream
+
+    async def _read_from_peer(
+        self,
+        node: str,
+        data_id: bytes,
+        drives: Sequence[bytes],
+        layout: StripeLayout,
+        first: int,
+        last: int,
+        bulk: bool,
+    ) -> AsyncGenerator[StripeFrames, None]:
+        request = messages.ShardReadHeader(
+            data_id,
+            layout.size_bytes,
+            layout.k,
+            layout.stripe_data_bytes,
+            first,
+            last,
+            tuple(drives),
+            bulk,
+        )
+        header = messages.encode(request)
+        deadline = self.cluster.clock.monotonic() + TRANSFER_LIMIT_S
+        download = self.cluster.peers.open_download(node, header, deadline=deadline)
+        expected = first
+        frames: list[bytes | memoryview | None] = [None] * len(drives)
+        try:
+            async for message in download:
+                stripe, start, count, mask = _MESSAGE.unpack_from(message)
+                if stripe != expected or start + count > len(drives):
+                    raise TargetFailed(f"{node} sent frames out of order")
+                view, position = memoryview(message), _MESSAGE.size
+                size = layout.frame_bytes(stripe)
+                for index in range(count):
+                    if mask >> index & 1:
+                        frames[start + index] = view[position : position + size]
+                        position += size
+                if start + count == len(drives):
+                    if stripe + 1 == last:
+                        # The reader closes the stream after this stripe. Unless the stream has ended by then, that
+                        # closes its connection too, and the next read needs a new one.
+                        with suppress(HoldfastError):
+                            await anext(download, None)
+                    yield StripeFrames(stripe, frames)
+                    frames = [None] * len(drives)
+                    expected += 1
+        finally:
+            download.close()

@@ -1,0 +1,52 @@
+"""Reads small objects, whose shards are stored inline with their metadata and returned by the metadata lookup."""
+
+from __future__ import annotations
+
+from erasure import frame
+from erasure.errors import NotEnoughShards
+from node.base.errors import QuorumLost
+from node.cluster.quorum.lookup import LookupResult, QuorumLookup
+from node.cluster.shards import stripes
+from node.cluster.shards.stripe_reader import ReadRepair, check_recoverable, skip_read_repair
+
+
+async def read_inline_object(
+    lookup: QuorumLookup,
+    found: LookupResult,
+    read_repair: ReadRepair = skip_read_repair,
+    *,
+    deadline: float,
+) -> bytes:
+    """Returns the data of an inline version that was looked up with its shards.
+
+    Queries the remaining drives if shards are missing or corrupt. Raises QuorumLost or DataCorrupt.
+    """
+    try:
+        return _decode_inline_shards(found, read_repair)
+    except NotEnoughShards:
+        assert found.record is not None
+        again = await lookup.find(
+            found.view, found.key, inline=True, everywhere=True, deadline=deadline
+        )
+        if again.record is None or again.record.epoch != found.record.epoch:
+            raise QuorumLost("the object changed while its shards were being read") from None
+        try:
+            return _decode_inline_shards(again, skip_read_repair)
+        except NotEnoughShards as error:
+            raise QuorumLost(f"the object cannot be read now: {error}") from error
+
+
+def _decode_inline_shards(found: LookupResult, read_repair: ReadRepair) -> bytes:
+    record = found.record
+    assert record is not None and record.inline
+    if not record.size:
+        return b""
+    shard_at = found.view.shards[record.rotation % found.view.n]
+    shards = {shard_at[slot]: data for slot, data in found.inline_shards().items()}
+    good = frame.verify_frames(shards, data_id=record.parts[0].data_id, block=0)
+    if len(good) < len(found.holders):
+        for slot in found.holders:
+            if shard_at[slot] not in good:
+                read_repair(slot, "rotten" if shard_at[slot] in shards else "missing")
+        check_recoverable(record, len(shards) - len(good))
+    return stripes.decode_single_stripe(good, record.size, record.k, record.n)

@@ -1,0 +1,236 @@
+"""Detects drives that lost acknowledged writes, by comparing watermarks (last write numbers) at startup.
+
+A drive's watermark is the number of the last write that it acknowledged (node.storage_engine.catalog.watermarks).
+Nodes that share an erasure set exchange the watermarks of all its drives whenever they advance, and store them on
+their own drives of that set. After a start, a node's drives serve no key until these rules hold
+(tests/model/watermark_model.py):
+
+    round       Every node not known to be offline has responded. If one fails before responding, all are queried
+                again, because it may have sent them something. Requests carry the sender's watermarks too.
+                An online node that is not ready within WATERMARK_PEER_TIMEOUT_S is skipped: it may never be.
+    quorum      The responders and this node hold a read quorum of the set. Until then no read can need its drives.
+    second-hand A node that learns of a higher watermark from a third party queries the drive's own node again.
+
+Each drive makes the comparison itself. Writes that it acknowledged in the last WATERMARK_INTERVAL_S before a power
+failure may not be remembered by any node.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+
+import msgspec
+
+from node.base.errors import ClientError, HoldfastError
+from node.base.limits import (
+    BACKGROUND_TICK_S,
+    OFFLINE_AFTER_S,
+    WATERMARK_INTERVAL_S,
+    WATERMARK_PEER_TIMEOUT_S,
+)
+from node.base.protocol import drive_ops, watermarks
+from node.base.protocol.drive_ops import Watermark
+from node.cluster.drives.dispatcher import DriveDispatcher
+from node.cluster.drives.monitored_drive import DriveState
+from node.cluster.rpc.client import PeerClient
+from node.cluster.rpc.methods import RpcMethod
+from node.cluster.state.membership import Membership, PeerStatus
+from node.cluster.state.topology import Topology
+from node.runtime.interfaces import Clock
+from node.runtime.system.scheduling import align_delay_to_tick
+
+WATERMARK_TIMEOUT_S = 1.0
+
+Marks = watermarks.Watermarks
+
+
+class WatermarkMessage(msgspec.Struct, array_like=True, frozen=True, tag=4):
+    """Carries each drive's last write number between nodes. `ready` means that the sender has read its own drives."""
+
+    watermarks: tuple[Watermark, ...]
+    ready: bool
+
+
+_encoder = msgspec.msgpack.Encoder()
+_decoder = msgspec.msgpack.Decoder(WatermarkMessage)
+
+
+class RollbackCheck:
+    """Keeps local drives out of service at startup until peers confirm that they lost no acknowledged writes."""
+
+    def __init__(
+        self, me: str, gate: DriveDispatcher, peers: PeerClient, members: Membership, clock: Clock
+    ) -> None:
+        self._me = me
+        self._gate = gate
+        self._peers = peers
+        self._members = members
+        self._clock = clock
+        self._began = self._next_at = clock.monotonic()
+        self._topology: Topology | None = None
+        self._set_peers: frozenset[str] = frozenset()  # the nodes that share an erasure set
+        self._known = Marks()
+        self._set_drives: dict[bytes, tuple[bytes, ...]] = {}  # by local drive: those of its set
+        self._kept: dict[bytes, Marks] = {}  # by local drive: what it has stored
+        self._sent: dict[tuple[str, int], Marks] = {}  # by (peer, incarnation): what it knows
+        self._waiting: set[bytes] = set()  # local drives that have not passed the check
+        self._responded: set[str] = set()
+        self._asked_at: dict[str, float] = {}  # time of the first request to each peer
+        self._awaited: frozenset[str] = frozenset()
+
+    def apply_topology(self, topology: Topology) -> None:
+        self._topology = topology
+        shared = (s.nodes for s in topology.sets if self._me in s.nodes)
+        self._set_peers = frozenset(node for nodes in shared for node in nodes) - {self._me}
+        self._set_drives = {
+            local.drive_id: tuple(slot.drive_id for slot in erasure_set.slots)
+            for erasure_set in topology.sets
+            for local in erasure_set.slots
+            if local.node == self._me
+        }
+        self._known.remove_drives(
+            [drive for drive in self._known.drives if not topology.find_slot(drive)]
+        )
+
+    def drive_watermarks(self, drive: bytes) -> tuple[Watermark, ...]:
+        return tuple(mark for mark in self._known if mark.drive == drive)
+
+    def is_due(self) -> bool:
+        """Returns True while drives are waiting for the check, and otherwise every WATERMARK_INTERVAL_S."""
+        return bool(self._waiting) or self._clock.monotonic() >= self._next_at
+
+    async def run_once(self) -> None:
+        """Exchanges watermarks with local drives and peers, and runs the check on waiting drives when allowed."""
+        # The next exchange shares a wake-up of the drives with the other jobs.
+        now = self._clock.monotonic()
+        self._next_at = now + align_delay_to_tick(now, WATERMARK_INTERVAL_S) - BACKGROUND_TICK_S / 2
+        drives = [
+            drive.drive_id
+            for drive in self._gate.local_drives()
+            if drive.drive_id and drive.state in (DriveState.ONLINE, DriveState.STARTING)
+        ]
+        await asyncio.gather(*(self._exchange_watermarks_with_drive(drive) for drive in drives))
+        set_peers = self._set_peers
+        self._discard_responses_if_peer_lost(set_peers)
+        peers = self._peers_to_contact(set_peers)
+        await asyncio.gather(*(self._exchange_watermarks_with_peer(peer) for peer in peers))
+        if self._waiting and self._has_enough_responses(set_peers):
+            await asyncio.gather(
+                *(
+                    self._exchange_watermarks_with_drive(d, pass_rollback_check=True)
+                    for d in tuple(self._waiting)
+                )
+            )
+
+    # ---- this node's drives ------------------------------------------------------------------------
+    async def _exchange_watermarks_with_drive(
+        self, drive: bytes, *, pass_rollback_check: bool = False
+    ) -> None:
+        first = drive not in self._kept
+        kept = Marks() if first else self._kept[drive]
+        unsent = self._known.newer_than(kept, self._set_drives.get(drive))
+        op = drive_ops.StoreWatermarks(
+            unsent, pass_rollback_check=pass_rollback_check, include_others=first
+        )
+        deadline = self._clock.monotonic() + WATERMARK_TIMEOUT_S
+        try:
+            reply = await self._gate.request_decoded_reply(drive, op, deadline=deadline)
+        except HoldfastError:
+            self._waiting.discard(drive)  # it is not serving; the gate has the reason
+            self._kept.pop(drive, None)  # its process may be restarted
+            self._gate.check_health_now(drive)
+            return
+        assert isinstance(reply, drive_ops.RollbackStatus)
+        kept.add_all(unsent)
+        self._kept[drive] = kept
+        if first:
+            self._merge_watermarks(reply.others, self._me)
+        if not reply.rollback_checked:
+            self._waiting.add(drive)
+        elif drive in self._waiting:
+            self._waiting.discard(drive)
+            self._gate.check_health_now(drive)
+        if reply.rollback_checked:
+            self._merge_watermarks((reply.mine,), self._me)
+
+    # ---- the other nodes -----------------------------------------------------------------------------
+    def _discard_responses_if_peer_lost(self, set_peers: frozenset[str]) -> None:
+        """Restarts the round if an awaited peer went offline: the others must now report what it sent them."""
+        awaited = frozenset(peer for peer in set_peers if self._may_be_online(peer))
+        if self._waiting and not self._awaited <= awaited | self._responded:
+            self._responded.clear()
+        self._awaited = awaited
+
+    def _may_be_online(self, peer: str) -> bool:
+        status = self._members.peer_state(peer).status
+        if status is PeerStatus.UNKNOWN:
+            return self._clock.monotonic() - self._began < OFFLINE_AFTER_S
+        return status is not PeerStatus.DEAD
+
+    def _peers_to_contact(self, set_peers: frozenset[str]) -> list[str]:
+        """Returns the peers to contact: those whose response is needed, and those missing some watermarks."""
+        alive = set_peers.intersection(self._members.online_peers())
+        return [
+            peer
+            for peer in sorted(alive)
+            if (self._waiting and peer not in self._responded)
+            or self._known.newer_than(self._watermarks_known_to(peer))
+        ]
+
+    def _watermarks_known_to(self, peer: str) -> Marks:
+        """Returns what a peer is certain to know. The record starts empty for each incarnation."""
+        life = (peer, self._members.peer_state(peer).incarnation)
+        if life not in self._sent:
+            self._sent = {
+                other: received for other, received in self._sent.items() if other[0] != peer
+            }
+            self._sent[life] = Marks()
+        return self._sent[life]
+
+    async def _exchange_watermarks_with_peer(self, peer: str) -> None:
+        peer_knows = self._watermarks_known_to(peer)
+        unsent = self._known.newer_than(peer_knows)
+        asked_at = self._asked_at.setdefault(peer, self._clock.monotonic())
+        late = self._clock.monotonic() - asked_at >= WATERMARK_PEER_TIMEOUT_S
+        payload = _encoder.encode(WatermarkMessage(unsent, self._has_read_local_watermarks()))
+        deadline = self._clock.monotonic() + WATERMARK_TIMEOUT_S
+        try:
+            answer = await self._peers.call(peer, RpcMethod.FORMING, payload, deadline=deadline)
+            received = _decoder.decode(answer)
+        except ClientError:  # an older version that does not support the request
+            received = WatermarkMessage((), ready=True)
+        except (HoldfastError, msgspec.MsgspecError):
+            if late:
+                self._responded.add(peer)
+            return
+        peer_knows.add_all((*unsent, *received.watermarks))
+        if received.ready or late:
+            self._responded.add(peer)
+        self._merge_watermarks(received.watermarks, peer)
+
+    def handle_peer_watermarks(self, peer: str, received: WatermarkMessage) -> WatermarkMessage:
+        answer = WatermarkMessage(tuple(self._known), self._has_read_local_watermarks())
+        self._merge_watermarks(received.watermarks, peer)
+        return answer
+
+    def _has_read_local_watermarks(self) -> bool:
+        """Returns whether every starting local drive has reported the watermarks that it stores."""
+        return self._topology is not None and all(
+            drive.drive_id in self._kept or drive.state is not DriveState.STARTING
+            for drive in self._gate.local_drives()
+        )
+
+    def _merge_watermarks(self, received: Iterable[Watermark], sender: str) -> None:
+        for mark in self._known.select_higher(received):
+            slot = self._topology.find_slot(mark.drive) if self._topology is not None else None
+            if slot is not None and self._known.add(mark) and slot.node != sender:
+                self._responded.discard(slot.node)
+
+    def _has_enough_responses(self, set_peers: frozenset[str]) -> bool:
+        assert self._topology is not None
+        if any(self._may_be_online(peer) and peer not in self._responded for peer in set_peers):
+            return False
+        there = {*self._responded, self._me}
+        mine = (s for s in self._topology.sets if self._me in s.nodes)
+        return all(sum(slot.node in there for slot in s.slots) * 2 >= len(s.slots) for s in mine)

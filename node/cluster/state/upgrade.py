@@ -1,0 +1,157 @@
+"""Finalizes an upgrade, which switches every drive to segment files and rules out a downgrade.
+
+The decision is `uses_segments` in the cluster format (node.cluster.drives.format_file). It is set by bootstrap or by
+`finalize`, is never cleared, and spreads with every handshake, so returning nodes, new drives and new pools follow.
+
+A drive is switched only after its own format.json has the decision. Older releases refuse that version of the file
+before they open the catalog, so they never see a drive that is partly converted.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from functools import partial
+
+from node.base.config.feature_levels import OLDEST, SEGMENTS
+from node.base.config.settings import Settings
+from node.base.errors import ClientError, HoldfastError, Unavailable
+from node.base.limits import BOOTSTRAP_TIMEOUT_S
+from node.base.protocol import drive_ops
+from node.cluster.drives.dispatcher import DriveDispatcher
+from node.cluster.drives.monitored_drive import DriveState, LocalDriveStatus
+from node.cluster.state.bootstrap import ClusterBootstrap
+from node.cluster.state.membership import Membership
+from node.cluster.state.pools import LEVEL
+from node.runtime.interfaces import Clock
+from node.runtime.observe.log import Log
+
+
+class UpgradeFinalizer:
+    """Takes the decision to use segment files, and applies it to this node's drives."""
+
+    def __init__(
+        self,
+        *,
+        settings: Settings,
+        bootstrap: ClusterBootstrap,
+        members: Membership,
+        drives: DriveDispatcher,
+        exchange_handshakes: Callable[[str, float], Awaitable[object]],
+        clock: Clock,
+        log: Log,
+    ) -> None:
+        self._settings = settings
+        self._bootstrap = bootstrap
+        self._members = members
+        self._drives = drives
+        self._exchange_handshakes = exchange_handshakes
+        self._clock = clock
+        self._log = log
+        self._switching: set[int] = set()  # indexes of drives with an outstanding request
+        self._errors: dict[int, str] = {}  # the last logged error of each drive
+        self._has_logged_held_level = False
+
+    @property
+    def is_finalized(self) -> bool:
+        cluster = self._bootstrap.cluster
+        return cluster is not None and cluster.uses_segments
+
+    # ---- the decision ----------------------------------------------------------------------------
+    def list_blockers(self) -> tuple[str, ...]:
+        """Returns a sentence for each listed or member node that is not known to run at the required level."""
+        return tuple(
+            f"{node} is offline" if level is None else f"{node} runs at feature level {level}"
+            for node, level in self._get_levels_by_node().items()
+            if level is None or level < SEGMENTS
+        )
+
+    def list_warnings(self) -> tuple[str, ...]:
+        """Returns a sentence for each node that is held at an older level although the upgrade is finalized."""
+        return tuple(
+            _describe_held_node(node, level)
+            for node, level in self._get_levels_by_node().items()
+            if self.is_finalized and level is not None and level < SEGMENTS
+        )
+
+    def _get_levels_by_node(self) -> dict[str, int | None]:
+        """Returns each node's feature level, or None if it is offline: it may return with another version."""
+        cluster, online = self._bootstrap.cluster, self._members.online_peers()
+        nodes = (*self._settings.node_names, *(cluster.nodes if cluster else ()))
+        levels: dict[str, int | None] = dict.fromkeys(nodes)
+        for peer in online:
+            levels[peer] = self._members.peer_heartbeat_value(peer, LEVEL) or OLDEST
+        levels[self._settings.node] = self._settings.feature_level
+        return levels
+
+    async def finalize(self, *, deadline: float) -> None:
+        """Stores the decision on this node's drives and sends it to the peers. Does nothing if it is already taken.
+
+        Raises ClientError with the nodes that prevent it, and Unavailable if it cannot be stored.
+        """
+        if self._bootstrap.cluster is None:
+            raise Unavailable("the node is waiting for its cluster")
+        if self.is_finalized:
+            return
+        if blockers := self.list_blockers():
+            raise ClientError(
+                f"this needs feature level {SEGMENTS} on every node, but {', '.join(blockers)}: "
+                "start and upgrade these nodes first, and unset their HOLDFAST_FEATURE_LEVEL"
+            )
+        await self._bootstrap.commit_use_of_segments()
+        self._log.info("upgrade finalized", feature_level=SEGMENTS)
+        self.switch_local_drives()
+        # A peer that misses this handshake gets the decision with a periodic one.
+        until = min(deadline, self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S)
+        handshakes = [self._exchange_handshakes(p, until) for p in self._members.online_peers()]
+        for result in await asyncio.gather(*handshakes, return_exceptions=True):
+            if isinstance(result, BaseException) and not isinstance(result, HoldfastError):
+                raise result
+
+    # ---- this node's drives ----------------------------------------------------------------------
+    def switch_local_drives(self) -> None:
+        """Switches the drives that still use the old format. Call it periodically, which retries failures."""
+        if self.is_finalized:
+            for drive in self._drives.local_drives():
+                self.switch_drive(drive)
+
+    def switch_drive(self, drive: LocalDriveStatus) -> None:
+        """Sends EnableSegments if it is due. Called as a drive comes online, it precedes all client writes."""
+        if not self._bootstrap.is_use_of_segments_stored(drive.index):
+            return
+        if (level := self._settings.feature_level) < SEGMENTS:
+            if not self._has_logged_held_level:
+                self._has_logged_held_level = True
+                reason = _describe_held_node(self._settings.node, level)
+                self._log.warning("downgrade no longer possible", reason=reason)
+            return
+        is_due = drive.state is DriveState.ONLINE and drive.usage and not drive.usage.uses_segments
+        if is_due and drive.index not in self._switching:
+            self._switching.add(drive.index)
+            deadline = self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S
+            sent = self._drives.submit_op(
+                drive.drive_id, drive_ops.EnableSegments(), deadline=deadline
+            )
+            sent.add_done_callback(partial(self._on_drive_reply, drive))
+
+    def _on_drive_reply(self, drive: LocalDriveStatus, sent: asyncio.Future[bytes]) -> None:
+        self._switching.discard(drive.index)
+        if sent.cancelled():
+            return
+        result = sent.exception() or drive_ops.decode_reply(sent.result())
+        if isinstance(result, drive_ops.Done):
+            self._errors.pop(drive.index, None)
+            self._drives.check_health_now(drive.drive_id)  # so that status shows the change
+            return
+        reason = result.detail if isinstance(result, drive_ops.Failed) else str(result)
+        if self._errors.get(drive.index) != reason:
+            self._errors[drive.index] = reason
+            self._log.warning("switch to segment files failed", drive=drive.path, reason=reason)
+
+
+def _describe_held_node(node: str, level: int) -> str:
+    return (
+        f"{node} runs at feature level {level}, but the cluster uses the drive format of level "
+        f"{SEGMENTS}, so a downgrade is no longer possible: run this version there, without "
+        "HOLDFAST_FEATURE_LEVEL"
+    )

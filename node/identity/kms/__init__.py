@@ -1,1 +1,0 @@
-"""Uses HashiCorp Vault or OpenBao as an external key management service (KMS). See docs/VAULT.md."""

@@ -1,1 +1,0 @@
-"""The scheduler for all background work. docs/JOBS.md explains how to add a job."""

@@ -1,0 +1,163 @@
+"""Outgoing HTTP requests to other servers, with response size limits. The caller sets the overall timeout."""
+
+from __future__ import annotations
+
+import os
+import ssl
+from collections.abc import AsyncIterator, Mapping
+from dataclasses import dataclass
+from functools import cache
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from node.base.errors import Unavailable
+from node.runtime.network.keepalive_http_client import KeepAliveHttpClient
+
+if TYPE_CHECKING:
+    import httpx
+
+_CONNECT_S, _WRITE_S, _ANSWER_S = 10.0, 30.0, 300.0  # completing a large upload is slow
+_CONNECTIONS = 32  # to each server, so that one that hangs cannot take those of the others
+# Responses are never decompressed: httpx would do that without a limit, and an object may itself be compressed.
+_UNCOMPRESSED = {"accept-encoding": "identity"}
+_PROXY_VARIABLES = ("http_proxy", "https_proxy", "all_proxy")
+
+
+async def http_get(url: str, *, max_bytes: int, headers: Mapping[str, str] | None = None) -> bytes:
+    """Returns the body of a 200 response. Raises Unavailable otherwise; redirects are not followed."""
+    import httpx  # imported lazily because it takes 0.1 s
+
+    body = bytearray()
+    try:
+        async with (
+            httpx.AsyncClient(
+                follow_redirects=False,
+                verify=client_tls_context(),
+                headers=_UNCOMPRESSED,
+                timeout=_ANSWER_S,
+            ) as client,
+            client.stream("GET", url, headers=headers) as response,
+        ):
+            if response.status_code != 200:
+                raise Unavailable(f"{url} returned status {response.status_code}")
+            async for chunk in response.aiter_raw():
+                body += chunk
+                if len(body) > max_bytes:
+                    raise Unavailable(f"{url} returned more than {max_bytes} bytes")
+    except (httpx.HTTPError, httpx.InvalidURL, OSError) as error:
+        raise Unavailable(f"{url} cannot be read ({_describe_failure(error)})") from None
+    return bytes(body)
+
+
+async def post_json(url: str, data: bytes, authorization: str = "") -> int:
+    """Posts JSON and returns the status without reading the body. Raises Unavailable if there is no response.
+
+    The error omits the URL, which may contain a password.
+    """
+    import httpx
+
+    headers = {b"Content-Type": b"application/json"}
+    if authorization:
+        headers[b"Authorization"] = authorization.encode()
+    try:
+        async with (
+            httpx.AsyncClient(
+                follow_redirects=False, verify=client_tls_context(), timeout=_ANSWER_S
+            ) as client,
+            client.stream("POST", url, content=data, headers=headers) as response,
+        ):
+            return response.status_code
+    except (httpx.HTTPError, httpx.InvalidURL, OSError) as error:
+        raise Unavailable(f"cannot be reached ({_describe_failure(error)})") from None
+
+
+@dataclass(frozen=True, slots=True)
+class HttpResponse:
+    """An HTTP response, with header names in lower case."""
+
+    status: int
+    headers: Mapping[str, str]
+    body: bytes
+
+
+class HttpClient:
+    """An HTTP client with keep-alive connections. Its timeouts apply to inactivity, not to the whole request."""
+
+    def __init__(self) -> None:
+        # By server. Only the settings, and the servers that they name, supply addresses.
+        self._clients: dict[str, httpx.AsyncClient] = {}
+        # Only httpx follows the proxy variables.
+        uses_proxy = any(name.lower() in _PROXY_VARIABLES for name in os.environ)
+        self._downloads = None if uses_proxy else KeepAliveHttpClient(client_tls_context)
+
+    async def send(
+        self,
+        method: str,
+        url: str,
+        headers: Mapping[str, str],
+        body: bytes | AsyncIterator[bytes],
+        *,
+        max_bytes: int,
+    ) -> HttpResponse:
+        """Sends a request. Raises Unavailable if the response is missing or exceeds `max_bytes`.
+
+        Errors from `body` propagate. A GET or HEAD with `accept-encoding: identity` uses the faster client.
+        """
+        is_download = headers.get("accept-encoding") == "identity"
+        if self._downloads and is_download and method in ("GET", "HEAD"):
+            try:
+                return HttpResponse(*await self._downloads.send(method, url, headers, max_bytes))
+            except OSError as error:
+                raise Unavailable(f"cannot be reached ({_describe_failure(error)})") from None
+
+        import httpx
+
+        origin = "/".join(url.split("/", 3)[:3])
+        if (client := self._clients.get(origin)) is None:
+            client = self._clients[origin] = httpx.AsyncClient(
+                follow_redirects=False,
+                verify=client_tls_context(),
+                headers=_UNCOMPRESSED,
+                timeout=httpx.Timeout(
+                    connect=_CONNECT_S, write=_WRITE_S, read=_ANSWER_S, pool=None
+                ),
+                limits=httpx.Limits(max_connections=_CONNECTIONS),
+            )
+        encoded = [(name.encode(), value.encode()) for name, value in headers.items()]
+        found = bytearray()
+        try:
+            async with client.stream(method, url, headers=encoded, content=body) as response:
+                async for chunk in response.aiter_raw():
+                    found += chunk
+                    if len(found) > max_bytes:
+                        raise Unavailable(f"returned more than {max_bytes} bytes")
+                response.headers.encoding = "latin-1"  # keeps the bytes, as the S3 API stores them
+                return HttpResponse(response.status_code, dict(response.headers), bytes(found))
+        except (httpx.HTTPError, httpx.InvalidURL, OSError) as error:
+            raise Unavailable(f"cannot be reached ({_describe_failure(error)})") from None
+
+
+@cache
+def client_tls_context() -> ssl.SSLContext:
+    """Returns the context of all outgoing TLS: the system's authorities, plus SSL_CERT_FILE and SSL_CERT_DIR.
+
+    It is cached, because loading the certificates takes longer than a request.
+    """
+    context = ssl.create_default_context()
+    # OpenSSL reads these variables instead of the system's locations, so the system's are added again.
+    system = ssl.get_default_verify_paths()
+    if "SSL_CERT_FILE" in os.environ and Path(system.openssl_cafile).is_file():
+        context.load_verify_locations(cafile=system.openssl_cafile)
+    if "SSL_CERT_DIR" in os.environ and Path(system.openssl_capath).is_dir():
+        context.load_verify_locations(capath=system.openssl_capath)
+    return context
+
+
+def _describe_failure(error: BaseException) -> str:
+    """Describes a failure without the error's own text, which may quote a header or an address with a secret."""
+    cause: BaseException | None = error
+    while cause is not None:
+        if isinstance(cause, ssl.SSLCertVerificationError):
+            return f"its certificate is not trusted: {cause.verify_message}; see SSL_CERT_FILE"
+        cause = cause.__cause__ or cause.__context__
+    return type(error).__name__

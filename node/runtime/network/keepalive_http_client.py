@@ -1,0 +1,191 @@
+"""A minimal HTTP/1.1 client for GET and HEAD, with keep-alive connections.
+
+A migration sends one request for each object, and httpx spends several times as much CPU on that request as the
+cluster spends on storing a small object. Everything else, including any request through a proxy, stays with httpx.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from collections.abc import Callable, Mapping
+from urllib.parse import urlsplit
+
+import httptools
+
+from node.base.errors import Unavailable
+
+_CONNECT_S, _RESPONSE_S = 10.0, 300.0
+_CONNECTIONS = 32  # to each server
+_HEAD_BYTES = 256 * 1024
+
+Response = tuple[int, dict[str, str], bytes]  # status, headers by their lower-case names, body
+
+
+class _ResponseParser:
+    """Parses the response to one request. Header values are read as Latin-1, which keeps their bytes."""
+
+    def __init__(self, has_body: bool, max_bytes: int) -> None:
+        self.done: asyncio.Future[Response] = asyncio.get_running_loop().create_future()
+        self.received = 0
+        self.keeps_connection = False
+        self._has_body = has_body
+        self._max_bytes = max_bytes
+        self._parser = httptools.HttpResponseParser(self)
+        self._status = 0
+        self._headers: dict[str, str] = {}
+        self._chunks: list[bytes] = []
+        self._body_bytes = 0
+
+    def feed(self, data: bytes) -> None:
+        self.received += len(data)
+        try:
+            self._parser.feed_data(data)
+        except (httptools.HttpParserError, httptools.HttpParserUpgrade):
+            self._fail(Unavailable("returned a response that is not HTTP"))
+        # This also limits trailers and the framing of tiny chunks.
+        if self.received - self._body_bytes > _HEAD_BYTES + self._body_bytes // 4:
+            self._fail(Unavailable(f"returned more than {_HEAD_BYTES} bytes of headers"))
+
+    def on_connection_closed(self, error: Exception | None) -> None:
+        is_framed = "content-length" in self._headers or "transfer-encoding" in self._headers
+        if self._status and not is_framed and error is None:
+            self._finish()
+        self._fail(error or ConnectionResetError())
+
+    def on_header(self, name: bytes, value: bytes) -> None:
+        if self._status:
+            return  # a trailer
+        key, text = name.decode("latin-1").lower(), value.decode("latin-1").strip(" \t")
+        self._headers[key] = f"{self._headers[key]},{text}" if key in self._headers else text
+
+    def on_headers_complete(self) -> None:
+        if (status := self._parser.get_status_code()) < 200:
+            self._headers = {}  # an interim response
+            return
+        self._status = status
+        if not self._has_body:
+            self.on_message_complete()
+
+    def on_body(self, chunk: bytes) -> None:
+        self._body_bytes += len(chunk)
+        if self.done.done():
+            self.keeps_connection = False
+        elif self._body_bytes > self._max_bytes:
+            self._fail(Unavailable(f"returned more than {self._max_bytes} bytes"))
+        else:
+            self._chunks.append(chunk)
+
+    def on_message_complete(self) -> None:
+        if self._status and not self.done.done():
+            self.keeps_connection = self._parser.should_keep_alive()
+            self._finish()
+
+    def _finish(self) -> None:
+        if not self.done.done():
+            self.done.set_result((self._status, self._headers, b"".join(self._chunks)))
+
+    def _fail(self, error: Exception) -> None:
+        self.keeps_connection = False
+        if not self.done.done():
+            self.done.set_exception(error)
+
+    def break_reference_cycle(self) -> None:
+        """Breaks the cycle with the parser, which would keep the body in memory until the next collection."""
+        del self._parser
+
+
+class _Connection(asyncio.Protocol):
+    transport: asyncio.Transport
+
+    def __init__(self) -> None:
+        self.exchange: _ResponseParser | None = None
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self.transport = transport  # type: ignore[assignment]
+
+    def data_received(self, data: bytes) -> None:
+        if self.exchange is None:
+            self.transport.abort()  # it would be mistaken for the next response
+        else:
+            self.exchange.feed(data)
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        if self.exchange is not None:
+            self.exchange.on_connection_closed(exc)
+
+
+class _ConnectionPool:
+    """The connections to one address."""
+
+    def __init__(self, origin: str, trust: Callable[[], ssl.SSLContext]) -> None:
+        address = urlsplit(origin)
+        self.host_header = address.netloc
+        self._tls = trust() if address.scheme == "https" else None
+        self._host, self._port = address.hostname or "", address.port or (443 if self._tls else 80)
+        self._permits = asyncio.Semaphore(_CONNECTIONS)
+        self._idle: list[_Connection] = []
+
+    async def send(self, request: bytes, has_body: bool, max_bytes: int) -> Response:
+        async with self._permits:
+            while self._idle:
+                connection, exchange = self._idle.pop(), _ResponseParser(has_body, max_bytes)
+                try:
+                    return await self._round_trip(connection, exchange, request)
+                except OSError:
+                    # The server may have closed an idle connection. GET and HEAD are safe to repeat.
+                    if exchange.received:
+                        raise
+            async with asyncio.timeout(_CONNECT_S):
+                _, connection = await asyncio.get_running_loop().create_connection(
+                    _Connection, self._host, self._port, ssl=self._tls
+                )
+            return await self._round_trip(connection, _ResponseParser(has_body, max_bytes), request)
+
+    async def _round_trip(
+        self, connection: _Connection, exchange: _ResponseParser, request: bytes
+    ) -> Response:
+        connection.exchange = exchange
+        try:
+            if connection.transport.is_closing():
+                raise ConnectionResetError()
+            connection.transport.write(request)
+            return await exchange.done
+        finally:
+            connection.exchange = None
+            exchange.break_reference_cycle()
+            if exchange.keeps_connection:
+                self._idle.append(connection)
+            else:
+                connection.transport.abort()
+
+
+class KeepAliveHttpClient:
+    """Sends HTTP GET and HEAD requests over pooled connections. `trust` returns the context for TLS."""
+
+    def __init__(self, trust: Callable[[], ssl.SSLContext]) -> None:
+        self._trust = trust
+        self._servers: dict[str, _ConnectionPool] = {}  # only servers named in the node's settings
+
+    async def send(
+        self, method: str, url: str, headers: Mapping[str, str], max_bytes: int
+    ) -> Response:
+        """Raises OSError if no complete response arrives, and Unavailable for one that is invalid or too large.
+
+        The URL is sent as it is, so it must be percent-encoded already.
+        """
+        scheme, _, rest = url.partition("://")
+        host, _, target = rest.partition("/")
+        origin = f"{scheme}://{host}"
+        if (server := self._servers.get(origin)) is None:
+            try:
+                server = self._servers[origin] = _ConnectionPool(origin, self._trust)
+            except ValueError:
+                raise Unavailable("has an invalid address") from None
+        lines = [f"{method} /{target} HTTP/1.1"]
+        lines += [f"{n}: {text}" for n, text in {"host": server.host_header, **headers}.items()]
+        if not "".join(lines).isprintable():
+            raise Unavailable("cannot be sent a header with control characters")
+        request = ("\r\n".join(lines) + "\r\n\r\n").encode()
+        async with asyncio.timeout(_RESPONSE_S):
+            return await server.send(request, method != "HEAD", max_bytes)

@@ -1,0 +1,146 @@
+"""Evaluates the rules of alerts.yml on a node's own metrics, so that the console shows alerts without Prometheus.
+
+Where a rule aggregates over all nodes, each node sees only its own part.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from functools import cache
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+import msgspec.yaml
+
+from node.runtime.interfaces import Clock
+from node.runtime.observe.metrics import Metrics
+from node.runtime.observe.promql import PromQuery, parse_duration
+from node.runtime.observe.samples import FINE_S, Labels, SampleWindow, collect_samples
+
+EVALUATION_INTERVAL_S = 15.0
+_PROMETHEUS_ONLY = "AllNodesDown"  # a node cannot report that no node is running
+# The one template block that summaries may use. It adds the positive value of a gauge with the alert's labels.
+_GAUGE_BLOCK = re.compile(
+    r' ?{{- with printf "(?P<metric>\w+){.*?\| query }}(?P<before>.*?)'
+    r"{{ \. \| first \| value \| humanize1024 }}(?P<after>.*?){{ end }}"
+)
+
+
+class AlertRule(NamedTuple):
+    """A compiled alert rule. It fires when `query` has returned a series for `hold_s`."""
+
+    name: str
+    severity: str
+    hold_s: float
+    summary: str
+    query: PromQuery
+
+
+@cache
+def load_alert_rules() -> tuple[AlertRule, ...]:
+    document = msgspec.yaml.decode((Path(__file__).with_name("static") / "alerts.yml").read_bytes())
+    return tuple(
+        AlertRule(
+            rule["alert"],
+            rule["labels"]["severity"],
+            parse_duration(rule.get("for", "0s")),
+            rule["annotations"]["summary"],
+            PromQuery(rule["expr"]),
+        )
+        for group in document["groups"]
+        for rule in group["rules"]
+        if rule["alert"] != _PROMETHEUS_ONLY
+    )
+
+
+class Alert(msgspec.Struct, array_like=True, frozen=True):
+    """A firing or pending alert. Sent between nodes, so fields are only appended. `since_s` is wall clock time."""
+
+    name: str
+    severity: str
+    summary: str
+    since_s: float
+
+
+class EvaluationResult(NamedTuple):
+    """The result of an evaluation. An alert is pending until its condition has held for the time in its rule."""
+
+    firing: tuple[Alert, ...]
+    pending: tuple[Alert, ...]
+
+
+class RuleEvaluator:
+    """Evaluates all rules on `window`, and tracks for how long each result has held."""
+
+    def __init__(self, instance: str) -> None:
+        self._instance = instance
+        self._rules = load_alert_rules()
+        self._since: dict[tuple[AlertRule, Labels], float] = {}
+        reads = [each for rule in self._rules for each in rule.query.lookback_s.items()]
+        self.metric_names = {name for name, _ in reads}
+        blocks = (_GAUGE_BLOCK.search(rule.summary) for rule in self._rules)
+        self.metric_names |= {block["metric"] for block in blocks if block}
+        self.window = SampleWindow({name for name, seconds in reads if seconds > FINE_S})
+
+    def evaluate(self, now: float) -> EvaluationResult:
+        results = {
+            (rule, labels): value
+            for rule in self._rules
+            for labels, value in rule.query.evaluate(self.window).items()
+        }
+        self._since = {key: self._since.get(key, now) for key in results}
+        firing: list[Alert] = []
+        pending: list[Alert] = []
+        for (rule, labels), value in results.items():
+            age_s = now - self._since[rule, labels]
+            summary = self._render_summary(rule, labels, value)
+            alert = Alert(rule.name, rule.severity, summary, self.window.time_s - age_s)
+            (firing if age_s >= rule.hold_s else pending).append(alert)
+        return EvaluationResult(tuple(firing), tuple(pending))
+
+    def _render_summary(self, rule: AlertRule, labels: Labels, value: float) -> str:
+        fields = dict(labels, instance=self._instance, value=f"{value:.0f}")
+        text = _GAUGE_BLOCK.sub(lambda block: self._render_gauge_block(block, labels), rule.summary)
+        return re.sub(r"{{ \$(?:labels\.)?(\w+) }}", lambda m: fields.get(m[1], ""), text)
+
+    def _render_gauge_block(self, block: re.Match[str], labels: Labels) -> str:
+        for series, value in PromQuery(block["metric"]).evaluate(self.window).items():
+            if value > 0 and set(labels) <= set(series):
+                return f"{block['before']}{_format_with_binary_prefix(value)}{block['after']}"
+        return ""
+
+
+def _format_with_binary_prefix(value: float) -> str:
+    """Formats a number as Prometheus' humanize1024 does."""
+    prefix = ""
+    for larger in ("ki", "Mi", "Gi", "Ti", "Pi"):
+        if value >= 1024:
+            value, prefix = value / 1024, larger
+    return f"{value:.4g}{prefix}"
+
+
+class AlertMonitor:
+    """The alerts of one node. `active` and `pending` hold the result of the latest evaluation."""
+
+    def __init__(self, instance: str, metrics: Metrics, clock: Clock) -> None:
+        self.active: tuple[Alert, ...] = ()
+        self.pending: tuple[Alert, ...] = ()
+        self._metrics = metrics
+        self._clock = clock
+        self._evaluator = RuleEvaluator(instance)
+        self._evaluated_at = float("-inf")
+
+    def evaluate_if_due(self, time: Callable[[], float]) -> None:
+        """Evaluates the rules if that is due. `time` returns the wall clock time according to the other nodes."""
+        now, evaluator = self._clock.monotonic(), self._evaluator
+        if now - self._evaluated_at < EVALUATION_INTERVAL_S:
+            return
+        is_first, self._evaluated_at = self._evaluated_at == float("-inf"), now
+        evaluator.window.add(
+            now, time(), collect_samples(self._metrics.registry, evaluator.metric_names)
+        )
+        self.active, self.pending = evaluator.evaluate(now)
+        if is_first:  # the node has just started, and its drives and peers are still coming online
+            self.pending = ()

@@ -1,0 +1,1 @@
+"""Adapters to the machine: clocks, threads, memory, files and mounts."""

@@ -1,1 +1,0 @@
-"""Handlers for S3 operations. node.s3.operations maps requests to them."""

@@ -1,0 +1,1 @@
+"""Identities, buckets and objects, and the background jobs that maintain them."""

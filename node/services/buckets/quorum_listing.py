@@ -1,0 +1,208 @@
+"""Fetches one listing page from a read quorum of each erasure set's drives, with one message for each node."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
+from itertools import islice
+
+import msgspec
+
+from node.base.errors import QuorumLost, TargetFailed
+from node.base.protocol import drive_ops
+from node.cluster.quorum.erasure_sets import Cluster, SetMember, SetView, unpack_replies
+from node.cluster.quorum.fan_out import FanOut
+from node.cluster.quorum.latency_tracker import RequestKind
+
+SCAN_KEY_S = 1e-4  # extra timeout per key of a page, for busy drives
+_SKIPPED_ROW_S = 5e-6  # extra timeout per row that a drive may skip
+_FEW_IN_DOUBT = 16
+_MESSAGE_KEYS = 8192  # entries without records that fit into a response
+_RECORD_PAGE_KEYS = 2048  # a page with records can be as large as this many entries
+_TIMES_AGAIN = 3  # retries of drives that lagged behind the others of their node
+
+
+DriveCalls = tuple[tuple[bytes, bytes], ...]  # (drive id, encoded operation)
+Response = tuple[bytes, ...] | bytes
+
+
+@dataclass(slots=True)
+class _Message:
+    """The scans that will be sent to one node. Each part is a future and its number of calls."""
+
+    member: SetMember
+    calls: DriveCalls = ()
+    parts: list[tuple[asyncio.Future[Response], int]] = field(default_factory=list)
+    keys: int = 0
+
+    def distribute_response(self, sent: asyncio.Future[Response]) -> None:
+        error = TargetFailed("the scan was cancelled") if sent.cancelled() else sent.exception()
+        replies = iter(() if error else unpack_replies(sent.result()))
+        for future, count in self.parts:
+            if error is None:
+                future.set_result(tuple(islice(replies, count)))
+            else:
+                future.set_exception(error)
+
+
+class ScanSender:
+    """Combines the scans that several erasure sets send to a node in one iteration of the event loop."""
+
+    def __init__(self, cluster: Cluster, page_keys: int, deadline: float) -> None:
+        self.page_keys = page_keys  # requested from all sets together
+        self.deadline = deadline
+        self._cluster = cluster
+        self._unsent: dict[str, _Message] = {}
+
+    def send(
+        self, member: SetMember, drives: Sequence[bytes], scan: drive_ops.Scan
+    ) -> asyncio.Future[Response]:
+        op = drive_ops.encode(scan)
+        calls = tuple([(drive, op) for drive in drives])
+        if len(self._cluster.views) == 1:
+            return self._cluster.run_drive_ops(member, calls, deadline=self.deadline)
+        loop = asyncio.get_running_loop()
+        keys = len(calls) * (_RECORD_PAGE_KEYS if scan.records else scan.limit)
+        message = self._unsent.get(member.node)
+        if message is None or message.keys + keys > _MESSAGE_KEYS:
+            message = self._unsent[member.node] = _Message(member)
+            loop.call_soon(self._send_message, message)
+        future: asyncio.Future[Response] = loop.create_future()
+        message.calls += calls
+        message.parts.append((future, len(calls)))
+        message.keys += keys
+        return future
+
+    def _send_message(self, message: _Message) -> None:
+        if self._unsent.get(message.member.node) is message:
+            del self._unsent[message.member.node]
+        sent = self._cluster.run_drive_ops(message.member, message.calls, deadline=self.deadline)
+        sent.add_done_callback(message.distribute_response)
+
+
+class QuorumPageFetcher:
+    """Collects the same listing page from a read quorum (R) of the drives of one erasure set.
+
+    The drives differ only by writes in flight, so one sends its page and the others send theirs only if it differs.
+    """
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        view: SetView,
+        scan: drive_ops.Scan,
+        drives: frozenset[int],
+        sender: ScanSender,
+    ) -> None:
+        self.pages: dict[int, drive_ops.ListingPage] = {}
+        self._cluster = cluster
+        self._view = view
+        self._scan = scan
+        self._drives = drives  # slots that may respond
+        self._sender = sender
+        self._decoded: dict[bytes, drive_ops.Reply] = {}  # drives mostly reply identically
+        # A response waits for the scans of all sets on its node.
+        keys = max(scan.limit, sender.page_keys)
+        self._page_s = keys * SCAN_KEY_S + scan.max_skipped * _SKIPPED_ROW_S
+        self._first: drive_ops.ListingPage | None = None
+        self._queue = cluster.members_by_preference(view)
+        self._queried: dict[str, tuple[int, ...]] = {}
+        self._fan_out: FanOut[str, Response] = FanOut()
+
+    async def fetch_page_from_one_drive(self) -> None:
+        """Fetches the reference page from a nearby drive. If it is slow, the others send full pages."""
+        if not self._queue:
+            return
+        cluster, view, member = self._cluster, self._view, self._queue[0]
+        able = self._drives & cluster.online_slots(view) - cluster.rebuilding_slots(view)
+        slots = [slot for slot in member.slots if slot in able][:1]
+        if not slots:
+            return
+        one: FanOut[str, Response] = FanOut()
+        one.add(member.node, self._send_scan(member, slots))
+        timeout_s = self._hedge_timeout_s((member.node,))
+        await one.wait_until(lambda: False, min(timeout_s, self._seconds_to_deadline()))
+        for response in one.results.values():
+            page = drive_ops.decode_reply(unpack_replies(response)[0])
+            if isinstance(page, drive_ops.ListingPage):
+                self._first = self.pages[slots[0]] = page
+                self._scan = self._build_page_digest_request(page)
+
+    def _build_page_digest_request(self, page: drive_ops.ListingPage) -> drive_ops.Scan:
+        """Returns the scan that asks a drive whether it has the same page.
+
+        The comparison ignores commit flags, and the caller looks up in-doubt entries. If there are many, full pages
+        are cheaper, because one drive's commit flag saves a lookup.
+        """
+        if sum(entry.kind != 0 and not entry.decided for entry in page.entries) > _FEW_IN_DOUBT:
+            return self._scan
+        # The page may be shorter than requested: pages with records also have a byte limit.
+        limit = len(page.entries) if page.more and not page.end else self._scan.limit
+        return msgspec.structs.replace(
+            self._scan, known=drive_ops.listing_page_digest(page), limit=limit
+        )
+
+    async def fetch_until_quorum(self) -> list[drive_ops.ListingPage]:
+        """Queries more drives until R have responded, and returns their distinct pages. Raises QuorumLost."""
+        fan_out, queue, quorum = self._fan_out, self._queue, self._view.read_quorum
+        times_again = _TIMES_AGAIN
+        while not self._collect_and_check_quorum():
+            in_flight = sum(len(s) for n, s in self._queried.items() if n in fan_out.pending)
+            while queue and len(self.pages) + in_flight < quorum:
+                in_flight += self._query_member_drives(queue.pop(0))
+            left = self._seconds_to_deadline()
+            if not fan_out.pending and not queue:
+                if not times_again or not self.pages or left <= 0:
+                    break  # without any page, no drive was left out for lagging
+                times_again -= 1
+                queue += self._cluster.members_by_preference(self._view)
+            if not fan_out.pending:
+                continue
+            late_s = self._hedge_timeout_s(fan_out.pending)
+            timeout_s = min(left, late_s) if queue else left
+            if await fan_out.wait_until(self._collect_and_check_quorum, timeout_s):
+                break
+            if queue:
+                self._query_member_drives(queue.pop(0))
+            elif fan_out.pending:
+                break  # deadline reached
+        if len(self.pages) < quorum:
+            raise QuorumLost(
+                f"no read quorum for the listing: {len(self.pages)} of {self._view.n} drives "
+                f"responded, {quorum} needed"
+            )
+        return list({id(page): page for page in self.pages.values()}.values())
+
+    def _collect_and_check_quorum(self) -> bool:
+        results = self._fan_out.results
+        while results:
+            node = next(iter(results))
+            response = unpack_replies(results.pop(node))
+            for slot, data in zip(self._queried[node], response, strict=False):
+                reply = self._decoded.get(data)
+                if reply is None:
+                    reply = self._decoded[data] = drive_ops.decode_reply(data)
+                page = self._first if isinstance(reply, drive_ops.DigestMatch) else reply
+                if isinstance(page, drive_ops.ListingPage):
+                    self.pages[slot] = page
+        return len(self.pages) >= self._view.read_quorum
+
+    def _query_member_drives(self, member: SetMember) -> int:
+        """Sends the scan to a member and returns the number of drives queried."""
+        slots = tuple(s for s in member.slots if s in self._drives and s not in self.pages)
+        if slots:
+            self._queried[member.node] = slots
+            self._fan_out.add(member.node, self._send_scan(member, slots))
+        return len(slots)
+
+    def _send_scan(self, member: SetMember, slots: Iterable[int]) -> asyncio.Future[Response]:
+        return self._sender.send(member, [self._view.drive_of[slot] for slot in slots], self._scan)
+
+    def _hedge_timeout_s(self, nodes: Iterable[str]) -> float:
+        """Returns the hedging timeout. It grows with the page, which costs a drive far more than one record."""
+        record_s = self._cluster.latencies.adaptive_timeout_s(RequestKind.READ, nodes)
+        return record_s + self._page_s
+
+    def _seconds_to_deadline(self) -> float:
+        return self._sender.deadline - self._cluster.clock.monotonic()

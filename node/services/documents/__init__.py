@@ -1,0 +1,1 @@
+"""Cluster metadata, stored as small objects in the system bucket."""

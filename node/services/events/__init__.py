@@ -1,0 +1,1 @@
+"""Bucket events: durable outboxes, their delivery, and feeds for listeners."""

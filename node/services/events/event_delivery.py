@@ -1,0 +1,368 @@
+"""Delivers events from the persistent queues (outboxes) of all nodes to their targets, in write order per key.
+
+The leader node (the first online node) polls all outboxes. It sends an event on the second poll that finds it,
+because by then it has also seen every event that was acknowledged before that write began, on any node. Events of
+one key are sent sequentially and different keys concurrently; polling continues during slow deliveries. An event is
+removed from its document after delivery, so delivery is at least once across crashes and failovers.
+
+The targets with deliveries in progress divide EVENTS_CONCURRENCY, and none waits for those of another to end.
+
+An unreachable target is retried with exponential backoff. If a target rejects an event, only that key backs off. An
+event that is undelivered after EVENTS_KEEP_S is dropped, counted and logged.
+
+A poll lists the documents, whose number is limited, and reads only those that changed. While nothing can be sent,
+polls are spaced by the number of documents, so a full outbox costs no more than a nearly empty one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Sized
+from contextlib import AbstractAsyncContextManager, nullcontext, suppress
+from dataclasses import dataclass, field
+from typing import Protocol
+
+from node.base.errors import HoldfastError
+from node.base.limits import EVENTS_CONCURRENCY, EVENTS_KEEP_S, MAX_EVENTS_BACKOFF_S
+from node.base.model.notifications import NotificationEvent
+from node.base.protocol import epoch as ep
+from node.cluster.quorum.erasure_sets import Cluster
+from node.runtime.observe.log import Log
+from node.runtime.observe.metrics.buckets import DeliveryMetrics
+from node.services.buckets.listing import KeyLister
+from node.services.documents.store import DocumentConflict, DocumentStore
+from node.services.events import event_outbox
+from node.services.events.event_backlog import EventBacklog, LaneName, OutboxDocument
+from node.services.jobs.job import Job
+
+EVENTS_IDLE_INTERVAL_S = 60.0  # between polls on a node without targets
+EVENTS_RUN_S = 20.0
+EVENTS_DEADLINE_S = 10.0  # per document
+EVENTS_BACKOFF_S = 1.0  # doubles with each further failure
+STALLED_POLL_S_PER_DOCUMENT = 0.01  # between polls while every queued event waits for a retry
+SEND_STEP_S = 0.1  # for which one step lets deliveries start
+STALLED_RUN_S = 1.0  # a run in which no delivery ends for this long yields to the next poll
+_SUBJECT = "queued versions"
+
+
+@dataclass(frozen=True, slots=True)
+class DeliveryFailure:
+    """A failed delivery. `affects_target` means that the target is failing, not just this event."""
+
+    text: str
+    affects_target: bool
+
+
+class EventSender(Protocol):
+    """Sends events to one kind of target. Its methods raise only HoldfastError."""
+
+    @property
+    def targets(self) -> Sized:
+        """The targets configured on this node."""
+        ...
+
+    async def deliver(self, event: NotificationEvent) -> DeliveryFailure | None:
+        """Sends the event and returns None on success. May be called again for the same event."""
+        ...
+
+    async def mark_undeliverable(self, event: NotificationEvent) -> None:
+        """Handles an event that is dropped and will not be retried."""
+        ...
+
+
+@dataclass(slots=True)
+class _Backoff:
+    """The exponential backoff of a failing target or key."""
+
+    until: float = 0.0
+    failures: int = 0
+
+    def record_failure(self, now: float) -> None:
+        if now >= self.until:  # concurrent failures count once
+            self.failures += 1
+            delay_s = EVENTS_BACKOFF_S * 2 ** min(self.failures - 1, 20)
+            self.until = now + min(delay_s, MAX_EVENTS_BACKOFF_S)
+
+
+@dataclass(slots=True)
+class DeliveryStatus:
+    """The number of queued events by target, and the current failure. Only the leader node fills it in."""
+
+    waiting: Counter[str] = field(default_factory=Counter)
+    problem: str = ""
+
+
+@dataclass(slots=True)
+class _DeliveryState:
+    """The state that is kept between polls."""
+
+    backlog: EventBacklog = field(default_factory=EventBacklog)
+    target_backoffs: dict[str, _Backoff] = field(default_factory=dict)
+    key_backoffs: dict[str, dict[LaneName, _Backoff]] = field(default_factory=dict)  # by target
+    problems: dict[str, str] = field(default_factory=dict)  # the last failure of each target
+    senders: set[asyncio.Future[None]] = field(default_factory=set)
+    in_progress: Counter[str] = field(default_factory=Counter)  # deliveries by target
+    progress_at: float = 0.0  # when the run began, or a delivery last ended
+    step_end: float = 0.0  # until which senders may start deliveries
+
+
+class DeliveryJob:
+    """Delivers the queued events of one kind, notifications or replication, for the whole cluster.
+
+    Notifications have no `job`: clients wait for them, and sending one reads nothing from the drives.
+    """
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        documents: DocumentStore,
+        lister: KeyLister,
+        prefix: str,
+        sender: EventSender,
+        observer: DeliveryMetrics,
+        log: Log,
+        job: Job | None = None,
+    ) -> None:
+        self._cluster = cluster
+        self._clock = cluster.clock
+        self._documents = documents
+        self._lister = lister
+        self._prefix = prefix
+        self._sender = sender
+        self._observer = observer
+        self._log = log
+        self._job = job
+        self._state = _DeliveryState()
+        self._next_run_at = 0.0
+        self.status = DeliveryStatus()
+
+    def should_poll_now(self) -> bool:
+        """Returns whether this node should poll now. Cancels its deliveries if another node is the leader."""
+        if not self._cluster.is_leader():
+            self.stop()
+            self._observer.set_backlog(0)
+            self._observer.set_oldest_pending_age(0.0)
+            return False
+        return self._clock.monotonic() >= self._next_run_at
+
+    async def run_once(self) -> None:
+        """Polls the outboxes once and waits at most EVENTS_RUN_S for the deliveries."""
+        if not self.should_poll_now():
+            return
+        now = self._clock.monotonic()
+        if not self._sender.targets:  # still poll, to report events for unknown targets
+            self._next_run_at = now + EVENTS_IDLE_INTERVAL_S
+        try:
+            await self._poll_and_deliver()
+        except* HoldfastError as errors:  # documents are read concurrently
+            if self._sender.targets:  # without any, a slow or failed poll delays nothing
+                reason = errors.exceptions[0]
+                self._report_problem(f"cannot read or update the outboxes: {reason}")
+
+    def stop(self) -> None:
+        """Cancels the deliveries in progress. The next leader node repeats them."""
+        for sender in self._state.senders:
+            sender.cancel()
+        if self._job is not None:
+            self._job.track(_SUBJECT).finish()
+        self._state = _DeliveryState()
+        self.status = DeliveryStatus()
+
+    def _report_problem(self, problem: str) -> None:
+        if problem and problem != self.status.problem:
+            self._log.warning("event delivery failing", reason=problem)
+        self.status.problem = problem
+        if self._job is not None and self.status.waiting:
+            self._job.track(_SUBJECT).blocked = problem
+
+    def _report_failing_targets(self) -> None:
+        """Reports every failing target, so that one does not hide another."""
+        self._report_problem("; ".join(text for _, text in sorted(self._state.problems.items())))
+
+    def _new_deadline(self) -> float:
+        return self._clock.monotonic() + EVENTS_DEADLINE_S
+
+    async def _poll_and_deliver(self) -> None:
+        state, backlog = self._state, self._state.backlog
+        await self._poll_outboxes(backlog)
+        self._update_backlog_metrics(backlog)
+        state.problems = {t: text for t, text in state.problems.items() if backlog.waiting[t]}
+        state.key_backoffs = {t: its for t, its in state.key_backoffs.items() if backlog.waiting[t]}
+        self._report_failing_targets()
+        has_sent = await self._send_events(state)
+        await self._remove_delivered_events(backlog)
+        self._update_backlog_metrics(backlog)
+        if not has_sent and all(map(self._is_backing_off, backlog.list_unconfirmed_targets())):
+            delay_s = len(backlog.documents) * STALLED_POLL_S_PER_DOCUMENT
+            self._next_run_at = max(self._next_run_at, self._clock.monotonic() + delay_s)
+
+    def _update_backlog_metrics(self, backlog: EventBacklog) -> None:
+        self.status.waiting = backlog.waiting
+        waiting, oldest_s = backlog.waiting.total(), backlog.find_oldest_time_s()
+        self._observer.set_backlog(waiting)
+        age_s = 0.0 if oldest_s is None else self._clock.now() - oldest_s
+        self._observer.set_oldest_pending_age(age_s)
+        if self._job is not None:
+            progress = self._job.track(_SUBJECT)
+            progress.total = progress.done + waiting
+            if not waiting:
+                progress.finish()
+
+    # ---- outbox documents ----
+    async def _poll_outboxes(self, backlog: EventBacklog) -> None:
+        """Updates the backlog from the documents that changed."""
+        backlog.begin_poll()
+        entries = self._lister.scan_system_bucket(self._prefix, self._new_deadline)
+        versions = {entry.key.decode(): ep.epoch_number(entry.epoch) async for entry in entries}
+        known = backlog.documents
+        changed = [n for n in versions if n not in known or known[n].version != versions[n]]
+        pending = iter(changed)
+
+        async def read_documents() -> None:
+            for name in pending:  # one iterator for all tasks
+                document = await self._documents.read(name, deadline=self._new_deadline())
+                if document is None:
+                    backlog.update_document(name, None)
+                else:
+                    events = event_outbox.decode_events(document.data)
+                    backlog.update_document(name, OutboxDocument(document.version, events))
+
+        async with asyncio.TaskGroup() as group:
+            for _ in range(min(EVENTS_CONCURRENCY, len(changed))):
+                group.create_task(read_documents())
+        for name in sorted(known.keys() - versions.keys()):
+            backlog.update_document(name, None)
+        backlog.complete_poll(self._clock.monotonic())
+
+    async def _remove_delivered_events(self, backlog: EventBacklog) -> None:
+        """Removes delivered events from the documents. A document that changed meanwhile waits for the next run."""
+        for name, left in backlog.iter_outdated_documents():
+            deadline = self._new_deadline()
+            with suppress(DocumentConflict):
+                if left.events:
+                    data = event_outbox.encode_events(left.events)
+                    written = await self._documents.write(
+                        name, data, expected=left.version, deadline=deadline
+                    )
+                    backlog.update_document(name, OutboxDocument(written.version, left.events))
+                else:
+                    await self._documents.delete(name, expected=left.version, deadline=deadline)
+                    backlog.update_document(name, None)
+
+    # ---- sending ----
+    def _is_backing_off(self, target: str) -> bool:
+        backoff = self._state.target_backoffs.get(target)
+        return backoff is not None and self._clock.monotonic() < backoff.until
+
+    def _is_expired(self, time_s: float) -> bool:
+        return self._clock.now() - time_s > EVENTS_KEEP_S
+
+    def _may_send(self, target: str, time_s: float) -> bool:
+        if self._job is not None and self._job.paused:
+            return False
+        return not self._is_backing_off(target) or self._is_expired(time_s)
+
+    def _may_start(self, target: str, time_s: float) -> bool:
+        running = self._state.in_progress
+        targets = len(running) + (target not in running)
+        return running[target] * targets < EVENTS_CONCURRENCY and self._may_send(target, time_s)
+
+    def _begin_step(self) -> AbstractAsyncContextManager[None]:
+        return nullcontext() if self._job is None else self._job.step()
+
+    async def _send_events(self, state: _DeliveryState) -> bool:
+        """Sends events for at most EVENTS_RUN_S, and returns whether any was ready.
+
+        Deliveries start only within a step, but may outlast it, so a slow target cannot hold a step. A sender whose
+        delivery ends within a later step continues in that one.
+        """
+        until = self._clock.monotonic() + EVENTS_RUN_S
+        started: set[asyncio.Future[None]] = set()
+        has_sent = False
+        state.progress_at = self._clock.monotonic()
+        while (left_s := self._find_run_end(state, until) - self._clock.monotonic()) > 0:
+            if state.backlog.has_lane_to_send(self._may_send if started else self._may_start):
+                has_sent = True
+                async with self._begin_step():
+                    state.step_end = self._clock.monotonic() + SEND_STEP_S
+                    while lane := self._take_lane(state):
+                        started.add(self._start_sender(state, lane))
+                    if state.senders:  # those of earlier runs may continue
+                        await asyncio.wait(state.senders, timeout=SEND_STEP_S)
+            elif started:
+                await asyncio.wait(started, timeout=left_s, return_when=asyncio.FIRST_COMPLETED)
+            else:
+                break
+            started = {sender for sender in started if not sender.done()}
+        return has_sent or bool(state.senders)
+
+    def _find_run_end(self, state: _DeliveryState, until: float) -> float:
+        """Ends a stalled run early if other targets exist, because only a poll finds their new events."""
+        has_others = len(self._sender.targets) > 1
+        return min(until, state.progress_at + STALLED_RUN_S) if has_others else until
+
+    def _take_lane(self, state: _DeliveryState) -> LaneName | None:
+        if self._clock.monotonic() >= state.step_end or state is not self._state:
+            return None
+        if lane := state.backlog.take_lane(self._may_start):
+            state.in_progress[lane[0]] += 1
+        return lane
+
+    def _start_sender(self, state: _DeliveryState, first: LaneName) -> asyncio.Future[None]:
+        async def send_lanes() -> None:
+            lane: LaneName | None = first
+            while lane:
+                retry_at: float | None = 0.0  # after an error, at the next poll
+                try:
+                    retry_at = await self._send_next_event(state, lane)
+                except HoldfastError as error:
+                    self._report_problem(str(error))
+                finally:
+                    state.backlog.return_lane(lane, retry_at)
+                    state.in_progress -= Counter([lane[0]])  # also removes a count of zero
+                state.progress_at = self._clock.monotonic()
+                lane = self._take_lane(state)
+
+        sender = self._cluster.spawn_task(send_lanes())
+        state.senders.add(sender)
+        sender.add_done_callback(state.senders.discard)
+        return sender
+
+    async def _send_next_event(self, state: _DeliveryState, lane: LaneName) -> float | None:
+        """Sends or drops a lane's oldest event. After a failure, returns when to retry (monotonic)."""
+        event = state.backlog.get_next_event(lane)
+        if event is None:
+            return None
+        target = event.target
+        if self._is_expired(event.time_s):
+            self._log.warning("event dropped", target=target, bucket=event.bucket)
+            await self._sender.mark_undeliverable(event)
+            self._record_event_outcome(state, event, "dropped")
+            return None
+        failure = await self._sender.deliver(event)
+        if failure is None:
+            state.target_backoffs.pop(target, None)
+            self._record_event_outcome(state, event, "delivered")
+            if target in state.problems and not state.key_backoffs.get(target):
+                del state.problems[target]
+                self._report_failing_targets()
+            return None
+        if failure.affects_target:
+            backoff = state.target_backoffs.setdefault(target, _Backoff())
+        else:
+            backoff = state.key_backoffs.setdefault(target, {}).setdefault(lane, _Backoff())
+        backoff.record_failure(self._clock.monotonic())
+        self._observer.count_delivery("failed")
+        state.problems[target] = failure.text
+        self._report_failing_targets()
+        return 0.0 if failure.affects_target else backoff.until
+
+    def _record_event_outcome(
+        self, state: _DeliveryState, event: NotificationEvent, outcome: str
+    ) -> None:
+        state.key_backoffs.get(event.target, {}).pop(event.deduplication_key[:3], None)
+        state.backlog.finish_event(event)
+        self._observer.count_delivery(outcome)
+        if self._job is not None:
+            self._job.track(_SUBJECT).add(1)

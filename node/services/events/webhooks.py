@@ -1,0 +1,55 @@
+"""Posts bucket event notifications to the configured webhooks."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
+
+from node.base.errors import Unavailable
+from node.base.model.notifications import NotificationEvent
+from node.services.events.event_delivery import DeliveryFailure
+
+EVENTS_POST_S = 10.0  # response timeout
+
+# Posts (URL, body, Authorization header or "") and returns the HTTP status. Raises Unavailable if there is no response.
+Post = Callable[[str, bytes, str], Awaitable[int]]
+_RETRYABLE = frozenset({408, 425, 429})  # 4xx statuses that are not about the event
+
+
+class WebhookSender:
+    """Posts events to webhook URLs. Implements `EventSender`."""
+
+    def __init__(self, targets: Mapping[str, str], post: Post, tokens: Mapping[str, str]) -> None:
+        """`targets` maps names to URLs. A token that does not begin with its scheme is a bearer token."""
+        words = {name: token.split() for name, token in tokens.items()}
+        self._authorizations = {
+            name: " ".join(["Bearer", *its] if len(its) == 1 else its)
+            for name, its in words.items()
+        }
+        self.targets = targets
+        self._post = post
+
+    async def deliver(self, event: NotificationEvent) -> DeliveryFailure | None:
+        def failure(text: str, *, affects_target: bool = True) -> DeliveryFailure:
+            return DeliveryFailure(f"the webhook {event.target} {text}", affects_target)
+
+        address = self.targets.get(event.target)
+        if address is None:
+            return failure("is not in HOLDFAST_WEBHOOKS of this node")
+        authorization = self._authorizations.get(event.target, "")
+        try:
+            async with asyncio.timeout(EVENTS_POST_S):
+                status = await self._post(address, event.webhook_body, authorization)
+        except TimeoutError:
+            return failure(f"did not respond within {EVENTS_POST_S:g} s")
+        except Unavailable as error:
+            return failure(str(error))
+        if 200 <= status < 300:
+            return None
+        return failure(
+            f"returned HTTP {status}",
+            affects_target=not 400 <= status < 500 or status in _RETRYABLE,
+        )
+
+    async def mark_undeliverable(self, event: NotificationEvent) -> None:
+        """Does nothing: `DeliveryJob` has logged the dropped event."""

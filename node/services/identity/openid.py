@@ -1,0 +1,327 @@
+"""Verifies OpenID Connect tokens from trusted issuers against the keys that the issuers publish.
+
+Keys are fetched on demand and cached for OPENID_KEYS_TTL_S. An unknown key id triggers another fetch, at most every
+OPENID_KEYS_MIN_INTERVAL_S, so key rotation is noticed and invalid tokens cannot flood the issuer. Cached keys stay
+in use while an issuer is unreachable.
+
+Source: "OpenID Connect Discovery 1.0", "OpenID Connect Core 1.0" (ID token validation), RFC 7517, RFC 8725.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+from collections.abc import Awaitable, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Protocol, TypeAlias
+
+import jwt
+from jwt.types import Options
+
+from iam.condition_keys import CLAIMS
+from iam.errors import AuthError
+from iam.model import Provider
+from iam.patterns import UNVERIFIED, normalize_condition_key
+from node.base import limits
+from node.base.errors import HoldfastError, Unavailable
+from node.runtime.guard.guard import Guard
+from node.runtime.guard.policy import ADMIN
+from node.runtime.interfaces import Clock
+
+MAX_CACHED_ISSUERS = 1000  # issuers whose keys are cached
+OPENID_SKEW_S = 60.0  # how far an issuer's clock may be ahead
+
+# Asymmetric algorithms only: with a shared secret, every client could issue tokens.
+_ALGORITHMS = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA")  # fmt: skip
+_UNCHECKED: Options = {  # checked here instead, because the library would use the system clock
+    "verify_exp": False,
+    "verify_nbf": False,
+    "verify_iat": False,
+    "verify_aud": False,
+    "verify_iss": False,
+    "verify_sub": False,
+    "verify_jti": False,
+}
+_NO_VERIFICATION: Options = {**_UNCHECKED, "verify_signature": False}
+
+Claims: TypeAlias = dict[str, str | tuple[str, ...]]
+
+_TAGS = "https://aws.amazon.com/tags"  # the claim that holds session tags
+_EMAIL_VERIFIED = ("email_verified", "xms_edov")  # the second is Entra ID's
+_NOT_PUBLIC = (
+    "it must be readable without credentials; in Kubernetes, bind the cluster role "
+    "system:service-account-issuer-discovery to the group system:unauthenticated"
+)
+_SURROGATE = re.compile("[\ud800-\udfff]")  # JSON can carry one, UTF-8 cannot
+
+
+class UrlFetcher(Protocol):
+    """Downloads a URL; implemented by `node.runtime.network.http_client.http_get`."""
+
+    def __call__(self, url: str, *, max_bytes: int) -> Awaitable[bytes]: ...
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class WebIdentity:
+    """The identity in a verified token. `conditions` holds its claims as condition keys, `tags` its session tags."""
+
+    provider: Provider
+    subject: str
+    audience: str
+    conditions: Claims
+    tags: Claims
+    transitive: tuple[str, ...]  # names of tags that persist through role chaining
+
+
+@dataclass(slots=True)
+class _CachedSigningKeys:
+    by_id: dict[str, jwt.PyJWK] = field(default_factory=dict)
+    read_at: float = float("-inf")
+    tried_at: float = float("-inf")
+    failure: str = ""  # of the last fetch
+    reading: asyncio.Lock = field(default_factory=asyncio.Lock)
+
+
+class IdTokenVerifier:
+    def __init__(self, fetch: UrlFetcher, guard: Guard, clock: Clock) -> None:
+        self._fetch = fetch
+        self._guard = guard
+        self._clock = clock
+        self._keys: dict[str, _CachedSigningKeys] = {}
+
+    async def verify(
+        self, token: str, providers: Mapping[str, Provider], *, deadline: float
+    ) -> WebIdentity:
+        """Verifies a token. Raises AuthError: InvalidIdentityToken, ExpiredTokenException or IDPCommunicationError."""
+        try:
+            header = jwt.get_unverified_header(token)
+            claimed = jwt.decode(token, options=_NO_VERIFICATION)
+        except (jwt.PyJWTError, ValueError, TypeError, RecursionError):
+            raise _invalid_token_error("it is not a JSON Web Token") from None
+        issuer = claimed.get("iss")
+        name = issuer.rstrip("/").partition("://")[2] if isinstance(issuer, str) else ""
+        provider = providers.get(name)
+        if provider is None or provider.url != str(issuer).rstrip("/"):
+            raise _invalid_token_error("its issuer is not an identity provider of this account")
+        algorithm, key_id = header.get("alg"), header.get("kid", "")
+        if algorithm not in _ALGORITHMS or not isinstance(key_id, str):
+            raise _invalid_token_error("its signature algorithm is not supported")
+        key = await self._get_signing_key(provider.url, key_id, deadline)
+        try:
+            claims = jwt.decode(token, key, algorithms=[algorithm], options=_UNCHECKED)
+        except (jwt.PyJWTError, ValueError, TypeError):
+            raise _invalid_token_error("its signature is invalid") from None
+        self._check_validity_period(claims)
+        return _parse_identity(provider, claims)
+
+    def _check_validity_period(self, claims: Mapping[str, Any]) -> None:
+        now_s = self._clock.now()
+        for name in ("exp", "nbf", "iat"):
+            if not isinstance(claims.get(name, 0), int | float):
+                raise _invalid_token_error(f"its claim {name} is not a number")
+        if "exp" not in claims:
+            raise _invalid_token_error("it has no expiration time")
+        if now_s >= claims["exp"]:
+            raise AuthError("ExpiredTokenException", "The web identity token has expired.")
+        if max(claims.get("nbf", 0), claims.get("iat", 0)) > now_s + OPENID_SKEW_S:
+            raise _invalid_token_error("it is not valid yet")
+
+    async def _get_signing_key(self, issuer: str, key_id: str, deadline: float) -> jwt.PyJWK:
+        if len(self._keys) >= MAX_CACHED_ISSUERS:
+            self._keys.clear()
+        keys = self._keys.setdefault(issuer, _CachedSigningKeys())
+        found = _find_key(keys, key_id)
+        if keys.reading.locked():
+            # Requests must not pile up behind an issuer that hangs.
+            if found is None and not keys.failure:
+                async with keys.reading:
+                    if not keys.failure:  # the fetch may have been cancelled
+                        await self._refresh_keys(issuer, keys, deadline)
+        elif found is None or self._clock.monotonic() - keys.read_at > limits.OPENID_KEYS_TTL_S:
+            async with keys.reading:
+                await self._refresh_keys(issuer, keys, deadline)
+        found = _find_key(keys, key_id)
+        if found is None and keys.failure:
+            raise AuthError(
+                "IDPCommunicationError",
+                f"The identity provider could not be reached: {keys.failure}",
+            )
+        if found is None:
+            raise _invalid_token_error("its signing key is not published by its issuer")
+        return found
+
+    async def _refresh_keys(self, issuer: str, keys: _CachedSigningKeys, deadline: float) -> None:
+        now = self._clock.monotonic()
+        if keys.by_id and now - keys.tried_at <= limits.OPENID_KEYS_MIN_INTERVAL_S:
+            return
+        keys.tried_at = now
+        try:
+            published = await self._guard.run_with_retries(
+                "admin", "issuer_keys", ADMIN["issuer_keys"], None,
+                lambda until: self._fetch_jwks(issuer), deadline=deadline, server=issuer,
+            )  # fmt: skip
+        except HoldfastError as error:
+            keys.failure = str(error)
+        else:
+            keys.by_id, keys.read_at, keys.failure = published, self._clock.monotonic(), ""
+
+    async def _fetch_jwks(self, issuer: str) -> dict[str, jwt.PyJWK]:
+        url = get_discovered_endpoint(
+            await self.fetch_discovery_document(issuer), issuer, "jwks_uri"
+        )
+        try:
+            found = jwt.PyJWKSet.from_dict(await self._fetch_json(url)).keys
+        except (jwt.PyJWTError, ValueError, TypeError, KeyError, AttributeError) as error:
+            raise HoldfastError(f"{url} has no usable keys: {error}") from None
+        return {str(key.key_id or ""): key for key in found}
+
+    async def fetch_discovery_document(self, issuer: str) -> dict[str, Any]:
+        """Returns the issuer's discovery document. Raises HoldfastError if it is missing or names another issuer."""
+        found = await self._fetch_json(f"{issuer}/.well-known/openid-configuration")
+        if str(found.get("issuer")).rstrip("/") != issuer:
+            raise HoldfastError(f"{issuer} publishes the configuration of another issuer")
+        return found
+
+    async def _fetch_json(self, url: str) -> dict[str, Any]:
+        try:
+            data = await self._fetch(url, max_bytes=limits.OPENID_DOCUMENT_BYTES)
+        except Unavailable as error:
+            if str(error).endswith(("status 401", "status 403")):
+                raise Unavailable(f"{error}: {_NOT_PUBLIC}") from error
+            raise
+        try:
+            found = json.loads(data)
+        except (ValueError, RecursionError):
+            found = None
+        if not isinstance(found, dict):
+            raise HoldfastError(f"{url} did not return a JSON object")
+        return found
+
+
+def get_discovered_endpoint(configuration: Mapping[str, Any], issuer: str, name: str) -> str:
+    """Returns an endpoint from the discovery document. It must use HTTPS if the issuer does."""
+    url = configuration.get(name)
+    if not isinstance(url, str):
+        raise HoldfastError(f"{issuer} publishes no {name}")
+    if not url.startswith(("https://", "http://" if issuer.startswith("http://") else "https://")):
+        raise HoldfastError(f"{issuer} publishes {url[:200]} as its {name}, which is not secure")
+    return url
+
+
+def _find_key(keys: _CachedSigningKeys, key_id: str) -> jwt.PyJWK | None:
+    if not key_id and len(keys.by_id) == 1:
+        return next(iter(keys.by_id.values()))
+    return keys.by_id.get(key_id)
+
+
+def email_is_unverified(claims: Mapping[str, Any]) -> bool:
+    """Returns whether the issuer marks the email address as unverified.
+
+    A missing claim counts as verified, as in Kubernetes: many issuers that manage the addresses themselves do not
+    send it. Amazon Cognito sends the flag as a string.
+    """
+    return any(claims.get(name, True) not in (True, "true") for name in _EMAIL_VERIFIED)
+
+
+def _parse_identity(provider: Provider, claims: Mapping[str, Any]) -> WebIdentity:
+    _reject_distributed_claims(claims)
+    values = {name: _parse_claim_values(f"claim {name}", claims.get(name)) for name in CLAIMS}
+    if not values["aud"]:
+        raise _invalid_token_error("it has no audience")
+    meant = [client for client in values["aud"] if client in provider.clients]
+    subject = claims.get("sub")
+    if not meant:
+        raise _invalid_token_error("its audience is not a client ID of the identity provider")
+    if not isinstance(subject, str) or not subject:
+        raise _invalid_token_error("it has no subject")
+    conditions: Claims = {
+        f"{provider.name}:{name}": _unwrap_single_value(texts)
+        for name, texts in values.items()
+        if texts
+    }
+    if values["email"] and email_is_unverified(claims):
+        conditions[UNVERIFIED] = normalize_condition_key(f"{provider.name}:email")
+    tags = _parse_session_tags(claims.get(_TAGS))
+    return WebIdentity(
+        provider=provider,
+        subject=subject,
+        audience=meant[0],
+        conditions=conditions,
+        tags=tags,
+        transitive=_parse_transitive_tag_keys(claims.get(_TAGS), tags),
+    )
+
+
+def _reject_distributed_claims(claims: Mapping[str, Any]) -> None:
+    """Refuses a token that only refers to a claim, because a Deny on that claim would not apply.
+
+    Entra ID sends such a reference, or `hasgroups`, for a user with too many groups.
+    """
+    elsewhere = claims.get("_claim_names") or {}
+    if not isinstance(elsewhere, dict):
+        raise _invalid_token_error("its claim _claim_names is not an object")
+    missing = [name for name in (*CLAIMS, *_EMAIL_VERIFIED, _TAGS) if name in elsewhere]
+    if claims.get("hasgroups") in (True, "true") and not claims.get("groups"):
+        missing.append("groups")
+    if missing:
+        raise _invalid_token_error(
+            f"its issuer left out the claim {missing[0]}, as Entra ID does for a user with more than "
+            "200 groups; have the issuer send only the groups that are assigned to the application"
+        )
+
+
+def _parse_claim_values(what: str, claim: object) -> tuple[str, ...]:
+    """Returns every value of a claim. Refuses the token rather than drop one: a Deny may name it."""
+    if claim is None:
+        return ()
+    values: list[Any] = claim if isinstance(claim, list) else [claim]
+    if len(values) > limits.OPENID_CLAIM_VALUES:
+        raise _invalid_token_error(
+            f"its {what} has {len(values)} values, and the limit is {limits.OPENID_CLAIM_VALUES}"
+        )
+    for value in values:
+        if not isinstance(value, str) or _SURROGATE.search(value):
+            raise _invalid_token_error(f"its {what} has a value that is not a string")
+        if len(value) > limits.OPENID_CLAIM_CHARS:
+            raise _invalid_token_error(
+                f"its {what} has a value of {len(value)} characters, and the limit is "
+                f"{limits.OPENID_CLAIM_CHARS}"
+            )
+    return tuple(values)
+
+
+def _unwrap_single_value(texts: tuple[str, ...]) -> str | tuple[str, ...]:
+    return texts[0] if len(texts) == 1 else texts
+
+
+def _parse_session_tags(claim: object) -> Claims:
+    if claim is None:
+        return {}
+    tags = claim.get("principal_tags", {}) if isinstance(claim, dict) else None
+    if not isinstance(tags, dict):
+        raise _invalid_token_error("its session tags are not an object with principal_tags")
+    if len(tags) > limits.OPENID_TAGS:
+        raise _invalid_token_error(
+            f"it has {len(tags)} session tags, and the limit is {limits.OPENID_TAGS}"
+        )
+    found: Claims = {}
+    for name in _parse_claim_values("list of session tags", list(tags)):
+        texts = _parse_claim_values(f"session tag {name}", tags[name])
+        if not texts:
+            raise _invalid_token_error(f"its session tag {name} has no value")
+        found[name] = _unwrap_single_value(texts)
+    return found
+
+
+def _parse_transitive_tag_keys(value: object, tags: Claims) -> tuple[str, ...]:
+    names = value.get("transitive_tag_keys", []) if isinstance(value, dict) else []
+    if not isinstance(names, list) or not all(
+        isinstance(name, str) and name in tags for name in names
+    ):
+        raise _invalid_token_error("its transitive tags are not among its tags")
+    return tuple(dict.fromkeys(names))
+
+
+def _invalid_token_error(why: str) -> AuthError:
+    return AuthError("InvalidIdentityToken", f"The web identity token is not accepted: {why}.")

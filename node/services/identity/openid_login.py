@@ -1,0 +1,299 @@
+"""Browser login through OpenID Connect: the authorization code flow with PKCE, state and nonce.
+
+Nodes keep no state during a login. The browser stores a ticket (login name, expiry and 16 random bytes). State,
+nonce and code verifier are MACs of the ticket under a key that only nodes have. Any node can therefore finish a
+login that another began, an attacker cannot forge a state for their own ticket, and only this browser can use the
+code.
+
+Sources: "OpenID Connect Core 1.0" (3.1), RFC 7636 (PKCE), RFC 9207 (issuer identification), RFC 6749 (4.1, 2.3.1).
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import hmac
+import json
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Protocol, TypeVar
+from urllib.parse import quote, urlencode
+
+import jwt
+import msgspec
+
+from node.base import limits
+from node.base.config.options import OpenIdProviderConfig
+from node.base.errors import CodedError, HoldfastError, Unavailable
+from node.runtime.guard.guard import Guard
+from node.runtime.guard.policy import ADMIN
+from node.runtime.interfaces import Clock, Rng
+from node.runtime.network.http_client import HttpResponse
+from node.services.identity.openid import (
+    IdTokenVerifier,
+    email_is_unverified,
+    get_discovered_endpoint,
+)
+
+PURPOSE = "openid login"  # key derivation label
+T = TypeVar("T")
+_DEFAULT_SCOPES = ("openid", "profile", "email")
+
+
+class HttpSender(Protocol):
+    """Sends an HTTP request; implemented by `node.runtime.network.http_client.HttpClient.send`."""
+
+    def __call__(
+        self, method: str, url: str, headers: Mapping[str, str], body: bytes, *, max_bytes: int
+    ) -> Awaitable[HttpResponse]: ...
+
+
+class _PendingLogin(msgspec.Struct, frozen=True, array_like=True):
+    login: str
+    expires_s: int
+    seed: bytes
+    then: str
+
+
+@dataclass(frozen=True, slots=True)
+class LoginRedirect:
+    """The issuer's URL to redirect the browser to, and the ticket that the browser stores until it returns."""
+
+    address: str
+    ticket: str
+
+
+@dataclass(frozen=True, slots=True)
+class LoginResult:
+    """The ID token that the issuer returned for this login. STS verifies its signature.
+
+    `name` is the issuer's name for the user and becomes the session name. `then` is the page to open next.
+    """
+
+    token: str
+    name: str
+    roles: tuple[str, ...]
+    then: str
+
+
+class OpenIdLoginFlow:
+    def __init__(
+        self,
+        logins: Mapping[str, OpenIdProviderConfig],
+        issuers: IdTokenVerifier,
+        send: HttpSender,
+        guard: Guard,
+        clock: Clock,
+        rng: Rng,
+    ) -> None:
+        self._logins = logins
+        self._issuers = issuers
+        self._send = send
+        self._guard = guard
+        self._clock = clock
+        self._rng = rng
+        # By issuer: fetch time, configuration.
+        self._configurations: dict[str, tuple[float, dict[str, Any]]] = {}
+
+    @property
+    def login_provider_names(self) -> tuple[str, ...]:
+        return tuple(self._logins)
+
+    async def start_login(
+        self,
+        name: str,
+        redirect_uri: str,
+        next_page: str,
+        keys: Sequence[bytes],
+        *,
+        deadline: float,
+    ) -> LoginRedirect:
+        """Starts a login. `next_page` is the page to open afterwards."""
+        login = self._get_login_settings(name)
+        discovery = await self._get_discovery_document(login.issuer, deadline)
+        expires_s = int(self._clock.now() + limits.OPENID_LOGIN_TIMEOUT_S)
+        ticket = msgspec.msgpack.encode(
+            _PendingLogin(name, expires_s, self._rng.bytes(16), next_page)
+        )
+        challenge = hashlib.sha256(_compute_mac(keys[0], b"verifier", ticket).encode()).digest()
+        request = {
+            "response_type": "code",
+            "client_id": login.client,
+            "redirect_uri": redirect_uri,
+            "scope": " ".join(_choose_scopes(login, discovery)),
+            "state": _compute_mac(keys[0], b"state", ticket),
+            "nonce": _compute_mac(keys[0], b"nonce", ticket),
+            "code_challenge": _encode_base64url(challenge),
+            "code_challenge_method": "S256",
+        }
+        address = get_discovered_endpoint(discovery, login.issuer, "authorization_endpoint")
+        joined = "&" if "?" in address else "?"
+        return LoginRedirect(f"{address}{joined}{urlencode(request)}", _encode_base64url(ticket))
+
+    async def finish_login(
+        self,
+        name: str,
+        ticket: str,
+        redirect_uri: str,
+        given: Mapping[str, str],
+        keys: Sequence[bytes],
+        *,
+        deadline: float,
+    ) -> LoginResult:
+        """Finishes a login from the callback's query parameters (`given`). Raises CodedError if it is invalid."""
+        login, (raw_ticket, started) = self._get_login_settings(name), _decode_ticket(ticket)
+        state = given.get("state", "").encode()
+        key = next(
+            (k for k in keys if _constant_time_equal(state, _compute_mac(k, b"state", raw_ticket))),
+            None,
+        )
+        if key is None or started.login != name:
+            raise _login_error("it was not started in this browser")
+        if self._clock.now() >= started.expires_s:
+            raise _login_error("it timed out")
+        if given.get("iss", login.issuer).rstrip("/") != login.issuer:
+            raise _login_error("the response came from another issuer")
+        if "code" not in given:
+            reason = given.get("error_description") or given.get("error") or "nothing"
+            raise _login_error(f"{name} returned an error: {reason[:300]}")
+        token = await self._exchange_code_for_token(
+            login, given["code"], redirect_uri, key, raw_ticket, deadline
+        )
+        claims = _decode_claims(token)
+        if not _constant_time_equal(
+            str(claims.get("nonce", "")).encode(), _compute_mac(key, b"nonce", raw_ticket)
+        ):
+            raise _login_error("the token belongs to another login")
+        audience = claims.get("aud")
+        if login.client not in (audience if isinstance(audience, list) else [audience]):
+            raise _login_error("the token's audience is another client")
+        if claims.get("azp", login.client) != login.client:
+            raise _login_error("the token was issued to another client")
+        if str(claims.get("iss")).rstrip("/") != login.issuer:
+            raise _login_error("the token comes from another issuer")
+        email = None if email_is_unverified(claims) else claims.get("email")
+        who = email or claims.get("preferred_username") or claims.get("sub")
+        return LoginResult(token, str(who), login.roles, started.then)
+
+    def _get_login_settings(self, name: str) -> OpenIdProviderConfig:
+        login = self._logins.get(name)
+        if login is None:
+            raise CodedError("NoSuchPage", f"login provider {name} does not exist")
+        return login
+
+    async def _get_discovery_document(self, issuer: str, deadline: float) -> dict[str, Any]:
+        read_at, found = self._configurations.get(issuer, (float("-inf"), {}))
+        if self._clock.monotonic() - read_at > limits.OPENID_KEYS_TTL_S:
+            found = await self._call_issuer(
+                issuer, lambda: self._issuers.fetch_discovery_document(issuer), deadline
+            )
+            self._configurations[issuer] = self._clock.monotonic(), found
+        return found
+
+    async def _exchange_code_for_token(
+        self,
+        login: OpenIdProviderConfig,
+        code: str,
+        redirect_uri: str,
+        key: bytes,
+        ticket: bytes,
+        deadline: float,
+    ) -> str:
+        discovery = await self._get_discovery_document(login.issuer, deadline)
+        form = {
+            "grant_type": "authorization_code",
+            "code": code,
+            "redirect_uri": redirect_uri,
+            "code_verifier": _compute_mac(key, b"verifier", ticket),
+        }
+        headers = {
+            "content-type": "application/x-www-form-urlencoded",
+            "accept": "application/json",
+        }
+        auth_methods = discovery.get("token_endpoint_auth_methods_supported") or [
+            "client_secret_basic"
+        ]
+        if login.secret is not None and "client_secret_basic" in auth_methods:
+            pair = f"{quote(login.client, safe='')}:{quote(login.secret.value, safe='')}"
+            headers["authorization"] = f"Basic {base64.b64encode(pair.encode()).decode()}"
+        else:
+            form["client_id"] = login.client
+            if login.secret is not None:
+                form["client_secret"] = login.secret.value
+        address = get_discovered_endpoint(discovery, login.issuer, "token_endpoint")
+
+        data, max_bytes = urlencode(form).encode(), limits.OPENID_DOCUMENT_BYTES
+        response = await self._call_issuer(
+            login.issuer,
+            lambda: self._send("POST", address, headers, data, max_bytes=max_bytes),
+            deadline,
+        )
+        try:
+            body = json.loads(response.body)
+        except (ValueError, RecursionError):
+            body = None
+        body = body if isinstance(body, dict) else {}
+        token = body.get("id_token")
+        if response.status != 200 or not isinstance(token, str):
+            reason = (
+                body.get("error_description") or body.get("error") or f"status {response.status}"
+            )
+            raise _login_error(f"the issuer returned no token: {str(reason)[:300]}")
+        return token
+
+    async def _call_issuer(
+        self, issuer: str, request: Callable[[], Awaitable[T]], deadline: float
+    ) -> T:
+        try:
+            return await self._guard.run_with_retries(
+                "admin", "issuer_keys", ADMIN["issuer_keys"], None,
+                lambda until: request(), deadline=deadline, server=issuer,
+            )  # fmt: skip
+        except HoldfastError as error:
+            raise Unavailable(f"the identity provider is not responding: {error}") from error
+
+
+def _choose_scopes(
+    login: OpenIdProviderConfig, configuration: Mapping[str, Any]
+) -> tuple[str, ...]:
+    """Returns the configured scopes, or the defaults. `groups` is not a standard scope, and some
+    issuers refuse a login that requests it, so it is a default only where the issuer offers it."""
+    if login.scopes:
+        return tuple(dict.fromkeys(("openid", *login.scopes)))
+    offered = configuration.get("scopes_supported")
+    if isinstance(offered, list) and "groups" in offered:
+        return (*_DEFAULT_SCOPES, "groups")
+    return _DEFAULT_SCOPES
+
+
+def _compute_mac(key: bytes, purpose: bytes, ticket: bytes) -> str:
+    return _encode_base64url(hmac.digest(key, purpose + b"\0" + ticket, "sha256"))
+
+
+def _constant_time_equal(given: bytes, expected: str) -> bool:
+    return hmac.compare_digest(given, expected.encode())
+
+
+def _encode_base64url(data: bytes) -> str:
+    return base64.urlsafe_b64encode(data).decode().rstrip("=")
+
+
+def _decode_ticket(ticket: str) -> tuple[bytes, _PendingLogin]:
+    try:
+        data = base64.b64decode(ticket + "=" * (-len(ticket) % 4), altchars=b"-_", validate=True)
+        return data, msgspec.msgpack.decode(data, type=_PendingLogin)
+    except (ValueError, msgspec.MsgspecError):
+        raise _login_error("it was not started in this browser") from None
+
+
+def _decode_claims(token: str) -> dict[str, Any]:
+    """Returns the token's claims without checking its signature, which STS does before it grants a role."""
+    try:
+        found: dict[str, Any] = jwt.decode(token, options={"verify_signature": False})
+    except (jwt.PyJWTError, ValueError, TypeError, RecursionError):
+        raise _login_error("the issuer's token is malformed") from None
+    return found
+
+
+def _login_error(why: str) -> CodedError:
+    return CodedError("LoginRefused", f"The login was not completed: {why}.")

@@ -1,0 +1,468 @@
+"""Keeps this node's in-memory replica of the IAM directory (users, keys, policies) current, and commits changes.
+
+One system document, read and replaced by quorum, holds the directory or the head of its log
+(node.services.identity.directory_store). The directory has that document's version.
+
+- Change: read, modify, replace if the version is unchanged, then notify the other nodes. The change is acknowledged
+  once a quorum of nodes has applied it.
+- Stale replica: heartbeats carry versions. A node that has seen a higher version reads the document before it
+  authenticates a caller. If it cannot, it raises Unavailable (503) and never denies access.
+- Refresh: the document is read every IDENTITY_REFRESH_INTERVAL_S even without a notification. A timeout is counted
+  whenever no read has succeeded for the length of one attempt, so the alert also detects reads that fail
+  immediately.
+- Start-up: until a quorum responds, the node uses the unverified copy on its drives. The first quorum read replaces
+  that copy whatever its version. A higher version in a peer's heartbeat makes it stale like any other.
+
+Reads are shared: one runs at a time, and a caller that needs a newer one waits for the next. A verified replica
+never returns to an older version, and stays in use if the quorum is lost.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+
+import msgspec
+import structlog
+
+from iam.actions import find_changed_policy_warnings
+from iam.errors import IamError, NodesTooOld
+from iam.ids import assign_owner_names_in_steps
+from iam.model import Directory
+from iam.row_map import RowMap
+from iam.stored import oldest_sufficient_format
+from node.base import limits
+from node.base.config.feature_levels import IDENTITIES, KEYS, MINIO_POLICIES
+from node.base.errors import DeadlineExceeded, HoldfastError, OutcomeUnknown, Unavailable
+from node.runtime.guard.guard import Guard
+from node.runtime.guard.policy import ADMIN, JOBS
+from node.runtime.interfaces import Clock, Rng
+from node.runtime.observe.metrics.identity import IdentityMetrics
+from node.runtime.system.scheduling import align_delay_to_tick
+from node.services.documents.store import DocumentConflict, DocumentStore, SystemDocument
+from node.services.identity.directory_encryption import DOCUMENT, DecryptedDocument, DirectoryCipher
+from node.services.identity.directory_store import DirectorySnapshot, DirectoryStore
+from node.services.identity.interfaces import DirectoryCopyStore, LogSegments, VersionBroadcaster
+from node.services.identity.steps import run_in_steps
+
+VERSION_NAME = "identity"  # in heartbeats
+_READ = JOBS["identity_refresh"]
+
+
+class IdentityUnreadable(Unavailable):
+    """This node cannot decrypt or decode the stored directory. The message gives the remedy."""
+
+
+class DirectoryReplica:
+    def __init__(
+        self,
+        nodes: int,
+        documents: DocumentStore,
+        copies: DirectoryCopyStore,
+        spread: VersionBroadcaster,
+        cipher: DirectoryCipher,
+        guard: Guard,
+        clock: Clock,
+        rng: Rng,
+        metrics: IdentityMetrics,
+        publish: Callable[[str, int], None],
+        highest_seen: Callable[[], int],
+        below: Callable[[int], tuple[str, ...]] = lambda level: (),
+        can_use_log: Callable[[], bool] = lambda: False,
+    ) -> None:
+        """`below(level)` returns the nodes that do not support a feature level.
+        `can_use_log()` returns whether no older release will ever need to read the directory.
+        """
+        self.nodes = nodes  # a majority of them, this one included, has to apply a change
+        self._documents = documents
+        self._copies = copies
+        self._broadcaster = spread
+        self._cipher = cipher
+        self._store = DirectoryStore(documents, copies, cipher, guard, clock, can_use_log)
+        self._guard = guard
+        self._clock = clock
+        self._rng = rng
+        self._metrics = metrics
+        self._publish = publish
+        self._highest_seen = highest_seen
+        self._nodes_below_level = below
+        self._log = structlog.get_logger("holdfast.identity")
+        self.snapshot: DirectorySnapshot | None = None  # the current snapshot, however old
+        self._verified = False  # whether the snapshot came from a quorum read
+        self._head_version = 0  # of the last head that was read, which may still be loading
+        # As found at start-up, and whether it needs rewrapping.
+        self._local_copy: tuple[DirectorySnapshot, bool] | None = None
+        self._local_copy_loaded = asyncio.Event()
+        # The copy to write to the local drives.
+        self._pending_copy: tuple[int, bytes, LogSegments | None] | None = None
+        self._oversized_version = -1  # a head of this process whose changes belong in a segment
+        self._rewrap = False
+        self.problem = ""  # why the stored directory cannot be opened
+        self._begun = float("-inf")  # when the last read began
+        self._fresh_at = float("-inf")  # when the last successful read began
+        self._behind_since: float | None = None
+        self._reading: asyncio.Task[Unavailable | None] | None = None
+        self._refresh_task: asyncio.Task[None] | None = None
+        self._startup: asyncio.Task[None] | None = None
+        self._copy_task: asyncio.Task[None] | None = None
+        self._changing = asyncio.Lock()
+
+    # ---- lifecycle ------------------------------------------------------------------------------------
+    def start(self) -> None:
+        """Starts refreshing in the background. Callers that need the directory wait for the first read."""
+        if self._refresh_task is None:
+            loop = asyncio.get_running_loop()
+            self._refresh_task = loop.create_task(self._refresh_loop(), name="identity")
+            self._startup = loop.create_task(self._load_local_copy(), name="identity copy")
+
+    async def close(self) -> None:
+        every = (self._refresh_task, self._startup, self._reading, self._copy_task)
+        tasks = [task for task in every if task is not None]
+        self._refresh_task = self._startup = None
+        for task in tasks:
+            task.cancel()
+        for task in tasks:
+            with contextlib.suppress(asyncio.CancelledError):
+                await task
+
+    # ---- reading --------------------------------------------------------------------------------------
+
+    @property
+    def uses_log(self) -> bool:
+        return self.snapshot is not None and self.snapshot.head is not None
+
+    @property
+    def lag_s(self) -> float:
+        """How long this node has known that its replica is stale."""
+        snapshot = self.snapshot
+        if snapshot is not None and snapshot.version >= max(
+            self._highest_seen(), self._head_version
+        ):
+            self._behind_since = None
+            return 0.0
+        now = self._clock.monotonic()
+        if self._behind_since is None:
+            self._behind_since = now
+        return now - self._behind_since
+
+    async def get_current_snapshot(self, *, deadline: float) -> DirectorySnapshot:
+        """Returns a snapshot at least as new as any peer has announced. Raises Unavailable otherwise."""
+        wanted = max(self._highest_seen(), self._head_version)
+        try:
+            return await self.wait_for_version(wanted, deadline=deadline)
+        except Unavailable:
+            snapshot = self.snapshot  # the local copy may have been loaded in the meantime
+            if snapshot is None or snapshot.version < wanted:
+                raise
+            return snapshot
+
+    async def wait_for_version(self, version: int, *, deadline: float) -> DirectorySnapshot:
+        snapshot = self.snapshot
+        if snapshot is not None and snapshot.version >= version:
+            return snapshot
+        found = await self.read_fresh_snapshot(deadline=deadline)
+        if found.version < version:
+            raise Unavailable(f"identities are at version {found.version}, {version} was announced")
+        return found
+
+    async def read_fresh_snapshot(self, *, deadline: float) -> DirectorySnapshot:
+        """Returns a snapshot from a read that began after this call."""
+        since = self._clock.monotonic()
+        while self._fresh_at < since:
+            left_s = deadline - self._clock.monotonic()
+            if left_s <= 0:
+                raise self._timeout_error()
+            bound = asyncio.timeout(left_s)
+            try:
+                async with bound:
+                    failure = await asyncio.shield(self._start_or_join_read())
+            except TimeoutError:
+                if not bound.expired():
+                    raise
+                raise self._timeout_error() from None
+            if failure is not None:
+                raise failure
+        assert self.snapshot is not None
+        return self.snapshot
+
+    def _timeout_error(self) -> DeadlineExceeded:
+        self._metrics.count_config_timeout("iam")
+        return DeadlineExceeded("reading the IAM directory timed out")
+
+    def _start_or_join_read(self) -> asyncio.Task[Unavailable | None]:
+        # A read that has just ended must not be joined: awaiting it again would never yield.
+        if self._reading is None or self._reading.done():
+            self._reading = asyncio.get_running_loop().create_task(self._read_from_quorum())
+            self._reading.add_done_callback(self._on_read_done)
+        return self._reading
+
+    def _on_read_done(self, task: asyncio.Task[Unavailable | None]) -> None:
+        if self._reading is task:
+            self._reading = None
+        if not task.cancelled() and (error := task.exception()) is not None:
+            self._log.error("IAM directory read failed", exc_info=error)
+
+    async def _read_from_quorum(self) -> Unavailable | None:
+        """Performs one shared read. Returns its error, or None on success."""
+        pause_s = self._begun + limits.IDENTITY_READ_MIN_INTERVAL_S - self._clock.monotonic()
+        if pause_s > 0:
+            await self._clock.sleep(pause_s)
+        begun = self._begun = self._clock.monotonic()
+
+        async def attempt(until: float) -> SystemDocument | None:
+            return await self._documents.read(DOCUMENT, deadline=until)
+
+        try:
+            document = await self._guard.run_with_retries(
+                "job",
+                "identity_refresh",
+                _READ,
+                None,
+                attempt,
+                deadline=begun + _READ.total_s,
+                retry_on=(Unavailable,),
+            )
+            await self._install_document(document)
+            self._fresh_at = begun
+        except Unavailable as error:
+            self._fall_back_to_local_copy()
+            return error
+        finally:
+            self._metrics.record_config_read("iam", self._clock.monotonic() - begun)
+        return None
+
+    def _is_newer_than_replica(self, document: SystemDocument) -> bool:
+        return not self._verified or document.version > self._current_version()
+
+    async def _install_document(self, document: SystemDocument | None) -> None:
+        """Installs the document unless it is older than the replica. Raises Unavailable."""
+        if document is None:
+            if not self._verified:
+                self._verified = True
+                self._set_snapshot(DirectorySnapshot(Directory.from_rows(RowMap()), 0, None))
+            return
+        if not self._is_newer_than_replica(document):
+            return
+        await self._cipher.derive_kek_for_document(document.data)
+        try:
+            remembered = self.snapshot.data_key if self.snapshot else None
+            opened = self._cipher.decrypt(document.data, remembered)
+            snapshot = await self._load_snapshot(opened, document.version)
+        except IamError as error:
+            if self.problem != str(error):
+                self.problem = str(error)
+                self._log.error("IAM directory cannot be opened", problem=self.problem)
+            raise IdentityUnreadable(self.problem) from error
+        self.problem = ""
+        if self._is_newer_than_replica(document):  # this process may have committed in the meantime
+            self._rewrap = opened.rewrap
+            self._verified = True
+            self._set_snapshot(snapshot)
+            self._save_local_copy(snapshot, document.data)
+
+    async def _load_snapshot(self, opened: DecryptedDocument, version: int) -> DirectorySnapshot:
+        if opened.is_head:
+            # Loading may take a while. Until then, neither this node nor its peers may use an older version.
+            self._head_version = version
+            self._publish(VERSION_NAME, max(version, self._current_version()))
+            if self._startup is not None:  # the local copy saves reading most of the log
+                await self._local_copy_loaded.wait()
+        previous = self.snapshot or (self._local_copy[0] if self._local_copy else None)
+        return await self._store.load_snapshot(opened, version, previous)
+
+    def _set_snapshot(self, snapshot: DirectorySnapshot) -> None:
+        self.snapshot = snapshot
+        self._publish(VERSION_NAME, max(snapshot.version, self._head_version))
+        self._metrics.set_identity_version(snapshot.version)
+
+    # ---- the copy on the local drives ------------------------------------------------------------------
+    async def _load_local_copy(self) -> None:
+        """Loads the copy from the local drives, and falls back to it if no quorum responds soon."""
+        first = self._start_or_join_read()
+        try:
+            await self._load_newest_usable_copy()
+        finally:
+            self._local_copy_loaded.set()
+        await asyncio.wait({first}, timeout=limits.IDENTITY_STARTUP_QUORUM_TIMEOUT_S)
+        self._fall_back_to_local_copy()
+
+    async def _load_newest_usable_copy(self) -> None:
+        copies = []
+        for data in await self._copies.read():
+            await self._cipher.derive_kek_for_local_copy(data)
+            try:
+                copies.append(self._cipher.decrypt_local_copy(data))
+            except IamError as error:
+                self._log.warning("local copy of IAM directory unusable", problem=str(error))
+        for version, opened in sorted(copies, key=lambda copy: -copy[0]):
+            if self._verified:
+                return
+            try:
+                snapshot = await self._store.load_snapshot(
+                    opened, version, None, is_local_copy=True
+                )
+            except IamError as error:
+                self._log.warning("local copy of IAM directory unusable", problem=str(error))
+            else:
+                self._local_copy = None if self._verified else (snapshot, opened.rewrap)
+                return
+
+    def _fall_back_to_local_copy(self) -> None:
+        if self.snapshot is not None or self._local_copy is None:
+            return
+        snapshot, self._rewrap = self._local_copy
+        self._set_snapshot(snapshot)
+        self._log.warning("no quorum for IAM directory; using local copy", version=snapshot.version)
+
+    def _save_local_copy(self, snapshot: DirectorySnapshot, document: bytes) -> None:
+        assert snapshot.data_key is not None
+        self._local_copy = None
+        data = self._cipher.encode_local_copy(document, snapshot.version, snapshot.data_key)
+        self._pending_copy = snapshot.version, data, self._store.describe_segments(snapshot)
+        self._schedule_local_copy_write()
+
+    def _schedule_local_copy_write(self) -> None:
+        """Writes the current copy to the drives that lack it. Every refresh calls this again."""
+        if self._pending_copy is None or (
+            self._copy_task is not None and not self._copy_task.done()
+        ):
+            return
+        self._copy_task = asyncio.get_running_loop().create_task(
+            self._copies.write(*self._pending_copy), name="identity copy"
+        )
+
+    # ---- the refresh ----------------------------------------------------------------------------------
+    async def _refresh_loop(self) -> None:
+        succeeded_at = self._clock.monotonic()
+        while True:
+            self._start_or_join_read()
+            pause_s = limits.IDENTITY_REFRESH_INTERVAL_S * self._rng.uniform(0.9, 1.1)
+            await self._clock.sleep(align_delay_to_tick(self._clock.monotonic(), pause_s))
+            succeeded_at = max(succeeded_at, self._fresh_at)
+            if self._clock.monotonic() - succeeded_at >= _READ.attempt_s:
+                self._metrics.count_config_timeout("iam")
+            self._metrics.set_identity_lag(self.lag_s)
+            self._schedule_local_copy_write()
+            with contextlib.suppress(HoldfastError, IamError):  # the next tick tries again
+                await self._maintain_documents()
+
+    async def _maintain_documents(self) -> None:
+        deadline = self._clock.monotonic() + limits.IDENTITY_CATCH_UP_TIMEOUT_S
+        if self._is_rewrite_due():
+            is_rewrap = self._rewrap
+            await self._compare_and_swap(lambda directory: directory, deadline, rewrite=True)
+            if is_rewrap:
+                self._log.info("IAM directory rewrapped with current cluster secret")
+        if self._verified and self.snapshot is not None:
+            await self._store.delete_abandoned_segments(self.snapshot, deadline)
+
+    def _is_rewrite_due(self) -> bool:
+        """Returns whether the document needs wrapping with a new cluster secret, or holds a large import."""
+        return self._rewrap or 0 < self._oversized_version == self._current_version()
+
+    # ---- changing -------------------------------------------------------------------------------------
+    async def update(
+        self, modify: Callable[[Directory], Directory], *, deadline: float
+    ) -> Directory:
+        """Applies `modify` to the newest directory, and again after each concurrent change.
+
+        Returns once a quorum of nodes has applied the result. Raises what `modify` raises, or OutcomeUnknown if too
+        few nodes have applied the stored change or if it is unknown whether it was stored.
+        """
+
+        async def attempt(until: float) -> Directory:
+            return await self._compare_and_swap(modify, until)
+
+        return await self._guard.run_with_retries(
+            "admin", "change", ADMIN["change"], None, attempt, deadline=deadline
+        )
+
+    async def _compare_and_swap(
+        self, modify: Callable[[Directory], Directory], deadline: float, *, rewrite: bool = False
+    ) -> Directory:
+        async with self._changing:
+            while self._clock.monotonic() < deadline:
+                base = await self.read_fresh_snapshot(deadline=deadline)
+                directory = modify(base.directory)
+                if directory is base.directory and not (rewrite and self._is_rewrite_due()):
+                    return directory
+                if not self._nodes_below_level(
+                    IDENTITIES
+                ):  # older nodes identify owners by user name only
+                    directory = await run_in_steps(
+                        assign_owner_names_in_steps(base.directory, directory)
+                    )
+                if base.head is None:
+                    self._check_format_supported(base.directory, directory)
+                data_key = base.data_key or self._cipher.new_data_key()
+                data, head = await self._store.prepare_document(base, directory, data_key, deadline)
+                try:
+                    written = await self._documents.write(
+                        DOCUMENT, data, expected=base.version, deadline=deadline
+                    )
+                except DocumentConflict:
+                    continue
+                self._rewrap = False
+                if head is not None and not rewrite and len(data) > 4 * limits.IDENTITY_HEAD_BYTES:
+                    self._oversized_version = written.version
+                if written.version > self._current_version():
+                    snapshot = DirectorySnapshot(directory, written.version, data_key, head)
+                    self._set_snapshot(snapshot)
+                    self._save_local_copy(snapshot, data)
+                break
+            else:
+                raise Unavailable("the IAM directory kept changing concurrently; try again")
+        found = await run_in_steps(find_changed_policy_warnings(base.directory, directory))
+        for policy, warnings in found.items():
+            self._log.warning("policy has warnings", policy=policy, doubts=warnings)
+        await self._announce_version_to_quorum(written.version, deadline)
+        return directory
+
+    def _check_format_supported(self, old: Directory, new: Directory) -> None:
+        """Rejects a format that some nodes cannot read, because they could then authenticate only root."""
+        if not self._nodes_below_level(MINIO_POLICIES):
+            return
+        if (needed := oldest_sufficient_format(new)) > oldest_sufficient_format(old):
+            self.require_feature_level({2: IDENTITIES, 3: KEYS, 4: MINIO_POLICIES}[needed])
+
+    def require_feature_level(self, level: int) -> None:
+        """Raises NodesTooOld unless every node supports the feature level."""
+        if nodes := self._nodes_below_level(level):
+            raise NodesTooOld(level, nodes)
+
+    async def _announce_version_to_quorum(self, version: int, deadline: float) -> None:
+        others_needed = self.nodes // 2
+        until = min(deadline, self._clock.monotonic() + limits.IDENTITY_CATCH_UP_TIMEOUT_S)
+        applied = await self._broadcaster.broadcast(version, needed=others_needed, deadline=until)
+        if applied < others_needed:
+            raise OutcomeUnknown(
+                f"the change is stored, but only {applied + 1} nodes have applied it so far; "
+                "the others will when they are reachable"
+            )
+
+    def _current_version(self) -> int:
+        return -1 if self.snapshot is None else self.snapshot.version
+
+    # ---- notifications from peers ---------------------------------------------------------------------
+    async def handle_version_announcement(self, payload: bytes) -> bytes:
+        """Applies a change that a peer announced, and responds with this node's version."""
+        version = decode_version_announcement(payload)
+        deadline = self._clock.monotonic() + limits.IDENTITY_CATCH_UP_TIMEOUT_S
+        found = await self.wait_for_version(version, deadline=deadline)
+        return encode_version_announcement(found.version)
+
+
+def encode_version_announcement(version: int) -> bytes:
+    return msgspec.msgpack.encode(version)
+
+
+def confirms_version(response: bytes, version: int) -> bool:
+    return decode_version_announcement(response) >= version
+
+
+def decode_version_announcement(payload: bytes) -> int:
+    try:
+        return msgspec.msgpack.decode(payload, type=int)
+    except msgspec.DecodeError as error:
+        raise HoldfastError(f"invalid IAM directory version: {error}") from None

@@ -1,0 +1,334 @@
+"""Moves objects between erasure sets after pools are added, drained or reweighted.
+
+During a placement change, requests find a key in either its owning or its previous set. One node coordinates
+the scans of each set, whose key ranges run on all nodes (node.services.object_jobs.key_mover):
+1. Copy each misplaced key to its owning set (node.services.repair.relocate).
+2. Delete the previous copy after MOVE_GRACE_S, when no request can still be reading both sets, provided that the
+   new drives have verified the checksums of their shards.
+3. Confirm with a full scan that finds no misplaced key. It must start when every node is online, has the new
+   placement and has no request in flight under an older one, so that no key can arrive in a previous set.
+
+When all sets are confirmed, the first node ends the change. An offline node delays the end but not the copying.
+A scan's cursor is stored. Pending deletions are not: after a crash, the next scan finds those keys again.
+"""
+
+from __future__ import annotations
+
+import gc
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import partial
+
+import msgspec
+
+from node.base.errors import HoldfastError, QuorumLost
+from node.base.limits import MAX_PENDING_MOVE_DELETES, MOVE_GRACE_S, REDUNDANCY_SCAN_PAGE
+from node.cluster.quorum.erasure_sets import Cluster, SetView
+from node.runtime.observe.log import Log
+from node.services.documents.store import DocumentStore
+from node.services.jobs.job import Job
+from node.services.jobs.key_ranges import find_range_end
+from node.services.jobs.progress import Progress
+from node.services.object_jobs import key_mover
+from node.services.object_jobs.key_mover import DeleteRequest, MisplacedKey, MoveRequest
+from node.services.repair.work_assignment import rendezvous_rank
+
+MOVE_RUN_S = 50.0
+DELETE_RANGE_KEYS = 256
+CURSOR_DEADLINE_S = 10.0
+_CURSOR = "rebalance/set-{}"
+PLACEMENT = "placement"  # heartbeat field: the node's placement revision
+PLACING = "placing"  # heartbeat field: the oldest revision that its requests still use
+_PROVEN = "moved_{}"  # heartbeat field: the revision for which a set is confirmed
+
+
+@dataclass(slots=True)
+class RebalanceStatus:
+    """This node's rebalancing progress since the placement changed. `keys_left` is an upper bound."""
+
+    revision: int = 0  # 0: not rebalancing
+    moved: int = 0
+    moved_bytes: int = 0
+    keys_left: int = 0
+    began_s: float = 0.0  # wall clock
+    rate: float = 0.0  # keys scanned per second
+    problem: str = ""
+
+    @property
+    def eta_s(self) -> float | None:
+        return self.keys_left / self.rate if self.rate > 0 else None
+
+
+class _ErasureSetScan(msgspec.Struct):
+    """One scan of an erasure set, as it is stored. The counts cover at least the keys up to `after`."""
+
+    revision: int
+    proof: bool  # started when no key could arrive in a previous set
+    began_s: float  # wall clock
+    after: bytes = b""
+    seen: int = 0
+    misplaced: int = 0
+    failed: str = ""  # a key that could not be moved, and why
+
+
+@dataclass(slots=True)
+class _ErasureSetProgress:
+    scan: _ErasureSetScan | None = None
+    is_new: bool = True  # this node has not looked for a stored scan yet
+    proven: int = 0
+    clear: dict[MisplacedKey, float] = field(default_factory=dict)  # monotonic deletion times
+    kept: str = ""  # a previous copy that could not be deleted, and why
+
+
+@dataclass(slots=True)
+class _MoveRanges:
+    """Plans the ranges of a scan. It stops early, at `stopped_at`, if too many deletions are pending."""
+
+    cluster: Cluster
+    view: SetView
+    state: _ErasureSetProgress
+    scan: _ErasureSetScan
+    status: RebalanceStatus
+    progress: Progress
+    store_scan: Callable[[], Awaitable[None]]
+    stopped_at: bytes | None = None
+
+    async def plan_range(self, cursor: bytes) -> tuple[bytes, bytes | None]:
+        scan, keys = self.scan, REDUNDANCY_SCAN_PAGE
+        end = await find_range_end(self.cluster, self.view, cursor, keys=keys)
+        request = MoveRequest(scan.revision, self.view.index, scan.began_s, cursor, end, keys)
+        if len(self.state.clear) >= MAX_PENDING_MOVE_DELETES:
+            self.stopped_at, end = end, None
+        return key_mover.encode(request), end
+
+    async def record_result(self, request: bytes, result: bytes) -> bytes | None:
+        moved, scan = key_mover.decode_move_result(result), self.scan
+        scan.seen += moved.seen
+        scan.misplaced += moved.misplaced
+        scan.failed = moved.failed or scan.failed
+        due = self.cluster.clock.monotonic() + MOVE_GRACE_S
+        self.state.clear.update(dict.fromkeys(moved.moved, due))
+        self.status.moved += len(moved.moved)
+        self.status.moved_bytes += moved.moved_bytes
+        self.progress.add(moved.seen, moved.moved_bytes)
+        self.status.keys_left = max(self.progress.total - scan.seen, 0)
+        elapsed_s = self.cluster.clock.now() - scan.began_s
+        self.status.rate = scan.seen / elapsed_s if elapsed_s > 0 else 0.0
+        if moved.rest_after is None:
+            return None
+        rest = msgspec.structs.replace(key_mover.decode_request(request), after=moved.rest_after)
+        return key_mover.encode(rest)
+
+    async def save_cursor(self, cursor: bytes) -> None:
+        self.scan.after = cursor
+        await self.store_scan()
+
+
+@dataclass(slots=True)
+class _DeleteRanges:
+    """Plans the deletion of previous copies. The cursor is an index into `due`."""
+
+    revision: int
+    set_index: int
+    state: _ErasureSetProgress
+    due: list[MisplacedKey]
+
+    async def plan_range(self, cursor: int) -> tuple[bytes, int | None]:
+        end = cursor + DELETE_RANGE_KEYS
+        request = DeleteRequest(self.revision, self.set_index, self.due[cursor:end])
+        return key_mover.encode(request), end if end < len(self.due) else None
+
+    async def record_result(self, request: bytes, result: bytes) -> None:
+        self.state.kept = result.decode() or self.state.kept
+        deleted = key_mover.decode_request(request)
+        assert isinstance(deleted, DeleteRequest)
+        for key in deleted.keys:
+            self.state.clear.pop(key, None)
+
+    async def save_cursor(self, cursor: int) -> None:
+        """Stores nothing, because a scan finds the copies that remain."""
+
+
+class Rebalancer:
+    """Finds objects that are in the wrong erasure set and moves them."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        documents: DocumentStore,
+        mover: key_mover.KeyMover,
+        job: Job,
+        log: Log,
+        expected: Callable[[SetView], int],
+        end_of_move: Callable[[int], Awaitable[None]],
+        is_stored: Callable[[], bool],
+    ) -> None:
+        """`expected(view)` estimates a set's keys. `end_of_move(revision)` ends the placement change.
+        `is_stored()` returns whether this node's topology is persisted on its drives.
+        """
+        self._cluster = cluster
+        self._clock = cluster.clock
+        self._documents = documents
+        self._job = job
+        self._log = log
+        self._expected = expected
+        self._end_of_move = end_of_move
+        self._is_stored = is_stored
+        self._sets: dict[int, _ErasureSetProgress] = {}
+        self.status = RebalanceStatus()
+        job.handle_ranges(mover.run_range)
+
+    def _new_deadline(self) -> float:
+        return self._clock.monotonic() + CURSOR_DEADLINE_S
+
+    async def run_once(self) -> None:
+        """Starts ranges for at most MOVE_RUN_S."""
+        cluster = self._cluster
+        revision = cluster.topology.revision if cluster.is_rebalancing else 0
+        if self.status.revision != revision:
+            self._sets.clear()
+            self._job.untrack_all()
+            self.status = RebalanceStatus(revision, began_s=self._clock.now() if revision else 0.0)
+        if not cluster.is_rebalancing:
+            return
+        if cluster.oldest_placement_revision_in_use() < revision:
+            gc.collect()  # a failed request's traceback cycle may still hold its view
+        own = [view for view in cluster.views if self._is_coordinator(view)]
+        problem = ""
+        try:
+            self._require_peers_have_placement()
+            until = self._clock.monotonic() + MOVE_RUN_S
+            for view in own:
+                state = self._sets.setdefault(view.index, _ErasureSetProgress())
+                await self._rebalance_set(view, state, until)
+            if cluster.me == cluster.nodes[0] and self._all_sets_rebalanced():
+                await self._end_of_move(cluster.topology.revision)
+            kept = max((state.kept for state in self._sets.values()), default="")
+            if kept and not self._job.paused:
+                raise QuorumLost(f"cannot delete a previous copy: {kept}")
+        except HoldfastError as error:
+            problem = str(error)
+            if problem != self.status.problem:
+                self._log.warning("rebalancing blocked", error=problem)
+        self.status.problem = problem or ("paused" if self._job.paused else "")
+        self._report_blockers(own, problem)
+
+    def _is_coordinator(self, view: SetView) -> bool:
+        alive = [member.node for member in self._cluster.online_members(view)]
+        return rendezvous_rank(b"set %d" % view.index, self._cluster.me, alive) == 0
+
+    def _track(self, view: SetView, done: int = 0) -> Progress:
+        return self._job.track(_format_subject(view), total=self._expected(view), done=done)
+
+    def _report_blockers(self, own: list[SetView], problem: str) -> None:
+        if not problem and not self._all_nodes_use_new_placement():
+            problem = "cannot finish until every node is online and uses the new placement"
+        left = [v for v in own if v.index not in self._sets or not self._sets[v.index].proven]
+        self._job.untrack_all(keep=[_format_subject(view) for view in left])
+        for view in left:
+            self._track(view).blocked = problem
+
+    def heartbeat_fields(self) -> dict[str, int]:
+        known = self._cluster.topology.revision
+        if not self._is_stored():
+            known = max(known - 1, 0)  # a power failure would revert it
+        found = {
+            PLACEMENT: known,
+            PLACING: min(known, self._cluster.oldest_placement_revision_in_use()),
+        }
+        found.update({_PROVEN.format(i): s.proven for i, s in self._sets.items() if s.proven})
+        return found
+
+    def _read_heartbeat_field(self, node: str, name: str) -> int:
+        if node == self._cluster.me:
+            return self.heartbeat_fields().get(name, 0)
+        return self._cluster.membership.peer_state(node).versions.get(name, 0)
+
+    def _require_peers_have_placement(self) -> None:
+        """Raises QuorumLost if an online node uses an older placement, in which relocated keys are closed."""
+        revision = self._cluster.topology.revision
+        for node in self._cluster.membership.online_peers():
+            if (
+                node in self._cluster.nodes
+                and self._read_heartbeat_field(node, PLACEMENT) < revision
+            ):
+                raise QuorumLost(f"{node} has not received the new placement yet")
+
+    def _all_nodes_use_new_placement(self) -> bool:
+        cluster = self._cluster
+        alive = {cluster.me, *cluster.membership.online_peers()}
+        return all(
+            node in alive and self._read_heartbeat_field(node, PLACING) >= cluster.topology.revision
+            for node in cluster.nodes
+        )
+
+    def _all_sets_rebalanced(self) -> bool:
+        revision = self._cluster.topology.revision
+        return self._all_nodes_use_new_placement() and all(
+            any(
+                self._read_heartbeat_field(m.node, _PROVEN.format(view.index)) == revision
+                for m in view.members
+            )
+            for view in self._cluster.views
+        )
+
+    async def _rebalance_set(self, view: SetView, state: _ErasureSetProgress, until: float) -> None:
+        revision, now = self.status.revision, self._clock.monotonic()
+        if due := [key for key, at in state.clear.items() if at <= now]:
+            deletions = _DeleteRanges(revision, view.index, state, due)
+            await self._job.run_ranges(deletions, 0, until=until)
+            return  # a scan would find tombstones that are not yet marked as committed
+        if state.proven or self._job.paused or len(state.clear) >= MAX_PENDING_MOVE_DELETES:
+            return
+        if state.scan is None:
+            if state.clear:
+                return  # a scan would only find these keys again
+            state.scan = await self._begin_or_resume_scan(view, state)
+        scan = state.scan
+        store_scan = partial(self._store_scan, view, scan)
+        progress = self._track(view)
+        ranges = _MoveRanges(self._cluster, view, state, scan, self.status, progress, store_scan)
+        if not await self._job.run_ranges(ranges, scan.after, until=until):
+            return
+        if ranges.stopped_at is not None:
+            await ranges.save_cursor(ranges.stopped_at)
+            return
+        state.scan = None
+        if scan.after:
+            with suppress(HoldfastError):  # otherwise the next coordinator repeats its end
+                name = _CURSOR.format(view.index)
+                await self._documents.delete(name, expected=None, deadline=self._new_deadline())
+        if scan.failed:
+            raise QuorumLost(f"some keys cannot be moved, such as {scan.failed}")
+        if not scan.misplaced:
+            state.kept = ""
+        if scan.proof and not scan.misplaced:
+            state.proven = revision
+            self._log.info("erasure set rebalanced", set=view.index)
+
+    async def _begin_or_resume_scan(
+        self, view: SetView, state: _ErasureSetProgress
+    ) -> _ErasureSetScan:
+        is_proof = self._all_nodes_use_new_placement()
+        scan = _ErasureSetScan(self.status.revision, is_proof, self._clock.now())
+        if state.is_new:
+            state.is_new = False
+            with suppress(HoldfastError):  # the document may be in a set that is offline
+                name = _CURSOR.format(view.index)
+                document = await self._documents.read(name, deadline=self._new_deadline())
+                stored = document and msgspec.json.decode(document.data, type=_ErasureSetScan)
+                if stored and stored.revision == scan.revision:
+                    scan = stored
+        self._track(view).finish()
+        self._track(view, scan.seen)
+        return scan
+
+    async def _store_scan(self, view: SetView, scan: _ErasureSetScan) -> None:
+        name, data = _CURSOR.format(view.index), msgspec.json.encode(scan)
+        with suppress(HoldfastError):  # losing it only repeats work
+            await self._documents.write(name, data, expected=None, deadline=self._new_deadline())
+
+
+def _format_subject(view: SetView) -> str:
+    return f"erasure set {view.index}"

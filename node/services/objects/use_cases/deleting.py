@@ -1,0 +1,241 @@
+"""Deletes objects and versions for clients and for lifecycle rules."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Protocol
+
+from node.base.errors import HoldfastError, PreconditionFailed
+from node.base.model.buckets import NO_SETTINGS, BucketInfo
+from node.base.model.conditions import build_write_condition, check_write_preconditions
+from node.base.model.objects import NO_CONDITIONS, Conditions, DeleteRequest, DeleteResult
+from node.base.model.replication import LOCAL_ONLY
+from node.base.model.versions import NULL, VERSIONING
+from node.base.protocol import record as records
+from node.base.protocol.record import Record, RecordKind
+from node.cluster.quorum.erasure_sets import Cluster
+from node.services.buckets.registry import BucketRegistry
+from node.services.buckets.stale_bucket_retry import retry_if_bucket_stale
+from node.services.documents.store import SystemDocument
+from node.services.objects.batch_delete import BatchDeleter
+from node.services.objects.batch_delete_entry import BatchDeleteEntry
+from node.services.objects.object_committer import ObjectCommitter
+from node.services.objects.object_lock import ObjectLockManager
+from node.services.objects.use_cases.base import StoreOperations
+from node.services.objects.version_names import KeyLocation
+from node.services.objects.versions import VersionStore
+
+
+class ExpiringVersion(Protocol):
+    """A version that a lifecycle rule expires. See `DeleteOperations.expire_version`."""
+
+    @property
+    def key(self) -> str: ...
+
+    @property
+    def version(self) -> str: ...
+
+    @property
+    def is_still_due(self) -> Callable[[Record, bool], bool]: ...
+
+
+@dataclass(kw_only=True, eq=False, repr=False)
+class DeleteOperations(StoreOperations):
+    """Writes a delete marker or tombstone for a key, or removes a version by its id."""
+
+    cluster: Cluster
+    buckets: BucketRegistry
+    versions: VersionStore
+    commits: ObjectCommitter
+    batch_deleter: BatchDeleter
+    object_lock: ObjectLockManager
+
+    async def delete(
+        self,
+        bucket: str,
+        key: str,
+        *,
+        version: str = "",
+        conditions: Conditions = NO_CONDITIONS,
+        bypass_governance: bool = False,
+        system: Mapping[str, str] = NO_SETTINGS,
+        deadline: float,
+    ) -> Record | None:
+        """Returns the delete marker or tombstone that was written, or the version that was deleted by id.
+
+        `system` annotates the marker. Deleting a missing key succeeds. A locked version raises ObjectLocked.
+        """
+        info = await self.buckets.get(bucket, deadline=deadline)
+        view = self.cluster.set_for_key(bucket, key)
+        if version and (VERSIONING in info.settings or version != NULL):
+            placed = KeyLocation(view, bucket, key)
+
+            def is_still_due(record: Record, current: bool) -> bool:
+                check_write_preconditions(record, conditions)
+                return True
+
+            gone = await self._delete_version(
+                placed, info, version, bypass_governance, deadline, is_still_due
+            )
+            if gone is None:
+                check_write_preconditions(None, conditions)
+            return gone
+        now_ns = int(self.cluster.clock.now() * 1e9)
+
+        def make(epoch: bytes, base: bytes) -> Record:
+            gone = records.new_tombstone(epoch, base, now_ns, info.generation)
+            return records.replace(gone, system=dict(system)) if system else gone
+
+        condition = build_write_condition(conditions)
+        return await self.commits.commit(
+            view,
+            info,
+            key,
+            make,
+            condition=condition,
+            skip_absent=not conditions,
+            deadline=deadline,
+        )
+
+    async def expire_version(
+        self,
+        bucket: str,
+        key: str,
+        version: str,
+        is_still_due: Callable[[Record, bool], bool],
+        *,
+        may_promote: bool = True,
+        deadline: float,
+    ) -> bool:
+        """Deletes a version if `is_still_due(record, is_current)` is true. Otherwise raises PreconditionFailed.
+
+        Without `may_promote`, it also raises that if an older version would become current.
+        """
+        info = await self.buckets.get(bucket, deadline=deadline)
+        view = self.cluster.set_for_key(bucket, key)
+        if version:
+            placed = KeyLocation(view, bucket, key)
+            gone = await self._delete_version(
+                placed, info, version, False, deadline, is_still_due, may_promote=may_promote
+            )
+            return gone is not None
+        now_ns = int(self.cluster.clock.now() * 1e9)
+
+        def condition(existing: Record | None) -> None:
+            if existing is None or not is_still_due(existing, True):
+                raise PreconditionFailed()
+
+        def make(epoch: bytes, base: bytes) -> Record:
+            gone = records.new_tombstone(epoch, base, now_ns, info.generation)
+            return records.replace(gone, system=LOCAL_ONLY)
+
+        await self.commits.commit(view, info, key, make, condition=condition, deadline=deadline)
+        return True
+
+    async def delete_batch(
+        self, bucket: str, deletions: Sequence[DeleteRequest], *, deadline: float
+    ) -> list[DeleteResult]:
+        """Runs the deletions in order, with batched commits."""
+        info = await self.buckets.get(bucket, deadline=deadline)
+
+        def removal(one: DeleteRequest) -> BatchDeleteEntry:
+            def check(existing: Record | None, _current: bool) -> None:
+                if existing is not None and existing.kind != RecordKind.OBJECT and not one.version:
+                    existing = None  # a delete marker counts as no object
+                check_write_preconditions(existing, one.conditions)
+
+            return BatchDeleteEntry(
+                key=one.key,
+                version=one.version,
+                check=check,
+                delete_singly=lambda: self.delete(
+                    bucket,
+                    one.key,
+                    version=one.version,
+                    conditions=one.conditions,
+                    bypass_governance=one.bypass_governance,
+                    deadline=deadline,
+                ),
+                bypass_governance=one.bypass_governance,
+            )
+
+        return await self.batch_deleter.delete_all(
+            info, [removal(one) for one in deletions], deadline=deadline
+        )
+
+    async def expire_batch(
+        self, bucket: str, expiries: Sequence[ExpiringVersion], *, deadline: float
+    ) -> list[HoldfastError | None]:
+        """Expires each version. Returns None or the error for each.
+
+        No older version becomes current, even one that was stored below a delete marker after it was listed.
+        """
+        info = await self.buckets.get(bucket, deadline=deadline)
+
+        def removal(one: ExpiringVersion) -> BatchDeleteEntry:
+            def check(existing: Record | None, current: bool) -> None:
+                if existing is None or not one.is_still_due(existing, current):
+                    raise PreconditionFailed()
+
+            async def alone() -> Record | None:
+                if not await self.expire_version(
+                    bucket,
+                    one.key,
+                    one.version,
+                    one.is_still_due,
+                    may_promote=False,
+                    deadline=deadline,
+                ):
+                    raise PreconditionFailed()
+                return None
+
+            return BatchDeleteEntry(
+                key=one.key,
+                version=one.version,
+                check=check,
+                delete_singly=alone,
+                system=LOCAL_ONLY,
+                may_promote=False,
+            )
+
+        outcomes = await self.batch_deleter.delete_all(
+            info, [removal(one) for one in expiries], deadline=deadline
+        )
+        return [one if isinstance(one, HoldfastError) else None for one in outcomes]
+
+    async def _delete_version(
+        self,
+        placed: KeyLocation,
+        info: BucketInfo,
+        version: str,
+        bypass: bool,
+        deadline: float,
+        is_still_due: Callable[[Record, bool], bool] = lambda record, current: True,
+        *,
+        may_promote: bool = True,
+    ) -> Record | None:
+        lock = self.object_lock
+        document: SystemDocument | None = None
+
+        async def check(record: Record, current: bool) -> None:
+            nonlocal document
+            if not is_still_due(record, current):
+                raise PreconditionFailed()
+            document = await lock.check_delete_allowed(
+                placed.bucket, placed.key, record, bypass=bypass, deadline=deadline
+            )
+
+        gone = await retry_if_bucket_stale(
+            self.buckets,
+            info,
+            lambda known: self.versions.delete(
+                placed, known, version, check, may_promote=may_promote, deadline=deadline
+            ),
+            deadline=deadline,
+        )
+        if gone is not None and document is not None:
+            self.cluster.spawn_task(
+                lock.delete_lock_state(placed.bucket, placed.key, gone, document, deadline=deadline)
+            )
+        return gone

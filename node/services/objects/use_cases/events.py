@@ -1,0 +1,163 @@
+"""Queues bucket notifications and replication work after a write."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+
+from node.base.errors import HoldfastError, NoSuchBucket, NoSuchVersion
+from node.base.limits import EVENTS_WRITE_S
+from node.base.model.buckets import BucketInfo
+from node.base.model.minio_events import MinioEventFormat
+from node.base.model.notifications import (
+    NOTIFICATION,
+    RequestOrigin,
+    build_events,
+    is_permanent_version_delete,
+    make_sequencer,
+)
+from node.base.model.replication import REPLICATION, ResyncProgress
+from node.base.model.versions import client_visible_id
+from node.base.protocol.record import Record
+from node.cluster.quorum.lookup import LookupResult
+from node.services.events.access_events import AccessEventQueue
+from node.services.events.event_feed import LiveEvent
+from node.services.events.event_listeners import EventListeners
+from node.services.events.notification_outbox import NotificationOutbox
+from node.services.objects.use_cases.metadata import MetadataOperations
+from node.services.objects.version_finder import VersionFinder
+from node.services.objects.version_names import KeyLocation
+from node.services.replication.resync_progress import ResyncScanStore
+
+
+@dataclass(kw_only=True, eq=False, repr=False)
+class EventOperations(MetadataOperations):
+    """Queues notifications and replication after a write. node.services.events.event_delivery sends them."""
+
+    outbox: NotificationOutbox
+    access_events: AccessEventQueue
+    listeners: EventListeners
+    listener_format: MinioEventFormat
+    webhook_format: MinioEventFormat | None  # None stands for AWS's
+    resync_scans: ResyncScanStore
+    version_finder: VersionFinder
+
+    async def publish_event(
+        self,
+        bucket: str,
+        key: str,
+        event: str,
+        record: Record,
+        origin: RequestOrigin,
+        *,
+        known: BucketInfo | None = None,
+    ) -> None:
+        """Durably queues the notifications and replication that the bucket requests, or raises Unavailable."""
+        # A version that is being deleted was written long ago, so its generation is old.
+        is_old = is_permanent_version_delete(event, record)
+        if not is_old and REPLICATION in record.system:
+            await self.replication.add_best_effort(bucket, key, record)
+        info = known
+        if info is None or is_old or info.generation != record.bucket_generation:
+            deadline = self.cluster.clock.monotonic() + EVENTS_WRITE_S
+            try:
+                info = await self.buckets.get(
+                    bucket, fresh=is_old, generation=record.bucket_generation, deadline=deadline
+                )
+            except NoSuchBucket:
+                return  # the bucket and its notification settings were deleted after the write
+        if self.listeners.filters:
+            self.publish_to_listeners(info, key, event, record, origin)
+        if NOTIFICATION in info.settings:
+            now_s = self.cluster.clock.now()
+            events = build_events(info, key, event, record, origin, now_s, self.webhook_format)
+            await self.outbox.add(tuple(events), self.buckets.get_share(info.owner))
+
+    def publish_read(
+        self, info: BucketInfo, key: str, event: str, record: Record, origin: RequestOrigin
+    ) -> None:
+        """Reports a read to listeners and webhooks, without waiting for either."""
+        self.publish_to_listeners(info, key, event, record, origin)
+        if NOTIFICATION in info.settings:
+            now_s = self.cluster.clock.now()
+            events = build_events(info, key, event, record, origin, now_s, self.webhook_format)
+            self.access_events.add(tuple(events))
+
+    def publish_to_listeners(
+        self, info: BucketInfo, key: str, event: str, record: Record | None, origin: RequestOrigin
+    ) -> None:
+        """Passes an event to the listeners that want it. `record` is None for an event of the bucket itself."""
+        if not self.listeners.is_wanted(info.name, key, event):
+            return
+        sequencer = "" if record is None else make_sequencer(event, record)
+        version = client_visible_id(record) if record is not None and record.version_id else ""
+        text = self.listener_format.build_record(
+            info.name, key, event, record, origin, self.cluster.clock.now(), sequencer
+        )
+        self.listeners.publish(LiveEvent(info.name, info.owner, key, version, event, text))
+
+    async def publish_events(
+        self, bucket: str, written: Mapping[int, tuple[str, str, Record]], origin: RequestOrigin
+    ) -> dict[int, HoldfastError]:
+        """Queues many (key, event, record) entries. Returns the errors, keyed like `written`."""
+        if not written:
+            return {}
+        deadline = self.cluster.clock.monotonic() + EVENTS_WRITE_S
+        await asyncio.gather(
+            *(
+                self.replication.add_best_effort(bucket, key, record)
+                for key, event, record in written.values()
+                if not is_permanent_version_delete(event, record)
+            )
+        )
+        try:
+            info = await self.buckets.get(bucket, fresh=True, deadline=deadline)
+            for what in written.values() if self.listeners.filters else ():
+                self.publish_to_listeners(info, *what, origin)
+            if NOTIFICATION not in info.settings:
+                return {}
+        except NoSuchBucket:
+            return {}
+        except HoldfastError as error:
+            return dict.fromkeys(written, error)
+        now_s = self.cluster.clock.now()
+        share = self.buckets.get_share(info.owner)
+        kept = await asyncio.gather(
+            *(
+                self.outbox.add(
+                    tuple(build_events(info, *what, origin, now_s, self.webhook_format)), share
+                )
+                for what in written.values()
+            ),
+            return_exceptions=True,
+        )
+        failed = {number: error for number, error in zip(written, kept, strict=True) if error}
+        return {n: error for n, error in failed.items() if isinstance(error, HoldfastError)}
+
+    async def update_replication_metadata(
+        self,
+        bucket: str,
+        key: str,
+        version: str,
+        change: Callable[[Record], Record],
+        *,
+        deadline: float,
+    ) -> None:
+        """Stores the replication status in the record of a version or delete marker."""
+
+        async def find() -> LookupResult:
+            placed = KeyLocation(self.cluster.set_for_key(bucket, key), bucket, key)
+            found = await self.version_finder.find(placed, version, inline=True, deadline=deadline)
+            if found is None:
+                raise NoSuchVersion(key=key, VersionId=version)
+            return found
+
+        with suppress(NoSuchVersion):  # deleted meanwhile
+            await self.update_without_replicating(bucket, key, find, change, deadline=deadline)
+
+    async def start_replication_resync(self, bucket: str, *, deadline: float) -> ResyncProgress:
+        """Starts replicating all versions that match the bucket's rules and are missing at their destinations."""
+        await self.buckets.get(bucket, fresh=True, deadline=deadline)
+        return await self.resync_scans.start_scan(bucket, everything=True, deadline=deadline)

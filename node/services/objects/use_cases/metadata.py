@@ -1,0 +1,194 @@
+"""Changes an object's tags, ACL or retention by writing a new record for the same data."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Collection
+from contextlib import nullcontext
+from dataclasses import dataclass
+
+from node.base.errors import LockContended
+from node.base.limits import COMMIT_ATTEMPTS
+from node.base.model.buckets import BucketInfo
+from node.base.model.cold_storage import with_pre_transition_parts
+from node.base.model.conditions import ConcurrentWrite, build_unchanged_condition
+from node.base.model.object_lock_rules import ObjectLockState
+from node.base.model.objects import Subresource
+from node.base.model.replication_changes import changed_subresources, mark_subresources_changed
+from node.base.model.versions import VERSIONING, version_id_or_null
+from node.base.protocol import record as records
+from node.base.protocol.record import Record
+from node.cluster.quorum.coordinator import WriteCoordinator
+from node.cluster.quorum.erasure_sets import Cluster
+from node.cluster.quorum.lookup import LookupResult
+from node.services.buckets.registry import BucketRegistry
+from node.services.buckets.stale_bucket_retry import (
+    retry_if_bucket_stale,
+    write_retrying_stale_bucket,
+)
+from node.services.objects.metadata_committer import MetadataCommitter, Shards
+from node.services.objects.object_lock import ObjectLockManager
+from node.services.objects.use_cases.base import StoreOperations
+from node.services.objects.use_cases.replication import ReplicationQueue
+from node.services.objects.version_names import KeyLocation, parse_noncurrent_record_name
+from node.services.objects.versions import VersionStore
+from node.services.repair.relocate import KeyRelocator
+
+
+@dataclass(kw_only=True, eq=False, repr=False)
+class MetadataOperations(StoreOperations):
+    cluster: Cluster
+    writer: WriteCoordinator
+    relocator: KeyRelocator
+    buckets: BucketRegistry
+    versions: VersionStore
+    metadata_committer: MetadataCommitter
+    object_lock: ObjectLockManager
+    replication: ReplicationQueue
+
+    async def update_metadata(
+        self,
+        bucket: str,
+        key: str,
+        change: Callable[[Record], Record],
+        *,
+        version: str = "",
+        deadline: float,
+    ) -> Record:
+        """Rewrites an object's record (tags, ACL) and keeps its data.
+
+        `change` runs again after a concurrent write. If it raises, nothing is written.
+        """
+        return await self._update_and_replicate(bucket, key, change, set(), version, deadline)
+
+    async def _update_and_replicate(
+        self,
+        bucket: str,
+        key: str,
+        change: Callable[[Record], Record],
+        subresources: Collection[Subresource],
+        version: str,
+        deadline: float,
+    ) -> Record:
+        """Applies and replicates a client's change. `subresources` lists changes that the record does not show."""
+        info = await self.buckets.get(bucket, deadline=deadline)
+
+        async def find() -> LookupResult:
+            return await self.reader.find(bucket, key, version, inline=True, deadline=deadline)
+
+        def replicated(existing: Record) -> Record:
+            new = change(existing)
+            changed = changed_subresources(existing, new) | set(subresources)
+            return mark_subresources_changed(new, changed, info.settings)
+
+        record = await self.update_without_replicating(
+            bucket, key, find, replicated, deadline=deadline
+        )
+        await self.replication.add_best_effort(bucket, key, record)
+        return record
+
+    async def update_without_replicating(
+        self,
+        bucket: str,
+        key: str,
+        find: Callable[[], Awaitable[LookupResult]],
+        change: Callable[[Record], Record],
+        *,
+        staged: Collection[int] | None = None,
+        deadline: float,
+    ) -> Record:
+        """Rewrites the record that `find` returns, without queueing replication.
+
+        If the new record references new shard files, `staged` lists the slots that hold them.
+        """
+        info = await self.buckets.get(bucket, deadline=deadline)
+        view = self.cluster.set_for_key(bucket, key)
+        lock = self.versions.lock_key(KeyLocation(view, bucket, key), deadline)
+        # Otherwise frequent changes would make a write of several records start again until it fails.
+        async with lock if VERSIONING in info.settings else nullcontext():
+            for _attempt in range(COMMIT_ATTEMPTS):
+                found = await find()
+                name = records.split_catalog_key(found.key)
+                if found.view.index != view.index:  # relocate the data first
+                    await self.relocator.relocate(
+                        name, view, found.view, (bucket, key), deadline=deadline
+                    )
+                    continue
+                try:
+                    return await self._commit_update(info, name, found, change, staged, deadline)
+                except ConcurrentWrite:
+                    continue
+        raise LockContended("too many concurrent writes to the key")
+
+    async def _commit_update(
+        self,
+        info: BucketInfo,
+        name: tuple[str, str],
+        found: LookupResult,
+        change: Callable[[Record], Record],
+        staged: Collection[int] | None,
+        deadline: float,
+    ) -> Record:
+        """Commits the changed record under `name`, which is a system key for a noncurrent version."""
+        view, read = found.view, found.record
+        assert read is not None
+        revised = change(read)
+        if name[0] != info.name:
+            bucket, key, _place = parse_noncurrent_record_name(name[1])
+            placed = KeyLocation(self.cluster.set_for_key(bucket, key), bucket, key)
+            await retry_if_bucket_stale(
+                self.buckets,
+                info,
+                lambda now: self.versions.open_records(placed, now, deadline).keep_noncurrent(read),
+                deadline=deadline,
+            )
+            info = await self.buckets.get(name[0], deadline=deadline)
+
+        async def commit(shards: Shards | None) -> Record:
+            written = await write_retrying_stale_bucket(
+                self.writer,
+                self.buckets,
+                view,
+                info,
+                name[1],
+                lambda epoch, base: records.replace(revised, epoch=epoch, base=base),
+                shards=shards,
+                staged=staged,
+                condition=build_unchanged_condition(read),
+                deadline=deadline,
+            )
+            assert written is not None
+            return written
+
+        return await self.metadata_committer.commit(found, found.key, commit, deadline=deadline)
+
+    async def get_object_lock_state(
+        self, bucket: str, key: str, record: Record, *, deadline: float
+    ) -> ObjectLockState:
+        return await self.object_lock.read_lock_state(bucket, key, record, deadline=deadline)
+
+    async def update_object_lock_state(
+        self,
+        bucket: str,
+        key: str,
+        change: Callable[[ObjectLockState], ObjectLockState],
+        *,
+        aspect: Subresource,
+        version: str = "",
+        deadline: float,
+    ) -> ObjectLockState:
+        """Changes retention or legal hold. After it returns, no unfinished delete finds the version unprotected."""
+
+        async def find() -> Record:
+            found = await self.reader.find(bucket, key, version, inline=False, deadline=deadline)
+            assert found.record is not None
+            return with_pre_transition_parts(found.record)
+
+        async def touch(record: Record) -> None:
+            known = version_id_or_null(record)
+            await self._update_and_replicate(
+                bucket, key, lambda existing: existing, {aspect}, known, deadline
+            )
+
+        return await self.object_lock.update_lock_state(
+            bucket, key, find, touch, change, deadline=deadline
+        )

@@ -1,0 +1,45 @@
+"""Queues new versions and metadata changes for replication to remote targets."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from node.base.errors import Unavailable
+from node.base.model.notifications import NotificationEvent
+from node.base.model.replication import LATE, ReplicationState, destination_states
+from node.base.model.replication_changes import pending_changes
+from node.base.model.versions import oldest_first_sort_key, version_id_or_null
+from node.base.protocol.record import Record
+from node.cluster.quorum.erasure_sets import Cluster
+from node.services.replication.outbox import ReplicationOutbox
+
+
+@dataclass(frozen=True, slots=True)
+class ReplicationQueue:
+    """Queues versions for replication. A lost entry is harmless: the record lists its pending destinations."""
+
+    cluster: Cluster
+    replication: ReplicationOutbox
+    buckets_to_rescan: set[str] = field(default_factory=set)  # buckets with a failed outbox write
+
+    async def add(self, bucket: str, key: str, record: Record, *, late: bool = False) -> None:
+        """Durably queues a version, or raises Unavailable. `late` means that newer versions may have been sent."""
+        if ReplicationState.PENDING not in destination_states(record).values():
+            return
+        now_s, count = self.cluster.clock.now(), pending_changes(record).count
+        order = oldest_first_sort_key(record) + (f"+{count:08}" if count else "")
+        version = version_id_or_null(record) + (LATE if late else "")
+        await self.replication.add(
+            tuple(
+                NotificationEvent(destination, bucket, key, order, now_s, version)
+                for destination, state in destination_states(record).items()
+                if state is ReplicationState.PENDING
+            )
+        )
+
+    async def add_best_effort(self, bucket: str, key: str, record: Record) -> None:
+        """Queues a version without failing the client's finished write. A later scan finds what was not queued."""
+        try:
+            await self.add(bucket, key, record)
+        except Unavailable:
+            self.buckets_to_rescan.add(bucket)

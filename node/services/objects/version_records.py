@@ -1,0 +1,178 @@
+"""Reads and writes the single records of a key's versions, so that a late write cannot undo another request's change.
+
+The current record is written under a fencing token (node.cluster.quorum.fencing). A noncurrent record is written in
+three steps: fix its base epoch, check the current record, and commit on that base. Every request that invalidates the
+check also writes the noncurrent record, so the drives refuse a commit that comes after it (decision 0037).
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import partial
+
+from node.base.model.buckets import BucketInfo
+from node.base.model.conditions import (
+    ConcurrentWrite,
+    Condition,
+    Confirm,
+    build_unchanged_condition,
+)
+from node.base.model.versions import is_object_or_delete_marker, sort_key_of, version_id_or_null
+from node.base.protocol import record as records
+from node.base.protocol.record import Record
+from node.cluster.quorum.coordinator import WriteCoordinator
+from node.cluster.quorum.erasure_sets import Cluster
+from node.cluster.quorum.fencing import shared_token_of
+from node.cluster.quorum.group_commit import tombstone_factory
+from node.cluster.quorum.lookup import LookupResult, QuorumLookup
+from node.services.objects.metadata_committer import MetadataCommitter, Shards
+from node.services.objects.version_names import KeyLocation
+from node.services.repair.relocate import KeyRelocator
+
+CLAIMED = "claimed"  # annotates a noncurrent version that is being promoted
+
+
+@dataclass(frozen=True, slots=True)
+class VersionRecords:
+    """The records of one key during one request. Every write may raise ConcurrentWrite."""
+
+    cluster: Cluster
+    lookup: QuorumLookup
+    writer: WriteCoordinator
+    metadata_committer: MetadataCommitter
+    relocator: KeyRelocator
+    placed: KeyLocation
+    info: BucketInfo
+    deadline: float
+
+    async def read(self, key: bytes = b"") -> LookupResult:
+        """Returns the current record, or the record `key`, with inline shards, after moving it to the owning set."""
+        placed, deadline = self.placed, self.deadline
+        key, previous_set = key or placed.catalog_key, placed.previous_erasure_set
+        found = await self.lookup.find_in_current_or_previous_set(
+            placed.view, key, previous_set, inline=True, deadline=deadline
+        )
+        if (
+            previous_set is None
+            or found.view.index == placed.view.index
+            or not is_object_or_delete_marker(found.record)
+        ):
+            return found
+        name, placed_by = records.split_catalog_key(key), (placed.bucket, placed.key)
+        await self.relocator.relocate(name, placed.view, previous_set, placed_by, deadline=deadline)
+        return await self.lookup.find(placed.view, key, inline=True, deadline=deadline)
+
+    async def take_token(self, current: LookupResult, *, exclusive: bool) -> bytes:
+        """Returns a token for the current record. Requests that only save it can share one, which costs no write."""
+        view, former = self.placed.view, self.placed.previous_erasure_set
+        if not exclusive and former is None and (token := shared_token_of(current)):
+            return token
+        return await self.writer.fencer.fence(view, current, former, deadline=self.deadline)
+
+    def _build_token_check(self, token: bytes) -> Confirm:
+        view, key = self.placed.view, self.placed.catalog_key
+        return partial(self.writer.fencer.check_token, view, key, token, self.deadline)
+
+    async def save_as_noncurrent(self, current: LookupResult, token: bytes) -> None:
+        """Copies the current version to its noncurrent record. Idempotent."""
+        assert current.record is not None
+        key = self.placed.noncurrent_catalog_key(sort_key_of(current.record))
+        await self._copy(current, key, confirm=self._build_token_check(token))
+
+    async def delete_under_token(self, key: bytes, token: bytes) -> None:
+        """Writes a tombstone even if the noncurrent record is absent, because a delayed commit could create it."""
+        await self._write_tombstone(key, confirm=self._build_token_check(token))
+
+    async def delete_noncurrent(self, key: bytes, expected: Record | None = None) -> None:
+        condition = None if expected is None else build_unchanged_condition(expected)
+        # An expected record that is absent may have been promoted.
+        await self._write_tombstone(key, condition=condition, skip_absent=expected is None)
+
+    async def delete_current(self, token: bytes) -> None:
+        await self._write_tombstone(self.placed.catalog_key, token=token)
+
+    async def promote(self, older: LookupResult, token: bytes) -> Record:
+        """Claims a noncurrent version and copies it to the current record. Returns the claimed record."""
+        assert older.record is not None
+        system = {name: text for name, text in older.record.system.items() if name != CLAIMED}
+        unchanged = build_unchanged_condition(older.record)
+        claimed = await self._copy(older, older.key, {**system, CLAIMED: ""}, condition=unchanged)
+        await self._copy(older, self.placed.catalog_key, system, token=token)
+        return claimed
+
+    async def keep_noncurrent(self, kept: Record) -> None:
+        """Ensures that a version is not current, and cannot become so while its noncurrent record is still `kept`."""
+        if CLAIMED in kept.system:
+            found = await self.read()
+        else:
+            placed = self.placed
+            found = await self.lookup.find_in_current_or_previous_set(
+                placed.view, placed.catalog_key, placed.previous_erasure_set, deadline=self.deadline
+            )
+        current = found.record if is_object_or_delete_marker(found.record) else None
+        if current is not None and version_id_or_null(current) == version_id_or_null(kept):
+            raise ConcurrentWrite()
+        if CLAIMED not in kept.system:
+            return
+        if current is None:
+            await self.take_token(found, exclusive=True)
+        else:  # a fence would not stop a promotion by a node before 0.3.0
+            await self._copy(found, found.key, condition=build_unchanged_condition(current))
+
+    def _generation_for(self, key: bytes) -> int:
+        return self.info.generation if key == self.placed.catalog_key else 0
+
+    async def _copy(
+        self,
+        found: LookupResult,
+        key: bytes,
+        system: dict[str, str] | None = None,
+        *,
+        condition: Condition | None = None,
+        confirm: Confirm | None = None,
+        token: bytes = b"",
+    ) -> Record:
+        assert found.record is not None
+        record = records.replace(
+            found.record,
+            bucket_generation=self._generation_for(key),
+            system=found.record.system if system is None else system,
+        )
+
+        async def commit(shards: Shards | None) -> Record:
+            written = await self.writer.write(
+                self.placed.view,
+                records.split_catalog_key(key),
+                lambda epoch, base: records.replace(record, epoch=epoch, base=base),
+                shards=shards,
+                condition=condition,
+                confirm=confirm,
+                token=token,
+                former=self.placed.previous_erasure_set,
+                deadline=self.deadline,
+            )
+            assert written is not None
+            return written
+
+        return await self.metadata_committer.commit(found, key, commit, deadline=self.deadline)
+
+    async def _write_tombstone(
+        self,
+        key: bytes,
+        *,
+        condition: Condition | None = None,
+        confirm: Confirm | None = None,
+        token: bytes = b"",
+        skip_absent: bool = False,
+    ) -> None:
+        await self.writer.write(
+            self.placed.view,
+            records.split_catalog_key(key),
+            tombstone_factory(int(self.cluster.clock.now() * 1e9), self._generation_for(key)),
+            condition=condition,
+            confirm=confirm,
+            token=token,
+            skip_absent=skip_absent,
+            former=self.placed.previous_erasure_set,
+            deadline=self.deadline,
+        )

@@ -1,0 +1,1 @@
+"""The repair queue, which lists the writes that some drives missed."""

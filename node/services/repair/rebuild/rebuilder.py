@@ -1,0 +1,264 @@
+"""Rebuilds replacement drives from the other drives of their erasure set.
+
+The lost drive may have held, accepted or promised anything, so until the rebuild ends its replacement responds
+REBUILDING for keys that it does not have, which counts as no response. Coordinators may still be counting the lost
+drive's votes, so the rebuild follows these rules (checked in tests/model, operations "rebuild" and "page"):
+
+    view       The number of replacements in the set, which every commit carries. Each drive that takes part
+               first adopts the new view durably and then refuses older commits. Otherwise a write that the
+               lost drive accepted could still be completed by others, counting the lost vote.
+    promises   Each key is rebuilt from W drives that adopted the view and gets their highest epoch: one of
+               them helped to prove dead whatever the lost drive did. The same applies to keys that have only
+               a promise, to floors and to bucket generations.
+
+No drive adopts the view before every online node knows it, so no client commit is refused because of it. One scan in
+key order serves all replacement drives that a node has in a set (node.services.repair.rebuild.scan), and each drive
+stores its own checkpoint (node.services.repair.rebuild.progress); concurrent writes go to the repair queue. In-doubt
+and unreadable keys are retried, and the rebuild ends when none is left. An unreadable object gets only its record.
+Otherwise one lost object would keep every replacement drive in its set from voting, and could never be deleted.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Sequence
+from functools import partial
+
+from node.base.errors import DriveFailed, HoldfastError
+from node.base.limits import REDUNDANCY_SCAN_PAGE, REPAIR_DEADLINE_S
+from node.base.protocol import drive_ops
+from node.base.protocol.drive_ops import DriveFault
+from node.cluster.drives.dispatcher import DriveDispatcher
+from node.cluster.drives.monitored_drive import DriveState, LocalDriveStatus
+from node.cluster.quorum.erasure_sets import Cluster, SetView
+from node.runtime.observe.log import Log
+from node.services.jobs.job import Job
+from node.services.repair import quorum_loss_recovery
+from node.services.repair.key_repair import KeyRepairer, RepairTask
+from node.services.repair.rebuild.fences import adopt_view, copy_bucket_fences
+from node.services.repair.rebuild.progress import RebuildProgress
+from node.services.repair.rebuild.ranges import RangeRebuilder, describe_failure
+from node.services.repair.rebuild.scan import RebuildScan
+
+REBUILD_RUN_S = 20 * 3600.0  # a run starts no round after this, so that it ends before its timeout
+ROUND_S = 300.0  # of scanning between two retries of the failed keys
+RETRY_S = 10.0  # spent on failed keys per round
+RETRY_CONCURRENCY = 4
+RECHECK_S = 3.0  # between checks for new drives and blocked sets while other sets are being rebuilt
+
+
+class DriveRebuilder:
+    """Coordinates the rebuild of this node's replacement drives. `rebuilds` has their progress by drive id."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        dispatcher: DriveDispatcher,
+        repairer: KeyRepairer,
+        log: Log,
+        job: Job,
+    ) -> None:
+        self._cluster = cluster
+        self._clock = cluster.clock
+        self._drives = dispatcher
+        self._repairer = repairer
+        self._log = log
+        self._job = job
+        self.rebuilds: dict[bytes, RebuildProgress] = {}
+        self._finished: set[bytes] = set()  # finished, possibly before a drive check reports it
+        self._retry_at = 0.0
+        job.handle_ranges(RangeRebuilder(cluster, repairer, job).rebuild_range)
+
+    def is_due(self) -> bool:
+        has_work = self._drives.rebuilding_drives_bitmask() or self.rebuilds
+        return bool(has_work) and self._clock.monotonic() >= self._retry_at
+
+    async def run_once(self) -> None:
+        """Rebuilds all erasure sets concurrently, until each is finished, blocked or paused."""
+        until = self._clock.monotonic() + REBUILD_RUN_S
+        tasks: dict[int, asyncio.Task[None]] = {}
+        try:
+            while True:
+                self._forget_absent_drives()
+                for view in self._cluster.views:
+                    is_due = view.index not in tasks and self._clock.monotonic() < until
+                    if is_due and self._list_replacement_drives(view):
+                        tasks[view.index] = asyncio.ensure_future(self._rebuild_set(view, until))
+                if tasks:
+                    await asyncio.wait(tasks.values(), timeout=RECHECK_S)
+                for index in [index for index, task in tasks.items() if task.done()]:
+                    tasks.pop(index).result()
+                if not tasks:
+                    # News of a replacement spreads within a second, whereas other obstacles last.
+                    if self.rebuilds and self._cluster.do_all_nodes_know_replacements():
+                        self._retry_at = self._clock.monotonic() + RECHECK_S
+                    return
+        finally:
+            for task in tasks.values():
+                task.cancel()
+            await asyncio.gather(*tasks.values(), return_exceptions=True)
+
+    def _list_replacement_drives(self, view: SetView) -> dict[bytes, LocalDriveStatus]:
+        if not self._drives.rebuilding_drives_bitmask():
+            return {}
+        return {
+            drive.drive_id: drive
+            for drive in self._drives.local_drives()
+            if drive.state is DriveState.ONLINE
+            and drive.usage is not None
+            and drive.usage.rebuilding
+            and drive.drive_id in view.drive_of
+            and drive.drive_id not in self._finished
+        }
+
+    def _forget_absent_drives(self) -> None:
+        for drive_id in list(self.rebuilds):
+            view = self._cluster.set_for_drive(drive_id)
+            if view is None or drive_id not in self._list_replacement_drives(view):
+                self._forget_drive(drive_id)
+
+    def _forget_drive(self, drive_id: bytes) -> None:
+        if (progress := self.rebuilds.pop(drive_id, None)) is not None:
+            progress.tracker.finish()
+
+    async def _rebuild_set(self, view: SetView, until: float) -> None:
+        try:
+            while self._clock.monotonic() < until and await self._run_round(view):
+                view = self._cluster.latest_set_view(view)
+        except HoldfastError as error:
+            for drive_id in view.drive_of:
+                if drive_id in self.rebuilds and not self._job.paused:
+                    self._report_problem(self.rebuilds[drive_id], str(error))
+
+    async def _run_round(self, view: SetView) -> bool:
+        """Continues the rebuild of one set and returns whether to run another round. Raises QuorumLost."""
+        found = self._list_replacement_drives(view)
+        drives = [await self._load_progress(view, drive) for drive in found.values()]
+        if not drives:
+            return False
+        adopted = await adopt_view(self._cluster, view, [drive.slot for drive in drives])
+        for drive in drives:
+            drive.tracker.total = max(self._estimate_key_counts(view, adopted.values()))
+        if self._job.paused:
+            return False
+        if fresh := [drive for drive in drives if not drive.has_bucket_fences]:
+            await self._copy_fences(view, fresh)
+        has_recovered_keys = await self._retry_failed_keys(view, adopted.keys(), drives)
+        if complete := [drive for drive in drives if drive.ended and not drive.failed_keys]:
+            await self._finish_rebuilds(view, complete)
+        scanning = [drive for drive in drives if drive.can_scan]
+        if not scanning:
+            return has_recovered_keys
+        others = found.keys() - {drive.drive_id for drive in complete}
+        scan = RebuildScan(
+            self._cluster,
+            view,
+            adopted.keys(),
+            scanning,
+            self._save_checkpoint,
+            is_outdated=lambda: self._list_replacement_drives(view).keys() != others,
+        )
+        await scan.run(self._job, self._clock.monotonic() + ROUND_S)
+        return True
+
+    def _estimate_key_counts(
+        self, view: SetView, adopted: Collection[drive_ops.FenceState]
+    ) -> list[int]:
+        """Returns upper bounds on the keys. Older releases report none, so this node's drives are included."""
+        local = (d.usage for d in self._drives.local_drives() if d.drive_id in view.drive_of)
+        return [each.keys_estimate for each in (*adopted, *local) if each is not None]
+
+    def _report_problem(self, drive: RebuildProgress, problem: str) -> None:
+        if problem != drive.problem:
+            self._log.warning("drive rebuild blocked", drive=drive.drive, error=problem)
+        drive.tracker.blocked = problem
+
+    # ---- checkpoints --------------------------------------------------------------------------------
+    async def _load_progress(self, view: SetView, drive: LocalDriveStatus) -> RebuildProgress:
+        if drive.drive_id not in self.rebuilds:
+            stored = await self._send_to_drive(drive.drive_id, drive_ops.LoadRebuildCheckpoint())
+            assert isinstance(stored, drive_ops.RebuildCheckpoint)
+            self.rebuilds[drive.drive_id] = RebuildProgress(
+                drive,
+                view.drive_of.index(drive.drive_id),
+                stored,
+                self._job.track(drive.path, done=stored.keys),
+                self._clock.monotonic(),
+            )
+            self._log.info("drive rebuild started", drive=drive.path, keys=stored.keys)
+        return self.rebuilds[drive.drive_id]
+
+    async def _save_checkpoint(self, drive: RebuildProgress) -> None:
+        op = drive_ops.SaveRebuildCheckpoint(drive.build_checkpoint())
+        await self._send_to_drive(drive.drive_id, op)
+
+    async def _send_to_drive(self, drive_id: bytes, op: drive_ops.DriveOp) -> drive_ops.Reply:
+        deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
+        try:
+            return await self._drives.request_decoded_reply(drive_id, op, deadline=deadline)
+        except DriveFailed as error:
+            if error.fault == DriveFault.NOT_FOUND:
+                self._forget_drive(drive_id)  # it was reopened; the next round loads what it kept
+            raise
+
+    # ---- fences and failed keys ---------------------------------------------------------------------
+    async def _copy_fences(self, view: SetView, drives: Sequence[RebuildProgress]) -> None:
+        slots = [drive.slot for drive in drives]
+        floor = await copy_bucket_fences(self._cluster, view, slots, self._job)
+        for drive in drives:
+            drive.has_bucket_fences, drive.floor = True, max(drive.floor, floor)
+
+    async def _retry_failed_keys(
+        self, view: SetView, adopted: Collection[int], drives: Sequence[RebuildProgress]
+    ) -> bool:
+        """Retries the keys that have waited longest, and returns whether any of them was rebuilt."""
+        missed: dict[bytes, frozenset[int]] = {}
+        for drive in drives:
+            for key in drive.failed_keys:
+                missed[key] = missed.get(key, frozenset()) | {drive.slot}
+        if not missed:
+            return False
+        # Data is given up only when nothing else is left to do, because most failures are temporary.
+        is_last_resort = not any(drive.can_scan for drive in drives)
+        if is_last_resort and quorum_loss_recovery.is_quorum_lost(self._cluster, view):
+            await self._resolve_from_survivors(view, sorted(missed))
+        results = await self._repairer.repair_all(
+            [RepairTask(view, key, slots) for key, slots in missed.items()],
+            self._job,
+            adopted=adopted,
+            bare=is_last_resort,
+            concurrency=RETRY_CONCURRENCY,
+            until=self._clock.monotonic() + RETRY_S,
+        )
+        has_recovered_keys = False
+        for drive in drives:
+            tried = [key for key in drive.failed_keys if key in results]
+            for key in tried:
+                del drive.failed_keys[key]  # a key that fails again moves to the end
+                if reason := describe_failure(results[key], drive.slot):
+                    drive.failed_keys[key] = reason
+            if any(key not in drive.failed_keys for key in tried):
+                has_recovered_keys, drive.tracker.blocked = True, ""
+                await self._save_checkpoint(drive)
+            elif tried and not drive.can_scan:
+                self._report_problem(drive, drive.describe_failed_keys(min(tried)))
+        return has_recovered_keys
+
+    async def _resolve_from_survivors(self, view: SetView, keys: Sequence[bytes]) -> None:
+        size = REDUNDANCY_SCAN_PAGE
+        pages = [keys[begin : begin + size] for begin in range(0, len(keys), size)]
+        resolve = partial(quorum_loss_recovery.resolve_from_surviving_drives, self._cluster, view)
+        if dropped := sum(await self._job.run_all(pages, resolve, concurrency=1)):
+            self._log.warning(
+                "unreadable in-doubt writes discarded after drive loss", writes=dropped
+            )
+
+    async def _finish_rebuilds(self, view: SetView, drives: Sequence[RebuildProgress]) -> None:
+        await self._copy_fences(view, drives)  # to include what was fenced during the scan
+        for drive in drives:
+            op = drive_ops.FinishRebuild(drive.floor, checkpointed=True)
+            await self._send_to_drive(drive.drive_id, op)
+            self._forget_drive(drive.drive_id)
+            self._finished.add(drive.drive_id)
+            self._drives.check_health_now(drive.drive_id)  # repair waits for its report
+            self._log.info("drive rebuild finished", drive=drive.drive, keys=drive.keys)

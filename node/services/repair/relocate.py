@@ -1,0 +1,189 @@
+"""Relocates one key from its previous erasure set to the set that owns it now.
+
+The key is first fenced in the previous set, so it cannot change there. Its data is read, encoded for the new
+geometry and compared with its digest. The copy is committed only if the key was never written in the new set, so a
+client's concurrent write or delete wins. The old copy stays until no request can still be reading both sets
+(node.services.object_jobs.rebalance). tests/model/move_model.py checks these rules.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from erasure.geometry import Geometry
+from node.base.errors import HoldfastError, NoSuchBucket, TargetFailed
+from node.base.limits import SYNC_BUDGET_S
+from node.base.model.conditions import RelocationTargetOccupied, never_written_condition
+from node.base.model.encryption import SEALS
+from node.base.model.objects import ObjectReader
+from node.base.protocol import record as records
+from node.base.protocol.record import Part, Record, RecordKind
+from node.cluster.quorum.coordinator import WriteCoordinator
+from node.cluster.quorum.erasure_sets import Cluster, SetView
+from node.cluster.quorum.lookup import LookupResult, QuorumLookup
+from node.cluster.shards.body_writer import BodyWriter, StagedBody
+from node.cluster.shards.download_streams import ShardStreamFactory
+from node.cluster.shards.inline_reader import read_inline_object
+from node.cluster.shards.object_reader import InMemoryReader, ShardedObjectReader
+from node.cluster.shards.stripe_reader import skip_read_repair
+from node.cluster.shards.upload_bodies import CopySourceBody
+from node.services.buckets.registry import BucketRegistry
+from node.services.buckets.stale_bucket_retry import write_retrying_stale_bucket
+
+_UPLOAD_PARTS = records.catalog_key(records.SYSTEM_BUCKET, "part/")
+
+
+@dataclass(slots=True)
+class _StagedCopy:
+    """The parts of a version, stored in its new erasure set but not yet committed."""
+
+    parts: list[Part] = field(default_factory=list)
+    stored: list[StagedBody] = field(default_factory=list)  # only parts that have data
+
+    def inline_shards(self, n: int) -> dict[int, bytes]:
+        return (self.stored[0].shards or {}) if self.stored else dict.fromkeys(range(n), b"")
+
+    def staged_slots(self) -> frozenset[int] | None:
+        """Returns the slots that have every part's file, or None if there are no files."""
+        sets = [stored.staged for stored in self.stored if stored.staged is not None]
+        return frozenset.intersection(*sets) if sets else None
+
+
+class KeyRelocator:
+    """Copies versions between erasure sets."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        lookup: QuorumLookup,
+        writer: WriteCoordinator,
+        body_writer: BodyWriter,
+        sources: ShardStreamFactory,
+        buckets: BucketRegistry,
+    ) -> None:
+        self._cluster = cluster
+        self._clock = cluster.clock
+        self._lookup = lookup
+        self._writer = writer
+        self._body_writer = body_writer
+        self._sources = sources
+        self._buckets = buckets
+
+    async def relocate(
+        self,
+        name: tuple[str, str],
+        target: SetView,
+        former: SetView,
+        placed_by: tuple[str, str] | None = None,
+        *,
+        deadline: float,
+    ) -> int:
+        """Relocates a key and returns the bytes copied (0 if none were needed). Retry later on Unavailable.
+
+        `placed_by` is the (bucket, key) that determines this name's placement, as for the parts of an upload.
+        """
+        bucket, key = placed_by or name
+        catalog_key = records.catalog_key(*name)
+        found = await self._lookup.fence_and_find_in_previous_set(
+            former, catalog_key, inline=True, deadline=deadline
+        )
+        record = found.record
+        if record is None or record.kind == RecordKind.TOMBSTONE:
+            return 0
+        try:
+            info = await self._buckets.get(name[0], deadline=deadline)
+        except NoSuchBucket:
+            return 0
+        geometry = target.geometry_for(bucket)
+        rotation = self._cluster.shard_rotation(target, bucket, key)
+        copy = await self._copy_parts(found, target, geometry, rotation, deadline)
+        inline = copy.stored[0].inline if copy.stored else record.inline
+
+        def make(epoch: bytes, base: bytes) -> Record:
+            return records.replace(
+                record,
+                epoch=epoch,
+                base=base,
+                bucket_generation=info.generation,
+                k=geometry.k,
+                n=geometry.n,
+                rotation=rotation,
+                inline=inline,
+                parts=tuple(copy.parts),
+            )
+
+        try:
+            await write_retrying_stale_bucket(
+                self._writer,
+                self._buckets,
+                target,
+                info,
+                name[1],
+                make,
+                shards=copy.inline_shards(target.n) if inline else None,
+                staged=copy.staged_slots(),
+                condition=never_written_condition,
+                former=former,
+                deadline=self._clock.monotonic() + SYNC_BUDGET_S,
+            )
+        except RelocationTargetOccupied:
+            self._discard_copy(target, copy)
+            return 0
+        return record.size
+
+    async def _copy_parts(
+        self,
+        found: LookupResult,
+        target: SetView,
+        geometry: Geometry,
+        rotation: int,
+        deadline: float,
+    ) -> _StagedCopy:
+        """Stores each part of the version in `target`, durably or as inline shards for the commit."""
+        record, copy = found.record, _StagedCopy()
+        assert record is not None
+        # The completed object will refer to the shard files of an upload's part, however small the part is.
+        may_inline = len(record.parts) == 1 and not found.key.startswith(_UPLOAD_PARTS)
+        begin = 0
+        sealed = SEALS in record.system
+        try:
+            for part in record.parts:
+                if not part.size:
+                    copy.parts.append(part)
+                    continue
+                reading: ObjectReader
+                if record.inline:
+                    data = await read_inline_object(self._lookup, found, deadline=deadline)
+                    reading = InMemoryReader(record, data, 0, part.size)
+                else:
+                    reading = ShardedObjectReader(
+                        self._sources, found, begin, begin + part.size, skip_read_repair
+                    )
+                try:
+                    stored = await self._body_writer.store(
+                        target,
+                        geometry,
+                        rotation,
+                        CopySourceBody(reading),
+                        number=part.number,
+                        may_inline=may_inline,
+                        budget_s=SYNC_BUDGET_S,
+                    )
+                finally:
+                    await reading.close()
+                copy.stored.append(stored)
+                # The ETag of encrypted data is not the digest of its ciphertext. Shard checksums cover it.
+                if part.etag and not sealed and stored.part.etag != part.etag:
+                    raise TargetFailed("the relocated copy does not match the original's digest")
+                copy.parts.append(
+                    records.replace(stored.part, etag=part.etag, checksums=part.checksums)
+                )
+                begin += part.size
+        except HoldfastError:
+            self._discard_copy(target, copy)
+            raise
+        return copy
+
+    def _discard_copy(self, target: SetView, copy: _StagedCopy) -> None:
+        for stored in copy.stored:
+            self._body_writer.discard_staged(target, stored)

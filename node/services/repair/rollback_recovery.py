@@ -1,0 +1,85 @@
+"""Rebuilds drives that have lost acknowledged writes, if a read quorum of healthy drives remains.
+
+A rolled-back drive stops responding (node.storage_engine.catalog.watermarks). Its data is stale but not lost: the
+rebuild reuses every shard file that is still valid and reconstructs the rest (node.services.repair.rebuild.rebuilder).
+The rebuild starts automatically while a read quorum of healthy drives remains, because one of them holds every
+acknowledged write. With fewer drives the operator must decide, because a current copy of the drive may exist.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+from node.base.errors import HoldfastError
+from node.base.limits import ROLLBACK_WARN_AFTER_S
+from node.base.protocol.drive_ops import DriveFault
+from node.cluster.drives.dispatcher import DriveDispatcher
+from node.cluster.drives.monitored_drive import LocalDriveStatus
+from node.cluster.quorum.erasure_sets import Cluster
+from node.runtime.interfaces import Clock
+from node.runtime.observe.log import Log
+
+REMEDY = "restore its current contents, or accept it as it is with `holdfast drive accept`"
+
+
+class RollbackRecovery:
+    """Starts the rebuild of this node's rolled-back drives."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        dispatcher: DriveDispatcher,
+        renew: Callable[[str], Awaitable[None]],
+        clock: Clock,
+        log: Log,
+    ) -> None:
+        """`renew(path)` reformats a drive as an empty replacement."""
+        self._cluster = cluster
+        self._drives = dispatcher
+        self._renew = renew
+        self._clock = clock
+        self._log = log
+        self._waits: dict[str, float] = {}  # by path: when the rebuild was first blocked
+        self.stuck: dict[str, str] = {}  # by path: reason and remedy for a long block
+
+    async def run_once(self) -> None:
+        for drive in self._drives.local_drives():
+            why = await self._try_start_rebuild(drive)
+            if not why:
+                self._waits.pop(drive.path, None)
+                self.stuck.pop(drive.path, None)
+                continue
+            since = self._waits.setdefault(drive.path, self._clock.monotonic())
+            if self._clock.monotonic() - since < ROLLBACK_WARN_AFTER_S:
+                # Other nodes may still be starting, so it is too early to advise the operator.
+                continue
+            if drive.path not in self.stuck:
+                self._log.warning(
+                    "rebuild of rolled-back drive blocked",
+                    drive=drive.path,
+                    reason=why,
+                    remedy=REMEDY,
+                )
+            self.stuck[drive.path] = f"The rebuild is blocked because {why}: {REMEDY}"
+
+    async def _try_start_rebuild(self, drive: LocalDriveStatus) -> str:
+        """Starts the rebuild if the drive was rolled back. Returns the reason if it cannot start, else ""."""
+        if drive.fault != DriveFault.ROLLED_BACK:
+            return ""
+        why = self._reason_rebuild_is_blocked(drive)
+        if not why:
+            self._log.warning("drive lost acknowledged writes; rebuilding it", drive=drive.path)
+            try:
+                await self._renew(drive.path)
+            except HoldfastError as error:
+                why = str(error)
+        return why
+
+    def _reason_rebuild_is_blocked(self, drive: LocalDriveStatus) -> str:
+        view = self._cluster.set_for_drive(drive.drive_id)
+        if view is None:
+            return "the drive belongs to no erasure set"
+        intact = self._cluster.online_slots(view) - self._cluster.rebuilding_slots(view)
+        if len(intact) < view.read_quorum:
+            return f"only {len(intact)} drives of its erasure set hold all acknowledged writes"
+        return ""

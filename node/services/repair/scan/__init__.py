@@ -1,0 +1,1 @@
+"""Redundancy scans, which count the shards of every object."""

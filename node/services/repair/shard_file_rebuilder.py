@@ -1,0 +1,178 @@
+"""Rebuilds the shard files of one version from k other shards, and stages them on the drives that lack them.
+
+Every block that is read is verified, and only the missing shards are computed. Background repair works in pieces,
+each of which is a step of its job and needs one read per drive. The sources are opened again for each piece, so no
+read buffer is held while it waits for its turn. A repair that a client waits for streams the whole part instead.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Sequence
+from contextlib import closing
+
+from erasure.stripe import StripeLayout
+from node.base.limits import BUFFER_WAIT_S, MIB, SYNC_BUDGET_S, TRANSFER_LIMIT_S
+from node.base.protocol import drive_ops
+from node.base.protocol.record import Part, Record
+from node.cluster.drives.dispatcher import DriveDispatcher
+from node.cluster.quorum.erasure_sets import Cluster, SetView
+from node.cluster.quorum.lookup import LookupResult
+from node.cluster.quorum.slot_requests import run_ops_on_slots
+from node.cluster.shards import stripes
+from node.cluster.shards.download_streams import ShardStreamFactory
+from node.cluster.shards.stripe_reader import StripeReader
+from node.cluster.shards.upload_writers import ShardAssignment, ShardWriters, Stripe
+from node.runtime.system.arena import Arena, SlabQuota
+from node.services.jobs.step import Step, get_current_step
+
+PIECE_BYTES = 16 * MIB  # of object data
+PIECE_CONCURRENCY = 3  # per process; more would exhaust the spare buffers that large reads need
+
+
+class ShardFileRebuilder:
+    """Stages missing shard files. The caller then sends the record that refers to them."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        sources: ShardStreamFactory,
+        dispatcher: DriveDispatcher,
+        arena: Arena,
+    ) -> None:
+        self._cluster = cluster
+        self._clock = cluster.clock
+        self._sources = sources
+        self._drives = dispatcher
+        self._arena = arena
+        self._running_pieces = asyncio.Semaphore(PIECE_CONCURRENCY)
+
+    async def rebuild(
+        self,
+        version: LookupResult,
+        slots: Iterable[int],
+        holders: set[int],
+        *,
+        urgent: bool = False,
+    ) -> set[int]:
+        """Rebuilds every part's shard files at `slots`. Returns the slots that now have all of them.
+
+        Within a step of a job, it renews the step between pieces, unless it is `urgent`.
+        """
+        record, complete = version.record, set(slots)
+        assert record is not None
+        step = None if urgent else get_current_step()
+        for number, part in enumerate(part for part in record.parts if part.size):
+            if not complete:
+                break
+            if number and step is not None:
+                await step.renew()
+            complete &= await self._rebuild_part(
+                version.view, record, part, complete, holders, step
+            )
+        return complete
+
+    async def _rebuild_part(
+        self,
+        view: SetView,
+        record: Record,
+        part: Part,
+        slots: set[int],
+        holders: set[int],
+        step: Step | None,
+    ) -> set[int]:
+        layout = StripeLayout(part.size, record.k, part.stripe_bytes)
+        present = await self._find_intact_files(view, part, layout, slots)
+        missing = sorted((view.shard_at(slot, record.rotation), slot) for slot in slots - present)
+        if not missing:
+            return present
+        rows = [ShardAssignment(row, shard, slot) for row, (shard, slot) in enumerate(missing)]
+        shards = [row.shard for row in rows]
+        failed: set[int] = set()  # shards that later pieces read only as a last resort
+
+        def open_reader(piece: range) -> StripeReader:
+            return StripeReader(
+                self._sources,
+                view,
+                record,
+                part,
+                holders | present,
+                piece.start,
+                piece.stop,
+                lambda slot, _reason: failed.add(view.shard_at(slot, record.rotation)),
+                exclude=slots - present,
+                doubted=failed,
+                bulk=step is not None,
+            )
+
+        writers = ShardWriters(
+            self._cluster,
+            self._drives,
+            self._arena,
+            view,
+            layout,
+            part.data_id,
+            rows,
+            needed=1,
+            deadline=self._clock.monotonic() + TRANSFER_LIMIT_S,
+            bulk=step is not None,
+        )
+
+        async def rebuild_piece(piece: range) -> None:
+            with closing(open_reader(piece)) as reader:
+                for stripe in piece:
+                    await writers.write(
+                        await self._rebuild_stripe(reader, part, view.n, stripe, shards)
+                    )
+
+        with closing(writers):
+            writers.start()
+            if step is None:
+                await rebuild_piece(range(layout.stripes))
+            else:
+                for piece in _split_into_pieces(layout):
+                    if piece.start:
+                        await step.renew()
+                    async with self._running_pieces:
+                        await rebuild_piece(piece)
+            return present | await writers.sync(self._clock.monotonic() + SYNC_BUDGET_S)
+
+    async def _find_intact_files(
+        self, view: SetView, part: Part, layout: StripeLayout, slots: set[int]
+    ) -> set[int]:
+        check = drive_ops.ShardCheck(part.data_id, layout.shard_file_bytes, deep=True)
+        deadline = self._clock.monotonic() + SYNC_BUDGET_S
+        checks = dict.fromkeys(slots, (check,))
+        checked = await run_ops_on_slots(self._cluster, view, checks, deadline=deadline)
+        return {
+            slot for slot, (reply,) in checked.items() if isinstance(reply, drive_ops.ByteCount)
+        }
+
+    async def _rebuild_stripe(
+        self, reader: StripeReader, part: Part, n: int, stripe: int, shards: Sequence[int]
+    ) -> Stripe:
+        size = reader.layout.frame_bytes(stripe)
+        until = self._clock.monotonic() + BUFFER_WAIT_S
+        slab = await self._arena.alloc(size * len(shards), deadline=until, share=SlabQuota.CLIENT)
+        try:
+            payloads, held = await reader.next_stripe(())
+            try:
+                stripes.reconstruct_frames(
+                    slab.view, payloads, reader.layout.k, n, shards, part.data_id, stripe
+                )
+            finally:
+                for frames in held:
+                    frames.release()
+        except BaseException:
+            slab.release()
+            raise
+        return Stripe(stripe, slab, size)
+
+
+def _split_into_pieces(layout: StripeLayout) -> list[range]:
+    count = min(
+        PIECE_BYTES // layout.stripe_data_bytes, stripes.stripes_per_batch(layout, bulk=True)
+    )
+    count = max(count, 1)
+    every = range(layout.stripes)
+    return [every[first : first + count] for first in range(0, layout.stripes, count)]

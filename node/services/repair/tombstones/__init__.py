@@ -1,0 +1,1 @@
+"""The collection of tombstones that no drive needs any more."""

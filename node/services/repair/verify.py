@@ -1,0 +1,61 @@
+"""Verifies the shards of one version on their drives, before another copy of it is deleted."""
+
+from __future__ import annotations
+
+from erasure.frame import verify_frames
+from erasure.stripe import StripeLayout
+from node.base.errors import QuorumLost
+from node.base.limits import REPAIR_DEADLINE_S
+from node.base.protocol import drive_ops
+from node.base.protocol.record import Part
+from node.cluster.quorum.erasure_sets import Cluster
+from node.cluster.quorum.lookup import LookupResult
+from node.cluster.quorum.slot_requests import run_ops_awaiting_slow_drives
+
+
+async def verify_shards(cluster: Cluster, found: LookupResult, bucket: str) -> None:
+    """Raises QuorumLost unless as many shards pass their checksums as a write to `bucket` needs.
+
+    Damaged shards are queued for repair. `found` was looked up on all drives, with its inline shards.
+    """
+    record, view = found.record, found.view
+    assert record is not None
+    needed = view.geometry_for(bucket).write_quorum
+    for part in record.parts:
+        if not part.size:
+            continue
+        intact, damaged = await _verify_part(cluster, found, part)
+        if damaged:
+            entry = drive_ops.EnqueueRepair(found.key, record.epoch, tuple(sorted(damaged)))
+            deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S
+            cluster.send_one_way_ops(view, found.holders, entry, deadline=deadline)
+        if len(intact) < needed:
+            raise QuorumLost(f"{len(intact)} new shards verified, {needed} needed")
+
+
+async def _verify_part(
+    cluster: Cluster, found: LookupResult, part: Part
+) -> tuple[set[int], set[int]]:
+    """Returns the slots whose shard is intact, and those whose shard is damaged or missing."""
+    record, view = found.record, found.view
+    assert record is not None
+    if record.inline:
+        shard_of = {slot: view.shard_at(slot, record.rotation) for slot in found.holders}
+        frames = {shard_of[slot]: data for slot, data in found.inline_shards().items()}
+        good = verify_frames(frames, data_id=part.data_id, block=0)
+        intact = {slot for slot, shard in shard_of.items() if shard in good}
+        return intact, set(found.holders - intact)
+    layout = StripeLayout(part.size, record.k, part.stripe_bytes)
+    check = drive_ops.ShardCheck(part.data_id, layout.shard_file_bytes, deep=True)
+    deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S
+    answers = await run_ops_awaiting_slow_drives(
+        cluster, view, dict.fromkeys(found.holders, (check,)), deadline=deadline
+    )
+    intact = {slot for slot, (reply,) in answers.items() if isinstance(reply, drive_ops.ByteCount)}
+    damaged = {
+        slot
+        for slot, (reply,) in answers.items()
+        if isinstance(reply, drive_ops.Failed)
+        and reply.fault in (drive_ops.DriveFault.CORRUPT, drive_ops.DriveFault.NOT_FOUND)
+    }
+    return intact, damaged

@@ -1,0 +1,1 @@
+"""Replication to remote targets: its queue, senders and resync scans."""

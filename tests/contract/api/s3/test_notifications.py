@@ -1,0 +1,192 @@
+"""Bucket notifications: their configuration and the events that requests queue."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from node.base.config.feature_levels import SCALE
+from node.base.errors import Shed
+from node.base.model.notifications import NotificationEvent
+from node.cluster.quorum.erasure_sets import Cluster
+from node.services.events import access_events
+from node.services.events.event_outbox import EventOutbox
+from tests.fakes.s3_server import FakeSettings, S3TestServer, error_of, make_s3_client, serve_s3
+from tests.servers.process import until
+
+AT = {"Bucket": "events"}
+QUEUED: list[NotificationEvent] = []  # added to the outbox since the last `configure`
+
+
+@pytest.fixture(scope="module")
+def world() -> Iterator[S3TestServer]:
+    with serve_s3(S3TestServer(FakeSettings(webhooks={"hook": "", "other": ""}))) as world:
+        make_s3_client(world).create_bucket(**AT)
+        yield world
+
+
+@pytest.fixture(autouse=True)
+def record_events(monkeypatch: pytest.MonkeyPatch) -> None:
+    add = EventOutbox.add
+
+    async def recording(outbox: EventOutbox, events: tuple[NotificationEvent, ...]) -> None:
+        QUEUED.extend(events)
+        await add(outbox, events)
+
+    monkeypatch.setattr(EventOutbox, "add", recording)
+
+
+def queue(name: str, *events: str, **ends: str) -> dict[str, Any]:
+    rules = [{"Name": end, "Value": value} for end, value in ends.items()]
+    found: dict[str, Any] = {
+        "Id": f"{name}-{len(events)}",
+        "QueueArn": f"arn:aws:sqs:us-east-1:000000000000:{name}",
+        "Events": [f"s3:{event}" for event in events],
+    }
+    return found | ({"Filter": {"Key": {"FilterRules": rules}}} if rules else {})
+
+
+def configure(world: S3TestServer, *queues: dict[str, Any]) -> None:
+    make_s3_client(world).put_bucket_notification_configuration(
+        **AT, NotificationConfiguration={"QueueConfigurations": list(queues)}
+    )
+    QUEUED.clear()
+
+
+def queued() -> list[tuple[str, str, str]]:
+    """Returns the queued events as (webhook, event name, key)."""
+    return [(e.target, json.loads(e.record)["eventName"], e.key) for e in QUEUED]
+
+
+def test_each_kind_of_write_has_its_event(world: S3TestServer) -> None:
+    s3 = make_s3_client(world)
+    configure(world, queue("hook", "ObjectCreated:*", "ObjectRemoved:*"))
+    s3.put_object(**AT, Key="a b", Body=b"123")
+    s3.copy_object(**AT, Key="copy", CopySource={**AT, "Key": "a b"})
+    upload = s3.create_multipart_upload(**AT, Key="parts")["UploadId"]
+    named = {**AT, "Key": "parts", "UploadId": upload}
+    etag = s3.upload_part(**named, PartNumber=1, Body=b"1")["ETag"]
+    parts = {"Parts": [{"PartNumber": 1, "ETag": etag}]}
+    s3.complete_multipart_upload(**named, MultipartUpload=parts)
+    s3.delete_object(**AT, Key="copy")
+    s3.delete_objects(**AT, Delete={"Objects": [{"Key": "a b"}, {"Key": "never there"}]})
+    assert queued() == [
+        ("hook", "ObjectCreated:Put", "a b"),
+        ("hook", "ObjectCreated:Copy", "copy"),
+        ("hook", "ObjectCreated:CompleteMultipartUpload", "parts"),
+        ("hook", "ObjectRemoved:Delete", "copy"),
+        ("hook", "ObjectRemoved:Delete", "a b"),
+    ]
+    (event,) = json.loads(QUEUED[0].webhook_body)["Records"]
+    assert (event["eventVersion"], event["eventSource"]) == ("2.5", "aws:s3")
+    assert event["eventTime"].endswith("Z") and event["requestParameters"]["sourceIPAddress"]
+    about = event["s3"]
+    assert (about["configurationId"], about["bucket"]["arn"]) == ("hook-2", "arn:aws:s3:::events")
+    assert (about["object"]["key"], about["object"]["size"]) == ("a+b", 3)
+
+
+def test_filters_choose_keys_and_webhooks(world: S3TestServer) -> None:
+    s3 = make_s3_client(world)
+    configure(
+        world,
+        queue("hook", "ObjectCreated:Put", prefix="in/", suffix=".jpg"),
+        queue("other", "ObjectRemoved:Delete", "ObjectCreated:*", prefix="in/"),
+        queue("other", "ObjectCreated:Put"),
+    )
+    for key in ("in/a.jpg", "in/a.png", "out/a.jpg"):
+        s3.put_object(**AT, Key=key, Body=b"")
+    s3.delete_object(**AT, Key="in/a.jpg")
+    assert queued() == [
+        ("hook", "ObjectCreated:Put", "in/a.jpg"),
+        ("other", "ObjectCreated:Put", "in/a.jpg"),
+        ("other", "ObjectCreated:Put", "in/a.png"),
+        ("other", "ObjectCreated:Put", "out/a.jpg"),
+        ("other", "ObjectRemoved:Delete", "in/a.jpg"),
+    ]
+
+
+def test_events_in_versioned_bucket(world: S3TestServer) -> None:
+    s3 = make_s3_client(world)
+    at = {"Bucket": "versions"}
+    s3.create_bucket(**at)
+    s3.put_bucket_versioning(**at, VersioningConfiguration={"Status": "Enabled"})
+    document = {"QueueConfigurations": [queue("hook", "ObjectCreated:*", "ObjectRemoved:*")]}
+    s3.put_bucket_notification_configuration(**at, NotificationConfiguration=document)
+    found = s3.get_bucket_notification_configuration(**at)
+    assert {name: found[name] for name in document} == document
+    QUEUED.clear()
+    version = s3.put_object(**at, Key="k", Body=b"")["VersionId"]
+    s3.delete_object(**at, Key="k")
+    s3.delete_object(**at, Key="k", VersionId=version)
+    events = [json.loads(event.record) for event in QUEUED]
+    names = ["ObjectCreated:Put", "ObjectRemoved:DeleteMarkerCreated", "ObjectRemoved:Delete"]
+    assert [event["eventName"] for event in events] == names
+    ids = [event["s3"]["object"]["versionId"] for event in events]
+    assert ids[0] == ids[2] == version != ids[1]
+
+
+def test_invalid_configurations_are_rejected(world: S3TestServer) -> None:
+    put = make_s3_client(world).put_bucket_notification_configuration
+    for wrong, response in (
+        (queue("unknown", "ObjectCreated:*"), ("InvalidArgument", 400)),
+        (queue("hook", "ObjectTagging:*"), ("NotImplemented", 501)),
+        (queue("hook", "ObjectCreated:*", middle="x"), ("InvalidArgument", 400)),
+        (
+            queue("hook", "ObjectCreated:*") | {"QueueArn": "http://inside/"},
+            ("InvalidArgument", 400),
+        ),
+    ):
+        document = {"QueueConfigurations": [wrong]}
+        assert error_of(put, **AT, NotificationConfiguration=document) == response, wrong
+
+
+def test_a_repeated_rule_without_an_id_is_stored_once(world: S3TestServer) -> None:
+    rule = {"QueueArn": "arn:minio:sqs::hook:webhook", "Events": ["s3:ObjectCreated:*"]}
+    named, other = {**rule, "Id": "named"}, {**rule, "Events": ["s3:ObjectRemoved:*"]}
+    s3 = make_s3_client(world)
+    document = {"QueueConfigurations": [rule, other, rule, named, rule]}
+    s3.put_bucket_notification_configuration(**AT, NotificationConfiguration=document)
+    stored = s3.get_bucket_notification_configuration(**AT)["QueueConfigurations"]
+    assert stored == [rule, other, named]
+
+
+def test_each_read_has_its_event(world: S3TestServer) -> None:
+    s3 = make_s3_client(world)
+    configure(world, queue("hook", "ObjectAccessed:Get"))
+    s3.put_object(**AT, Key="read", Body=b"1")
+    s3.head_object(**AT, Key="read")
+    for _ in range(2):
+        s3.get_object(**AT, Key="read")["Body"].read()
+    until("both events", lambda: len(QUEUED) >= 2)
+    assert queued() == [("hook", "ObjectAccessed:Get", "read")] * 2
+    assert QUEUED[0].deduplication_key != QUEUED[1].deduplication_key
+    assert json.loads(QUEUED[0].webhook_body).keys() == {"Records"}
+
+
+def test_read_succeeds_if_its_event_cannot_be_stored(
+    world: S3TestServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    s3 = make_s3_client(world)
+    s3.put_object(**AT, Key="read", Body=b"1")
+    configure(world, queue("hook", "ObjectAccessed:*"))
+
+    async def refuse(_outbox: EventOutbox, events: tuple[NotificationEvent, ...]) -> None:
+        QUEUED.extend(events)
+        raise Shed("the outbox is full")
+
+    monkeypatch.setattr(EventOutbox, "add", refuse)
+    monkeypatch.setattr(access_events, "PAUSE_S", 0.0)
+    assert s3.get_object(**AT, Key="read")["Body"].read() == b"1"
+    until("the attempt", lambda: QUEUED)
+
+
+def test_read_events_wait_for_the_upgrade_of_all_nodes(
+    world: S3TestServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Cluster, "supports_feature_level", lambda _, level: level < SCALE)
+    put = make_s3_client(world).put_bucket_notification_configuration
+    document = {"QueueConfigurations": [queue("hook", "ObjectAccessed:*")]}
+    assert error_of(put, **AT, NotificationConfiguration=document) == ("InvalidRequest", 400)

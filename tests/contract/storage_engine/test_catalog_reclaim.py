@@ -1,0 +1,377 @@
+"""Tests that a real RocksDB catalog frees deleted data without further writes, judged by the sizes of its files."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import random
+import shutil
+import subprocess
+import threading
+import time
+from collections.abc import Iterable, Iterator
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from node.base.config.drive_reserve import DEFAULT_RESERVE
+from node.base.limits import KIB, MIB
+from node.base.protocol import drive_ops
+from node.base.protocol.drive_ops import DriveFault
+from node.runtime.drive_client import DriveProcessOptions
+from node.storage_engine.catalog import row_format, shard_file_space
+from node.storage_engine.catalog.catalog import Catalog
+from node.storage_engine.catalog.key_ops import KeyOps
+from node.storage_engine.catalog.reclaimer import CatalogReclaimer, choose_sizes_for_full_drive
+from node.storage_engine.catalog.rocksdb import RocksDatabase
+from node.storage_engine.catalog.segment_table import SegmentUsage
+from node.storage_engine.errors import DriveError
+from node.storage_engine.layout import FreeSpace
+from tests.contract.drive_harness import DRIVE, new_epoch, object_record, running_drive, tombstone
+from tests.fakes.memory_segments import MemorySegments
+
+EMBEDDED, BLOB = 2 * KIB, 32 * KIB  # shard sizes
+
+
+class Drive:
+    """A catalog and its reclaimer in virtual time. Nothing runs unless a test calls it."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self.now = 0.0
+        self.shards: dict[bytes, bytes] = {}
+        self.epochs: dict[bytes, bytes] = {}
+        self.rng = random.Random(1)
+        self.errors: list[str] = []
+        self.space = FreeSpace(str(path), DEFAULT_RESERVE)
+        self.open()
+
+    def open(self) -> None:
+        sizes = choose_sizes_for_full_drive(self.space)
+        self.engine = RocksDatabase(str(self.path / "catalog"), sizes=sizes)
+        self.catalog = Catalog(self.engine, DRIVE, lambda: 1.0, MemorySegments())  # type: ignore[arg-type]
+        self.keys = KeyOps(self.catalog, self.space)
+        self.reclaimer = CatalogReclaimer(
+            self.catalog, self.space, self.errors.append, lambda: self.now
+        )
+
+    def restart(self) -> None:
+        self.catalog.close(clean=False)
+        self.open()
+
+    def put(self, count: int, shard_bytes: int) -> None:
+        for _ in range(count):
+            key, shard = (
+                b"b\0" + self.rng.randbytes(8).hex().encode(),
+                self.rng.randbytes(shard_bytes),
+            )
+            epoch = self.epochs[key] = new_epoch()
+            vote, _ = self.keys.commit(drive_ops.Commit(key, object_record(epoch), shard))
+            assert isinstance(vote, drive_ops.CommitVote) and vote.accepted
+            self.keys.mark_committed(drive_ops.MarkCommitted(key, epoch))
+            self.catalog.write_pending_batch()
+            self.shards[key] = shard
+
+    def delete(self, keys: Iterable[bytes]) -> int:
+        """Returns the size of the deleted shards."""
+        deleted_bytes = 0
+        for key in list(keys):
+            epoch = new_epoch(2)
+            self.keys.commit(drive_ops.Commit(key, tombstone(epoch, self.epochs[key])))
+            self.keys.mark_committed(drive_ops.MarkCommitted(key, epoch))
+            self.catalog.write_pending_batch()
+            deleted_bytes += len(self.shards.pop(key))
+        return deleted_bytes
+
+    def sample(self, share: float) -> list[bytes]:
+        return self.rng.sample(list(self.shards), int(len(self.shards) * share))
+
+    def idle(self, seconds: int = 30) -> None:
+        for _ in range(0, seconds, 3):
+            self.now += 3
+            self.wait_for_compactions()
+            self.reclaimer.run_once()
+        self.wait_for_compactions()
+        assert not self.errors
+
+    def wait_for_compactions(self) -> None:
+        """Lets RocksDB's own jobs finish. They run in real time, and hold their data twice while they run."""
+        families, deadline = (self.engine.row_files, self.engine.shard_files), time.monotonic() + 60
+        while any(files.has_background_work() for files in families):
+            assert time.monotonic() < deadline
+            time.sleep(0.002)
+
+    def flush(self) -> None:
+        """Empties the write-ahead log."""
+        for files in (self.engine.row_files, self.engine.shard_files):
+            files.flush()
+        self.wait_for_compactions()
+        self.space.refresh()
+
+    def settle(self) -> None:
+        """Moves everything to the lowest level, so that the next measurement sees only the reclaimer's work."""
+        for files in (self.engine.row_files, self.engine.shard_files):
+            files.flush()
+            files.compact(None, None)
+
+    def list_files(self) -> dict[str, int]:
+        files = (self.path / "catalog").iterdir()
+        return {f.name: f.stat().st_size for f in files if f.suffix in (".sst", ".blob", ".log")}
+
+    def count_bytes(self) -> int:
+        return sum(self.list_files().values())
+
+    def check_shards(self) -> None:
+        for key, shard in self.shards.items():
+            state, _ = self.keys.read(drive_ops.Read(key, True))
+            assert isinstance(state, drive_ops.KeyState) and state.entries[0].shard == shard
+
+
+@pytest.fixture
+def drive(tmp_path: Path) -> Iterator[Drive]:
+    opened = Drive(tmp_path)
+    yield opened
+    opened.engine.close()
+
+
+@pytest.fixture
+def small_path(tmp_path: Path) -> Iterator[Path]:
+    """Mounts a file system of 96 MiB."""
+    mount = ["mount", "-t", "tmpfs", "-o", "size=96m", "tmpfs", str(tmp_path)]
+    if os.geteuid() != 0 or subprocess.run(mount, capture_output=True, timeout=30).returncode:
+        pytest.skip("a mount needs root")
+    yield tmp_path
+    subprocess.run(["umount", "-l", str(tmp_path)], check=False, timeout=30)
+
+
+@pytest.fixture
+def small_drive(small_path: Path) -> Iterator[Drive]:
+    opened = Drive(small_path)
+    yield opened
+    opened.engine.close()
+
+
+@pytest.mark.parametrize("share", [1.0, 0.5, 0.1])
+@pytest.mark.parametrize(("count", "shard_bytes"), [(3000, EMBEDDED), (400, BLOB)])
+def test_deleted_shards_are_freed_after_a_restart(
+    drive: Drive, count: int, shard_bytes: int, share: float
+) -> None:
+    drive.put(count, shard_bytes)
+    drive.settle()
+    before = drive.count_bytes()
+    deleted_bytes = drive.delete(drive.sample(share))
+    drive.restart()
+    drive.idle()
+    assert before - drive.count_bytes() >= 0.9 * deleted_bytes
+    live_bytes, reclaimable_bytes = drive.reclaimer.measure_space()
+    assert live_bytes == pytest.approx(drive.count_bytes(), abs=200 * KIB)
+    assert reclaimable_bytes < 32 * KIB
+    drive.check_shards()
+
+
+def test_index_of_collected_tombstones_is_compacted(drive: Drive) -> None:
+    """No register changes here, because in a large catalog their compaction does not reach the index."""
+    keys = [b"b\0%064d" % number for number in range(3000)]
+    for change in (
+        partial(drive.catalog.index_tombstone, known=False),
+        drive.catalog.unindex_tombstone,
+    ):
+        drive.settle()
+        for key in keys:
+            change(key)
+        drive.catalog.write_pending_batch()
+    drive.engine.row_files.flush()
+
+    def count_deletion_markers() -> int:
+        return sum(table.deletions for table in drive.engine.row_files.list_tables())
+
+    assert count_deletion_markers() >= len(keys)
+    drive.idle()
+    assert count_deletion_markers() == 0
+
+
+@pytest.mark.parametrize(("count", "shard_bytes"), [(500, EMBEDDED), (100, BLOB)])
+def test_shards_that_are_only_in_the_log_are_freed(
+    drive: Drive, count: int, shard_bytes: int
+) -> None:
+    drive.put(count, shard_bytes)
+    deleted_bytes = drive.delete(drive.shards)
+    assert drive.count_bytes() > deleted_bytes
+    drive.idle()
+    assert drive.count_bytes() < 0.1 * deleted_bytes
+
+
+@pytest.mark.parametrize(("count", "shard_bytes"), [(3000, EMBEDDED), (800, BLOB)])
+def test_a_few_deletes_are_reported_and_rewrite_nothing(
+    drive: Drive, count: int, shard_bytes: int
+) -> None:
+    drive.put(count, shard_bytes)
+    drive.settle()
+    large = {name for name, size in drive.list_files().items() if size > MIB}
+    deleted_bytes = drive.delete(drive.sample(0.01))
+    drive.idle(120)
+    assert large and large <= drive.list_files().keys()
+    assert drive.reclaimer.measure_space()[1] == pytest.approx(deleted_bytes, rel=0.2)
+
+
+def test_continuing_deletes_wait_for_more_garbage(drive: Drive) -> None:
+    drive.put(3000, EMBEDDED)
+    drive.settle()
+    tables = {name for name in drive.list_files() if name.endswith(".sst")}
+    for _ in range(10):
+        drive.delete(drive.sample(0.01))
+        drive.idle(3)
+    assert tables <= drive.list_files().keys()
+    drive.idle()
+    assert not tables & drive.list_files().keys()
+
+
+def test_low_space_rewrites_no_rows_while_segments_hold_the_garbage(small_drive: Drive) -> None:
+    drive = small_drive
+    drive.put(1500, EMBEDDED)
+    drive.settle()
+    tables = {name for name in drive.list_files() if name.endswith(".sst")}
+    total_bytes, free_bytes = drive.space.refresh()
+    left_bytes = drive.space.reserve_bytes + total_bytes * 3 // 100
+    (drive.path / "other").write_bytes(bytes(free_bytes - left_bytes))
+    drive.space.refresh()
+    drive.catalog.segments.table.set(0, SegmentUsage(size=40 * MIB, live=20 * MIB))
+    before = drive.count_bytes()
+    deleted_bytes = drive.delete(drive.sample(0.08))
+    drive.idle(6)
+    assert tables <= drive.list_files().keys()
+    drive.catalog.segments.table.remove(0)
+    drive.idle(3)
+    assert before - drive.count_bytes() >= 0.8 * deleted_bytes
+
+
+def test_deleting_a_key_range_rewrites_only_its_files(small_drive: Drive) -> None:
+    drive = small_drive
+    drive.put(5000, EMBEDDED)
+    drive.settle()
+    before = drive.list_files()
+    deleted_bytes = drive.delete(sorted(drive.shards)[2000:2200])
+    drive.idle()
+    after = drive.list_files()
+    assert sum(before.values()) - sum(after.values()) >= 0.9 * deleted_bytes
+    assert sum(size for name, size in after.items() if name not in before) < 3 * deleted_bytes
+
+
+@pytest.mark.parametrize("shard_bytes", [EMBEDDED, BLOB])
+def test_full_drive_frees_a_tenth_within_its_reserve(small_drive: Drive, shard_bytes: int) -> None:
+    drive = small_drive
+    (drive.path / "other").write_bytes(bytes(70 * MIB))  # keeps the test short
+    for _ in range(3):  # the log and running compactions cause early refusals
+        drive.flush()
+        with pytest.raises(DriveError) as refused:
+            while True:
+                drive.put(256 * KIB // shard_bytes, shard_bytes)
+                drive.idle(3)
+    assert refused.value.fault is DriveFault.NO_SPACE and drive.space.is_full
+    assert len(drive.shards) * shard_bytes > 2 * drive.space.reserve_bytes
+    drive.wait_for_compactions()
+    deleted_bytes = drive.delete(drive.sample(0.1))
+    drive.idle(9)
+    assert drive.space.refresh()[1] - drive.space.reserve_bytes >= 0.8 * deleted_bytes
+    assert not drive.space.is_full
+    # On a drive this small, the log and one compaction can take more than was freed, and cause a refusal.
+    for _ in range(16):
+        drive.put(64 * KIB // shard_bytes, shard_bytes)
+        drive.flush()
+    drive.check_shards()
+
+
+def test_compaction_that_fails_below_the_first_level_is_reported(small_drive: Drive) -> None:
+    """Otherwise the reclaimer would forget the garbage, and a full drive would stay full."""
+    drive = small_drive
+    drive.put(5000, EMBEDDED)
+    drive.settle()
+    drive.delete(drive.sample(0.01))
+    drive.flush()
+    # The deletes leave level 0, but their merge with the lowest level does not fit.
+    (drive.path / "other").write_bytes(bytes(drive.space.refresh()[1] - 700 * KIB))
+    with pytest.raises(DriveError, match="did not finish"):
+        drive.engine.row_files.compact(row_format.REGISTER, row_format.REGISTER + b"\xff")
+
+
+async def test_drive_that_is_nine_tenths_full_converts_to_segments(small_path: Path) -> None:
+    """Conversion deletes the blobs in key order, so each blob file loses only a few at a time."""
+    rng, shards = random.Random(1), {}
+    async with running_drive(small_path, settings=DriveProcessOptions()) as world:
+        await world.ask(drive_ops.HealthCheck())  # allocates the ballast
+        total = shutil.disk_usage(small_path).total
+        # The log takes up to 2.5 % of the drive, so the free space alone does not tell how much is stored.
+        while shutil.disk_usage(small_path).free > 0.1 * total or len(shards) * BLOB <= 0.8 * total:
+            key, epoch = b"b\0" + rng.randbytes(8).hex().encode(), new_epoch()
+            shards[key] = rng.randbytes(BLOB)
+            vote, _ = await world.call_group(
+                drive_ops.Commit(key, object_record(epoch), shards[key]),
+                drive_ops.MarkCommitted(key, epoch),
+            )
+            assert isinstance(vote, drive_ops.CommitVote) and vote.accepted
+        assert await world.ask(drive_ops.EnableSegments()) == drive_ops.Done()
+        async with asyncio.timeout(40):
+            while count_blob_files(small_path):
+                report = await world.ask(drive_ops.HealthCheck())
+                assert isinstance(report, drive_ops.DriveHealthReport)
+                await asyncio.sleep(0.02)
+        for key, shard in shards.items():
+            state = await world.ask(drive_ops.Read(key, True))
+            assert isinstance(state, drive_ops.KeyState) and state.entries[0].shard == shard
+        assert world.drive.starts == 1
+
+
+def count_blob_files(path: Path) -> int:
+    return len(list((path / "catalog").glob("*.blob")))
+
+
+def test_compaction_lets_other_threads_run_and_can_be_stopped(
+    drive: Drive, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    drive.put(4000, EMBEDDED)
+    drive.settle()
+    drive.delete(drive.sample(0.3))
+    compact, began, ended = drive.engine.row_files.compact, threading.Event(), threading.Event()
+
+    def compact_until_cancelled(first: bytes, last: bytes, *, exclusive: bool) -> None:
+        try:
+            for _ in range(200):
+                compact(None, None)
+                began.set()
+        finally:
+            ended.set()
+
+    monkeypatch.setattr(drive.engine.row_files, "compact", compact_until_cancelled)
+    drive.reclaimer.start_if_idle()
+    assert began.wait(30)
+    # There is one table now, and a second one only while a compaction runs.
+    while len(list((drive.path / "catalog").glob("*.sst"))) < 2:
+        assert not ended.is_set(), "this thread never ran during a compaction"
+    drive.reclaimer.stop(30)
+    assert ended.is_set()
+    drive.restart()
+    drive.idle()
+    assert drive.count_bytes() < 0.8 * 4000 * (EMBEDDED + 200)
+    drive.check_shards()
+
+
+def test_shard_file_total_is_counted_in_pages_and_follows_changes(
+    drive: Drive, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(shard_file_space, "COUNT_PAGE_ROWS", 100)
+    sizes = {drive.rng.randbytes(16): drive.rng.randrange(1, 1000) for _ in range(1000)}
+    for data_id, size in sizes.items():  # as an older release wrote them
+        row = row_format.DATA + data_id
+        drive.catalog.put(row, row_format.encode(row, row_format.ShardFileRow(size, 1)))
+    for page in range(12):
+        drive.catalog.file_space.count_next_page(1.0)
+        assert drive.catalog.file_space.live_bytes == pytest.approx(sum(sizes.values()), rel=0.3)
+        gone, new = drive.rng.choice(list(sizes)), drive.rng.randbytes(16)
+        del sizes[gone]
+        sizes[new] = 77
+        changes = [(gone, None, False), (new, row_format.ShardFileRow(77, 1), False)]
+        drive.catalog.apply_refcount_changes(changes)
+        if page % 4 == 0:
+            drive.restart()
+    assert drive.catalog.file_space.live_bytes == sum(sizes.values())

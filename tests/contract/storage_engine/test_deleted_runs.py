@@ -1,0 +1,115 @@
+"""Tests that the cache of deleted runs never hides a key of a real RocksDB catalog, and that it saves the steps."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from node.base.protocol import drive_ops
+from node.base.protocol import epoch as ep
+from node.storage_engine.catalog import deleted_runs, listing_scan
+from node.storage_engine.catalog.scans import ScanOps
+from tests.contract.drive_harness import object_record, tombstone
+from tests.contract.storage_engine.test_catalog_reclaim import Drive
+
+HORIZON = ep.first_epoch_of_revision(1)
+
+
+class Bucket:
+    """Changes the keys of one drive through its operations, and remembers which are live."""
+
+    def __init__(self, drive: Drive) -> None:
+        self.drive = drive
+        self.live: set[bytes] = set()
+        self.tombstones: dict[bytes, bytes] = {}
+        self._epoch = ep.ZERO
+        drive.catalog.garbage.step_bytes = 4096
+
+    def write(self, key: bytes, *, is_live: bool) -> None:
+        base, name = self._epoch, b"b\0" + key
+        epoch = self._epoch = ep.make_epoch(ep.epoch_number(base) + 1, bytes(ep.ATTEMPT_BYTES))
+        record = object_record(epoch, base) if is_live else tombstone(epoch, base)
+        vote, _ = self.drive.keys.commit(drive_ops.Commit(name, record))
+        assert isinstance(vote, drive_ops.CommitVote) and vote.accepted
+        self.drive.keys.mark_committed(drive_ops.MarkCommitted(name, epoch))
+        self.live.discard(key)
+        self.tombstones.pop(key, None)
+        if is_live:
+            self.live.add(key)
+        else:
+            self.tombstones[key] = epoch
+
+    def collect(self, keys: list[bytes]) -> None:
+        self.drive.catalog.write_pending_batch()  # so that RocksDB has rows to delete
+        for key in keys:
+            op = drive_ops.CollectTombstones(b"b\0" + key, self.tombstones.pop(key))
+            self.drive.keys.purge_tombstones(op)
+
+    def scan(
+        self, prefix: bytes = b"", after: bytes = b"", hide_below: bytes = HORIZON
+    ) -> tuple[list[bytes], int]:
+        """Returns the listed keys and the number of pages."""
+        keys: list[bytes] = []
+        for pages in range(1, 1000):
+            op = drive_ops.Scan("b", prefix, after, max_skipped=50, hide_below=hide_below)
+            page, _ = ScanOps(self.drive.catalog).list_objects(op)
+            assert isinstance(page, drive_ops.ListingPage)
+            keys += [entry.key for entry in page.entries]
+            if not page.more:
+                return keys, pages
+            after = page.end or keys[-1]
+        raise AssertionError("the scan does not advance")
+
+
+@pytest.fixture
+def bucket(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Bucket]:
+    monkeypatch.setattr(listing_scan, "MAX_GARBAGE_BYTES", 16 * 1024)
+    drive = Drive(tmp_path)
+    yield Bucket(drive)
+    drive.engine.close()
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_scans_list_exactly_the_live_keys(
+    bucket: Bucket, seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(deleted_runs, "MIN_RUN_ROWS", 2)
+    monkeypatch.setattr(deleted_runs, "MAX_RUNS", 8)
+    monkeypatch.setattr(listing_scan, "_MAX_DELETED_RUN", 10)
+    rng = random.Random(seed)
+    names = sorted(b"%d" % number for number in range(400))  # some are prefixes of others
+    for _ in range(600):
+        at = rng.randrange(len(names))
+        some = names[at : at + rng.choice((1, 1, 5, 60))]
+        action = rng.choice(("put", "delete", "collect"))
+        if action == "collect":
+            bucket.collect([key for key in some if key in bucket.tombstones])
+        else:
+            for key in some[:2] if action == "put" else some:
+                bucket.write(key, is_live=action == "put")
+        prefix, after = rng.choice((b"", b"", b"1", b"23")), rng.choice((b"", rng.choice(names)))
+        shows_tombstones = rng.random() < 0.1
+        expected = bucket.live | (bucket.tombstones.keys() if shows_tombstones else set())
+        hide_below = ep.make_epoch(0, b"\1" * 16) if shows_tombstones else HORIZON
+        listed, _ = bucket.scan(prefix, after, hide_below)
+        assert listed == sorted(k for k in expected if k.startswith(prefix) and k > after)
+        assert len(bucket.drive.catalog.deleted_runs.runs) <= 8
+
+
+@pytest.mark.parametrize("collected", ["never", "before the first scan", "after the first scan"])
+def test_deleted_keys_are_stepped_over_once(bucket: Bucket, collected: str) -> None:
+    deleted = [b"m%04d" % number for number in range(2000)]
+    for key in deleted:
+        bucket.write(key, is_live=False)
+    if collected == "before the first scan":
+        bucket.collect(deleted)
+    assert bucket.scan()[1] > 10
+    if collected == "after the first scan":
+        bucket.collect(deleted)
+    assert bucket.scan() == ([], 1)
+    for key in (b"a", b"m1000", b"z"):
+        bucket.write(key, is_live=True)
+    assert bucket.scan() == ([b"a", b"m1000", b"z"], 1)

@@ -1,0 +1,96 @@
+"""Tests of the background job runner."""
+
+from __future__ import annotations
+
+import asyncio
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from node.app.job_runner import JobRunner, PeriodicJob
+from node.base.errors import QuorumLost
+from node.runtime.guard.guard import Guard
+from node.runtime.system.scheduling import align_delay_to_tick
+from node.runtime.system.system_resources import SystemClock, SystemRng
+
+
+class Clock(SystemClock):
+    """A clock whose sleeps last one event loop iteration."""
+
+    async def sleep(self, seconds: float) -> None:
+        await asyncio.sleep(0)
+
+
+async def test_job_runs_only_when_due_and_survives_failing_due_check() -> None:
+    events: list[str] = []
+    answers = [False, ValueError("asked too early"), True, False, True]
+    finished = asyncio.Event()
+
+    def is_due() -> bool:
+        if not answers:
+            finished.set()
+            return False
+        answer = answers.pop(0)
+        events.append(str(answer))
+        if isinstance(answer, Exception):
+            raise answer
+        return bool(answer)
+
+    async def work(_deadline: float) -> None:
+        events.append("run")
+
+    def note(event: str, **_: Any) -> None:
+        events.append(event)
+
+    clock, rng = Clock(), SystemRng()
+    runner = JobRunner(Guard(clock, rng), clock, rng, SimpleNamespace(warning=note, exception=note))
+    runner.start(PeriodicJob(name="events", interval_s=1.0, work=work, is_due=is_due))
+    await finished.wait()
+    await runner.stop()
+    failed = "job failed unexpectedly"
+    assert events == ["False", "asked too early", failed, "True", "run", "False", "True", "run"]
+
+
+@pytest.mark.parametrize(
+    ("runs", "expected"),
+    [
+        ("uu...uuu...", []),
+        ("uuuuuuuuuuuu...", ["job failed", "job recovered"]),
+        ("u.u.u.u.u.", ["job failed"]),
+        ("bbb...b", ["job failed unexpectedly", "job recovered", "job failed unexpectedly"]),
+        ("uuuuuubub", ["job failed", "job failed unexpectedly"]),
+    ],
+)
+async def test_one_line_is_logged_for_each_change_of_state(runs: str, expected: list[str]) -> None:
+    """A run every 5 s finds the cluster unavailable (u), has a bug (b) or succeeds."""
+    events: list[str] = []
+    number = 0
+
+    class SteppedClock(Clock):
+        def monotonic(self) -> float:
+            return super().monotonic() + 5 * number
+
+    async def work(_deadline: float) -> None:
+        if runs[number] != ".":
+            raise QuorumLost() if runs[number] == "u" else KeyError()
+
+    def note(event: str, **_: Any) -> None:
+        events.append(event)
+
+    clock, rng = SteppedClock(), SystemRng()
+    log = SimpleNamespace(info=note, warning=note, exception=note)
+    runner = JobRunner(Guard(clock, rng), clock, rng, log)
+    while number < len(runs):
+        await runner.run_once(PeriodicJob("events", 5.0, work))
+        number += 1
+    assert events == expected
+
+
+@pytest.mark.parametrize("now", [0.0, 12.34, 99.999, 1e6 + 0.05])
+def test_delays_end_on_common_ticks(now: float) -> None:
+    for interval_s, tick_s in {0.1: 0.1, 0.23: 0.1, 0.47: 0.5, 2.0: 0.5, 3.3: 0.5}.items():
+        taken_s = align_delay_to_tick(now, interval_s)
+        ticks = (now + taken_s) / tick_s
+        assert abs(ticks - round(ticks)) < 1e-6
+        assert abs(taken_s - interval_s) <= tick_s / 2 + 1e-6

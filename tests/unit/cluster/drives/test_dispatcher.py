@@ -1,0 +1,406 @@
+"""Tests `DriveDispatcher` with a scripted drive."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from dataclasses import replace
+
+import pytest
+
+from node.base.errors import DeadlineExceeded, DriveFailed, HoldfastError, TargetDown, TargetFailed
+from node.base.protocol import drive_ops
+from node.base.protocol.drive_ops import DriveFault
+from node.cluster.drives import dispatcher, health_monitor
+from node.cluster.drives.dispatcher import DriveDispatcher
+from node.cluster.drives.monitored_drive import DriveState
+from node.runtime.guard.guard import Guard
+from node.runtime.guard.policy import DRIVE_OPERATIONS
+from node.runtime.interfaces import Clock
+from node.runtime.system.system_resources import SystemClock, SystemRng
+from tests.fakes.virtual_time import LoopClock, run_virtual
+from tests.fakes.waiting import until
+
+DRIVE = b"d" * 16
+CHECK_S = 0.05
+USAGE = drive_ops.DriveHealthReport(100, 50, 1, 0, 0, 0.001)
+
+
+class FakeDrive:
+    """Implements `Drive`. `reply` returns the response to an operation, or None to hold it until `release`."""
+
+    def __init__(self) -> None:
+        self.on_change: Callable[[bool], None] | None = None
+        self.on_failed: Callable[[bytes], None] | None = None
+        self.is_running = False
+        self.restarts = 0
+        self.frames: list[bytes] = []
+        self.held: list[asyncio.Future[bytes]] = []
+        self.reply: Callable[[drive_ops.DriveOp], drive_ops.Reply | None] = self.healthy
+
+    @staticmethod
+    def healthy(op: drive_ops.DriveOp) -> drive_ops.Reply | None:
+        return USAGE if isinstance(op, drive_ops.HealthCheck) else drive_ops.Done()
+
+    def submit(self, frame: bytes, /) -> asyncio.Future[bytes]:
+        self.frames.append(frame)
+        future: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
+        if not self.is_running:
+            future.set_exception(TargetFailed("not running"))
+            return future
+        reply = self.reply(drive_ops.decode_op(frame[16:]))
+        if reply is None:
+            self.held.append(future)
+        else:
+            if isinstance(reply, drive_ops.Failed) and self.on_failed is not None:
+                self.on_failed(drive_ops.encode(reply))
+            future.set_result(drive_ops.encode(reply))
+        return future
+
+    def send(self, frame: bytes, answered: Callable[[bytes | HoldfastError], None], /) -> None:
+        self.submit(frame).add_done_callback(lambda f: answered(f.exception() or f.result()))  # type: ignore[arg-type]
+
+    def release(self, reply: drive_ops.Reply) -> None:
+        held, self.held = self.held, []
+        for future in held:
+            if not future.done():
+                future.set_result(drive_ops.encode(reply))
+
+    def start(self) -> None:
+        self.up(True)
+
+    def stop(self) -> None:
+        self.is_running = False
+
+    def restart(self) -> None:
+        self.restarts += 1
+        self.frames.clear()
+        self.up(False)
+        self.reply = self.healthy
+        self.up(True)
+
+    def up(self, running: bool) -> None:
+        self.is_running = running
+        if not running:
+            held, self.held = self.held, []
+            for future in held:
+                if not future.done():
+                    future.set_exception(TargetFailed("process ended"))
+        if self.on_change is not None:
+            self.on_change(running)
+
+
+class Metrics:
+    def __init__(self) -> None:
+        self.timeouts: list[str] = []
+        self.checks: list[float] = []
+        self.states: list[int] = []
+
+    def record_state_check(self, seconds: float) -> None:
+        self.checks.append(seconds)
+
+    def count_state_check_timeout(self, set_drive: str) -> None:
+        self.timeouts.append(set_drive)
+
+    def set_drive_state(self, drive: str, state: int) -> None:
+        self.states.append(state)
+
+    def record_operation(self, drive: str, operation: str, seconds: float) -> None: ...
+
+    def set_drive_usage(self, drive: str, total: int, free: int, reserve: int) -> None: ...
+
+    def record_sync_duration(self, drive: str, s: float) -> None: ...
+
+
+class Slab:
+    def __init__(self) -> None:
+        self.pins = 0
+
+    def pin(self) -> None:
+        self.pins += 1
+
+    def unpin(self) -> None:
+        self.pins -= 1
+
+
+class GateHarness:
+    def __init__(self, clock: Clock | None = None) -> None:
+        self.drive = FakeDrive()
+        self.metrics = Metrics()
+        clock = clock or SystemClock()
+        self.gate = DriveDispatcher(
+            [("/d0", self.drive)], Guard(clock, SystemRng()), clock, self.metrics
+        )
+
+    def call(self, op: drive_ops.DriveOp, **more: object) -> asyncio.Future[bytes]:
+        deadline = asyncio.get_running_loop().time() + 20
+        return self.gate.submit_op(DRIVE, op, deadline=deadline, **more)  # type: ignore[arg-type]
+
+    async def until(self, state: DriveState) -> None:
+        await until(lambda: self.gate.drive_state(DRIVE) is state)
+
+
+@pytest.fixture
+async def world(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[GateHarness]:
+    """Returns a started gate whose check intervals and timeouts are 1/60 of those in production."""
+    rows = {
+        name: replace(row, attempt_s=row.attempt_s / 60) for name, row in DRIVE_OPERATIONS.items()
+    }
+    monkeypatch.setattr(dispatcher, "DRIVE_OPERATIONS", rows)
+    monkeypatch.setattr(health_monitor, "DRIVE_STATE_CHECK_S", CHECK_S)
+    monkeypatch.setattr(health_monitor, "DRIVE_UNRESPONSIVE_CHECK_S", CHECK_S / 2)
+    monkeypatch.setattr(health_monitor, "NEXT_PROBE_S", CHECK_S / 10)
+    one = GateHarness()
+    one.gate.start()
+    one.gate.bind_drive_id(0, DRIVE, "2-7")
+    yield one
+    one.gate.stop()
+
+
+async def test_operations_are_routed_by_drive_id(world: GateHarness) -> None:
+    await world.until(DriveState.ONLINE)
+    assert await world.call(drive_ops.Read(b"k")) == drive_ops.encode(drive_ops.Done())
+    assert world.drive.frames[-1] == DRIVE + drive_ops.encode(drive_ops.Read(b"k"))
+    deadline = asyncio.get_running_loop().time() + 20
+    with pytest.raises(DriveFailed) as refused:
+        await world.gate.request_decoded_reply(b"?" * 16, drive_ops.Read(b"k"), deadline=deadline)
+    assert refused.value.fault == DriveFault.WRONG_DRIVE
+    reply = drive_ops.decode_reply(await world.gate.submit_op(DRIVE, b"\x93", deadline=deadline))
+    assert isinstance(reply, drive_ops.Failed) and reply.fault == DriveFault.BAD_REQUEST
+    await world.gate.request_by_drive_index(0, drive_ops.FormatRead(), deadline=deadline)
+    assert world.drive.frames[-1] == bytes(16) + drive_ops.encode(drive_ops.FormatRead())
+    (drive,) = world.gate.local_drives()
+    assert (drive.index, drive.label, drive.usage) == (0, "2-7", USAGE)
+
+
+async def test_every_operation_has_a_policy_and_a_tag() -> None:
+    assert {
+        dispatcher.peek_operation_name(drive_ops.encode(v))
+        for v in (drive_ops.HealthCheck(), drive_ops.Scan("b"))
+    } == {
+        "Check",
+        "Scan",
+    }
+    assert {drive_ops.metric_label(op) for op in drive_ops.DriveOp.__args__} == set(
+        DRIVE_OPERATIONS
+    )
+
+
+async def test_slab_stays_pinned_until_the_drive_responds(world: GateHarness) -> None:
+    await world.until(DriveState.ONLINE)
+    slab = Slab()
+    world.drive.reply = lambda op: None if isinstance(op, drive_ops.ShardRead) else USAGE
+    call = world.call(drive_ops.ShardRead(b"d" * 16, 0, 1, 0), slabs=(slab,))
+    with pytest.raises(DeadlineExceeded):
+        await call
+    assert slab.pins == 1, "the drive may still write into it"
+    cancelled = world.call(drive_ops.ShardRead(b"d" * 16, 0, 1, 0), slabs=(slab,))
+    cancelled.cancel()
+    await asyncio.sleep(0)
+    assert slab.pins == 2
+    world.drive.release(drive_ops.ByteCount(1))
+    await asyncio.sleep(0)
+    assert slab.pins == 0
+    ended = world.call(drive_ops.ShardRead(b"d" * 16, 0, 1, 0), slabs=(slab,))
+    world.drive.up(False)
+    with pytest.raises(TargetFailed):
+        await ended
+    assert slab.pins == 0
+    assert world.gate.drive_state(DRIVE) is DriveState.OFFLINE
+
+
+async def test_hung_drive_is_refused_counted_and_recovers_automatically(
+    world: GateHarness,
+) -> None:
+    await world.until(DriveState.ONLINE)
+    world.drive.reply = lambda op: None
+    await world.until(DriveState.HUNG)
+    with pytest.raises(TargetDown):
+        await world.call(drive_ops.Read(b"k"))
+    sent = len(world.drive.frames)
+    counted = len(world.metrics.timeouts)
+    # Each due check counts as a timeout, although none is sent to a hung drive.
+    await until(lambda: len(world.metrics.timeouts) >= counted + 4)
+    assert len(world.drive.frames) == sent
+    assert set(world.metrics.timeouts) == {"2-7"}
+    assert max(world.metrics.checks) >= CHECK_S
+    answered: list[drive_ops.DriveOp] = []
+
+    def back(op: drive_ops.DriveOp) -> drive_ops.Reply | None:
+        answered.append(op)
+        return FakeDrive.healthy(op)
+
+    world.drive.reply = back
+    world.drive.release(USAGE)
+    await world.until(DriveState.ONLINE)
+    assert len(answered) >= 3 and all(isinstance(v, drive_ops.HealthCheck) for v in answered)
+    await world.call(drive_ops.Read(b"k"))
+
+
+async def test_consecutive_timeouts_mark_the_drive_hung_before_the_next_check(
+    world: GateHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await world.until(DriveState.ONLINE)
+    world.drive.reply = lambda op: None if isinstance(op, drive_ops.Read) else USAGE
+    for outcome in await asyncio.gather(
+        *(world.call(drive_ops.Read(b"k")) for _ in range(3)), return_exceptions=True
+    ):
+        assert isinstance(outcome, DeadlineExceeded)
+    with pytest.raises(TargetDown):
+        await world.call(drive_ops.Read(b"k"))
+    assert DriveState.HUNG in world.metrics.states
+
+
+async def test_condemned_drive_is_restarted(world: GateHarness) -> None:
+    await world.until(DriveState.ONLINE)
+    world.drive.reply = lambda op: drive_ops.Failed(DriveFault.CONDEMNED, "sync failed")
+    await world.call(drive_ops.Read(b"k"))
+    await until(lambda: world.drive.restarts > 0)
+    with pytest.raises(TargetDown):
+        await world.call(drive_ops.Read(b"k"))
+    await world.until(DriveState.ONLINE)
+    assert world.drive.restarts == 1
+    assert (world.metrics.states[-4:]) == [
+        DriveState.CONDEMNED,
+        DriveState.OFFLINE,
+        DriveState.CONDEMNED,
+        DriveState.ONLINE,
+    ]
+    check = drive_ops.encode(drive_ops.HealthCheck())
+    assert len(world.drive.frames) >= 3
+    assert {frame[16:] for frame in world.drive.frames} == {check}
+
+
+def test_drive_with_failing_syncs_restarts_with_backoff_and_stays_offline() -> None:
+    async def scenario() -> None:
+        world = GateHarness(LoopClock())
+        world.gate.start()
+        world.gate.bind_drive_id(0, DRIVE)
+        await asyncio.sleep(10)
+        world.metrics.states.clear()
+        good = 0
+
+        def failing(op: drive_ops.DriveOp) -> drive_ops.Reply:
+            """Fails every second sync, so that three checks never pass in a row."""
+            nonlocal good
+            good += 1
+            return USAGE if good % 2 else drive_ops.Failed(DriveFault.CONDEMNED, "sync failed")
+
+        restart = world.drive.restart
+
+        def restart_failing() -> None:
+            restart()
+            world.drive.reply = failing
+
+        world.drive.restart = restart_failing  # type: ignore[method-assign]
+        world.drive.reply = failing
+        await asyncio.sleep(300)
+        assert DriveState.ONLINE not in world.metrics.states
+        assert 5 <= world.drive.restarts <= 20
+        world.drive.restart = restart  # type: ignore[method-assign]
+        world.drive.reply = FakeDrive.healthy
+        await asyncio.sleep(30)
+        assert world.gate.drive_state(DRIVE) is DriveState.ONLINE
+        world.gate.stop()
+
+    run_virtual(scenario())
+
+
+@pytest.mark.parametrize("how", ["silent", "gone"])
+def test_one_hung_drive_is_enough_for_the_alert_on_timeouts(how: str) -> None:
+    """DiskStateCheckTimeoutHigh needs more than 0.5 timeouts per second. A healthy drive causes none."""
+
+    async def scenario() -> None:
+        world = GateHarness(LoopClock())
+        world.gate.start()
+        world.gate.bind_drive_id(0, DRIVE, "2-7")
+        await asyncio.sleep(60)
+        assert not world.metrics.timeouts
+        checks = [
+            f for f in world.drive.frames if f[16:] == drive_ops.encode(drive_ops.HealthCheck())
+        ]
+        assert 15 <= len(checks) <= 25, "a drive that answers is asked every three seconds"
+        if how == "gone":
+            world.drive.up(False)
+        world.drive.reply = lambda op: None
+        await asyncio.sleep(30)
+        before = len(world.metrics.timeouts)
+        await asyncio.sleep(300)
+        assert 0.6 * 300 <= len(world.metrics.timeouts) - before <= 0.7 * 300
+        world.drive.reply = FakeDrive.healthy
+        world.drive.up(True)
+        world.drive.release(USAGE)
+        await asyncio.sleep(30)
+        assert world.gate.drive_state(DRIVE) is DriveState.ONLINE
+        world.gate.stop()
+
+    run_virtual(scenario())
+
+
+async def test_a_process_that_takes_long_to_start_is_not_hung(
+    world: GateHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await world.until(DriveState.ONLINE)
+    counted = len(world.metrics.timeouts)
+    world.drive.up(False)
+    world.drive.reply = lambda op: None
+    world.drive.up(True)
+    early = world.call(drive_ops.Read(b"k"))
+    with pytest.raises(DeadlineExceeded):  # it is queued until its timeout
+        await early
+    await asyncio.sleep(4 * CHECK_S)
+    assert world.gate.drive_state(DRIVE) is DriveState.STARTING
+    assert len(world.metrics.timeouts) == counted
+    world.drive.reply = FakeDrive.healthy
+    world.drive.release(USAGE)
+    await world.until(DriveState.ONLINE)
+    world.drive.up(False)
+    monkeypatch.setattr(health_monitor, "DRIVE_START_S", 2 * CHECK_S)
+    world.drive.reply = lambda op: None
+    world.drive.up(True)
+    await world.until(DriveState.HUNG)
+
+
+async def test_state_follows_the_health_check(world: GateHarness) -> None:
+    await world.until(DriveState.ONLINE)
+    seen: list[DriveState] = []
+    world.gate.add_state_listener(lambda drive: seen.append(drive.state))
+    for fault, state in (
+        (DriveFault.FOREIGN, DriveState.FOREIGN),
+        (DriveFault.WRONG_DRIVE, DriveState.WRONG),
+        (DriveFault.CORRUPT, DriveState.CORRUPT),
+        (DriveFault.UNFORMATTED, DriveState.UNFORMATTED),
+        (DriveFault.IO, DriveState.OFFLINE),
+    ):
+        world.drive.reply = lambda op, f=fault: drive_ops.Failed(f, "why")  # type: ignore[misc]
+        await world.until(state)
+        assert world.gate.local_drives()[0].detail == "why"
+    world.drive.reply = FakeDrive.healthy
+    await world.until(DriveState.ONLINE)
+    assert seen[-1] is DriveState.ONLINE and world.drive.restarts == 0
+
+
+def test_slow_drive_stays_online_and_its_queue_stays_short() -> None:
+    """It completes 10 of the 200 operations that arrive each second, while no quorum needs it."""
+
+    async def scenario() -> None:
+        world = GateHarness(LoopClock())
+        world.gate.start()
+        world.gate.bind_drive_id(0, DRIVE)
+        await asyncio.sleep(1.0)
+        world.drive.reply = lambda op: USAGE if isinstance(op, drive_ops.HealthCheck) else None
+        commit, longest = drive_ops.encode(drive_ops.Commit(b"k", b"")), 0
+        for tick in range(200 * 30):
+            deadline = asyncio.get_running_loop().time() + 60
+            world.gate.submit_to_drives(
+                [(DRIVE, commit)], len, operation="Commit", deadline=deadline
+            )
+            if tick % 20 == 19:
+                world.drive.held.pop(0).set_result(drive_ops.encode(drive_ops.Done()))
+            longest = max(longest, len(world.drive.held))
+            await asyncio.sleep(0.005)
+        assert world.metrics.states == [DriveState.ONLINE]
+        assert longest < 2 * 200, "more than two seconds of arrivals were queued"
+        world.gate.stop()
+
+    run_virtual(scenario())

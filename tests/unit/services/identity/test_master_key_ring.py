@@ -1,0 +1,43 @@
+"""Tests that `MasterKeys` distinguishes a damaged wrapped key from a missing master key."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+
+from iam import master_keys
+from iam.model import Directory
+from node.base.errors import CodedError, DataCorrupt
+from node.runtime.system.system_resources import SystemClock, SystemRng
+from node.services.identity.master_keys import MasterKeyRing
+
+KEY = bytes(range(32))
+
+
+@pytest.fixture
+def ring():
+    async def directory(*, deadline):
+        return master_keys.rotate(master_keys.create(Directory(), "k", b"1" * 32), "k", b"2" * 32)
+
+    return MasterKeyRing(
+        lambda: SimpleNamespace(get_directory=directory), SystemClock(), SystemRng()
+    )
+
+
+async def test_a_damaged_wrapped_key_is_corrupt(ring):
+    _, wrapped = await ring.wrap("k", KEY, "")
+    assert await ring.unwrap("k", wrapped, "") == KEY
+    flipped = [
+        wrapped[:at] + bytes([byte ^ 1]) + wrapped[at + 1 :] for at, byte in enumerate(wrapped)
+    ]
+    for damaged in (b"", wrapped[:-1], *flipped):
+        with pytest.raises(DataCorrupt):
+            await ring.unwrap("k", damaged, "")
+
+
+async def test_vault_key_is_not_found_on_a_node_without_vault(ring):
+    for call in (ring.unwrap, ring.rewrap):
+        with pytest.raises(CodedError, match="no HOLDFAST_VAULT") as caught:
+            await call("vault/photos", b"wrapped", "")
+        assert caught.value.code == "KMS.NotFoundException"

@@ -1,0 +1,47 @@
+"""Tests of when a rolled-back drive is rebuilt automatically and when it is reported as blocked."""
+
+from types import SimpleNamespace
+
+from node.base.limits import ROLLBACK_WARN_AFTER_S
+from node.base.protocol.drive_ops import DriveFault
+from node.services.repair.rollback_recovery import RollbackRecovery
+from tests.fakes.virtual_time import LoopClock, run_virtual
+
+ROLLED_BACK = SimpleNamespace(path="/a", drive_id=b"a", fault=DriveFault.ROLLED_BACK)
+HEALTHY = SimpleNamespace(path="/b", drive_id=b"b", fault=None)
+
+
+class Log:
+    def warning(self, event, **fields):
+        pass
+
+
+def test_blocked_rollback_recovery_is_reported_after_a_delay():
+    online = {1, 2, 3}
+    renewed = []
+
+    async def renew(path):
+        renewed.append(path)
+
+    cluster = SimpleNamespace(
+        set_for_drive=lambda _drive: SimpleNamespace(read_quorum=4),
+        online_slots=lambda _view: frozenset(online),
+        rebuilding_slots=lambda _view: frozenset(),
+    )
+    gate = SimpleNamespace(local_drives=lambda: [ROLLED_BACK, HEALTHY])
+
+    async def scenario():
+        clock = LoopClock()
+        rollback_recovery = RollbackRecovery(cluster, gate, renew, clock, Log())
+        await rollback_recovery.run_once()
+        assert not rollback_recovery.stuck and not renewed
+        await clock.sleep(ROLLBACK_WARN_AFTER_S)
+        await rollback_recovery.run_once()
+        assert list(rollback_recovery.stuck) == ["/a"]
+        assert "only 3 drives" in rollback_recovery.stuck["/a"]
+        assert "`holdfast drive accept`" in rollback_recovery.stuck["/a"]
+        online.add(4)
+        await rollback_recovery.run_once()
+        assert not rollback_recovery.stuck and renewed == ["/a"]
+
+    run_virtual(scenario())

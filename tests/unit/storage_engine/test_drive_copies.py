@@ -1,0 +1,67 @@
+"""Tests `CommitCopy`, which gives a new record the inline shard of an existing one."""
+
+import pytest
+
+from node.base.limits import DRIVE_EMBEDDED_SHARD_BYTES
+from node.base.protocol import drive_ops
+from node.base.protocol import record as rec
+from node.base.protocol.epoch import ZERO
+from node.storage_engine.errors import DriveError
+from tests.property.test_catalog_oracle import drive, epoch
+
+KEY, KEPT = b"bucket\0key", b"bucket\0kept"
+WRITTEN, COPIED, DELETED = epoch(1, 1), epoch(1, 2), epoch(2, 3)
+
+
+def inline(of):
+    return rec.encode(
+        rec.Record(epoch=of, base=ZERO, kind=rec.RecordKind.OBJECT, mtime_ns=1, size=1, inline=True)
+    )
+
+
+COPY = drive_ops.CommitCopy(KEPT, inline(COPIED), (KEY, WRITTEN))
+
+
+def shards(keys, key):
+    return [entry.shard for entry in keys.read(drive_ops.Read(key, True))[0].entries]
+
+
+@pytest.mark.parametrize("size", [20, DRIVE_EMBEDDED_SHARD_BYTES + 1])
+def test_copy_outlives_its_source_and_is_idempotent(size):
+    with drive() as one:
+        one.keys.commit(drive_ops.Commit(KEY, inline(WRITTEN), b"s" * size))
+        vote, waits_for_a_sync = one.keys.commit(COPY)
+        assert vote.accepted and waits_for_a_sync
+        one.keys.commit(
+            drive_ops.Commit(KEY, rec.encode(rec.new_tombstone(DELETED, WRITTEN, 2, 0)))
+        )
+        one.keys.mark_committed(drive_ops.MarkCommitted(KEY, DELETED))
+        assert one.keys.commit(COPY)[0].accepted
+        assert shards(one.keys, KEY) == [b""]
+        assert shards(one.keys, KEPT) == [b"s" * size]
+
+
+@pytest.mark.parametrize(
+    "held",
+    [
+        drive_ops.Repair(KEY, inline(WRITTEN), bare=True),
+        drive_ops.Repair(KEY, inline(DELETED), b"other"),
+    ],
+    ids=["without its shard", "another version"],
+)
+def test_copy_fails_without_the_source_shard(held):
+    with drive() as one:
+        one.keys.repair(held)
+        with pytest.raises(DriveError) as refused:
+            one.keys.commit(COPY)
+        assert refused.value.fault is drive_ops.DriveFault.NOT_FOUND
+        assert shards(one.keys, KEPT) == []
+
+
+def test_fence_after_a_copy_is_enforced():
+    with drive() as one:
+        one.keys.commit(drive_ops.Commit(KEY, inline(WRITTEN), b"shard"))
+        one.keys.commit(COPY)
+        one.keys.fence(drive_ops.Fence(KEY, epoch(5, 1)))
+        late = drive_ops.Commit(KEY, rec.encode(rec.new_tombstone(DELETED, WRITTEN, 2, 0)))
+        assert not one.keys.commit(late)[0].accepted
