@@ -11,7 +11,7 @@ INTERVAL_S = 1.0
 
 async def run_capacity_report_loop(node: NodeComponents) -> None:
     while True:
-        drives = (drive.usage for drive in node.gate.local_drives() if drive.usage)
+        drives = (drive.usage for drive in node.dispatcher.local_drives() if drive.usage)
         for name, value in summarize_drives(drives).items():
             node.membership.set_heartbeat_value(name, value)
         await node.clock.sleep(align_delay_to_tick(node.clock.monotonic(), INTERVAL_S))

@@ -42,7 +42,7 @@ from node.base.limits import (
     WATERMARK_STARTUP_INTERVAL_S,
 )
 from node.cluster.drives.startup_classification import DriveClassification
-from node.cluster.quorum.erasure_sets import (
+from node.cluster.quorum.cluster import (
     DRIVES_AVOIDED,
     DRIVES_ONLINE,
     DRIVES_REBUILDING,
@@ -95,10 +95,10 @@ class NodeEngine:
         self.data_path = path = build_data_path(node, cluster, self.lock_service)
         self.buckets = path.buckets
         self.storage = StorageHandlers(
-            cluster.member, self.locks, node.gate, node.arena, node.clock
+            cluster.member, self.locks, node.dispatcher, node.arena, node.clock
         )
         self.rollback_check = RollbackCheck(
-            self.topology.me, node.gate, node.peers, node.membership, node.clock
+            self.topology.me, node.dispatcher, node.peers, node.membership, node.clock
         )
         self.pools = build_pool_manager(node, self.lock_service)
         self.runner = JobRunner(node.guard, node.clock, node.rng, get_logger("holdfast.jobs"))
@@ -111,7 +111,7 @@ class NodeEngine:
             len(topology.lock_servers),
             documents=path.documents,
             copies=self._build_local_identity_store(),
-            spread=self._build_identity_broadcaster(),
+            broadcaster=self._build_identity_broadcaster(),
             guard=node.guard,
             clock=node.clock,
             rng=node.rng,
@@ -164,7 +164,9 @@ class NodeEngine:
             node, path, scheduler.job("rebuild")
         )
         self.rebalancer = build_rebalancer(node, path, scheduler.job("rebalance"))
-        self.resolver = InDoubtResolver(cluster, node.gate, path.repairer, node.metrics.repair)
+        self.resolver = InDoubtResolver(
+            cluster, node.dispatcher, path.repairer, node.metrics.repair
+        )
         self.collector = TombstoneCollector(
             cluster,
             path.documents,
@@ -174,14 +176,14 @@ class NodeEngine:
         )
         self.scrubber = Scrubber(
             cluster,
-            node.gate,
+            node.dispatcher,
             scheduler.job("scrub"),
             node.metrics.integrity,
             get_logger("holdfast.scrub"),
         )
         self.recounter = UsageRecounter(
             node.clock,
-            node.gate,
+            node.dispatcher,
             scheduler.job("recount"),
             node.metrics.buckets,
             get_logger("holdfast.usage"),
@@ -237,7 +239,7 @@ class NodeEngine:
         self.locks.start()
 
     def _build_local_identity_store(self) -> LocalDirectoryCopies:
-        return LocalDirectoryCopies(self._node.gate, self._node.clock)
+        return LocalDirectoryCopies(self._node.dispatcher, self._node.clock)
 
     def _build_identity_broadcaster(self) -> VersionBroadcaster:
         node = self._node
@@ -299,7 +301,7 @@ class NodeEngine:
         self._bind_drives_to_slots(topology)
         for probe in drives:
             if probe.is_wrong_drive:
-                self._node.gate.bind_drive_id(probe.drive, b"")
+                self._node.dispatcher.bind_drive_id(probe.drive, b"")
 
     def _bind_drives_to_slots(self, topology: Topology) -> None:
         # A write should survive the loss of a node (with one node, of a drive), as far as parity allows.
@@ -313,7 +315,7 @@ class NodeEngine:
         )
         for erasure_set, position in topology.local_slots:
             slot = erasure_set.slots[position]
-            self._node.gate.bind_drive_id(
+            self._node.dispatcher.bind_drive_id(
                 slot.drive, slot.drive_id, f"{erasure_set.index}-{position}"
             )
         self.rollback_check.apply_topology(topology)
@@ -338,11 +340,11 @@ class NodeEngine:
 
     def publish_heartbeat_values(self) -> None:
         metrics, publish = self._node.metrics, self._node.membership.set_heartbeat_value
-        publish(DRIVES_REBUILDING, self._node.gate.rebuilding_drives_bitmask())
+        publish(DRIVES_REBUILDING, self._node.dispatcher.rebuilding_drives_bitmask())
         publish(VIEW, self.cluster.replacements_known_to_node)
         for name, revision in self.rebalancer.heartbeat_fields().items():
             publish(name, revision)
-        publish(DRIVES_ONLINE, self._node.gate.online_drives_bitmask())
+        publish(DRIVES_ONLINE, self._node.dispatcher.online_drives_bitmask())
         publish(DRIVES_AVOIDED, self.cluster.own_avoided())
         self.scheduler.sample(self._node.membership.local_heartbeat_value(LEVEL))
         self.scheduler.update_metrics(metrics.jobs)

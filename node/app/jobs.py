@@ -75,11 +75,13 @@ def build_main_process_jobs(node: NodeComponents, engine: NodeEngine) -> tuple[P
             if fails is not None:
                 node.metrics.condition.drives.set_smart_warning(path, fails)
 
-        drives = node.gate.local_drives()
+        drives = node.dispatcher.local_drives()
         await asyncio.gather(*(query_drive(d.path) for d in drives if d.state is DriveState.ONLINE))
 
     async def review_drives() -> None:
-        await node.bootstrap.recheck_drives(lambda index: node.gate.local_drives()[index].saturated)
+        await node.bootstrap.recheck_drives(
+            lambda index: node.dispatcher.local_drives()[index].saturated
+        )
         node.upgrade.switch_local_drives()
 
     def has_settings() -> bool:

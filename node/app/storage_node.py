@@ -148,7 +148,7 @@ class Node:
             shared=environment is not None,
         )
         services = [machine.drive(path, self.arena, drives) for path in settings.local_drive_paths]
-        self.gate = DriveDispatcher(
+        self.dispatcher = DriveDispatcher(
             list(zip(settings.local_drive_paths, services, strict=True)),
             self.guard,
             self.clock,
@@ -177,7 +177,7 @@ class Node:
             guard=self.guard,
             clock=self.clock,
             rng=self.rng,
-            roster=incarnations,
+            incarnations=incarnations,
             request_id=request_id.get,
             worker=(index, settings.workers),
             grpc_only=settings.grpc_only,
@@ -189,13 +189,13 @@ class Node:
             links=self.peers,
             clock=self.clock,
             observer=self.metrics.guard,
-            roster=incarnations,
+            incarnations=incarnations,
         )
         self.peers.set_timeout_extension_source(lambda: self.membership.timeout_extension_s)
         self.guard.set_breaker_open_veto(
             lambda target: self.membership.may_open_circuit_breaker(target, self.guard)
         )
-        self.drives = RpcFormatFileClient(settings.node, self.gate, self.peers)
+        self.drives = RpcFormatFileClient(settings.node, self.dispatcher, self.peers)
         self.bootstrap = ClusterBootstrap(
             settings=settings,
             access=self.drives,
@@ -207,7 +207,7 @@ class Node:
         )
         self.handshake = ClusterHandshake(
             settings.node,
-            self.gate,
+            self.dispatcher,
             self.bootstrap,
             lambda: self.engine.rollback_check if self.engine else None,
         )
@@ -215,7 +215,7 @@ class Node:
             settings=settings,
             bootstrap=self.bootstrap,
             members=self.membership,
-            drives=self.gate,
+            drives=self.dispatcher,
             exchange_handshakes=lambda peer, deadline: self.handshake.exchange_handshakes(
                 peer, self.peers, deadline=deadline
             ),
@@ -231,7 +231,7 @@ class Node:
             handlers=self._build_rpc_handlers(),
             upload=self._handle_shard_upload,
             download=self._handle_shard_download,
-            roster=incarnations,
+            incarnations=incarnations,
             clock=self.clock,
             rng=self.rng,
             set_request_id=request_id.set,
@@ -259,12 +259,12 @@ class Node:
     # ---- startup and shutdown -------------------------------------------------------------------
     async def start(self) -> None:
         """Opens the ports and starts cluster bootstrap. Raises CannotListen if a port is unavailable."""
-        self.gate.start()
+        self.dispatcher.start()
         self.membership.add_peer_status_listener(self.on_peer_status_change)
         self.peers.set_link_failure_callback(self._on_peer_connection_failure)
-        self.gate.add_state_listener(self.on_drive_state_change)
-        self.gate.add_state_listener(self.upgrade.switch_drive)
-        self.gate.add_drive_full_listener(self._log_drive_fullness_change)
+        self.dispatcher.add_state_listener(self.on_drive_state_change)
+        self.dispatcher.add_state_listener(self.upgrade.switch_drive)
+        self.dispatcher.add_drive_full_listener(self._log_drive_fullness_change)
         host, port = self.settings.peer_listen
         try:
             await self.peer_server.start(host, port, self.settings.data_ports.port_for(0))
@@ -389,7 +389,7 @@ class Node:
         self.membership.stop()
         await self.peers.stop()
         await self._stop_serving_peers()
-        self.gate.stop()
+        self.dispatcher.stop()
         self.arena.close()
         self.cpu.close()
 

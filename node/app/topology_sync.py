@@ -8,7 +8,7 @@ from node.app.node_components import NodeComponents
 from node.app.workers.supervisor import WorkerSupervisor
 from node.base.errors import HoldfastError
 from node.base.limits import GIB, HANDSHAKE_REQUEST_TIMEOUT_S
-from node.cluster.quorum.erasure_sets import VIEW
+from node.cluster.quorum.cluster import VIEW
 from node.cluster.state.pools import CAPACITY, FREE, REVISION
 from node.runtime.system.scheduling import align_delay_to_tick
 
@@ -45,7 +45,7 @@ async def run_topology_sync_loop(node: NodeComponents, supervisor: WorkerSupervi
                 revision = min(revision, supervisor.oldest_topology_revisions()[0])
             node.membership.set_heartbeat_value(REVISION, revision)
         if due or not node.membership.local_heartbeat_value(CAPACITY):
-            usages = [drive.usage for drive in node.gate.local_drives() if drive.usage]
+            usages = [drive.usage for drive in node.dispatcher.local_drives() if drive.usage]
             total_bytes = sum(usage.total_bytes for usage in usages)
             free_bytes = sum(usage.free_bytes for usage in usages)
             node.membership.set_heartbeat_value(CAPACITY, total_bytes // GIB)

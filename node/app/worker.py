@@ -46,8 +46,8 @@ from node.base.limits import (
 from node.cluster.drives.drive_load import DriveLoad
 from node.cluster.drives.format_file import decode_format
 from node.cluster.drives.monitored_drive import DriveState, LocalDriveStatus
+from node.cluster.quorum.cluster import CLIENTS
 from node.cluster.quorum.epoch_cache import EpochCache
-from node.cluster.quorum.erasure_sets import CLIENTS
 from node.cluster.rpc.errors import PeerRefused
 from node.cluster.rpc.methods import DATA_LANES, LANES, RpcMethod
 from node.cluster.state.lock_server import LockServer
@@ -151,8 +151,8 @@ class Worker(Node):
         self.trace.detailed_until = update.trace_details_until
         if self.engine is not None:
             self.engine.scheduler.main_process_state = update.jobs
-        self.gate.set_shared_load(update.drive_load)
-        if (load := self.gate.measure_own_load()) != self._reported_load:
+        self.dispatcher.set_shared_load(update.drive_load)
+        if (load := self.dispatcher.measure_own_load()) != self._reported_load:
             self._reported_load = load
             self.notify_main_process(MessageType.DRIVE_LOAD, messages.encode(load))
         return b""
@@ -170,7 +170,7 @@ class Worker(Node):
     def _detach_non_member_drives(self) -> None:
         assert self._format is not None
         for drive in self._format.left_out:
-            self.gate.bind_drive_id(drive, b"")
+            self.dispatcher.bind_drive_id(drive, b"")
 
     async def _on_identity_change(self, payload: bytes) -> bytes:
         # From now on, no request is authenticated against an older version.
@@ -202,9 +202,9 @@ class Worker(Node):
     # ---- startup and shutdown -------------------------------------------------------------------
     async def start(self) -> None:
         """Listens when it is ready, or immediately if the node itself is still waiting for its cluster."""
-        self.gate.start()
+        self.dispatcher.start()
         self._main = await self._connect(self._build_message_handlers())
-        self.gate.add_state_listener(self._report_drive_failure)
+        self.dispatcher.add_state_listener(self._report_drive_failure)
         self.peers.start()
         self.membership.set_heartbeat_value(LEVEL, self.settings.feature_level)
         self._spawn_task(self._start_engine())
@@ -306,7 +306,7 @@ class Worker(Node):
             data_port=self._data_port,
             traffic_at=traffic_at,
             utilization=self.machine.utilization() if has_clients else 0.0,
-            connected_drives=self.gate.connected_drives_bitmask(),
+            connected_drives=self.dispatcher.connected_drives_bitmask(),
             counts=counts,
             revision=NO_REVISION if cluster is None else cluster.revision,
             view=NO_REVISION if engine is None else engine.cluster.replacements_known_to_process,
@@ -334,7 +334,7 @@ class Worker(Node):
 
     def _build_s3_app(self) -> S3App:
         """Returns the S3 application with health, metrics, IAM and admin requests relayed to the main process."""
-        iam = RequestRelay(self.call_main_process, IamApi.is_iam_request, QUERY_BODY_BYTES)
+        iam = RequestRelay(self.call_main_process, IamApi.handles, QUERY_BODY_BYTES)
         minio_admin = RequestRelay(self.call_main_process, max_bytes=ARCHIVE_BYTES)
         return build_s3_app(self, iam, minio_admin, RequestRelay(self.call_main_process))
 
@@ -371,7 +371,7 @@ class WorkerEngine(NodeEngine):
         """Does nothing: the main process runs the rollback check and the lock server."""
 
     def _build_local_identity_store(self) -> LocalDirectoryCopies:
-        return _ReadOnlyIdentityStore(self._worker.gate, self._worker.clock)
+        return _ReadOnlyIdentityStore(self._worker.dispatcher, self._worker.clock)
 
     def _highest_identity_version(self) -> int:
         return max(super()._highest_identity_version(), self._worker.announced_identities)

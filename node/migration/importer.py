@@ -32,8 +32,8 @@ from node.base.model.versions import (
 from node.base.protocol import epoch as ep
 from node.base.protocol import record as records
 from node.base.protocol.record import Record, RecordKind
+from node.cluster.quorum.cluster import SetView
 from node.cluster.quorum.coordinator import RecordFactory
-from node.cluster.quorum.erasure_sets import SetView
 from node.migration.job_store import JobStore
 from node.migration.source_versions import SourceVersion, version_id_suffix
 from node.services.buckets.quota import QuotaEnforcer

@@ -12,7 +12,7 @@ import msgspec
 
 from node.base.errors import LockContended
 from node.base.limits import COMMIT_ATTEMPTS
-from node.cluster.quorum.erasure_sets import SYSTEM_BUCKET
+from node.cluster.quorum.cluster import SYSTEM_BUCKET
 from node.migration.job import Job
 from node.services.buckets.listing import KeyLister
 from node.services.documents.store import DocumentConflict, DocumentStore

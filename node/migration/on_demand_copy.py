@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from node.base.errors import DeadlineExceeded, NoSuchBucket, PreconditionFailed, Shed, Unavailable
 from node.base.limits import BUCKET_CACHE_S
 from node.base.model.versions import NULL, sort_key_of
-from node.cluster.quorum.erasure_sets import Cluster
+from node.cluster.quorum.cluster import Cluster
 from node.migration.copier import VersionCopier
 from node.migration.job import MIGRATION, Job
 from node.migration.job_store import JobStore

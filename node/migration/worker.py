@@ -26,7 +26,7 @@ from node.base.limits import (
     SLOW_FAILURE_S,
 )
 from node.base.model.versions import VERSIONING
-from node.cluster.quorum.erasure_sets import Cluster
+from node.cluster.quorum.cluster import Cluster
 from node.migration import job as jobs
 from node.migration.cleanup import MigrationCleanup
 from node.migration.job import COPYING, MIGRATION, Job, KeyRange, SourceSize, TaskCounters, TaskKind

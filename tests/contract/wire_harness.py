@@ -32,7 +32,7 @@ class ListeningPeer:
     secret: bytes = SECRET
     incarnation: int = 100
     callers: tuple[str, ...] = ("caller:1",)
-    roster: IncarnationTable = field(default_factory=IncarnationTable)
+    incarnations: IncarnationTable = field(default_factory=IncarnationTable)
     name: str = ""
     inbound: PeerServer | None = None
     server: GrpcServer | None = None
@@ -53,7 +53,7 @@ class ListeningPeer:
             handlers=self.handlers,
             upload=self.upload,  # type: ignore[arg-type]
             download=self.download,  # type: ignore[arg-type]
-            roster=self.roster,
+            incarnations=self.incarnations,
             clock=CLOCK,
             rng=RNG,
         )
@@ -84,7 +84,7 @@ def make_peers(
         guard=guard or Guard(CLOCK, RNG),
         clock=clock,
         rng=RNG,
-        roster=IncarnationTable(),
+        incarnations=IncarnationTable(),
         request_id=request_id,
     )
 

@@ -122,7 +122,7 @@ class CrashNode(FakeNode):
         replica = DirectoryReplica(
             len(world.names),
             self.engine.data_path.documents,
-            LocalDirectoryCopies(self.gate, self.clock),
+            LocalDirectoryCopies(self.dispatcher, self.clock),
             PeerIdentityBroadcaster(self.peers, self.membership),
             DirectoryCipher(_KEKS, world.cluster_id, self.rng),
             self.guard,

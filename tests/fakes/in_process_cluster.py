@@ -32,8 +32,8 @@ from node.base.limits import (
 )
 from node.base.model.objects import NewObjectMetadata
 from node.cluster.drives.dispatcher import DriveDispatcher
+from node.cluster.quorum.cluster import DRIVES_ONLINE, VIEW
 from node.cluster.quorum.epoch_cache import EpochCache
-from node.cluster.quorum.erasure_sets import DRIVES_ONLINE, VIEW
 from node.cluster.rpc.methods import RpcMethod
 from node.cluster.rpc.server import CallContext
 from node.cluster.shards.upload_bodies import BytesBody
@@ -449,7 +449,7 @@ class FakeNode:
         for drive in self.drives:
             drive.before_submit = lambda: world.delivers(self.process, name, "drive op")
         paths = [f"/{name}/disk{i + 1}" for i in range(len(self.drives))]
-        self.gate = DriveDispatcher(
+        self.dispatcher = DriveDispatcher(
             list(zip(paths, self.drives, strict=True)), self.guard, self.clock, self.metrics
         )
         self.build_lock_server = lambda topology: LockServer(
@@ -466,7 +466,7 @@ class FakeNode:
         return applied
 
     def start(self) -> None:
-        self.gate.start()
+        self.dispatcher.start()
         self.engine.apply_topology(self.engine.topology, ())
         self.engine.locks.start()
         self.membership.set_heartbeat_value(DRIVES_ONLINE, (1 << len(self.drives)) - 1)

@@ -63,7 +63,7 @@ class Load:
             if new is PeerStatus.DEAD:
                 record(f"{peer} is offline")
 
-        node.gate.add_state_listener(on_drive)
+        node.dispatcher.add_state_listener(on_drive)
         node.membership.add_peer_status_listener(on_peer)
 
     async def prepare(self) -> None:

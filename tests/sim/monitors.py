@@ -12,7 +12,7 @@ from node.base.limits import LOCK_LEASE_S
 from node.base.protocol import drive_ops
 from node.base.protocol import record as records
 from node.base.protocol.record import RecordKind
-from node.cluster.quorum.erasure_sets import SetView
+from node.cluster.quorum.cluster import SetView
 
 if TYPE_CHECKING:
     from tests.sim.world import SimMachine, SimulatedCluster
@@ -100,7 +100,7 @@ async def collect_tombstones(world: SimulatedCluster) -> None:
                 number = int(by_id[drive_id].split("/")[1].removeprefix("node"))
                 box = world.boxes[number]
                 if box.serving and box.proc is not None and box.node is not None:
-                    ask = box.node.gate.request_decoded_reply(
+                    ask = box.node.dispatcher.request_decoded_reply(
                         drive_id, drive_ops.CollectTombstones(key, epoch), deadline=world.now + 2.0
                     )
                     box.proc.spawn(_quietly(ask))

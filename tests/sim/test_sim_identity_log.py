@@ -24,8 +24,10 @@ async def _ask_drives(world: SimulatedCluster, number: int, op: drive_ops.DriveO
     assert node is not None
     deadline = node.clock.monotonic() + 3
     return [
-        await world.on(number, node.gate.request_decoded_reply(d.drive_id, op, deadline=deadline))
-        for d in node.gate.local_drives()
+        await world.on(
+            number, node.dispatcher.request_decoded_reply(d.drive_id, op, deadline=deadline)
+        )
+        for d in node.dispatcher.local_drives()
     ]
 
 
@@ -56,10 +58,10 @@ def test_a_node_starts_alone_from_its_drives_copies(monkeypatch: pytest.MonkeyPa
 
         # Each drive loses a different segment, so that no copy is complete by itself.
         node = world.boxes[2].node
-        for drive, name in zip(node.gate.local_drives(), sorted(names), strict=False):
+        for drive, name in zip(node.dispatcher.local_drives(), sorted(names), strict=False):
             op, deadline = drive_ops.IdentityLogWrite(name, b"corrupt"), node.clock.monotonic() + 3
             await world.on(
-                2, node.gate.request_decoded_reply(drive.drive_id, op, deadline=deadline)
+                2, node.dispatcher.request_decoded_reply(drive.drive_id, op, deadline=deadline)
             )
         for number in (1, 2, 3, 4):
             world.power_off(number)

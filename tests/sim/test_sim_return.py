@@ -63,7 +63,7 @@ def test_replaced_drive_is_rebuilt_and_repaired_without_idle_waits(seed: int) ->
         world.drive(GONE, 1).wipe()
         world.power_on(GONE)
         await world.until(lambda: world.boxes[GONE].serving, 30)
-        rebuilding = world.boxes[GONE].node.gate.rebuilding_drives_bitmask
+        rebuilding = world.boxes[GONE].node.dispatcher.rebuilding_drives_bitmask
         await world.until(rebuilding, 30)
         await world.until(lambda: not rebuilding(), REBUILT_S)
         await world.wait_healthy(REPAIR_BEGINS_S)

@@ -41,8 +41,12 @@ def test_idle_drives_that_stall_together_stay_online_whenever_they_are_checked(
         await asyncio.sleep(5 + delay_s)
         with freeze_file_systems(list_drives(world)):
             await asyncio.sleep(8)
-            gates = [world.boxes[number].node.gate for number in (1, 2, 3, 4)]
-            states = {drive.state.name for gate in gates for drive in gate.local_drives()}
+            dispatchers = [world.boxes[number].node.dispatcher for number in (1, 2, 3, 4)]
+            states = {
+                drive.state.name
+                for dispatcher in dispatchers
+                for drive in dispatcher.local_drives()
+            }
         assert states == {"ONLINE"}
 
     assert simulate(scenario, seed=1, drives=2).anomalies == []

@@ -447,7 +447,7 @@ class SimulatedCluster:
             for target in running.guard.list_targets("peer"):
                 if target.breaker.state is not BreakerState.CLOSED:
                     found.append(f"{box.name}: breaker of {target.name} {target.klass}")
-            for drive in running.gate.local_drives():
+            for drive in running.dispatcher.local_drives():
                 if drive.state is not DriveState.ONLINE:
                     found.append(f"{box.name}: {drive.path} {drive.state.name} {drive.detail}")
             for sim in box.drives:

@@ -87,7 +87,7 @@ class IamApi:
         self._log = log if log is not None else get_logger("query")
 
     @staticmethod
-    def is_iam_request(scope: Connection) -> bool:
+    def handles(scope: Connection) -> bool:
         """Returns whether the request posts a form or an Action to the root path, which no S3 request does."""
         if scope["method"] != "POST" or scope["raw_path"] != b"/":
             return False

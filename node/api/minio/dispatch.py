@@ -19,7 +19,7 @@ class MinioAdminDispatcher:
         self._inner = inner
 
     @staticmethod
-    def is_iam_request(scope: Scope) -> bool:
+    def handles(scope: Scope) -> bool:
         return scope["raw_path"].startswith((PREFIX, _KMS_PREFIX)) and any(
             name == b"authorization" and _SIGNED in value for name, value in scope["headers"]
         )

@@ -24,13 +24,13 @@ class StorageHandlers:
         self,
         member: LocalSetMember,
         locks: LockServer,
-        gate: DriveDispatcher,
+        dispatcher: DriveDispatcher,
         arena: Arena,
         clock: Clock,
     ) -> None:
         self._member = member
         self._locks = locks
-        self._gate = gate
+        self._dispatcher = dispatcher
         self._arena = arena
         self._clock = clock
 
@@ -60,7 +60,7 @@ class StorageHandlers:
     ) -> bytes:
         """Receives this node's shards of every stripe. The reply shows which drives stored a durable file."""
         receiver = ShardReceiver(
-            messages.decode_shard_write(header), self._gate, self._arena, self._clock
+            messages.decode_shard_write(header), self._dispatcher, self._arena, self._clock
         )
         try:
             await receiver.open()
@@ -74,7 +74,7 @@ class StorageHandlers:
     def handle_shard_download(
         self, _context: CallContext, header: bytes
     ) -> AsyncIterator[bytes | memoryview]:
-        return shards.serve_download(self._gate, self._arena, self._clock, header)
+        return shards.serve_download(self._dispatcher, self._arena, self._clock, header)
 
 
 def _encode_replies(replies: tuple[bytes, ...]) -> bytes:

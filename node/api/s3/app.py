@@ -49,7 +49,7 @@ HealthResult = tuple[bool, dict[str, Any]]
 class SharedPortApi(Protocol):
     """An API that shares the S3 port: node.api.iam at the root path, or node.api.minio below /minio/."""
 
-    def is_iam_request(self, scope: Scope) -> bool: ...
+    def handles(self, scope: Scope) -> bool: ...
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None: ...
 
 
@@ -120,7 +120,7 @@ class S3App(FastAPI):
     def _choose_api(self, scope: Scope) -> App:
         if scope["raw_path"] == b"/" or scope["raw_path"].startswith(_OF_MINIO):
             for api in (self.query, self.madmin):
-                if api and api.is_iam_request(scope) and not self._is_virtual_hosted(scope):
+                if api and api.handles(scope) and not self._is_virtual_hosted(scope):
                     return api
         return self.pipeline
 

@@ -7,7 +7,7 @@ from node.api.status.interfaces import NodeStatusSource
 
 def update_drive_metrics(node: NodeStatusSource) -> None:
     metrics = node.metrics
-    for drive in node.gate.local_drives():
+    for drive in node.dispatcher.local_drives():
         metrics.drives.set_drive_load(drive.path, drive.delay_s, saturated=drive.saturated)
         if (usage := drive.usage) is not None:
             metrics.drives.set_drive_contents(

@@ -7,7 +7,7 @@ from typing import Protocol
 from locks.driver import LockService
 from node.base.config.settings import Settings
 from node.cluster.drives.dispatcher import DriveDispatcher
-from node.cluster.quorum.erasure_sets import Cluster
+from node.cluster.quorum.cluster import Cluster
 from node.cluster.rpc.client import PeerClient
 from node.cluster.state.bootstrap import ClusterBootstrap
 from node.cluster.state.bootstrap_rpc import ClusterHandshake
@@ -94,7 +94,7 @@ class NodeStatusSource(Protocol):
     clock: Clock
     log: Log
     metrics: Metrics
-    gate: DriveDispatcher
+    dispatcher: DriveDispatcher
     peers: PeerClient
     membership: Membership
     bootstrap: ClusterBootstrap

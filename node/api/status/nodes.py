@@ -12,7 +12,7 @@ from node.api.admin import models
 from node.api.status.interfaces import NodeStatusSource
 from node.api.status.reports import DriveReport, NodeReport
 from node.base.config.volumes import sites_by_node
-from node.cluster.quorum.erasure_sets import DRIVES_ONLINE, Cluster
+from node.cluster.quorum.cluster import DRIVES_ONLINE, Cluster
 from node.cluster.state.membership import PeerStatus
 from node.runtime.guard.breaker import BreakerState
 

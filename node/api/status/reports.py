@@ -392,7 +392,7 @@ class StatusExchange:
 
     def build_local_report(self) -> NodeReport:
         node = self._node
-        drives = tuple(self._build_drive_report(drive) for drive in node.gate.local_drives())
+        drives = tuple(self._build_drive_report(drive) for drive in node.dispatcher.local_drives())
         engine = node.engine
         if engine is None:
             return NodeReport(drives)
@@ -400,7 +400,9 @@ class StatusExchange:
         moving = engine.rebalancer.status
         now = node.clock.monotonic()
         # Drive checks are seconds old, while the repair job's count may be almost a minute old.
-        depths = [d.usage.repair_queue for d in node.gate.local_drives() if d.usage is not None]
+        depths = [
+            d.usage.repair_queue for d in node.dispatcher.local_drives() if d.usage is not None
+        ]
         rebuilds = tuple(
             RebuildReport(each.drive, each.keys, each.expected, now - each.began, each.problem)
             for each in engine.rebuilder.rebuilds.values()
@@ -428,7 +430,7 @@ class StatusExchange:
         )
 
     def is_any_drive_rebuilding(self) -> bool:
-        if self._node.gate.rebuilding_drives_bitmask():
+        if self._node.dispatcher.rebuilding_drives_bitmask():
             return True
         alive = self._node.membership.online_peers()
         return any(reported.fills for peer, (_, reported) in self.cached.items() if peer in alive)
@@ -500,7 +502,7 @@ class StatusExchange:
             node = self._node
             deadline = node.clock.monotonic() + BOOTSTRAP_TIMEOUT_S
             try:
-                await node.gate.request_by_drive_index(
+                await node.dispatcher.request_by_drive_index(
                     index, drive_ops.RetireContents(), deadline=deadline
                 )
             except DriveFailed as error:
@@ -512,20 +514,20 @@ class StatusExchange:
     async def _accept_rolled_back_drive(self, index: int) -> bool:
         """Accepts a rolled-back drive with its current contents. Returns False if the drive is not rolled back."""
         node = self._node
-        drive = node.gate.local_drives()[index]
+        drive = node.dispatcher.local_drives()[index]
         if drive.fault != DriveFault.ROLLED_BACK or node.engine is None:
             return False
         known = node.engine.rollback_check.drive_watermarks(drive.drive_id)
         deadline = node.clock.monotonic() + BOOTSTRAP_TIMEOUT_S
         try:
-            await node.gate.request_by_drive_index(
+            await node.dispatcher.request_by_drive_index(
                 index, drive_ops.AcceptRollback(known), deadline=deadline
             )
         except DriveFailed as error:
             raise ClientError(
                 f"{drive.path} cannot be accepted with its current contents: {error}"
             ) from error
-        node.gate.check_health_now(drive.drive_id)
+        node.dispatcher.check_health_now(drive.drive_id)
         return True
 
 

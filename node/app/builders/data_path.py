@@ -13,8 +13,8 @@ from node.app.node_components import NodeComponents
 from node.app.workers.lock_owners import LOCK_SERVICE_OWNERS, first_lock_owner_id
 from node.base.limits import LOCK_ATTEMPT_S, LOCK_LATE_S, LOCK_LEASE_S, LOCK_REFRESH_S
 from node.base.protocol.epoch import AttemptIdGenerator
+from node.cluster.quorum.cluster import Cluster, LocalState
 from node.cluster.quorum.coordinator import WriteCoordinator
-from node.cluster.quorum.erasure_sets import Cluster, LocalState
 from node.cluster.quorum.group_commit import GroupCommitter
 from node.cluster.quorum.key_locks import KeyLocks
 from node.cluster.quorum.local_member import LocalSetMember
@@ -74,35 +74,35 @@ def build_quorum_cluster(node: NodeComponents, topology: Topology, locks: LockSe
     condition = node.metrics.condition
 
     def avoided_drives() -> int:
-        step, drives = condition.drive_avoidance_level, node.gate.local_drives()
+        step, drives = condition.drive_avoidance_level, node.dispatcher.local_drives()
         return sum(1 << d.index for d in drives if step(d.path) >= AvoidanceLevel.AVOIDED_FOR_READS)
 
     avoided_peers = condition.peers_with_avoidance_at_least
     local = LocalState(
-        online_drives=node.gate.online_drives_bitmask,
-        rebuilding_drives=node.gate.rebuilding_drives_bitmask,
+        online_drives=node.dispatcher.online_drives_bitmask,
+        rebuilding_drives=node.dispatcher.rebuilding_drives_bitmask,
         avoided_drives=avoided_drives,
         avoided_for_reads=partial(avoided_peers, AvoidanceLevel.AVOIDED_FOR_READS),
         avoided_for_writes=partial(avoided_peers, AvoidanceLevel.AVOIDED_FOR_WRITES),
         worker_revisions=node.oldest_worker_topology_revisions,
     )
-    member = LocalSetMember(node.gate, locks, node.epochs)
+    member = LocalSetMember(node.dispatcher, locks, node.epochs)
     backpressure = node.guard.backpressure
     cluster = Cluster(
         topology, member, node.peers, node.membership, node.clock, local, backpressure
     )
-    backpressure.measure = QuorumDelayMeter(cluster, node.gate, node.guard).measure
+    backpressure.measure = QuorumDelayMeter(cluster, node.dispatcher, node.guard).measure
     return cluster
 
 
 def build_data_path(node: NodeComponents, cluster: Cluster, lock_service: LockService) -> DataPath:
-    gate, arena, epochs = node.gate, node.arena, node.epochs
+    dispatcher, arena, epochs = node.dispatcher, node.arena, node.epochs
     # A lookup completes interrupted writes through the repairer, which in turn needs lookups.
     lookup: QuorumLookup = QuorumLookup(
         cluster, lambda: repairer, node.metrics.quorum.count_hedged_request
     )
-    sources = ShardStreamFactory(cluster, gate, arena)
-    repairer = KeyRepairer(cluster, lookup, sources, gate, arena)
+    sources = ShardStreamFactory(cluster, dispatcher, arena)
+    repairer = KeyRepairer(cluster, lookup, sources, dispatcher, arena)
     first_owner = first_lock_owner_id(node.number)
     key_locks = KeyLocks(
         cluster, lookup, lock_service, epochs, node.incarnation, node.metrics.locks, first_owner
@@ -110,7 +110,7 @@ def build_data_path(node: NodeComponents, cluster: Cluster, lock_service: LockSe
     # Random, because an incarnation can repeat after the clock is set back.
     attempts = AttemptIdGenerator(cluster.me, int.from_bytes(node.rng.bytes(6), "big"))
     writer = WriteCoordinator(cluster, lookup, key_locks, epochs, attempts, node.metrics.quorum)
-    body_writer = BodyWriter(cluster, gate, arena, node.cpu, node.rng)
+    body_writer = BodyWriter(cluster, dispatcher, arena, node.cpu, node.rng)
     documents = DocumentStore(cluster, lookup, writer, node.rng)
     region, notify = node.settings.region, node.notify_bucket_change
     lister = KeyLister(cluster, lookup)

@@ -12,7 +12,7 @@ from node.app.builders.data_path import DataPath
 from node.app.node_components import NodeComponents
 from node.base.errors import ClientError
 from node.cluster.drives.dispatcher import QUEUED_DRIVE_S
-from node.cluster.quorum.erasure_sets import SetView
+from node.cluster.quorum.cluster import SetView
 from node.cluster.state.pools import PoolManager
 from node.runtime.observe.log import get_logger
 from node.services.jobs.client_load import ClientLoad
@@ -35,7 +35,7 @@ _TOPOLOGY_LOCK = "cluster/shape"
 def build_scheduler(node: NodeComponents, path: DataPath, pause: RepairPauseFlag) -> JobScheduler:
     def measure_utilization() -> float:
         # The kernel's statistics show neither network drives nor a throttled device.
-        waiting = [delay_s > QUEUED_DRIVE_S for delay_s in node.gate.drive_delays_s()]
+        waiting = [delay_s > QUEUED_DRIVE_S for delay_s in node.dispatcher.drive_delays_s()]
         is_saturated = 2 * sum(waiting) > len(waiting) or path.cluster.backpressure.is_saturated
         return max(node.measure_utilization(), float(is_saturated))
 
@@ -51,8 +51,8 @@ def build_repair_jobs(
     job = scheduler.job("repair")
     pages = QueuePageRepairer(cluster, path.repairer, path.writer, path.buckets, job, metrics)
     job.handle_ranges(pages.repair_page)
-    repairs = RepairQueue(cluster, node.gate, job, metrics)
-    scanner = RedundancyScanner(cluster, node.gate, scheduler.job("scan"))
+    repairs = RepairQueue(cluster, node.dispatcher, job, metrics)
+    scanner = RedundancyScanner(cluster, node.dispatcher, scheduler.job("scan"))
     is_rebuilding = node.status_exchange.is_any_drive_rebuilding
     completion_check = RepairCompletionCheck(cluster, scanner, repairs, is_rebuilding, metrics, log)
     return repairs, scanner, completion_check
@@ -62,10 +62,10 @@ def build_drive_rebuilder(
     node: NodeComponents, path: DataPath, job: Job
 ) -> tuple[DriveRebuilder, RollbackRecovery]:
     log = get_logger("holdfast.fill")
-    rebuilder = DriveRebuilder(path.cluster, node.gate, path.repairer, log, job)
+    rebuilder = DriveRebuilder(path.cluster, node.dispatcher, path.repairer, log, job)
     return rebuilder, RollbackRecovery(
         path.cluster,
-        node.gate,
+        node.dispatcher,
         lambda drive: node.status_exchange.put_drive_into_service(drive, rebuild=True),
         node.clock,
         log,
@@ -74,7 +74,7 @@ def build_drive_rebuilder(
 
 def build_rebalancer(node: NodeComponents, path: DataPath, job: Job) -> Rebalancer:
     def expected_keys(view: SetView) -> int:
-        drives = (d for d in node.gate.local_drives() if d.drive_id in view.drive_of)
+        drives = (d for d in node.dispatcher.local_drives() if d.drive_id in view.drive_of)
         return max((d.usage.keys_estimate for d in drives if d.usage is not None), default=0)
 
     mover = KeyMover(
@@ -106,13 +106,13 @@ def build_pool_manager(node: NodeComponents, lock_service: LockService) -> PoolM
 
     return PoolManager(
         settings=node.settings,
-        forming=node.bootstrap,
+        bootstrap=node.bootstrap,
         access=node.drives,
         members=node.membership,
         shake_hands=lambda peer, deadline: node.handshake.exchange_handshakes(
             peer, node.peers, deadline=deadline
         ),
-        alone=topology_lock,
+        topology_lock=topology_lock,
         clock=node.clock,
         rng=node.rng,
         log=get_logger("holdfast.pools"),

@@ -5,7 +5,7 @@ from __future__ import annotations
 from node.app.builders.data_path import DataPath
 from node.app.node_components import NodeComponents
 from node.base.model.minio_events import MinioEventFormat
-from node.cluster.quorum.erasure_sets import Cluster
+from node.cluster.quorum.cluster import Cluster
 from node.runtime.observe.log import get_logger
 from node.services.buckets.access_log import AccessLog
 from node.services.buckets.emptiness import EmptinessChecker
@@ -27,7 +27,6 @@ from node.services.objects.object_committer import ObjectCommitter
 from node.services.objects.object_lock import ObjectLockManager
 from node.services.objects.store import ObjectStore
 from node.services.objects.upload_records import UploadRecords
-from node.services.objects.use_cases.replication import ReplicationQueue
 from node.services.objects.use_cases.writing import WriteOperations
 from node.services.objects.version_finder import VersionFinder
 from node.services.objects.version_reader import VersionReader
@@ -36,6 +35,7 @@ from node.services.remote_s3.client import RemoteTargets
 from node.services.remote_s3.credential_reload import CredentialReloader
 from node.services.repair.multipart_repair import PartRepairer
 from node.services.replication.outbox import ReplicationOutbox
+from node.services.replication.queue import ReplicationQueue
 from node.services.replication.resync_progress import ResyncScanStore
 
 

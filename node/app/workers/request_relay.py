@@ -49,7 +49,7 @@ class RequestRelay:
         takes: Callable[[Scope], bool] = lambda _scope: True,
         max_bytes: int = 0,
     ) -> None:
-        self.is_iam_request = takes
+        self.handles = takes
         self._request = request
         self._max_bytes = max_bytes
         self._bulkhead = Bulkhead(

@@ -43,7 +43,7 @@ from node.cluster.drives.drive_load import DriveLoad, merge_drive_loads
 from node.cluster.drives.format_file import DriveFormat, encode_format
 from node.cluster.drives.startup_classification import DriveClassification
 from node.cluster.quorum import messages
-from node.cluster.quorum.erasure_sets import SetMember
+from node.cluster.quorum.cluster import SetMember
 from node.cluster.rpc.wire.holdfast import peer_pb2 as pb
 from node.cluster.state.delay_history import compute_timeout_extension_s
 from node.runtime.guard.targets import RequestCounts
@@ -265,7 +265,7 @@ class WorkerSupervisor:
         return ipc.encode(update)
 
     def _share_drive_load(self) -> None:
-        drives = self._node.gate
+        drives = self._node.dispatcher
         of_workers = merge_drive_loads(s.drive_load for s in self._slots if s.process is not None)
         drives.set_shared_load(of_workers)
         self._drive_load = merge_drive_loads((of_workers, drives.measure_own_load()))
@@ -408,7 +408,7 @@ class WorkerSupervisor:
         return later()
 
     def _on_drive_failure(self, drive_id: bytes) -> bytes:
-        self._node.gate.check_health_now(drive_id)
+        self._node.dispatcher.check_health_now(drive_id)
         return b""
 
     def _on_live_event(self, payload: bytes) -> bytes:
@@ -451,7 +451,7 @@ class WorkerSupervisor:
 
     def _kill_worker_if_drive_is_lost(self, slot: WorkerSlot, report: ipc.WorkerReport) -> None:
         """A drive disconnects a stalled worker for good, because it may still be using that worker's buffers."""
-        is_lost = self._node.gate.online_drives_bitmask() & ~report.connected_drives
+        is_lost = self._node.dispatcher.online_drives_bitmask() & ~report.connected_drives
         slot.reports_without_drive = slot.reports_without_drive + 1 if is_lost else 0
         if slot.reports_without_drive == _REPORTS_WITHOUT_DRIVE:
             self._log.warning(

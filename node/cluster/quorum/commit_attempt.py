@@ -14,7 +14,7 @@ from node.base.protocol import epoch as ep
 from node.base.protocol import record as records
 from node.base.protocol.record import Record
 from node.cluster.quorum import messages
-from node.cluster.quorum.erasure_sets import Cluster, SetMember, SetView
+from node.cluster.quorum.cluster import Cluster, SetMember, SetView
 from node.cluster.quorum.fan_out import FanOut, ReadOnlyFuture
 from node.cluster.quorum.latency_tracker import RequestKind
 

@@ -45,9 +45,9 @@ from node.base.protocol import epoch as ep
 from node.base.protocol import record as records
 from node.base.protocol.record import Record, RecordKind
 from node.cluster.quorum import messages
+from node.cluster.quorum.cluster import SYSTEM_BUCKET, Cluster, SetView
 from node.cluster.quorum.commit_attempt import CommitAttempt
 from node.cluster.quorum.epoch_cache import EpochCache, EpochPrediction
-from node.cluster.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
 from node.cluster.quorum.fencing import KeyFencer
 from node.cluster.quorum.key_locks import (
     KeyLocks,

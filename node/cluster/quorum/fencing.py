@@ -16,7 +16,7 @@ from node.base.model.versions import is_object_or_delete_marker
 from node.base.protocol import drive_ops
 from node.base.protocol import epoch as ep
 from node.base.protocol import record as records
-from node.cluster.quorum.erasure_sets import Cluster, SetView
+from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.key_locks import KeyLocks
 from node.cluster.quorum.lookup import LookupResult, QuorumLookup
 from node.cluster.quorum.slot_requests import run_ops_on_slots

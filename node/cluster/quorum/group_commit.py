@@ -31,9 +31,9 @@ from node.base.model.conditions import ConcurrentWrite
 from node.base.protocol import drive_ops
 from node.base.protocol import record as records
 from node.base.protocol.record import Record, RecordKind
+from node.cluster.quorum.cluster import Cluster, SetView, unpack_replies
 from node.cluster.quorum.commit_attempt import CommitAttempt, ShardsMissing
 from node.cluster.quorum.coordinator import RecordFactory, WriteCoordinator
-from node.cluster.quorum.erasure_sets import Cluster, SetView, unpack_replies
 from node.cluster.quorum.fan_out import FanOut
 from node.cluster.quorum.key_locks import LockedKey
 from node.cluster.quorum.lookup import QuorumLookup

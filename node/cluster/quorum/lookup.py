@@ -33,7 +33,7 @@ from node.base.protocol.read_rules import (
 )
 from node.base.protocol.record import Record, RecordKind
 from node.cluster.quorum import messages
-from node.cluster.quorum.erasure_sets import Cluster, SetMember, SetView
+from node.cluster.quorum.cluster import Cluster, SetMember, SetView
 from node.cluster.quorum.fan_out import FanOut
 from node.cluster.quorum.latency_tracker import RequestKind
 from node.cluster.quorum.slot_requests import SkipNode, run_ops_on_slots

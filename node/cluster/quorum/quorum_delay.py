@@ -12,7 +12,7 @@ import statistics
 
 from node.base.limits import NOTICEABLE_DELAY_S, STUCK_AFTER_S
 from node.cluster.drives.dispatcher import DriveDispatcher
-from node.cluster.quorum.erasure_sets import Cluster, SetView
+from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.rpc.methods import Lane
 from node.runtime.guard.backpressure import QuorumDelays
 from node.runtime.guard.guard import Guard

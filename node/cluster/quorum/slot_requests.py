@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 
 from node.base.protocol import drive_ops
 from node.cluster.drives.dispatcher import LATE_REPLY
-from node.cluster.quorum.erasure_sets import Cluster, SetView, unpack_replies
+from node.cluster.quorum.cluster import Cluster, SetView, unpack_replies
 from node.cluster.quorum.fan_out import FanOut
 from node.runtime.guard.calls import BLAME_SHARE
 from node.runtime.guard.policy import PEER_METHODS

@@ -103,7 +103,7 @@ class PeerLink:
         *,
         me: NodeCredentials,
         wire: PeerTransport,
-        roster: auth.IncarnationTable,
+        incarnations: auth.IncarnationTable,
         clock: Clock,
         rng: Rng,
         on_ready: Callable[[PeerLink], None],
@@ -116,7 +116,7 @@ class PeerLink:
         self.failures = 0  # consecutive connection attempts
         self._me = me
         self._wire = wire
-        self._roster = roster
+        self._incarnations = incarnations
         self._clock = clock
         self._rng = rng
         self._on_ready = on_ready
@@ -380,7 +380,7 @@ class PeerLink:
                 WRONG_TARGET,
                 f"{self.peer} identifies itself as {challenge.node}: check HOLDFAST_VOLUMES",
             )
-        if not self._roster.record_if_current(self.peer, challenge.incarnation):
+        if not self._incarnations.record_if_current(self.peer, challenge.incarnation):
             raise PeerRefused(STALE_INCARNATION, f"{self.peer} responded with a stale incarnation")
         await stream.send(pb.Proof(proof=proof).SerializeToString())
         verdict = pb.Verdict.FromString(await self._receive_handshake_message(stream))

@@ -87,7 +87,7 @@ class PeerServer:
         handlers: Mapping[RpcMethod, Handler],
         upload: UploadHandler,
         download: DownloadHandler,
-        roster: auth.IncarnationTable,
+        incarnations: auth.IncarnationTable,
         clock: Clock,
         rng: Rng,
         set_request_id: Callable[[str], object] = lambda _request_id: None,
@@ -97,7 +97,7 @@ class PeerServer:
         self.me = me
         self.clock = clock
         self.rng = rng
-        self.roster = roster
+        self.incarnations = incarnations
         self.handlers: dict[RpcMethod, Handler] = {RpcMethod.HELLO: lambda *_: b"", **handlers}
         self.set_request_id = set_request_id
         self.on_peer_activity = on_life
@@ -130,7 +130,7 @@ class PeerServer:
                 session.close()
 
     def close_stale_sessions(self, peer: str) -> None:
-        current = self.roster.highest_seen(peer)
+        current = self.incarnations.highest_seen(peer)
         for session in list(self._sessions.values()):
             if session.peer == peer and session.incarnation < current:
                 session.close()
@@ -170,7 +170,7 @@ class PeerServer:
         proof = pb.Proof.FromString(await _receive_handshake_message(stream))
         try:
             key = auth.verify_caller(self.me.keys, hello, challenge, proof.proof)
-            if not self.roster.record_if_current(hello.node, hello.incarnation):
+            if not self.incarnations.record_if_current(hello.node, hello.incarnation):
                 raise self._stale_incarnation_error(hello.node)
         except PeerRefused as error:
             name, detail = encode_error(error)
@@ -189,7 +189,7 @@ class PeerServer:
             return auth.verify_hello(self.me.keys, hello)
         now = self.clock.monotonic
         deadline = now() + LEGACY_HEARTBEAT_WAIT_S
-        while not self.roster.is_running_legacy_peer(hello.node, hello.incarnation, now()):
+        while not self.incarnations.is_running_legacy_peer(hello.node, hello.incarnation, now()):
             if now() >= deadline:
                 return False
             await self.clock.sleep(_LEGACY_POLL_S)
@@ -210,11 +210,11 @@ class PeerServer:
             raise PeerRefused(
                 UNKNOWN_NODE, f"{hello.node} is not in the volume list of {self.me.node}"
             )
-        if hello.incarnation < self.roster.highest_seen(hello.node):
+        if hello.incarnation < self.incarnations.highest_seen(hello.node):
             raise self._stale_incarnation_error(hello.node)
 
     def _stale_incarnation_error(self, node: str) -> PeerRefused:
-        current = self.roster.highest_seen(node)
+        current = self.incarnations.highest_seen(node)
         return PeerRefused(
             STALE_INCARNATION, f"{node} connected with a stale incarnation", current=current
         )
@@ -366,7 +366,7 @@ class _InboundSession:
         self._open = True
 
     def reject_if_peer_restarted(self) -> None:
-        if self.incarnation < self.inbound.roster.highest_seen(self.peer):
+        if self.incarnation < self.inbound.incarnations.highest_seen(self.peer):
             raise PeerRefused(STALE_INCARNATION, f"{self.peer} connected with a stale incarnation")
 
     def close(self) -> None:

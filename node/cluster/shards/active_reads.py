@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 
 from node.base.limits import SHARD_KEEP_INTERVAL_S
 from node.base.protocol import drive_ops
-from node.cluster.quorum.erasure_sets import Cluster, SetView
+from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.slot_requests import run_ops_on_slots
 
 KEEP_BATCH_SIZE = 1024  # data ids per message

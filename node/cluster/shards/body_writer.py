@@ -29,7 +29,7 @@ from node.base.model.objects import Body, BodyDigests
 from node.base.protocol import drive_ops
 from node.base.protocol.record import Part
 from node.cluster.drives.dispatcher import DriveDispatcher
-from node.cluster.quorum.erasure_sets import Cluster, SetView, ignore_result
+from node.cluster.quorum.cluster import Cluster, SetView, ignore_result
 from node.cluster.shards import stripes
 from node.cluster.shards.buffers import wait_for_buffer
 from node.cluster.shards.upload_writers import ShardAssignment, ShardWriters, Stripe

@@ -26,7 +26,7 @@ from node.base.limits import (
 from node.base.protocol import drive_ops
 from node.cluster.drives.dispatcher import DriveDispatcher
 from node.cluster.quorum import messages
-from node.cluster.quorum.erasure_sets import Cluster
+from node.cluster.quorum.cluster import Cluster
 from node.cluster.quorum.latency_tracker import RequestKind
 from node.cluster.shards.active_reads import ActiveReads
 from node.cluster.shards.buffers import wait_for_buffer

@@ -18,7 +18,7 @@ from erasure.stripe import StripeLayout
 from node.base.errors import DataCorrupt, HoldfastError, QuorumLost
 from node.base.limits import MAX_SHARD_READER_LAG_S, SHARD_READER_LAG_S, STALL_TIMEOUT_S
 from node.base.protocol.record import Part, Record
-from node.cluster.quorum.erasure_sets import SetView
+from node.cluster.quorum.cluster import SetView
 from node.cluster.shards import stripes
 from node.cluster.shards.download_streams import ShardStream, ShardStreamFactory, StripeFrames
 from node.runtime.guard.extensible_timeout import ExtensibleTimeout

@@ -18,7 +18,7 @@ from node.base.limits import BUFFER_WAIT_S, MAX_CALL_S, STRIPES_IN_FLIGHT, SYNC_
 from node.base.protocol import drive_ops
 from node.cluster.drives.dispatcher import LATE_REPLY, DriveDispatcher, may_leave_shard_file_open
 from node.cluster.quorum import messages
-from node.cluster.quorum.erasure_sets import ignore_result
+from node.cluster.quorum.cluster import ignore_result
 from node.cluster.shards.buffers import wait_for_buffer
 from node.cluster.shards.stripes import stripes_per_batch
 from node.runtime.interfaces import Clock

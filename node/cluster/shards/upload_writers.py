@@ -30,7 +30,7 @@ from node.base.limits import (
 from node.base.protocol import drive_ops
 from node.cluster.drives.dispatcher import DriveDispatcher
 from node.cluster.quorum import messages
-from node.cluster.quorum.erasure_sets import Cluster, SetView
+from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.fan_out import FanOut
 from node.cluster.quorum.latency_tracker import RequestKind
 from node.cluster.rpc.shard_transfer import ShardUpload

@@ -57,14 +57,14 @@ _handshake_decoder = msgspec.msgpack.Decoder(HandshakeMessage)
 class RpcFormatFileClient:
     """Reads and writes format.json on a local drive, or on a peer's drive by RPC."""
 
-    def __init__(self, me: str, gate: DriveDispatcher, peers: PeerClient) -> None:
+    def __init__(self, me: str, dispatcher: DriveDispatcher, peers: PeerClient) -> None:
         self._me = me
-        self._gate = gate
+        self._dispatcher = dispatcher
         self._peers = peers
 
     async def read(self, node: str, drive: int, *, deadline: float) -> bytes:
         if node == self._me:
-            reply = await self._gate.request_by_drive_index(
+            reply = await self._dispatcher.request_by_drive_index(
                 drive, drive_ops.FormatRead(), deadline=deadline
             )
         else:
@@ -75,7 +75,7 @@ class RpcFormatFileClient:
 
     async def write(self, node: str, drive: int, data: bytes, *, deadline: float) -> None:
         if node == self._me:
-            await self._gate.request_by_drive_index(
+            await self._dispatcher.request_by_drive_index(
                 drive, drive_ops.FormatWrite(data), deadline=deadline
             )
         else:
@@ -101,12 +101,12 @@ class ClusterHandshake:
     def __init__(
         self,
         me: str,
-        gate: DriveDispatcher,
+        dispatcher: DriveDispatcher,
         bootstrap: ClusterBootstrap,
         rollback_check: Callable[[], RollbackCheck | None] = lambda: None,
     ) -> None:
         self._me = me
-        self._gate = gate
+        self._dispatcher = dispatcher
         self._bootstrap = bootstrap
         self._rollback_check = rollback_check  # set once the cluster is known
         self._differences: dict[str, tuple[str, ...]] = {}
@@ -153,7 +153,7 @@ class ClusterHandshake:
             )
         try:
             return drive_ops.encode(
-                await self._gate.request_by_drive_index(request.drive, op, deadline=deadline)
+                await self._dispatcher.request_by_drive_index(request.drive, op, deadline=deadline)
             )
         except DriveFailed as error:
             return drive_ops.encode(drive_ops.Failed(error.fault, error.detail))

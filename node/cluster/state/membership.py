@@ -121,7 +121,7 @@ class Membership:
         links: PeerClient,
         clock: Clock,
         observer: CallMetrics,
-        roster: IncarnationTable,
+        incarnations: IncarnationTable,
         rules: DetectorTimeouts | None = None,
     ) -> None:
         now = clock.monotonic()
@@ -130,7 +130,7 @@ class Membership:
         self._links = links
         self._clock = clock
         self._observer = observer
-        self._roster = roster
+        self._incarnations = incarnations
         self._rules = rules or DetectorTimeouts()
         self._peers = {
             name: _TrackedPeer(name, FailureDetector(self._rules, now), now) for name in peers
@@ -405,7 +405,7 @@ class Membership:
             raise self._record_rejected_heartbeat(
                 PeerRefused(UNKNOWN_NODE, f"{beat.node} is not in the volume list")
             )
-        if not self._roster.record_if_current(beat.node, beat.incarnation):
+        if not self._incarnations.record_if_current(beat.node, beat.incarnation):
             raise self._record_rejected_heartbeat(
                 PeerRefused(STALE_INCARNATION, f"{beat.node}: heartbeat from a stale incarnation")
             )
@@ -424,7 +424,7 @@ class Membership:
             return  # out of order, or replayed
         peer.sequence = beat.sequence
         if not beat.proves_first:
-            self._roster.record_legacy_heartbeat(beat.node, beat.incarnation, now)
+            self._incarnations.record_legacy_heartbeat(beat.node, beat.incarnation, now)
         peer.last_seen_at = now
         peer.versions = dict(beat.versions)
         self._links.set_data_ports(peer.name, beat.data_ports)

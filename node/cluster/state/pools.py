@@ -61,11 +61,11 @@ class PoolManager:
         self,
         *,
         settings: Settings,
-        forming: ClusterBootstrap,
+        bootstrap: ClusterBootstrap,
         access: FormatFileClient,
         members: Membership,
         shake_hands: Callable[[str, float], Awaitable[tuple[str, ...]]],
-        alone: Callable[[float], AbstractAsyncContextManager[Callable[[], None]]],
+        topology_lock: Callable[[float], AbstractAsyncContextManager[Callable[[], None]]],
         clock: Clock,
         rng: Rng,
         log: Log,
@@ -75,11 +75,11 @@ class PoolManager:
         `alone(deadline)` takes the lock for these commands and yields a check that it is still held.
         """
         self._settings = settings
-        self._bootstrap = forming
+        self._bootstrap = bootstrap
         self._access = access
         self._members = members
         self._shake_hands = shake_hands
-        self._topology_lock = alone
+        self._topology_lock = topology_lock
         self._clock = clock
         self._rng = rng
         self._log = log

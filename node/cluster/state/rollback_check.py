@@ -60,10 +60,15 @@ class RollbackCheck:
     """Keeps local drives out of service at startup until peers confirm that they lost no acknowledged writes."""
 
     def __init__(
-        self, me: str, gate: DriveDispatcher, peers: PeerClient, members: Membership, clock: Clock
+        self,
+        me: str,
+        dispatcher: DriveDispatcher,
+        peers: PeerClient,
+        members: Membership,
+        clock: Clock,
     ) -> None:
         self._me = me
-        self._gate = gate
+        self._dispatcher = dispatcher
         self._peers = peers
         self._members = members
         self._clock = clock
@@ -107,7 +112,7 @@ class RollbackCheck:
         self._next_at = now + align_delay_to_tick(now, WATERMARK_INTERVAL_S) - BACKGROUND_TICK_S / 2
         drives = [
             drive.drive_id
-            for drive in self._gate.local_drives()
+            for drive in self._dispatcher.local_drives()
             if drive.drive_id and drive.state in (DriveState.ONLINE, DriveState.STARTING)
         ]
         await asyncio.gather(*(self._exchange_watermarks_with_drive(drive) for drive in drives))
@@ -135,11 +140,11 @@ class RollbackCheck:
         )
         deadline = self._clock.monotonic() + WATERMARK_TIMEOUT_S
         try:
-            reply = await self._gate.request_decoded_reply(drive, op, deadline=deadline)
+            reply = await self._dispatcher.request_decoded_reply(drive, op, deadline=deadline)
         except HoldfastError:
-            self._waiting.discard(drive)  # it is not serving; the gate has the reason
+            self._waiting.discard(drive)  # it is not serving; the dispatcher has the reason
             self._kept.pop(drive, None)  # its process may be restarted
-            self._gate.check_health_now(drive)
+            self._dispatcher.check_health_now(drive)
             return
         assert isinstance(reply, drive_ops.RollbackStatus)
         kept.add_all(unsent)
@@ -150,7 +155,7 @@ class RollbackCheck:
             self._waiting.add(drive)
         elif drive in self._waiting:
             self._waiting.discard(drive)
-            self._gate.check_health_now(drive)
+            self._dispatcher.check_health_now(drive)
         if reply.rollback_checked:
             self._merge_watermarks((reply.mine,), self._me)
 
@@ -218,7 +223,7 @@ class RollbackCheck:
         """Returns whether every starting local drive has reported the watermarks that it stores."""
         return self._topology is not None and all(
             drive.drive_id in self._kept or drive.state is not DriveState.STARTING
-            for drive in self._gate.local_drives()
+            for drive in self._dispatcher.local_drives()
         )
 
     def _merge_watermarks(self, received: Iterable[Watermark], sender: str) -> None:

@@ -26,7 +26,7 @@ from node.base.limits import (
 )
 from node.base.model.buckets import BucketInfo
 from node.base.protocol.bucket_labels import DOCUMENT_PREFIX
-from node.cluster.quorum.erasure_sets import SYSTEM_BUCKET, Cluster
+from node.cluster.quorum.cluster import SYSTEM_BUCKET, Cluster
 from node.cluster.quorum.fan_out import FanOut
 from node.cluster.rpc.methods import RpcMethod
 from node.cluster.state.membership import PeerStatus

@@ -23,7 +23,7 @@ from node.base.protocol import bucket_labels, drive_ops
 from node.base.protocol import epoch as ep
 from node.base.protocol.bucket_labels import DOCUMENT_PREFIX, EVERY, UNLABELED
 from node.base.protocol.drive_ops import BucketIndexPage, IndexedBucket
-from node.cluster.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
+from node.cluster.quorum.cluster import SYSTEM_BUCKET, Cluster, SetView
 from node.cluster.quorum.slot_requests import run_ops_on_slots
 from node.services.buckets.bucket_documents import compute_labels, decode_bucket, get_stored_labels
 from node.services.buckets.listing import KeyLister, decode_entry_record

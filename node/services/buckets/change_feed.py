@@ -7,7 +7,7 @@ interruption can lose a notice unnoticed, so the feed also reports a gap every R
 
 from __future__ import annotations
 
-from node.cluster.quorum.erasure_sets import Cluster
+from node.cluster.quorum.cluster import Cluster
 from node.cluster.state.membership import PeerStatus
 from node.services.buckets.registry import BucketRegistry
 

@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from node.base.config.feature_levels import SCALE
 from node.base.errors import DeadlineExceeded
 from node.base.protocol import drive_ops
-from node.cluster.quorum.erasure_sets import Cluster, SetView
+from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.slot_requests import run_ops_on_slots
 from node.services.buckets.listing import KeyLister, Slots
 

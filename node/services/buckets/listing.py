@@ -19,7 +19,7 @@ from node.base.protocol import drive_ops
 from node.base.protocol import epoch as ep
 from node.base.protocol import record as records
 from node.base.protocol.record import RecordKind
-from node.cluster.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
+from node.cluster.quorum.cluster import SYSTEM_BUCKET, Cluster, SetView
 from node.cluster.quorum.lookup import QuorumLookup
 from node.services.buckets.paged_scan import MAX_ROUND_KEYS, PagedScan, PageTimer
 from node.services.buckets.quorum_listing import QuorumPageFetcher, ScanSender

@@ -11,7 +11,7 @@ import msgspec
 
 from node.base.errors import QuorumLost, TargetFailed
 from node.base.protocol import drive_ops
-from node.cluster.quorum.erasure_sets import Cluster, SetMember, SetView, unpack_replies
+from node.cluster.quorum.cluster import Cluster, SetMember, SetView, unpack_replies
 from node.cluster.quorum.fan_out import FanOut
 from node.cluster.quorum.latency_tracker import RequestKind
 

@@ -25,7 +25,7 @@ from node.base.model.buckets import BucketInfo, BucketPage
 from node.base.model.names import check_dns_labels
 from node.base.protocol import bucket_labels, drive_ops
 from node.base.protocol.bucket_labels import DEFAULT_ACCOUNT, DOCUMENT_PREFIX, EVERY
-from node.cluster.quorum.erasure_sets import Cluster
+from node.cluster.quorum.cluster import Cluster
 from node.cluster.quorum.slot_requests import run_ops_on_slots
 from node.runtime.guard.shares import Share
 from node.services.buckets.bucket_cache import BucketCache

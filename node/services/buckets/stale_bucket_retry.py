@@ -10,8 +10,8 @@ from node.base.model.buckets import BucketInfo
 from node.base.model.conditions import Condition
 from node.base.protocol import record as records
 from node.base.protocol.record import Record
+from node.cluster.quorum.cluster import SetView
 from node.cluster.quorum.coordinator import RecordFactory, WriteCoordinator
-from node.cluster.quorum.erasure_sets import SetView
 from node.services.buckets.registry import BucketRegistry
 
 T = TypeVar("T")

@@ -17,7 +17,7 @@ from node.base.errors import QuorumLost
 from node.base.model.buckets import BucketUsage
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import UsageCounts
-from node.cluster.quorum.erasure_sets import Cluster, SetView
+from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.slot_requests import run_ops_on_slots
 
 USAGE_BATCH_BUCKETS = 1000  # per request

@@ -26,7 +26,7 @@ from node.base.model.versions import (
 )
 from node.base.protocol import drive_ops
 from node.base.protocol.record import Record
-from node.cluster.quorum.erasure_sets import SYSTEM_BUCKET
+from node.cluster.quorum.cluster import SYSTEM_BUCKET
 from node.services.buckets.listing import KeyLister, common_prefix, decode_entry_record
 from node.services.buckets.paged_scan import PageTimer
 

@@ -8,7 +8,7 @@ from node.base.errors import DataCorrupt
 from node.base.model.objects import MemoryCredit, ObjectReader
 from node.base.model.versions import VERSION_PREFIX, version_id_or_null
 from node.base.protocol.record import Record, split_catalog_key
-from node.cluster.quorum.erasure_sets import SYSTEM_BUCKET
+from node.cluster.quorum.cluster import SYSTEM_BUCKET
 from node.runtime.observe.log import get_logger
 
 

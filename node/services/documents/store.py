@@ -13,8 +13,8 @@ from node.base.errors import DataCorrupt, PreconditionFailed, QuorumLost
 from node.base.protocol import epoch as ep
 from node.base.protocol import record as records
 from node.base.protocol.record import Part, Record, RecordKind
+from node.cluster.quorum.cluster import SYSTEM_BUCKET, Cluster, SetView
 from node.cluster.quorum.coordinator import WriteCoordinator
-from node.cluster.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
 from node.cluster.quorum.lookup import LookupResult, QuorumLookup
 from node.cluster.shards import stripes
 from node.cluster.shards.inline_reader import read_inline_object

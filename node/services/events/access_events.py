@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from node.base.errors import HoldfastError
 from node.base.model.notifications import NotificationEvent
-from node.cluster.quorum.erasure_sets import Cluster
+from node.cluster.quorum.cluster import Cluster
 from node.runtime.interfaces import Rng
 from node.runtime.observe.log import get_logger
 from node.runtime.observe.metrics.buckets import DeliveryMetrics

@@ -27,7 +27,7 @@ from node.base.errors import HoldfastError
 from node.base.limits import EVENTS_CONCURRENCY, EVENTS_KEEP_S, MAX_EVENTS_BACKOFF_S
 from node.base.model.notifications import NotificationEvent
 from node.base.protocol import epoch as ep
-from node.cluster.quorum.erasure_sets import Cluster
+from node.cluster.quorum.cluster import Cluster
 from node.runtime.observe.log import Log
 from node.runtime.observe.metrics.buckets import DeliveryMetrics
 from node.services.buckets.listing import KeyLister

@@ -16,7 +16,7 @@ import msgspec
 from node.base.errors import DeadlineExceeded, HoldfastError, Shed, Unavailable
 from node.base.limits import EVENTS_DOCUMENT_BYTES, EVENTS_DOCUMENTS, EVENTS_TRIES, EVENTS_WRITE_S
 from node.base.model.notifications import NotificationEvent
-from node.cluster.quorum.erasure_sets import Cluster
+from node.cluster.quorum.cluster import Cluster
 from node.runtime.interfaces import Rng
 from node.services.documents.store import DocumentConflict, DocumentStore
 

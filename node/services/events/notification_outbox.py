@@ -12,7 +12,7 @@ from zlib import crc32
 from node.base.errors import Shed
 from node.base.limits import EVENTS_TRIES
 from node.base.model.notifications import NotificationEvent
-from node.cluster.quorum.erasure_sets import Cluster
+from node.cluster.quorum.cluster import Cluster
 from node.runtime.guard.shares import Share
 from node.runtime.interfaces import Rng
 from node.services.documents.store import DocumentStore

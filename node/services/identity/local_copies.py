@@ -25,8 +25,8 @@ SEGMENTS_PER_WRITE = 32  # so that filling a new drive does not delay the newest
 
 
 class LocalDirectoryCopies:
-    def __init__(self, gate: DriveDispatcher, clock: Clock) -> None:
-        self._gate = gate
+    def __init__(self, dispatcher: DriveDispatcher, clock: Clock) -> None:
+        self._dispatcher = dispatcher
         self._clock = clock
         self._stored: dict[bytes, bytes] = {}  # the copy that each drive holds, by drive id
         self._complete: dict[bytes, tuple[int, range]] = {}  # the segments that each drive holds
@@ -43,11 +43,13 @@ class LocalDirectoryCopies:
             if isinstance(reply, drive_ops.FileContents) and reply.data:
                 self._stored[drive.drive_id] = found.setdefault(reply.data, reply.data)
 
-        await asyncio.gather(*(read_copy(d) for d in self._gate.local_drives() if d.drive_id))
+        await asyncio.gather(*(read_copy(d) for d in self._dispatcher.local_drives() if d.drive_id))
         return tuple(found)
 
     async def read_segment(self, name: str, decode: Callable[[bytes], T]) -> T | None:
-        drives = [drive for drive in self._gate.local_drives() if drive.drive_id in self._stored]
+        drives = [
+            drive for drive in self._dispatcher.local_drives() if drive.drive_id in self._stored
+        ]
         for drive in sorted(drives, key=lambda each: self._failures.get(each.drive_id, 0)):
             reply = await self._send_to_drive(drive, drive_ops.IdentityLogRead(name))
             if isinstance(reply, drive_ops.FileContents) and reply.data:
@@ -59,7 +61,9 @@ class LocalDirectoryCopies:
         return None
 
     async def write(self, version: int, data: bytes, segments: LogSegments | None = None) -> None:
-        drives = [drive for drive in self._gate.local_drives() if drive.state is DriveState.ONLINE]
+        drives = [
+            drive for drive in self._dispatcher.local_drives() if drive.state is DriveState.ONLINE
+        ]
         obsolete: dict[bytes, set[str]] = {}
         if segments is not None:
             wanted = segments.origin, segments.numbers
@@ -123,6 +127,8 @@ class LocalDirectoryCopies:
         try:
             async with self._permits:
                 deadline = self._clock.monotonic() + IDENTITY_COPY_TIMEOUT_S
-                return await self._gate.request_decoded_reply(drive.drive_id, op, deadline=deadline)
+                return await self._dispatcher.request_decoded_reply(
+                    drive.drive_id, op, deadline=deadline
+                )
         except HoldfastError as error:
             return error

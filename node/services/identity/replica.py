@@ -60,7 +60,7 @@ class DirectoryReplica:
         nodes: int,
         documents: DocumentStore,
         copies: DirectoryCopyStore,
-        spread: VersionBroadcaster,
+        broadcaster: VersionBroadcaster,
         cipher: DirectoryCipher,
         guard: Guard,
         clock: Clock,
@@ -77,7 +77,7 @@ class DirectoryReplica:
         self.nodes = nodes  # a majority of them, this one included, has to apply a change
         self._documents = documents
         self._copies = copies
-        self._broadcaster = spread
+        self._broadcaster = broadcaster
         self._cipher = cipher
         self._store = DirectoryStore(documents, copies, cipher, guard, clock, can_use_log)
         self._guard = guard

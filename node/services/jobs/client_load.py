@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from node.cluster.quorum.erasure_sets import CLIENTS
+from node.cluster.quorum.cluster import CLIENTS
 from node.cluster.state.membership import Membership
 from node.runtime.guard.targets import RequestCounts
 from node.runtime.interfaces import Clock

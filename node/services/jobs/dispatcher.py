@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Collection
 
 from node.base.config.feature_levels import SCALE
 from node.base.errors import HoldfastError, TargetFailed
-from node.cluster.quorum.erasure_sets import Cluster
+from node.cluster.quorum.cluster import Cluster
 from node.cluster.rpc.methods import RpcMethod
 from node.runtime.interfaces import Rng
 from node.services.jobs import executor

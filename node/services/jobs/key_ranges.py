@@ -5,7 +5,7 @@ from __future__ import annotations
 from node.base.errors import QuorumLost
 from node.base.limits import REPAIR_DEADLINE_S
 from node.base.protocol import drive_ops
-from node.cluster.quorum.erasure_sets import Cluster, SetView
+from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.slot_requests import run_ops_on_slots
 
 

@@ -6,7 +6,7 @@ from functools import partial
 
 import msgspec
 
-from node.cluster.quorum.erasure_sets import Cluster
+from node.cluster.quorum.cluster import Cluster
 from node.runtime.interfaces import Rng
 from node.runtime.observe.log import Log
 from node.runtime.observe.metrics.jobs import JobMetrics

@@ -11,7 +11,7 @@ from node.base.errors import QuorumLost
 from node.base.model.listings import ListedVersion
 from node.base.protocol import drive_ops
 from node.base.protocol.bucket_labels import make_setting_label
-from node.cluster.quorum.erasure_sets import Cluster, SetView
+from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.slot_requests import run_ops_on_slots
 from node.services.buckets.listing import decode_entry_record
 from node.services.buckets.version_listing import to_listed_version

@@ -41,7 +41,7 @@ from node.base.model import cold_storage
 from node.base.model.cold_storage import ColdLocation
 from node.base.model.objects import ObjectReader
 from node.base.protocol.record import Record, RecordKind
-from node.cluster.quorum.erasure_sets import SYSTEM_BUCKET, Cluster
+from node.cluster.quorum.cluster import SYSTEM_BUCKET, Cluster
 from node.runtime.interfaces import Rng
 from node.runtime.observe.log import Log
 from node.services.buckets.listing import KeyLister

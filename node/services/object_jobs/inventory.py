@@ -42,7 +42,7 @@ from node.base.model.notifications import RequestOrigin
 from node.base.model.objects import NewObjectMetadata
 from node.base.model.versions import version_id_or_null
 from node.base.protocol.record import Record
-from node.cluster.quorum.erasure_sets import Cluster
+from node.cluster.quorum.cluster import Cluster
 from node.runtime.interfaces import CpuExecutor, Rng
 from node.runtime.observe.log import Log
 from node.runtime.observe.metrics.buckets import BucketMetrics

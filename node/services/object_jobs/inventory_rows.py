@@ -20,7 +20,7 @@ from node.base.model.inventory_rules import InventoryConfig, parse_stored_invent
 from node.base.model.lifecycle_rules import LIFECYCLE, parse_stored_rules
 from node.base.model.listings import ListedVersion
 from node.base.model.object_lock_rules import OBJECT_LOCK, ObjectLockState, initial_lock_state
-from node.cluster.quorum.erasure_sets import Cluster
+from node.cluster.quorum.cluster import Cluster
 from node.services.jobs.job import Job
 from node.services.object_jobs.bucket_ranges import (
     LIST_DEADLINE_S,

@@ -24,8 +24,8 @@ from node.base.model.versions import (
 from node.base.protocol import drive_ops
 from node.base.protocol import record as records
 from node.base.protocol.record import MOVED_GENERATION, Record, RecordKind
+from node.cluster.quorum.cluster import SYSTEM_BUCKET, Cluster, SetView
 from node.cluster.quorum.coordinator import WriteCoordinator
-from node.cluster.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
 from node.cluster.quorum.group_commit import GroupCommitter, tombstone_factory
 from node.cluster.quorum.lookup import QuorumLookup
 from node.cluster.quorum.slot_requests import run_ops_on_slots

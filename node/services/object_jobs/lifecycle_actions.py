@@ -32,7 +32,7 @@ from node.base.model.object_lock_rules import ObjectLocked
 from node.base.model.replication_changes import has_unreplicated_data
 from node.base.model.versions import VERSIONING
 from node.base.protocol.record import Record, RecordKind
-from node.cluster.quorum.erasure_sets import Cluster
+from node.cluster.quorum.cluster import Cluster
 from node.services.jobs.job import Job
 from node.services.object_jobs.bucket_ranges import (
     PAGE_KEYS,

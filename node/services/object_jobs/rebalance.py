@@ -24,7 +24,7 @@ import msgspec
 
 from node.base.errors import HoldfastError, QuorumLost
 from node.base.limits import MAX_PENDING_MOVE_DELETES, MOVE_GRACE_S, REDUNDANCY_SCAN_PAGE
-from node.cluster.quorum.erasure_sets import Cluster, SetView
+from node.cluster.quorum.cluster import Cluster, SetView
 from node.runtime.observe.log import Log
 from node.services.documents.store import DocumentStore
 from node.services.jobs.job import Job

@@ -27,7 +27,7 @@ from node.base.model.conditions import ConcurrentWrite
 from node.base.model.encryption import KEY_ID, WRAPPED
 from node.base.protocol import record as records
 from node.base.protocol.record import Record
-from node.cluster.quorum.erasure_sets import SYSTEM_BUCKET
+from node.cluster.quorum.cluster import SYSTEM_BUCKET
 from node.services.objects.store import ObjectStore
 
 REWRAP_STEP_S = 1.0  # a request starts no new work after this

@@ -19,8 +19,8 @@ from node.base.model.objects import DeleteResult
 from node.base.model.versions import NULL, VERSIONING
 from node.base.protocol import record as records
 from node.base.protocol.record import RecordKind
+from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.coordinator import WriteCoordinator
-from node.cluster.quorum.erasure_sets import Cluster, SetView
 from node.cluster.quorum.group_commit import GroupCommitter, PlannedWrite, tombstone_factory
 from node.cluster.quorum.key_locks import key_lock_resource
 from node.cluster.quorum.lookup import QuorumLookup

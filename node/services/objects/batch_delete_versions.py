@@ -30,8 +30,8 @@ from node.base.model.versions import (
 )
 from node.base.protocol import record as records
 from node.base.protocol.record import Record, RecordKind
+from node.cluster.quorum.cluster import SYSTEM_BUCKET, Cluster, SetView
 from node.cluster.quorum.coordinator import RecordFactory
-from node.cluster.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
 from node.cluster.quorum.fencing import KeyFencer, shared_token_of
 from node.cluster.quorum.group_commit import (
     GroupCommitter,

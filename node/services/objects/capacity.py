@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from node.base.errors import Unavailable
 from node.base.limits import MIB
 from node.base.protocol.drive_ops import DriveHealthReport
-from node.cluster.quorum.erasure_sets import Cluster
+from node.cluster.quorum.cluster import Cluster
 
 # Heartbeat fields, without the drive reserve.
 SMALLEST, LEAST_FREE = "smallest_drive_mib", "least_free_mib"

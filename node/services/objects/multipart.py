@@ -43,8 +43,8 @@ from node.base.model.objects import Body, NewObjectMetadata
 from node.base.model.versions import ORIGIN, is_object_or_delete_marker
 from node.base.protocol import record as records
 from node.base.protocol.record import Part, Record, RecordKind
+from node.cluster.quorum.cluster import SYSTEM_BUCKET, Cluster, SetView
 from node.cluster.quorum.coordinator import WriteCoordinator
-from node.cluster.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
 from node.cluster.quorum.group_commit import tombstone_factory
 from node.cluster.quorum.lookup import QuorumLookup
 from node.cluster.shards.body_writer import BodyWriter

@@ -9,8 +9,8 @@ from node.base.model.buckets import BucketInfo
 from node.base.model.conditions import Condition, Confirm
 from node.base.model.versions import VERSIONING
 from node.base.protocol.record import Record
+from node.cluster.quorum.cluster import SetView
 from node.cluster.quorum.coordinator import RecordFactory, WriteCoordinator
-from node.cluster.quorum.erasure_sets import SetView
 from node.services.buckets.registry import BucketRegistry
 from node.services.buckets.stale_bucket_retry import RENEWALS, with_bucket_generation
 from node.services.objects.version_names import KeyLocation

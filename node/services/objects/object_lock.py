@@ -22,7 +22,7 @@ from node.base.limits import COMMIT_ATTEMPTS
 from node.base.model.listings import ListedVersion
 from node.base.model.object_lock_rules import ObjectLockState, initial_lock_state, parse_lock_state
 from node.base.protocol.record import Record, RecordKind
-from node.cluster.quorum.erasure_sets import SYSTEM_BUCKET
+from node.cluster.quorum.cluster import SYSTEM_BUCKET
 from node.runtime.interfaces import Clock
 from node.services.buckets.listing import KeyLister
 from node.services.documents.store import DocumentConflict, DocumentStore, SystemDocument

@@ -24,7 +24,7 @@ from node.base.errors import HoldfastError
 from node.base.limits import UPLOAD_SWEEP_S
 from node.base.protocol import record as records
 from node.base.protocol.record import RecordKind
-from node.cluster.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
+from node.cluster.quorum.cluster import SYSTEM_BUCKET, Cluster, SetView
 from node.cluster.quorum.lookup import LookupResult, QuorumLookup
 from node.services.buckets.listing import KeyLister
 from node.services.buckets.registry import BucketRegistry

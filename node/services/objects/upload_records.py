@@ -19,8 +19,8 @@ from node.base.model.conditions import build_unchanged_condition
 from node.base.model.listings import PartInfo, PartListing, UploadInfo, UploadListing
 from node.base.protocol import record as records
 from node.base.protocol.record import Record, RecordKind
+from node.cluster.quorum.cluster import SYSTEM_BUCKET, Cluster, SetView
 from node.cluster.quorum.coordinator import WriteCoordinator
-from node.cluster.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
 from node.cluster.quorum.group_commit import GroupCommitter
 from node.cluster.quorum.lookup import QuorumLookup
 from node.services.buckets.listing import KeyLister, common_prefix, decode_entry_record

@@ -16,7 +16,7 @@ from node.base.model.versions import (
     matches_version_id,
 )
 from node.base.protocol import record as records
-from node.cluster.quorum.erasure_sets import SYSTEM_BUCKET
+from node.cluster.quorum.cluster import SYSTEM_BUCKET
 from node.cluster.quorum.lookup import LookupResult, QuorumLookup
 from node.services.buckets.listing import KeyLister
 from node.services.objects.migrated_version_ids import MigratedVersionIndex

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from node.base.model.versions import NULL_SUFFIX, VERSION_PREFIX
 from node.base.protocol import record as records
-from node.cluster.quorum.erasure_sets import SYSTEM_BUCKET, SetView
+from node.cluster.quorum.cluster import SYSTEM_BUCKET, SetView
 
 
 def is_null_version_sort_key(sort_key: str) -> bool:

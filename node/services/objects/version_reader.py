@@ -19,7 +19,7 @@ from node.base.model.objects import ByteRange, ObjectReader
 from node.base.model.versions import client_visible_id
 from node.base.protocol import drive_ops
 from node.base.protocol.record import Record, RecordKind, catalog_key
-from node.cluster.quorum.erasure_sets import Cluster
+from node.cluster.quorum.cluster import Cluster
 from node.cluster.quorum.lookup import LookupResult, QuorumLookup
 from node.cluster.shards.download_streams import ShardStreamFactory
 from node.cluster.shards.inline_reader import read_inline_object

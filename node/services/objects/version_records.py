@@ -20,8 +20,8 @@ from node.base.model.conditions import (
 from node.base.model.versions import is_object_or_delete_marker, sort_key_of, version_id_or_null
 from node.base.protocol import record as records
 from node.base.protocol.record import Record
+from node.cluster.quorum.cluster import Cluster
 from node.cluster.quorum.coordinator import WriteCoordinator
-from node.cluster.quorum.erasure_sets import Cluster
 from node.cluster.quorum.fencing import shared_token_of
 from node.cluster.quorum.group_commit import tombstone_factory
 from node.cluster.quorum.lookup import LookupResult, QuorumLookup

@@ -54,8 +54,8 @@ from node.base.model.versions import (
 from node.base.protocol import epoch as ep
 from node.base.protocol import record as records
 from node.base.protocol.record import Record, RecordKind
+from node.cluster.quorum.cluster import SYSTEM_BUCKET, Cluster
 from node.cluster.quorum.coordinator import RecordFactory, WriteCoordinator
-from node.cluster.quorum.erasure_sets import SYSTEM_BUCKET, Cluster
 from node.cluster.quorum.lookup import LookupResult, QuorumLookup
 from node.services.objects.metadata_committer import MetadataCommitter
 from node.services.objects.version_finder import VersionFinder

@@ -18,7 +18,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from node.base.config.feature_levels import SCALE
-from node.cluster.quorum.erasure_sets import Cluster, SetView
+from node.cluster.quorum.cluster import Cluster, SetView
 from node.runtime.observe.log import Log
 from node.runtime.observe.metrics.repair import RepairMetrics
 from node.services.repair.queue.drain import RepairQueue

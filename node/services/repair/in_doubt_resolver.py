@@ -19,7 +19,7 @@ from node.base.errors import HoldfastError
 from node.base.limits import REPAIR_CONCURRENCY, REPAIR_DEADLINE_S, RESOLVE_AFTER_S
 from node.base.protocol import drive_ops
 from node.cluster.drives.dispatcher import DriveDispatcher
-from node.cluster.quorum.erasure_sets import Cluster, SetView
+from node.cluster.quorum.cluster import Cluster, SetView
 from node.runtime.observe.metrics.repair import RepairMetrics
 from node.services.repair.key_repair import KeyRepairer
 from node.services.repair.queue.groups import FAILURE_WAIT_FACTOR, MAX_RETRY_WAIT_S

@@ -24,7 +24,7 @@ from node.base.protocol import epoch as ep
 from node.base.protocol.record import Record, RecordKind
 from node.base.protocol.register import RepairOutcome
 from node.cluster.drives.dispatcher import DriveDispatcher
-from node.cluster.quorum.erasure_sets import Cluster, SetView
+from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.lookup import LookupResult, QuorumLookup
 from node.cluster.quorum.slot_requests import (
     SkipNode,

@@ -16,8 +16,8 @@ from node.base.errors import HoldfastError, OutcomeUnknown
 from node.base.limits import PART_REPAIR_CONCURRENCY, SYNC_BUDGET_S
 from node.base.protocol import drive_ops
 from node.base.protocol.record import Part, Record
+from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.commit_attempt import ShardsMissing
-from node.cluster.quorum.erasure_sets import Cluster, SetView
 from node.cluster.quorum.lookup import QuorumLookup
 from node.services.repair.key_repair import KeyRepairer
 

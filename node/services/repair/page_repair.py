@@ -22,7 +22,7 @@ from node.base.protocol import record as records
 from node.base.protocol.drive_ops import DriveFault, RepairPage
 from node.base.protocol.record import RecordKind
 from node.base.protocol.register import RepairOutcome
-from node.cluster.quorum.erasure_sets import Cluster, SetView
+from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.slot_requests import run_ops_awaiting_slow_drives, run_ops_on_slots
 
 PAGE_KEYS = 256

@@ -18,8 +18,8 @@ from node.base.model.encryption import SEALS
 from node.base.model.objects import ObjectReader
 from node.base.protocol import record as records
 from node.base.protocol.record import Part, Record, RecordKind
+from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.coordinator import WriteCoordinator
-from node.cluster.quorum.erasure_sets import Cluster, SetView
 from node.cluster.quorum.lookup import LookupResult, QuorumLookup
 from node.cluster.shards.body_writer import BodyWriter, StagedBody
 from node.cluster.shards.download_streams import ShardStreamFactory

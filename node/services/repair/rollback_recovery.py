@@ -15,7 +15,7 @@ from node.base.limits import ROLLBACK_WARN_AFTER_S
 from node.base.protocol.drive_ops import DriveFault
 from node.cluster.drives.dispatcher import DriveDispatcher
 from node.cluster.drives.monitored_drive import LocalDriveStatus
-from node.cluster.quorum.erasure_sets import Cluster
+from node.cluster.quorum.cluster import Cluster
 from node.runtime.interfaces import Clock
 from node.runtime.observe.log import Log
 

@@ -21,7 +21,7 @@ from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault, ScrubState
 from node.cluster.drives.dispatcher import DriveDispatcher
 from node.cluster.drives.monitored_drive import DriveState, LocalDriveStatus
-from node.cluster.quorum.erasure_sets import Cluster, SetView
+from node.cluster.quorum.cluster import Cluster, SetView
 from node.runtime.observe.log import Log
 from node.runtime.observe.metrics.integrity import IntegrityMetrics
 from node.services.jobs.job import Job

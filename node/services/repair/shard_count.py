@@ -18,7 +18,7 @@ from node.base.protocol import drive_ops
 from node.base.protocol import record as records
 from node.base.protocol.drive_ops import DriveFault
 from node.base.protocol.record import Record, RecordKind
-from node.cluster.quorum.erasure_sets import Cluster, SetView
+from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.slot_requests import run_ops_awaiting_slow_drives, run_ops_on_slots
 
 SCAN_PAGE_TIMEOUT_S = 5.0  # per page and drive

@@ -16,7 +16,7 @@ from node.base.limits import BUFFER_WAIT_S, MIB, SYNC_BUDGET_S, TRANSFER_LIMIT_S
 from node.base.protocol import drive_ops
 from node.base.protocol.record import Part, Record
 from node.cluster.drives.dispatcher import DriveDispatcher
-from node.cluster.quorum.erasure_sets import Cluster, SetView
+from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.lookup import LookupResult
 from node.cluster.quorum.slot_requests import run_ops_on_slots
 from node.cluster.shards import stripes

@@ -8,7 +8,7 @@ from node.base.errors import QuorumLost
 from node.base.limits import REPAIR_DEADLINE_S
 from node.base.protocol import drive_ops
 from node.base.protocol.record import Part
-from node.cluster.quorum.erasure_sets import Cluster
+from node.cluster.quorum.cluster import Cluster
 from node.cluster.quorum.lookup import LookupResult
 from node.cluster.quorum.slot_requests import run_ops_awaiting_slow_drives
 

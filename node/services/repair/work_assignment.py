@@ -18,7 +18,7 @@ from node.base.limits import REPAIR_DEADLINE_S
 from node.base.protocol import drive_ops
 from node.cluster.drives.dispatcher import DriveDispatcher
 from node.cluster.drives.monitored_drive import DriveState
-from node.cluster.quorum.erasure_sets import Cluster, SetMember, SetView
+from node.cluster.quorum.cluster import Cluster, SetMember, SetView
 from node.cluster.quorum.slot_requests import run_ops_on_slots
 from node.runtime.interfaces import Clock
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from node.base.errors import Shed
 from node.base.limits import EVENTS_TRIES
 from node.base.model.notifications import NotificationEvent
-from node.cluster.quorum.erasure_sets import Cluster
+from node.cluster.quorum.cluster import Cluster
 from node.runtime.interfaces import Rng
 from node.services.documents.store import DocumentStore
 from node.services.events.event_outbox import REPLICATION, EventOutbox

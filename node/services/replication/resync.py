@@ -33,7 +33,7 @@ from node.base.model.replication import (
     with_destination_states,
 )
 from node.base.protocol import epoch as ep
-from node.cluster.quorum.erasure_sets import Cluster
+from node.cluster.quorum.cluster import Cluster
 from node.runtime.observe.log import Log
 from node.services.buckets.listing import KeyLister
 from node.services.events.event_delivery import DeliveryJob

@@ -43,7 +43,7 @@ async def call(kind, body):
             assert not pb.Challenge.FromString(stream.sent[0]).proofs
         elif stream.sent:
             assert pb.Ending.FromString(stream.sent[0]).error == "PeerRefused"
-    assert not callee.server.roster.highest_seen(PEER)
+    assert not callee.server.incarnations.highest_seen(PEER)
 
 
 def check(data):

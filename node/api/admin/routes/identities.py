@@ -7,7 +7,7 @@ Each route is authorized as the matching IAM action. Handlers can reach the iden
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from itertools import islice
 from typing import Protocol, TypeVar
 
@@ -38,7 +38,6 @@ class _HasName(Protocol):
 
 _Entity = TypeVar("_Entity")
 _Model = TypeVar("_Model")
-_Row = TypeVar("_Row", bound=_HasName)
 
 
 def add_identity_routes(router: APIRouter, services: RouteServices, access: AccessControl) -> None:
@@ -87,11 +86,6 @@ def describe_policy(allowed: AuthorizedDirectory, policy: Policy) -> models.Poli
 
 def serialize_policy(document: object) -> str:
     return document if isinstance(document, str) else json.dumps(document)
-
-
-def select_page_after(rows: Iterable[_Row], after: str) -> list[_Row]:
-    later = sorted((row for row in rows if row.name > after), key=lambda row: row.name)
-    return later[: limits.ADMIN_PAGE]
 
 
 async def describe_page(

@@ -12,7 +12,7 @@ from node.base.limits import LIST_PAGE_S
 from node.base.model.buckets import NO_SETTINGS, BucketInfo, BucketPage, BucketUsage
 from node.base.model.encryption import DEFAULT_ENCRYPTION
 from node.base.model.listings import ObjectListing, VersionListing
-from node.cluster.quorum.erasure_sets import Cluster
+from node.cluster.quorum.cluster import Cluster
 from node.services.buckets.emptiness import EmptinessChecker
 from node.services.buckets.listing import KeyLister
 from node.services.buckets.registry import BucketRegistry

@@ -22,7 +22,7 @@ from node.base.model import cold_storage
 from node.base.model.objects import ObjectReader
 from node.base.protocol import record as records
 from node.base.protocol.record import Part, Record
-from node.cluster.quorum.erasure_sets import SetView
+from node.cluster.quorum.cluster import SetView
 from node.cluster.quorum.lookup import LookupResult
 from node.cluster.shards.body_writer import BodyWriter, StagedBody
 from node.cluster.shards.upload_bodies import CopySourceBody

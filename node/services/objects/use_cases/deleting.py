@@ -14,7 +14,7 @@ from node.base.model.replication import LOCAL_ONLY
 from node.base.model.versions import NULL, VERSIONING
 from node.base.protocol import record as records
 from node.base.protocol.record import Record, RecordKind
-from node.cluster.quorum.erasure_sets import Cluster
+from node.cluster.quorum.cluster import Cluster
 from node.services.buckets.registry import BucketRegistry
 from node.services.buckets.stale_bucket_retry import retry_if_bucket_stale
 from node.services.documents.store import SystemDocument

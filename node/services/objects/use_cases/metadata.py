@@ -17,8 +17,8 @@ from node.base.model.replication_changes import changed_subresources, mark_subre
 from node.base.model.versions import VERSIONING, version_id_or_null
 from node.base.protocol import record as records
 from node.base.protocol.record import Record
+from node.cluster.quorum.cluster import Cluster
 from node.cluster.quorum.coordinator import WriteCoordinator
-from node.cluster.quorum.erasure_sets import Cluster
 from node.cluster.quorum.lookup import LookupResult
 from node.services.buckets.registry import BucketRegistry
 from node.services.buckets.stale_bucket_retry import (
@@ -28,10 +28,10 @@ from node.services.buckets.stale_bucket_retry import (
 from node.services.objects.metadata_committer import MetadataCommitter, Shards
 from node.services.objects.object_lock import ObjectLockManager
 from node.services.objects.use_cases.base import StoreOperations
-from node.services.objects.use_cases.replication import ReplicationQueue
 from node.services.objects.version_names import KeyLocation, parse_noncurrent_record_name
 from node.services.objects.versions import VersionStore
 from node.services.repair.relocate import KeyRelocator
+from node.services.replication.queue import ReplicationQueue
 
 
 @dataclass(kw_only=True, eq=False, repr=False)

@@ -13,7 +13,7 @@ from node.base.model.objects import NO_CONDITIONS, Body, ByteRange, Conditions, 
 from node.base.model.versions import VERSIONING, client_visible_id
 from node.base.protocol import epoch as ep
 from node.base.protocol.record import Record
-from node.cluster.quorum.erasure_sets import SetView
+from node.cluster.quorum.cluster import SetView
 from node.cluster.shards.upload_bodies import CopySourceBody
 from node.services.buckets.quota import QuotaEnforcer
 from node.services.buckets.registry import BucketRegistry

@@ -9,7 +9,7 @@ from node.base.model.conditions import check_read_preconditions
 from node.base.model.objects import NO_CONDITIONS, ByteRange, Conditions, ObjectReader
 from node.base.model.versions import is_object_or_delete_marker
 from node.base.protocol.record import Record
-from node.cluster.quorum.erasure_sets import Cluster
+from node.cluster.quorum.cluster import Cluster
 from node.cluster.quorum.lookup import QuorumLookup
 from node.services.objects.use_cases.base import StoreOperations
 from node.services.objects.version_finder import VersionFinder

@@ -23,7 +23,7 @@ from node.base.model.encryption import DEFAULT_ENCRYPTION, SEALS, EncryptionSett
 from node.base.model.objects import NO_CONDITIONS, Body, Conditions, NewObjectMetadata
 from node.base.protocol import record as records
 from node.base.protocol.record import Record, RecordKind
-from node.cluster.quorum.erasure_sets import Cluster
+from node.cluster.quorum.cluster import Cluster
 from node.cluster.shards.body_writer import THROTTLED_SHARD_BYTES, BodyWriter
 from node.cluster.shards.upload_bodies import BytesBody, CopySourceBody
 from node.services.buckets.quota import QUOTA, QuotaEnforcer

@@ -20,7 +20,7 @@ from node.base.errors import HoldfastError
 from node.base.limits import REPAIR_DEADLINE_S, REPAIR_INTERVAL_S, REPAIR_RUN_S
 from node.base.protocol import drive_ops
 from node.cluster.drives.dispatcher import DriveDispatcher
-from node.cluster.quorum.erasure_sets import Cluster, SetView
+from node.cluster.quorum.cluster import Cluster, SetView
 from node.runtime.observe.metrics.repair import RepairMetrics
 from node.services.jobs.job import Job
 from node.services.repair import work_assignment

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from node.base.protocol import drive_ops
-from node.cluster.quorum.erasure_sets import SetView
+from node.cluster.quorum.cluster import SetView
 
 MIN_RETRY_WAIT_S, MAX_RETRY_WAIT_S = 1.0, 30.0  # grows with the time that a group has been failing
 FAILURE_WAIT_FACTOR = 9.0  # times the duration of a page that failed

@@ -21,8 +21,8 @@ from node.base.protocol import epoch as ep
 from node.base.protocol import record as records
 from node.base.protocol.drive_ops import RepairEntry
 from node.base.protocol.record import Record, RecordKind
+from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.coordinator import WriteCoordinator
-from node.cluster.quorum.erasure_sets import Cluster, SetView
 from node.cluster.quorum.slot_requests import run_ops_on_slots
 from node.runtime.observe.metrics.repair import RepairMetrics
 from node.services.buckets.registry import BucketRegistry

@@ -8,7 +8,7 @@ from node.base.errors import QuorumLost
 from node.base.limits import REPAIR_DEADLINE_S
 from node.base.protocol import drive_ops
 from node.base.protocol import epoch as ep
-from node.cluster.quorum.erasure_sets import Cluster, SetView
+from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.slot_requests import run_ops_awaiting_slow_drives
 from node.services.jobs.job import Job
 from node.services.repair.page_repair import rebuild_quorum_size

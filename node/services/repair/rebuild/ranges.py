@@ -9,7 +9,7 @@ import msgspec
 from node.base.errors import HoldfastError, PlacementChanged, Shed
 from node.base.limits import REPAIR_DEADLINE_S
 from node.base.protocol import drive_ops
-from node.cluster.quorum.erasure_sets import Cluster, SetView
+from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.slot_requests import run_ops_awaiting_slow_drives
 from node.services.jobs.job import Job
 from node.services.repair.key_repair import KeyRepairer, RepairResult, RepairTask

@@ -30,7 +30,7 @@ from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
 from node.cluster.drives.dispatcher import DriveDispatcher
 from node.cluster.drives.monitored_drive import DriveState, LocalDriveStatus
-from node.cluster.quorum.erasure_sets import Cluster, SetView
+from node.cluster.quorum.cluster import Cluster, SetView
 from node.runtime.observe.log import Log
 from node.services.jobs.job import Job
 from node.services.repair import quorum_loss_recovery

@@ -14,7 +14,7 @@ import msgspec
 from node.base.errors import QuorumLost
 from node.base.limits import MIB, REPAIR_DEADLINE_S
 from node.base.protocol import drive_ops
-from node.cluster.quorum.erasure_sets import Cluster, SetView
+from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.slot_requests import run_ops_on_slots
 from node.services.jobs.job import Job
 from node.services.repair.rebuild import ranges as rebuild_ranges

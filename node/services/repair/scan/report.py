@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from node.base.protocol.record import RecordKind
-from node.cluster.quorum.erasure_sets import SetView
+from node.cluster.quorum.cluster import SetView
 from node.services.repair.shard_count import CountedKey
 
 MAX_DEGRADED_KEYS = 20_000  # that a set's result lists
@@ -111,10 +111,6 @@ class RedundancyReport:
     @property
     def object_count(self) -> int:
         return sum(each.objects for each in self.sets)
-
-    @property
-    def tombstone_count(self) -> int:
-        return sum(each.tombstones for each in self.sets)
 
     @property
     def objects_by_shard_count(self) -> Counter[int]:

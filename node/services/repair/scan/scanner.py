@@ -17,7 +17,7 @@ from node.base.errors import DeadlineExceeded, HoldfastError
 from node.base.limits import REDUNDANCY_SCAN_PAGE
 from node.base.protocol import drive_ops
 from node.cluster.drives.dispatcher import DriveDispatcher
-from node.cluster.quorum.erasure_sets import Cluster, SetView
+from node.cluster.quorum.cluster import Cluster, SetView
 from node.services.jobs.job import Job
 from node.services.jobs.key_ranges import find_range_end
 from node.services.repair.scan import ranges as scan_ranges

@@ -29,7 +29,7 @@ from node.base.config.feature_levels import SCALE
 from node.base.errors import HoldfastError
 from node.base.limits import COLLECT_AFTER_S, COLLECT_GRACE_S, COLLECT_STRAY_S
 from node.base.protocol import drive_ops
-from node.cluster.quorum.erasure_sets import Cluster, SetView
+from node.cluster.quorum.cluster import Cluster, SetView
 from node.runtime.observe.metrics.repair import RepairMetrics
 from node.services.documents.store import DocumentStore
 from node.services.jobs.job import Job

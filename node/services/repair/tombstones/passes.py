@@ -9,7 +9,7 @@ import msgspec
 from node.base.errors import QuorumLost
 from node.base.protocol import drive_ops
 from node.base.protocol import record as records
-from node.cluster.quorum.erasure_sets import SYSTEM_BUCKET, Cluster, SetView
+from node.cluster.quorum.cluster import SYSTEM_BUCKET, Cluster, SetView
 from node.cluster.quorum.slot_requests import run_ops_on_slots
 from node.services.documents.store import DocumentStore
 from node.services.jobs.job import Job

@@ -11,7 +11,7 @@ import msgspec
 from node.base.errors import QuorumLost
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import TombstoneState
-from node.cluster.quorum.erasure_sets import Cluster, SetView
+from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.slot_requests import run_ops_awaiting_slow_drives
 from node.services.jobs.job import Job
 

@@ -11,7 +11,7 @@ import pytest
 from node.base.config.feature_levels import SCALE
 from node.base.errors import Shed
 from node.base.model.notifications import NotificationEvent
-from node.cluster.quorum.erasure_sets import Cluster
+from node.cluster.quorum.cluster import Cluster
 from node.services.events import access_events
 from node.services.events.event_outbox import EventOutbox
 from tests.fakes.s3_server import FakeSettings, S3TestServer, error_of, make_s3_client, serve_s3

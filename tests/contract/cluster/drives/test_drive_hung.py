@@ -12,7 +12,7 @@ import pytest
 
 from node.base.errors import DeadlineExceeded, TargetDown
 from node.base.protocol import drive_ops
-from node.cluster.drives import dispatcher as drive_gate
+from node.cluster.drives import dispatcher as dispatcher_module
 from node.cluster.drives import health_monitor
 from node.cluster.drives.dispatcher import DriveDispatcher
 from node.cluster.drives.monitored_drive import DriveState
@@ -30,7 +30,7 @@ async def test_hung_drive_fails_fast_and_recovers(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     rows = {n: replace(r, attempt_s=r.attempt_s / 6) for n, r in DRIVE_OPERATIONS.items()}
-    monkeypatch.setattr(drive_gate, "DRIVE_OPERATIONS", rows)
+    monkeypatch.setattr(dispatcher_module, "DRIVE_OPERATIONS", rows)
     monkeypatch.setattr(health_monitor, "DRIVE_STATE_CHECK_S", 0.5)
     clock, arena, metrics = SystemClock(), Arena(1 << 20), Metrics()
     settings = DriveProcessOptions(reserve=NO_RESERVE)
@@ -39,10 +39,10 @@ async def test_hung_drive_fails_fast_and_recovers(
         path.mkdir()
     services = [DriveProcess(str(path), arena, settings) for path in paths]
     guard = Guard(clock, SystemRng())
-    gate = DriveDispatcher(
+    dispatcher = DriveDispatcher(
         [(str(p), s) for p, s in zip(paths, services, strict=True)], guard, clock, metrics
     )
-    gate.start()
+    dispatcher.start()
     ids = [DRIVE, DRIVE[::-1]]
 
     def soon() -> float:
@@ -50,15 +50,15 @@ async def test_hung_drive_fails_fast_and_recovers(
 
     for index, drive_id in enumerate(ids):
         data = FORMAT.replace(DRIVE.hex().encode(), drive_id.hex().encode())
-        await until_formatted(gate, index, data)
-        gate.bind_drive_id(index, drive_id)
-        await until(lambda d=drive_id: gate.drive_state(d) is DriveState.ONLINE)  # type: ignore[misc]
+        await until_formatted(dispatcher, index, data)
+        dispatcher.bind_drive_id(index, drive_id)
+        await until(lambda d=drive_id: dispatcher.drive_state(d) is DriveState.ONLINE)  # type: ignore[misc]
     hung = services[0].pid
     assert hung is not None
     os.kill(hung, signal.SIGSTOP)
     try:
         slab = await arena.alloc(4096, deadline=soon())
-        reading = gate.submit_op(
+        reading = dispatcher.submit_op(
             ids[0],
             drive_ops.ShardRead(b"x" * 16, 0, 4096, slab.offset),
             deadline=soon(),
@@ -68,21 +68,23 @@ async def test_hung_drive_fails_fast_and_recovers(
             await reading
         slab.release()
         assert arena.free_bytes < arena.size_bytes, "the hung process may still write there"
-        await until(lambda: gate.drive_state(ids[0]) is DriveState.HUNG)
+        await until(lambda: dispatcher.drive_state(ids[0]) is DriveState.HUNG)
         with pytest.raises(TargetDown):
-            await gate.submit_op(ids[0], drive_ops.Read(b"b\0k"), deadline=soon())
-        other = await gate.request_decoded_reply(ids[1], drive_ops.Read(b"b\0k"), deadline=soon())
+            await dispatcher.submit_op(ids[0], drive_ops.Read(b"b\0k"), deadline=soon())
+        other = await dispatcher.request_decoded_reply(
+            ids[1], drive_ops.Read(b"b\0k"), deadline=soon()
+        )
         assert isinstance(other, drive_ops.KeyState)
     finally:
         os.kill(hung, signal.SIGCONT)
-    await until(lambda: gate.drive_state(ids[0]) is DriveState.ONLINE)
+    await until(lambda: dispatcher.drive_state(ids[0]) is DriveState.ONLINE)
     assert services[0].pid == hung and services[0].starts == 1, "it was never restarted"
     assert isinstance(
-        await gate.request_decoded_reply(ids[0], drive_ops.Read(b"b\0k"), deadline=soon()),
+        await dispatcher.request_decoded_reply(ids[0], drive_ops.Read(b"b\0k"), deadline=soon()),
         drive_ops.KeyState,
     )
     await until(lambda: arena.free_bytes == arena.size_bytes)
-    gate.stop()
+    dispatcher.stop()
     arena.close()
 
 
@@ -93,14 +95,14 @@ async def test_buffers_that_a_hung_drive_holds_are_replaced(tmp_path: Path) -> N
         (path := tmp_path / name).mkdir()
         drives.append(DriveProcess(str(path), arena, DriveProcessOptions(reserve=NO_RESERVE)))
     guard = Guard(clock, SystemRng())
-    gate = DriveDispatcher([(each.path, each) for each in drives], guard, clock, Metrics())
-    gate.start()
+    dispatcher = DriveDispatcher([(each.path, each) for each in drives], guard, clock, Metrics())
+    dispatcher.start()
     for index, drive_id in enumerate(ids):
         await until_formatted(
-            gate, index, FORMAT.replace(DRIVE.hex().encode(), drive_id.hex().encode())
+            dispatcher, index, FORMAT.replace(DRIVE.hex().encode(), drive_id.hex().encode())
         )
-        gate.bind_drive_id(index, drive_id)
-    await until(lambda: gate.online_drives_bitmask() == 0b11)
+        dispatcher.bind_drive_id(index, drive_id)
+    await until(lambda: dispatcher.online_drives_bitmask() == 0b11)
     deadline, data_id, data = clock.monotonic() + 60, b"x" * 16, os.urandom(size)
     os.kill(drives[0].pid, signal.SIGSTOP)
     try:
@@ -110,7 +112,7 @@ async def test_buffers_that_a_hung_drive_holds_are_replaced(tmp_path: Path) -> N
         assert arena.free_bytes == 0
         for slab in held:
             read = drive_ops.ShardRead(data_id, 0, size, slab.offset)
-            gate.submit_op(ids[0], read, deadline=deadline, slabs=(slab,)).cancel()
+            dispatcher.submit_op(ids[0], read, deadline=deadline, slabs=(slab,)).cancel()
             slab.release()
         source, copy = (arena.try_alloc(size, SlabQuota.CLIENT) for _ in range(2))
         assert source and copy
@@ -122,7 +124,7 @@ async def test_buffers_that_a_hung_drive_holds_are_replaced(tmp_path: Path) -> N
             drive_ops.StageSync(data_id, 4 + size),
             drive_ops.ShardRead(data_id, 4, size, copy.offset),
         ):
-            await gate.request_decoded_reply(ids[1], op, deadline=deadline)
+            await dispatcher.request_decoded_reply(ids[1], op, deadline=deadline)
         source.release()
         os.kill(drives[0].pid, signal.SIGCONT)
         await until(lambda: arena.free_bytes == arena.size_bytes - size and not any(source.view))
@@ -132,17 +134,17 @@ async def test_buffers_that_a_hung_drive_holds_are_replaced(tmp_path: Path) -> N
         assert arena.try_alloc(arena.size_bytes) and not arena.try_alloc(1, SlabQuota.CLIENT)
     finally:
         os.kill(drives[0].pid, signal.SIGCONT)
-        gate.stop()
+        dispatcher.stop()
         arena.close()
 
 
-async def until_formatted(gate: DriveDispatcher, index: int, data: bytes) -> None:
+async def until_formatted(dispatcher: DriveDispatcher, index: int, data: bytes) -> None:
     """Formats the drive. With this test's short timeouts, a busy machine may need several attempts."""
     async with asyncio.timeout(30):
         while True:
             try:
                 deadline = asyncio.get_running_loop().time() + 10
-                await gate.request_by_drive_index(
+                await dispatcher.request_by_drive_index(
                     index, drive_ops.FormatWrite(data), deadline=deadline
                 )
                 return

@@ -53,7 +53,7 @@ class Pair:
 
     async def start_worker(self, port=0):
         server = PeerServer(
-            me=self.main.inbound.me, peers=self.main.callers, roster=self.main.roster, clock=CLOCK, rng=RNG,
+            me=self.main.inbound.me, peers=self.main.callers, incarnations=self.main.incarnations, clock=CLOCK, rng=RNG,
             upload=None, **build_handlers(b"worker", self.notified),
         )  # fmt: skip
         self.worker = TcpStreamListener(server.accept)

@@ -77,7 +77,7 @@ class Node:
             links=self.links,
             clock=CLOCK,
             observer=Metrics().guard,
-            roster=IncarnationTable(),
+            incarnations=IncarnationTable(),
             rules=RULES,
         )
         self.membership.start()

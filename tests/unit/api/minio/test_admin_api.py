@@ -342,9 +342,9 @@ async def test_a_bucket_may_be_called_minio() -> None:
         value = b"AWS4-HMAC-SHA256 Credential=k/20260101/" + credential + b"/aws4_request, x"
         return {"raw_path": path, "headers": [(b"authorization", value)]}
 
-    assert dispatcher.is_iam_request(scope(b"/s3"))
-    assert not dispatcher.is_iam_request(scope(b"us-east-1/s3"))
-    assert not dispatcher.is_iam_request({"raw_path": path, "headers": []})
+    assert dispatcher.handles(scope(b"/s3"))
+    assert not dispatcher.handles(scope(b"us-east-1/s3"))
+    assert not dispatcher.handles({"raw_path": path, "headers": []})
 
 
 # ---- encryption ----------------------------------------------------------------------------------------

@@ -28,7 +28,7 @@ class Node:
         self.health = None
         self.settings = SimpleNamespace(node="a:1", volumes=())
         self.membership = SimpleNamespace(online_peers=lambda: PEERS)
-        self.gate = SimpleNamespace(local_drives=lambda: ())
+        self.dispatcher = SimpleNamespace(local_drives=lambda: ())
         self.clock = SimpleNamespace(monotonic=lambda: self.now)
         self.peers = SimpleNamespace(call=self._call)
 
@@ -103,7 +103,7 @@ def test_empty_drive_is_reported_unformatted_only_if_bootstrap_skipped_it(
         usage=None,
         checked_at=0.0,
     )
-    node.gate = SimpleNamespace(local_drives=lambda: (drive,))
+    node.dispatcher = SimpleNamespace(local_drives=lambda: (drive,))
     node.bootstrap = SimpleNamespace(left_empty={1} if left_out else set())
     (reported,) = StatusExchange(node).build_local_report().drives  # type: ignore[arg-type]
     assert reported.state == state
@@ -125,7 +125,7 @@ async def test_empty_drive_can_be_accepted_before_the_engine_exists(node: Node) 
         usage=None,
         checked_at=0.0,
     )
-    node.gate = SimpleNamespace(local_drives=lambda: (drive,))
+    node.dispatcher = SimpleNamespace(local_drives=lambda: (drive,))
     node.settings.local_drive_paths = ("/a",)
     node.bootstrap = SimpleNamespace(cluster=None, left_empty={0}, accept_empty_drive=accept)
     exchange = StatusExchange(node)  # type: ignore[arg-type]

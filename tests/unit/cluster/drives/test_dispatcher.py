@@ -128,16 +128,16 @@ class GateHarness:
         self.drive = FakeDrive()
         self.metrics = Metrics()
         clock = clock or SystemClock()
-        self.gate = DriveDispatcher(
+        self.dispatcher = DriveDispatcher(
             [("/d0", self.drive)], Guard(clock, SystemRng()), clock, self.metrics
         )
 
     def call(self, op: drive_ops.DriveOp, **more: object) -> asyncio.Future[bytes]:
         deadline = asyncio.get_running_loop().time() + 20
-        return self.gate.submit_op(DRIVE, op, deadline=deadline, **more)  # type: ignore[arg-type]
+        return self.dispatcher.submit_op(DRIVE, op, deadline=deadline, **more)  # type: ignore[arg-type]
 
     async def until(self, state: DriveState) -> None:
-        await until(lambda: self.gate.drive_state(DRIVE) is state)
+        await until(lambda: self.dispatcher.drive_state(DRIVE) is state)
 
 
 @pytest.fixture
@@ -151,10 +151,10 @@ async def world(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[GateHarness]:
     monkeypatch.setattr(health_monitor, "DRIVE_UNRESPONSIVE_CHECK_S", CHECK_S / 2)
     monkeypatch.setattr(health_monitor, "NEXT_PROBE_S", CHECK_S / 10)
     one = GateHarness()
-    one.gate.start()
-    one.gate.bind_drive_id(0, DRIVE, "2-7")
+    one.dispatcher.start()
+    one.dispatcher.bind_drive_id(0, DRIVE, "2-7")
     yield one
-    one.gate.stop()
+    one.dispatcher.stop()
 
 
 async def test_operations_are_routed_by_drive_id(world: GateHarness) -> None:
@@ -163,13 +163,17 @@ async def test_operations_are_routed_by_drive_id(world: GateHarness) -> None:
     assert world.drive.frames[-1] == DRIVE + drive_ops.encode(drive_ops.Read(b"k"))
     deadline = asyncio.get_running_loop().time() + 20
     with pytest.raises(DriveFailed) as refused:
-        await world.gate.request_decoded_reply(b"?" * 16, drive_ops.Read(b"k"), deadline=deadline)
+        await world.dispatcher.request_decoded_reply(
+            b"?" * 16, drive_ops.Read(b"k"), deadline=deadline
+        )
     assert refused.value.fault == DriveFault.WRONG_DRIVE
-    reply = drive_ops.decode_reply(await world.gate.submit_op(DRIVE, b"\x93", deadline=deadline))
+    reply = drive_ops.decode_reply(
+        await world.dispatcher.submit_op(DRIVE, b"\x93", deadline=deadline)
+    )
     assert isinstance(reply, drive_ops.Failed) and reply.fault == DriveFault.BAD_REQUEST
-    await world.gate.request_by_drive_index(0, drive_ops.FormatRead(), deadline=deadline)
+    await world.dispatcher.request_by_drive_index(0, drive_ops.FormatRead(), deadline=deadline)
     assert world.drive.frames[-1] == bytes(16) + drive_ops.encode(drive_ops.FormatRead())
-    (drive,) = world.gate.local_drives()
+    (drive,) = world.dispatcher.local_drives()
     assert (drive.index, drive.label, drive.usage) == (0, "2-7", USAGE)
 
 
@@ -206,7 +210,7 @@ async def test_slab_stays_pinned_until_the_drive_responds(world: GateHarness) ->
     with pytest.raises(TargetFailed):
         await ended
     assert slab.pins == 0
-    assert world.gate.drive_state(DRIVE) is DriveState.OFFLINE
+    assert world.dispatcher.drive_state(DRIVE) is DriveState.OFFLINE
 
 
 async def test_hung_drive_is_refused_counted_and_recovers_automatically(
@@ -274,8 +278,8 @@ async def test_condemned_drive_is_restarted(world: GateHarness) -> None:
 def test_drive_with_failing_syncs_restarts_with_backoff_and_stays_offline() -> None:
     async def scenario() -> None:
         world = GateHarness(LoopClock())
-        world.gate.start()
-        world.gate.bind_drive_id(0, DRIVE)
+        world.dispatcher.start()
+        world.dispatcher.bind_drive_id(0, DRIVE)
         await asyncio.sleep(10)
         world.metrics.states.clear()
         good = 0
@@ -300,8 +304,8 @@ def test_drive_with_failing_syncs_restarts_with_backoff_and_stays_offline() -> N
         world.drive.restart = restart  # type: ignore[method-assign]
         world.drive.reply = FakeDrive.healthy
         await asyncio.sleep(30)
-        assert world.gate.drive_state(DRIVE) is DriveState.ONLINE
-        world.gate.stop()
+        assert world.dispatcher.drive_state(DRIVE) is DriveState.ONLINE
+        world.dispatcher.stop()
 
     run_virtual(scenario())
 
@@ -312,8 +316,8 @@ def test_one_hung_drive_is_enough_for_the_alert_on_timeouts(how: str) -> None:
 
     async def scenario() -> None:
         world = GateHarness(LoopClock())
-        world.gate.start()
-        world.gate.bind_drive_id(0, DRIVE, "2-7")
+        world.dispatcher.start()
+        world.dispatcher.bind_drive_id(0, DRIVE, "2-7")
         await asyncio.sleep(60)
         assert not world.metrics.timeouts
         checks = [
@@ -331,8 +335,8 @@ def test_one_hung_drive_is_enough_for_the_alert_on_timeouts(how: str) -> None:
         world.drive.up(True)
         world.drive.release(USAGE)
         await asyncio.sleep(30)
-        assert world.gate.drive_state(DRIVE) is DriveState.ONLINE
-        world.gate.stop()
+        assert world.dispatcher.drive_state(DRIVE) is DriveState.ONLINE
+        world.dispatcher.stop()
 
     run_virtual(scenario())
 
@@ -349,7 +353,7 @@ async def test_a_process_that_takes_long_to_start_is_not_hung(
     with pytest.raises(DeadlineExceeded):  # it is queued until its timeout
         await early
     await asyncio.sleep(4 * CHECK_S)
-    assert world.gate.drive_state(DRIVE) is DriveState.STARTING
+    assert world.dispatcher.drive_state(DRIVE) is DriveState.STARTING
     assert len(world.metrics.timeouts) == counted
     world.drive.reply = FakeDrive.healthy
     world.drive.release(USAGE)
@@ -364,7 +368,7 @@ async def test_a_process_that_takes_long_to_start_is_not_hung(
 async def test_state_follows_the_health_check(world: GateHarness) -> None:
     await world.until(DriveState.ONLINE)
     seen: list[DriveState] = []
-    world.gate.add_state_listener(lambda drive: seen.append(drive.state))
+    world.dispatcher.add_state_listener(lambda drive: seen.append(drive.state))
     for fault, state in (
         (DriveFault.FOREIGN, DriveState.FOREIGN),
         (DriveFault.WRONG_DRIVE, DriveState.WRONG),
@@ -374,7 +378,7 @@ async def test_state_follows_the_health_check(world: GateHarness) -> None:
     ):
         world.drive.reply = lambda op, f=fault: drive_ops.Failed(f, "why")  # type: ignore[misc]
         await world.until(state)
-        assert world.gate.local_drives()[0].detail == "why"
+        assert world.dispatcher.local_drives()[0].detail == "why"
     world.drive.reply = FakeDrive.healthy
     await world.until(DriveState.ONLINE)
     assert seen[-1] is DriveState.ONLINE and world.drive.restarts == 0
@@ -385,14 +389,14 @@ def test_slow_drive_stays_online_and_its_queue_stays_short() -> None:
 
     async def scenario() -> None:
         world = GateHarness(LoopClock())
-        world.gate.start()
-        world.gate.bind_drive_id(0, DRIVE)
+        world.dispatcher.start()
+        world.dispatcher.bind_drive_id(0, DRIVE)
         await asyncio.sleep(1.0)
         world.drive.reply = lambda op: USAGE if isinstance(op, drive_ops.HealthCheck) else None
         commit, longest = drive_ops.encode(drive_ops.Commit(b"k", b"")), 0
         for tick in range(200 * 30):
             deadline = asyncio.get_running_loop().time() + 60
-            world.gate.submit_to_drives(
+            world.dispatcher.submit_to_drives(
                 [(DRIVE, commit)], len, operation="Commit", deadline=deadline
             )
             if tick % 20 == 19:
@@ -401,6 +405,6 @@ def test_slow_drive_stays_online_and_its_queue_stays_short() -> None:
             await asyncio.sleep(0.005)
         assert world.metrics.states == [DriveState.ONLINE]
         assert longest < 2 * 200, "more than two seconds of arrivals were queued"
-        world.gate.stop()
+        world.dispatcher.stop()
 
     run_virtual(scenario())

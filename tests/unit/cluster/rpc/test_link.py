@@ -76,7 +76,7 @@ def make_link(wire: FakeWire, lost: list[str] | None = None) -> PeerLink:
         Lane.FAST,
         me=NodeCredentials(node="n1:9002", incarnation=1, keys=ClusterKeys(b"secret")),
         wire=wire,
-        roster=IncarnationTable(),
+        incarnations=IncarnationTable(),
         clock=CLOCK,
         rng=NoJitterRng(),
         on_ready=lambda _link: None,

@@ -148,15 +148,15 @@ def test_replay_window_is_limited() -> None:
 
 
 def test_older_incarnation_is_refused() -> None:
-    roster = auth.IncarnationTable()
-    assert roster.highest_seen("a") == 0
+    incarnations = auth.IncarnationTable()
+    assert incarnations.highest_seen("a") == 0
     assert (
-        roster.record_if_current("a", 5)
-        and roster.record_if_current("a", 5)
-        and roster.record_if_current("a", 7)
+        incarnations.record_if_current("a", 5)
+        and incarnations.record_if_current("a", 5)
+        and incarnations.record_if_current("a", 7)
     )
-    assert not roster.record_if_current("a", 6)
-    assert roster.highest_seen("a") == 7 and roster.record_if_current("b", 1)
+    assert not incarnations.record_if_current("a", 6)
+    assert incarnations.highest_seen("a") == 7 and incarnations.record_if_current("b", 1)
 
 
 # ---- errors over the wire -------------------------------------------------------------------------------------

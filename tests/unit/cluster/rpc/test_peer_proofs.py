@@ -39,7 +39,7 @@ class Callee:
         shared = {
             "me": NodeCredentials(node=ME, incarnation=1, keys=KEYS),
             "peers": (PEER, OTHER),
-            "roster": auth.IncarnationTable(),
+            "incarnations": auth.IncarnationTable(),
             "clock": types.SimpleNamespace(
                 monotonic=asyncio.get_running_loop().time, sleep=asyncio.sleep
             ),

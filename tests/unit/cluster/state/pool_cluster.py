@@ -49,11 +49,11 @@ class PoolNode:
         )
         self.pools = PoolManager(
             settings=self.settings,
-            forming=self.forming,
+            bootstrap=self.forming,
             access=world.drives,
             members=self,
             shake_hands=self.exchange_handshakes,
-            alone=self.alone,
+            topology_lock=self.alone,
             clock=self.clock,
             rng=SeededRng(world.drives.seed + 1000),
             log=RecordingLog(),

@@ -208,7 +208,7 @@ class Node:
             links=self.links,
             clock=clock,
             observer=self.notes,
-            roster=IncarnationTable(),
+            incarnations=IncarnationTable(),
         )
         self.membership.add_peer_status_listener(lambda *change: self.changes.append(change))
 

@@ -115,8 +115,8 @@ async def test_the_hash_is_of_nodes_and_their_order() -> None:
 
 
 # ---- over the wire -----------------------------------------------------------------------------------
-class OneGate:
-    """The drive gate of one node, backed by in-memory drives."""
+class OneDispatcher:
+    """The drive dispatcher of one node, backed by in-memory drives."""
 
     def __init__(self, world: BootstrapCluster, node: str) -> None:
         self.world, self.node = world, node
@@ -138,10 +138,10 @@ class Mesh:
         self.handshakes: dict[str, ClusterHandshake] = {}
         self.bootstraps = {}
         for name in world.nodes:
-            access = RpcFormatFileClient(name, OneGate(world, name), _Calls(self, name))
+            access = RpcFormatFileClient(name, OneDispatcher(world, name), _Calls(self, name))
             bootstrap, _, _ = world.node(name, access)
             self.bootstraps[name] = bootstrap
-            self.handshakes[name] = ClusterHandshake(name, OneGate(world, name), bootstrap)
+            self.handshakes[name] = ClusterHandshake(name, OneDispatcher(world, name), bootstrap)
 
 
 class _Calls:
@@ -187,7 +187,7 @@ async def test_handshake_with_another_cluster_is_reported_on_both_sides() -> Non
     stranger, _, _ = other.node("node2:9002")
     await stranger.run()
     mesh.handshakes["node2:9002"] = ClusterHandshake(
-        "node2:9002", OneGate(other, "node2:9002"), stranger
+        "node2:9002", OneDispatcher(other, "node2:9002"), stranger
     )
     calls = _Calls(mesh, "node1:9002")
     found = await mesh.handshakes["node1:9002"].exchange_handshakes(
@@ -203,7 +203,7 @@ async def test_handshake_with_another_cluster_is_reported_on_both_sides() -> Non
 
 async def _write(mesh: Mesh, drive: int, value: DriveFormat) -> None:
     access = RpcFormatFileClient(
-        "node1:9002", OneGate(mesh.world, "node1:9002"), _Calls(mesh, "node1:9002")
+        "node1:9002", OneDispatcher(mesh.world, "node1:9002"), _Calls(mesh, "node1:9002")
     )
     await access.write("node2:9002", drive, encode_format(value), deadline=1e9)
 
@@ -242,7 +242,7 @@ async def test_invalid_requests_are_refused() -> None:
     )
     assert isinstance(reply, drive_ops.Failed)
     access = RpcFormatFileClient(
-        "node1:9002", OneGate(mesh.world, "node1:9002"), _Calls(mesh, "node1:9002")
+        "node1:9002", OneDispatcher(mesh.world, "node1:9002"), _Calls(mesh, "node1:9002")
     )
     with pytest.raises(DriveFailed, match="fewer drives"):
         await access.read("node2:9002", 9, deadline=1e9)
@@ -252,7 +252,7 @@ async def test_drive_faults_are_preserved_over_rpc() -> None:
     mesh = Mesh(BootstrapCluster())
     mesh.world.broken["node2:9002", 1] = DriveFailed("foreign", "found photos")
     access = RpcFormatFileClient(
-        "node1:9002", OneGate(mesh.world, "node1:9002"), _Calls(mesh, "node1:9002")
+        "node1:9002", OneDispatcher(mesh.world, "node1:9002"), _Calls(mesh, "node1:9002")
     )
     with pytest.raises(DriveFailed) as caught:
         await access.read("node2:9002", 1, deadline=1e9)

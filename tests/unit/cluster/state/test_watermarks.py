@@ -100,7 +100,7 @@ class Nodes:
                 incarnation=self.nodes[peer].starts,
             )
 
-        gate: Any = SimpleNamespace(
+        dispatcher: Any = SimpleNamespace(
             local_drives=local_drives, request_decoded_reply=ask, check_health_now=lambda _: None
         )
         members: Any = SimpleNamespace(
@@ -110,7 +110,7 @@ class Nodes:
             peer_state=state,
         )
         peers: Any = SimpleNamespace(call=lambda to, _, data, deadline: self.call(node, to, data))
-        node.marks = RollbackCheck(node.name, gate, peers, members, LoopClock())
+        node.marks = RollbackCheck(node.name, dispatcher, peers, members, LoopClock())
         slots = {
             n.drive.drive_id: SimpleNamespace(node=n.name, drive_id=n.drive.drive_id)
             for n in self.nodes.values()

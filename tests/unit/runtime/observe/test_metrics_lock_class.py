@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from node.cluster.quorum.erasure_sets import SYSTEM_BUCKET
+from node.cluster.quorum.cluster import SYSTEM_BUCKET
 from node.cluster.quorum.key_locks import lock_metric_label
 from node.runtime.observe.metrics.locks import LOCK_CLASSES
 from node.services.identity.directory_encryption import DOCUMENT

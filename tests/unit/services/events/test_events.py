@@ -15,7 +15,7 @@ from node.base import limits
 from node.base.config.options import Secret
 from node.base.errors import QuorumLost, Unavailable
 from node.base.model.notifications import NOTIFICATION
-from node.cluster.quorum.erasure_sets import SYSTEM_BUCKET
+from node.cluster.quorum.cluster import SYSTEM_BUCKET
 from node.runtime.guard.shares import Share
 from tests.fakes.event_cluster import EventCluster
 from tests.fakes.in_process_cluster import InProcessCluster, simulate_with

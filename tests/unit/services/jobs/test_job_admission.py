@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.cluster.quorum.erasure_sets import CLIENTS
+from node.cluster.quorum.cluster import CLIENTS
 from node.runtime.guard.targets import RequestCounts
 from node.services.jobs.admission import MAX_STEP_GAP_S, StepAdmission
 from node.services.jobs.catalog import JOB_SPECS, compute_repair_share

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from node.base.protocol import drive_ops
-from node.cluster.quorum.erasure_sets import SetMember
+from node.cluster.quorum.cluster import SetMember
 from node.cluster.quorum.slot_requests import run_ops_on_slots
 from tests.fakes.virtual_time import LoopClock, run_virtual
 

@@ -533,7 +533,7 @@ def test_aborted_upload_leaves_no_file_on_late_drive() -> None:
         rows = tuple((drive, b"header") for drive in view.by_node[node.name].drives)
         header = ShardWriteHeader(bytes(16), LARGE, view.geometry.k, MIB, rows)
         node.drives[0].disk.delay_s = 1.5
-        receiver = ShardReceiver(header, node.gate, node.arena, node.engine.cluster.clock)
+        receiver = ShardReceiver(header, node.dispatcher, node.arena, node.engine.cluster.clock)
         await world.spawn(node.process, receiver.open())
         receiver.abort()
         await asyncio.sleep(5)

@@ -59,7 +59,7 @@ def test_uploads_queue_on_slow_drives_without_failing(monkeypatch: pytest.Monkey
         for key in ("k0", f"k{UPLOADS - 1}"):
             assert await world.get(key) == data[key]
         for node in world.up():
-            states = {drive.state for drive in node.gate.local_drives()}
+            states = {drive.state for drive in node.dispatcher.local_drives()}
             assert states == {DriveState.ONLINE}, "a drive that was only busy is out"
 
     simulate(scenario)

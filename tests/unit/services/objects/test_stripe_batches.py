@@ -39,7 +39,7 @@ def receiver_at(world: InProcessCluster) -> tuple[ShardReceiver, bytes]:
     rows = tuple((drive.disk.drive_id, bytes(256)) for drive in node.drives)
     header = ShardWriteHeader(bytes(16), SIZE, 8, MIB, rows)
     stream = make_data(len(rows) * (StripeLayout(SIZE, 8, MIB).shard_file_bytes - 256))
-    return ShardReceiver(header, node.gate, node.arena, node.engine.cluster.clock), stream
+    return ShardReceiver(header, node.dispatcher, node.arena, node.engine.cluster.clock), stream
 
 
 def files_at(world: InProcessCluster) -> list[bytes]:

@@ -107,7 +107,7 @@ def test_commit_from_before_the_replacement_is_refused() -> None:
             for slot in view.by_node[node.name].slots:
                 reply = await world.spawn(
                     node.process,
-                    refused(node.gate, view.drive_of[slot], key, records.encode(late)),
+                    refused(node.dispatcher, view.drive_of[slot], key, records.encode(late)),
                 )
                 assert reply == DriveFault.OLD_VIEW
         assert await world.get("k") == make_data(SMALL, 1)
@@ -117,11 +117,13 @@ def test_commit_from_before_the_replacement_is_refused() -> None:
     simulate(scenario)
 
 
-async def refused(gate: DriveDispatcher, drive_id: bytes, key: bytes, record: bytes) -> str:
+async def refused(dispatcher: DriveDispatcher, drive_id: bytes, key: bytes, record: bytes) -> str:
     """Returns a drive's fault for a commit that was sent before the replacement."""
     deadline = asyncio.get_running_loop().time() + 9
     reply = drive_ops.decode_reply(
-        await gate.submit_op(drive_id, drive_ops.Commit(key, record, b"s", 0), deadline=deadline)
+        await dispatcher.submit_op(
+            drive_id, drive_ops.Commit(key, record, b"s", 0), deadline=deadline
+        )
     )
     assert isinstance(reply, drive_ops.Failed), reply
     return reply.fault

@@ -28,11 +28,11 @@ def test_blocked_rollback_recovery_is_reported_after_a_delay():
         online_slots=lambda _view: frozenset(online),
         rebuilding_slots=lambda _view: frozenset(),
     )
-    gate = SimpleNamespace(local_drives=lambda: [ROLLED_BACK, HEALTHY])
+    dispatcher = SimpleNamespace(local_drives=lambda: [ROLLED_BACK, HEALTHY])
 
     async def scenario():
         clock = LoopClock()
-        rollback_recovery = RollbackRecovery(cluster, gate, renew, clock, Log())
+        rollback_recovery = RollbackRecovery(cluster, dispatcher, renew, clock, Log())
         await rollback_recovery.run_once()
         assert not rollback_recovery.stuck and not renewed
         await clock.sleep(ROLLBACK_WARN_AFTER_S)

@@ -10,7 +10,7 @@ from node.base.model.replication import LATE, ReplicationState, destination_stat
 from node.base.model.replication_changes import pending_changes
 from node.base.model.versions import oldest_first_sort_key, version_id_or_null
 from node.base.protocol.record import Record
-from node.cluster.quorum.erasure_sets import Cluster
+from node.cluster.quorum.cluster import Cluster
 from node.services.replication.outbox import ReplicationOutbox
 
 
