@@ -75,6 +75,7 @@ from node.services.repair.tombstones.collector import TombstoneCollector
 from node.services.repair.usage_recount import UsageRecounter
 from node.services.replication.backlog import ReplicationBacklogCounter
 from node.services.replication.replicator import Replicator
+from node.services.replication.resync_progress import ResyncScanStore
 
 ACCESS_LOG_FLUSH_S = 2.0  # time to write pending access logs at shutdown
 _RESPONSE_MARGIN_S = 0.1  # time for the response to reach the peer
@@ -133,7 +134,7 @@ class NodeEngine:
         )
         self.usages = objects.usage_reader
         self.replication_backlog = ReplicationBacklogCounter(path.documents, path.lister)
-        self.replication_scans = objects.resync_scans
+        self.replication_scans = ResyncScanStore(path.documents, node.clock)
 
         self.cold, self.lifecycle = build_lifecycle_jobs(node, path, objects, endpoints, scheduler)
         self.inventories = build_inventory_job(node, path, objects, scheduler)

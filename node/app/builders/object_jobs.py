@@ -16,6 +16,7 @@ from node.services.objects.store import ObjectStore
 from node.services.remote_s3.client import RemoteTargets
 from node.services.replication.replicator import Replicator
 from node.services.replication.resync import ResyncJob
+from node.services.replication.resync_progress import ResyncScanStore
 
 
 def build_lifecycle_jobs(
@@ -83,7 +84,7 @@ def build_replication_jobs(
     replicator: Replicator,
     scheduler: JobScheduler,
 ) -> tuple[DeliveryJob, ResyncJob]:
-    log, scans = get_logger("holdfast.replication"), objects.resync_scans
+    log, scans = get_logger("holdfast.replication"), ResyncScanStore(path.documents, node.clock)
     cluster, metrics = path.cluster, node.metrics.replication
     delivery = DeliveryJob(
         cluster,

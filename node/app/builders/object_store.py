@@ -135,8 +135,11 @@ def build_object_store(
         listeners=node.listeners,
         listener_format=minio_format,
         webhook_format=minio_format if settings.minio_compatible else None,
-        replication=ReplicationQueue(cluster, ReplicationOutbox(cluster, path.documents, node.rng)),
-        resync_scans=ResyncScanStore(path.documents, node.clock),
+        replication=ReplicationQueue(
+            cluster,
+            ReplicationOutbox(cluster, path.documents, node.rng),
+            ResyncScanStore(path.documents, node.clock),
+        ),
         access_log=AccessLog(
             deliver, node.clock, node.rng, node.metrics.buckets, log, buckets.get_share
         ),

@@ -6,12 +6,13 @@ from dataclasses import dataclass, field
 
 from node.base.errors import Unavailable
 from node.base.model.notifications import NotificationEvent
-from node.base.model.replication import LATE, ReplicationState, destination_states
+from node.base.model.replication import LATE, ReplicationState, ResyncProgress, destination_states
 from node.base.model.replication_changes import pending_changes
 from node.base.model.versions import oldest_first_sort_key, version_id_or_null
 from node.base.protocol.record import Record
 from node.cluster.quorum.cluster import Cluster
 from node.services.replication.outbox import ReplicationOutbox
+from node.services.replication.resync_progress import ResyncScanStore
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,7 +20,8 @@ class ReplicationQueue:
     """Queues versions for replication. A lost entry is harmless: the record lists its pending destinations."""
 
     cluster: Cluster
-    replication: ReplicationOutbox
+    outbox: ReplicationOutbox
+    scans: ResyncScanStore
     buckets_to_rescan: set[str] = field(default_factory=set)  # buckets with a failed outbox write
 
     async def add(self, bucket: str, key: str, record: Record, *, late: bool = False) -> None:
@@ -29,7 +31,7 @@ class ReplicationQueue:
         now_s, count = self.cluster.clock.now(), pending_changes(record).count
         order = oldest_first_sort_key(record) + (f"+{count:08}" if count else "")
         version = version_id_or_null(record) + (LATE if late else "")
-        await self.replication.add(
+        await self.outbox.add(
             tuple(
                 NotificationEvent(destination, bucket, key, order, now_s, version)
                 for destination, state in destination_states(record).items()
@@ -43,3 +45,6 @@ class ReplicationQueue:
             await self.add(bucket, key, record)
         except Unavailable:
             self.buckets_to_rescan.add(bucket)
+
+    async def start_resync(self, bucket: str, *, deadline: float) -> ResyncProgress:
+        return await self.scans.start_scan(bucket, everything=True, deadline=deadline)

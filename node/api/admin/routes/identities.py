@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable
 from itertools import islice
-from typing import Protocol, TypeVar
+from typing import TypeVar
 
 import msgspec
 from fastapi import APIRouter, Request
@@ -29,12 +29,6 @@ from node.base import limits
 from node.base.errors import CodedError
 from node.services.identity import archive_import
 from node.services.identity.steps import iter_in_steps
-
-
-class _HasName(Protocol):
-    @property
-    def name(self) -> str: ...
-
 
 _Entity = TypeVar("_Entity")
 _Model = TypeVar("_Model")

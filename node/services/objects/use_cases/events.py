@@ -29,7 +29,6 @@ from node.services.events.notification_outbox import NotificationOutbox
 from node.services.objects.use_cases.metadata import MetadataOperations
 from node.services.objects.version_finder import VersionFinder
 from node.services.objects.version_names import KeyLocation
-from node.services.replication.resync_progress import ResyncScanStore
 
 
 @dataclass(kw_only=True, eq=False, repr=False)
@@ -41,7 +40,6 @@ class EventOperations(MetadataOperations):
     listeners: EventListeners
     listener_format: MinioEventFormat
     webhook_format: MinioEventFormat | None  # None stands for AWS's
-    resync_scans: ResyncScanStore
     version_finder: VersionFinder
 
     async def publish_event(
@@ -160,4 +158,4 @@ class EventOperations(MetadataOperations):
     async def start_replication_resync(self, bucket: str, *, deadline: float) -> ResyncProgress:
         """Starts replicating all versions that match the bucket's rules and are missing at their destinations."""
         await self.buckets.get(bucket, fresh=True, deadline=deadline)
-        return await self.resync_scans.start_scan(bucket, everything=True, deadline=deadline)
+        return await self.replication.start_resync(bucket, deadline=deadline)

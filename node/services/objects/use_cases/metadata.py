@@ -25,13 +25,13 @@ from node.services.buckets.stale_bucket_retry import (
     retry_if_bucket_stale,
     write_retrying_stale_bucket,
 )
+from node.services.objects.interfaces import ReplicationRequests
 from node.services.objects.metadata_committer import MetadataCommitter, Shards
 from node.services.objects.object_lock import ObjectLockManager
 from node.services.objects.use_cases.base import StoreOperations
 from node.services.objects.version_names import KeyLocation, parse_noncurrent_record_name
 from node.services.objects.versions import VersionStore
 from node.services.repair.relocate import KeyRelocator
-from node.services.replication.queue import ReplicationQueue
 
 
 @dataclass(kw_only=True, eq=False, repr=False)
@@ -43,7 +43,7 @@ class MetadataOperations(StoreOperations):
     versions: VersionStore
     metadata_committer: MetadataCommitter
     object_lock: ObjectLockManager
-    replication: ReplicationQueue
+    replication: ReplicationRequests
 
     async def update_metadata(
         self,
