@@ -22,7 +22,7 @@ from tests.cluster.growing_clients import (
     SwitchingProxy,
     read_or_none,
 )
-from tests.cluster.single_node import SingleNode
+from tests.servers.holdfast import Holdfast
 from tests.servers.process import ROOT, Servers, aws_client, until
 
 pytestmark = pytest.mark.timeout(400)  # about 90 s alone, and it shares the CPU with two clusters
@@ -71,7 +71,7 @@ def set_ownership(s3, bucket: str, ownership: str) -> None:
 def test_documented_steps_lose_nothing_and_fail_no_request() -> None:
     settings = data.choose_settings()
     with Servers() as servers:
-        old = SingleNode(servers, "data", **settings)
+        old = Holdfast(servers, "data", **settings)
         target = "old=" + old.url.replace("://", "://{}:{}@".format(*ROOT_KEYS))
         old_id = json.loads(old.command("status", "--json"))["cluster_id"]
         settings["HOLDFAST_ADOPTED_CLUSTER"] = f"{old_id}:{CREDENTIALS.password}"

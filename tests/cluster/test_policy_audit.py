@@ -6,10 +6,10 @@ from datetime import UTC, datetime
 import pytest
 
 from node.api.admin.routes.policy_audit import PAGE_POLICIES
+from tests.servers.holdfast import Holdfast
 from tests.servers.process import Servers, aws_client, until
 
 from .release import unpack_release
-from .single_node import SingleNode
 from .snapshots import result_or_code
 
 pytestmark = pytest.mark.timeout(300)
@@ -62,7 +62,7 @@ def list_readable(node, keys):
 
 
 def test_upgrade_corrects_stored_policies_and_the_audit_names_them(servers, tmp_path):
-    node = SingleNode(servers, "data", PYTHONPATH=unpack_release(tmp_path, "4c66aa2b"))
+    node = Holdfast(servers, "data", PYTHONPATH=unpack_release(tmp_path, "4c66aa2b"))
     iam = node.client("iam")
     ann, _, eve = (create_user(iam, name) for name in ("ann", "bob", "eve"))
     for name, statements in BUCKETS.items():
@@ -119,7 +119,7 @@ def test_upgrade_corrects_stored_policies_and_the_audit_names_them(servers, tmp_
 
 
 def test_audit_reads_every_page_of_another_account(servers):
-    node = SingleNode(servers, "data")
+    node = Holdfast(servers, "data")
     for name in ("ann", "bob"):
         create_user(node.client("iam"), name)
     owner = json.loads(node.command("account", "add", "tenant", "--json"))

@@ -15,7 +15,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 from node.cli.client import AdminClient, load_client_config
 from tests.cluster import growing_data as data
 from tests.cluster.growing_clients import read_or_none
-from tests.cluster.single_node import SingleNode
+from tests.servers.holdfast import ROOT_SETTINGS, Holdfast
 from tests.servers.process import Servers, aws_client, until
 
 ONE_DRIVE = "data"
@@ -25,9 +25,9 @@ OF_THE_MACHINE = {"DrivesSaturated", "DriveFull", "OperationDurationSpike", "Dis
 
 
 @pytest.fixture(scope="module", params=[ONE_DRIVE, "disk{1...4}"])
-def node(request: pytest.FixtureRequest) -> Iterator[SingleNode]:
+def node(request: pytest.FixtureRequest) -> Iterator[Holdfast]:
     with Servers() as servers:
-        yield SingleNode(
+        yield Holdfast(
             servers,
             request.param,
             HOLDFAST_LIFECYCLE_DAY_S="1",
@@ -35,7 +35,7 @@ def node(request: pytest.FixtureRequest) -> Iterator[SingleNode]:
         )
 
 
-def test_acknowledged_data_and_identities_survive_sigkill(node: SingleNode) -> None:
+def test_acknowledged_data_and_identities_survive_sigkill(node: Holdfast) -> None:
     keys, _ = data.create_identities(node.client("iam"))
     app = aws_client("s3", node.url, keys)
     node.command("encryption", "create", "audit")
@@ -65,7 +65,7 @@ def test_acknowledged_data_and_identities_survive_sigkill(node: SingleNode) -> N
     assert data.describe_bucket(app, "archive") == archive
 
 
-def test_lifecycle_expires_versions_and_uploads(node: SingleNode) -> None:
+def test_lifecycle_expires_versions_and_uploads(node: Holdfast) -> None:
     s3, at = node.client("s3"), {"Bucket": "expiring"}
     s3.create_bucket(**at)
     s3.put_bucket_versioning(**at, VersioningConfiguration={"Status": "Enabled"})
@@ -88,7 +88,7 @@ def test_lifecycle_expires_versions_and_uploads(node: SingleNode) -> None:
     until("the expiration", is_expired)
 
 
-def test_status_is_healthy_and_states_the_tolerance(node: SingleNode) -> None:
+def test_status_is_healthy_and_states_the_tolerance(node: Holdfast) -> None:
     s3 = node.client("s3")
     s3.create_bucket(Bucket="healthy")
     s3.put_object(Bucket="healthy", Key="k", Body=os.urandom(2_000_000))
@@ -103,7 +103,7 @@ def test_status_is_healthy_and_states_the_tolerance(node: SingleNode) -> None:
     assert [each["read_tolerance"] for each in status["sets"]] == [0 if is_one else 2]
     shown = node.command("status")
     assert ("fault tolerance: none" in shown) == is_one
-    admin = AdminClient(load_client_config(node.root, endpoint=node.url))
+    admin = AdminClient(load_client_config(ROOT_SETTINGS, endpoint=node.url))
 
     def has_no_alert() -> bool:
         alerts = admin.request("GET", "/admin/v1/alerts")
@@ -112,7 +112,7 @@ def test_status_is_healthy_and_states_the_tolerance(node: SingleNode) -> None:
     until("no alert", has_no_alert, 60)
 
 
-def test_corruption_is_found_and_never_served(node: SingleNode) -> None:
+def test_corruption_is_found_and_never_served(node: Holdfast) -> None:
     s3, body = node.client("s3"), os.urandom(3_000_000)
     s3.create_bucket(Bucket="rotten")
     shards = (node.path if node.path.name == ONE_DRIVE else node.path.with_name("disk1")) / "shards"

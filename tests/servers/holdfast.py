@@ -1,4 +1,4 @@
-"""A real Holdfast node with four drives, started and operated through its command line.
+"""A real Holdfast node, started and operated through its command line.
 
 Unlike tests.cluster.dev_cluster, it runs the installed `holdfast serve` and shares its `Servers` with other programs.
 """
@@ -11,34 +11,31 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from tests.cluster.dev_cluster import run_cli, wait_for_console
+from tests.cluster.dev_cluster import CREDENTIALS, run_cli, wait_for_console
 from tests.servers.process import Servers, aws_client, free_port, request, stop
 
-USER, PASSWORD = "holdfast-root", "holdfast-root-secret"
+USER, PASSWORD = CREDENTIALS.user, CREDENTIALS.password
+ROOT_SETTINGS = {"HOLDFAST_ROOT_USER": USER, "HOLDFAST_ROOT_PASSWORD": PASSWORD}
 PROGRAM = Path(sys.executable).with_name("holdfast")
 
 
 class Holdfast:
     """A Holdfast node. `s3` and `iam` are the root's clients, and `target` is its URL with the root's keys."""
 
-    def __init__(self, servers: Servers, **env: Any) -> None:
+    def __init__(self, servers: Servers, path: str = "", **env: Any) -> None:
+        """Runs `holdfast serve PATH` below the servers' folder, or without a path, a volume list of four drives."""
         self.servers, self.port = servers, free_port(3)
         self.name = f"holdfast-{self.port}"
         self.dir = servers.dir / self.name
         self.url = f"http://127.0.0.1:{self.port}"
         self.console = f"http://127.0.0.1:{self.port + 1}"
         self.target = self.url.replace("://", f"://{USER}:{PASSWORD}@")
-        for number in range(1, 5):
-            (self.dir / f"disk{number}").mkdir(parents=True)
-        peer = f"127.0.0.1:{self.port + 2}"
+        self.path = servers.dir / path if path else None
         self.env = {
-            "HOLDFAST_VOLUMES": f"{peer}{self.dir}/disk{{1...4}}",
-            "HOLDFAST_NODE": peer,
-            "HOLDFAST_PEER_LISTEN": peer,
+            **({} if path else self._create_volumes()),
             "HOLDFAST_S3_LISTEN": f"127.0.0.1:{self.port}",
             "HOLDFAST_CONSOLE_LISTEN": f"127.0.0.1:{self.port + 1}",
-            "HOLDFAST_ROOT_USER": USER,
-            "HOLDFAST_ROOT_PASSWORD": PASSWORD,
+            **ROOT_SETTINGS,
             "HOLDFAST_WORKERS": "1",
             "HOLDFAST_DRIVE_RESERVE": "100MiB",
             **env,
@@ -46,8 +43,19 @@ class Holdfast:
         self.start()
         self.s3, self.iam = self.client("s3"), self.client("iam")
 
+    def _create_volumes(self) -> dict[str, str]:
+        for number in range(1, 5):
+            (self.dir / f"disk{number}").mkdir(parents=True)
+        peer = f"127.0.0.1:{self.port + 2}"
+        return {
+            "HOLDFAST_VOLUMES": f"{peer}{self.dir}/disk{{1...4}}",
+            "HOLDFAST_NODE": peer,
+            "HOLDFAST_PEER_LISTEN": peer,
+        }
+
     def start(self) -> None:
-        self.process = self.servers.start(self.name, [PROGRAM, "serve"], **self.env)
+        command = [PROGRAM, "serve", self.path] if self.path else [PROGRAM, "serve"]
+        self.process = self.servers.start(self.name, command, **self.env)
         health = f"{self.url}/health/ready/write"
         self.servers.wait(self.name, self.process, lambda: request("GET", health).status == 200)
 
@@ -69,8 +77,7 @@ class Holdfast:
         """Runs `holdfast WORDS` as the root in `servers.dir`, checks its exit code and returns its output."""
         settings = {
             "HOLDFAST_ENDPOINT": self.url,
-            "HOLDFAST_ROOT_USER": USER,
-            "HOLDFAST_ROOT_PASSWORD": PASSWORD,
+            **ROOT_SETTINGS,
             "COLUMNS": "200",
         }
         wait_for_console(self.console)

@@ -13,6 +13,7 @@ from tests import ROOT
 
 NODE = ROOT / "node"
 PORTS = {"node.runtime.interfaces", "node.cluster.drives.dispatcher", "node.runtime"}
+IMPLEMENTATIONS = ("node.runtime.drive_", "node.cluster.rpc.transport.")
 # The users of each port. node.app.machine, compose and process only inject the implementations.
 USERS = {
     "PeerTransport": {"node.cluster.rpc.client", "node.cluster.rpc.link", "node.app.machine"},
@@ -35,8 +36,8 @@ def module_of(path: Path) -> str:
 def test_only_listed_modules_use_the_io_ports() -> None:
     for path in NODE.rglob("*.py"):
         module, source = module_of(path), path.read_text()
-        if module.startswith("node.runtime."):
-            continue  # the implementations
+        if module.startswith(IMPLEMENTATIONS):
+            continue
         forbidden = {port for port, users in USERS.items() if module not in users}
         if forbidden.isdisjoint(re.findall(r"\w+", source)):
             continue  # much faster than parsing
