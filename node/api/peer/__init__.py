@@ -1,1 +1,1 @@
-"""The server side of node-to-node RPC: authentication, dispatch, storage handlers and identity broadcasts."""
+"""Handlers for the calls of other nodes, and identity broadcasts."""

@@ -1,1 +1,1 @@
-"""The client side of node-to-node RPC and its shared parts: methods, authentication, links, streams and errors."""
+"""Calls between nodes: client, server, methods, authentication, links, streams and transports."""

@@ -1,4 +1,1 @@
-"""Bucket-level services: configuration, listings, usage, quotas, encryption, access logs and event outboxes.
-
-It also has the system documents that store such state, and the pause switch of repair.
-"""
+"""Bucket-level services: configuration, listings, usage, quotas and access logs."""

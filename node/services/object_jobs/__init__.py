@@ -1,1 +1,1 @@
-"""Background jobs on objects: lifecycle, cold storage, replication, notifications, inventory, rebalancing, rewrap."""
+"""Background jobs on objects: lifecycle, cold storage, inventory, rebalancing and rewrap."""
