@@ -14,6 +14,7 @@ PROPERTIES = (
     restores.minio_archives,
     restores.identity_copy,
 )
+SEEDS = range(len(PROPERTIES))  # one for each property
 
 
 def property_of(seed):

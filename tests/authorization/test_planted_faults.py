@@ -9,8 +9,7 @@ from iam import decide, evaluate, ids, principals
 from node.api.s3.authorization import principal_ids
 from tests.authorization.comparison import WrongDecision
 from tests.authorization.properties import recreate
-from tests.authorization.run import check_seed, property_of
-from tests.authorization.test_seeds import SEEDS
+from tests.authorization.run import SEEDS, check_seed, property_of
 
 combine, grants = decide.combine_policies, decide._grants_directly  # noqa: SLF001
 

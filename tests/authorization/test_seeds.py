@@ -7,9 +7,8 @@ import pytest
 
 from tests.authorization.generator import OPERATION_WEIGHTS
 from tests.authorization.reference import Rule
-from tests.authorization.run import PROPERTIES, check_seed, property_of
+from tests.authorization.run import SEEDS, check_seed, property_of
 
-SEEDS = range(len(PROPERTIES))
 check_once = cache(check_seed)
 
 

@@ -14,8 +14,7 @@ import pytest
 import yaml
 
 from tests.unit.project.alert_rules import CASES, ROOT, read_cases
-from tests.unit.project.test_dashboard import expressions
-from tests.unit.project.test_systemd_unit import unit
+from tests.unit.project.deployment_files import expressions, unit
 
 
 def promtool(*arguments: str | Path) -> subprocess.CompletedProcess[str]:

@@ -9,22 +9,11 @@ from typing import Any
 import pytest
 
 from tests.conformance.one_node import OneNode, expect_error
+from tests.conformance.stored_settings import SUMS, kept
 from tests.conformance.uploads import MIB, PART, Json, Upload, random_bytes, upload_parts
 from tests.fakes.checksums import checksum
 
 ALL = ["ETag", "Checksum", "ObjectParts", "StorageClass", "ObjectSize"]
-SUMS = (
-    "CRC32",
-    "CRC32C",
-    "CRC64NVME",
-    "SHA1",
-    "SHA256",
-    "SHA512",
-    "MD5",
-    "XXHASH3",
-    "XXHASH64",
-    "XXHASH128",
-)
 WHOLE = "FULL_OBJECT"
 
 
@@ -96,12 +85,6 @@ def test_multipart_checksums(s3: Any, bucket: str, algorithm: str, kind: str) ->
 def without_checksums(node: OneNode) -> Any:
     """Returns a client that sends checksums only where they are required."""
     return node.client("owner", request_checksum_calculation="when_required")
-
-
-def kept(s3: Any, bucket: str, key: str = "k") -> Json:
-    """Returns the object's stored checksums and their type."""
-    seen = s3.head_object(Bucket=bucket, Key=key, ChecksumMode="ENABLED")
-    return {name: value for name, value in seen.items() if name.startswith("Checksum")}
 
 
 def test_default_checksum_is_crc64nvme(node: OneNode, s3: Any, bucket: str) -> None:

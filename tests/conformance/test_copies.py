@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from node.base.limits import MIB
+from tests.conformance.bucket_policies import allow, set_policy
 from tests.conformance.one_node import OneNode, expect_error
-from tests.conformance.test_policies import allow, set_policy
 
 ON = {"Status": "Enabled"}
 

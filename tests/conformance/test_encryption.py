@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from tests.conformance.one_node import MASTER_KEY, OneNode, expect_error
+from tests.conformance.stored_settings import by_default
 from tests.conformance.uploads import MIB, PART, Json, Upload, random_bytes
 
 SSE = "x-amz-server-side-encryption"
@@ -186,10 +187,6 @@ def test_part_copy_between_encryption_methods(
 
 
 # ---- bucket defaults ----
-def by_default(s3: Any, bucket: str, **params: str) -> Json:
-    wanted = {"Rules": [{"ApplyServerSideEncryptionByDefault": params}]}
-    s3.put_bucket_encryption(Bucket=bucket, ServerSideEncryptionConfiguration=wanted)
-    return wanted
 
 
 @pytest.mark.parametrize(

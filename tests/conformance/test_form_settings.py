@@ -8,10 +8,9 @@ from typing import Any
 
 import pytest
 
+from tests.conformance.forms import send, signed, utc
 from tests.conformance.one_node import MASTER_KEY, OneNode
-from tests.conformance.test_checksums import SUMS, kept
-from tests.conformance.test_encryption import by_default
-from tests.conformance.test_forms import send, signed, utc
+from tests.conformance.stored_settings import SUMS, by_default, kept
 from tests.conformance.uploads import PART, Json, random_bytes
 from tests.fakes.checksums import checksum
 

@@ -3,32 +3,18 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pytest
 
+from tests.conformance.identity_policies import DENIED, TRUST, policy
 from tests.conformance.one_node import expect_error
 from tests.conformance.uploads import Json, Upload
 from tests.fakes.s3_server import S3TestServer
 
 MISSING, EXISTS = (404, "NoSuchEntity"), (409, "EntityAlreadyExists")
-DENIED = (403, "AccessDenied")
 KINDS = pytest.mark.parametrize("kind", ["user", "role"])
-
-
-def policy(effect: str, actions: Sequence[str], resource: str = "*", **more: Any) -> str:
-    statement = {"Effect": effect, "Action": actions, "Resource": resource, **more}
-    return json.dumps({"Version": "2012-10-17", "Statement": [statement]})
-
-
-TRUST = json.dumps(
-    {
-        "Version": "2012-10-17",
-        "Statement": [{"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"AWS": "*"}}],
-    }
-)
 
 
 @pytest.fixture

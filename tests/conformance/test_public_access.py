@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
+from tests.conformance.bucket_policies import DENIED, allow, deny, set_policy
 from tests.conformance.one_node import OneNode, expect_error
-from tests.conformance.test_policies import DENIED, allow, deny, set_policy
 
 FLAGS = ("BlockPublicAcls", "IgnorePublicAcls", "BlockPublicPolicy", "RestrictPublicBuckets")
 

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
+from tests.conformance.identity_policies import DENIED, TRUST, policy
 from tests.conformance.one_node import expect_error
-from tests.conformance.test_iam import DENIED, TRUST, policy
 from tests.conformance.uploads import Json
 from tests.fakes.s3_server import S3TestServer
 

@@ -28,7 +28,7 @@ from tests.crash.scenario import (
 )
 from tests.fakes.memory_drive import MemoryDisk
 from tests.unit.services.identity.identity_cluster import change, create_user
-from tests.unit.services.identity.test_log import add_users
+from tests.unit.services.identity.scenarios import add_users
 
 
 async def _users(world: CrashCluster) -> None:

@@ -8,14 +8,14 @@ from node.base.errors import NoSuchKey
 from node.base.limits import COLLECT_GRACE_S
 from node.base.model import cold_storage
 from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate, simulate_with
-from tests.unit.services.object_jobs.test_cold_data import (  # noqa: F401
+from tests.unit.services.object_jobs.cold_cluster import (  # noqa: F401
     ARCHIVE,
     GRACE_S,
     LARGE,
     ColdCluster,
     small_and_quick,
 )
-from tests.unit.services.repair.test_tombstone_collector import (
+from tests.unit.services.repair.tombstone_collection import (
     KEYS,
     collect_all,
     deleted,

@@ -12,7 +12,7 @@ from node.cluster.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, simulate
 from tests.sim.history import Kind as Did
 from tests.sim.history import Operation, Outcome, check_linearizable
-from tests.unit.services.object_jobs.test_rebalance import TWO_POOLS, move
+from tests.unit.services.object_jobs.rebalancing import TWO_POOLS, move
 
 pytestmark = pytest.mark.system
 

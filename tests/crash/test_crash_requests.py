@@ -12,7 +12,7 @@ from node.base.errors import (
 from node.base.limits import MIB, OFFLINE_AFTER_S
 from node.base.protocol.record import RecordKind
 from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, make_data, simulate
-from tests.unit.services.objects.test_bulk import (
+from tests.unit.services.objects.bulk_deletes import (
     assert_listings_empty,
     by_name,
     delete_all,
@@ -20,8 +20,8 @@ from tests.unit.services.objects.test_bulk import (
     kinds,
     names,
 )
-from tests.unit.services.objects.test_faults import upload_parts_that_were_missed
-from tests.unit.services.objects.test_versions import versioned, versions
+from tests.unit.services.objects.shard_faults import upload_parts_that_were_missed
+from tests.unit.services.objects.versioning import versioned, versions
 
 pytestmark = pytest.mark.system
 

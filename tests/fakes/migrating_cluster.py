@@ -12,7 +12,7 @@ from node.base import limits
 from node.base.model.versions import VERSIONING
 from node.migration import job as jobs
 from node.migration.job import Job, TaskKind
-from tests.unit.services.replication.test_replication import ReplicatingCluster
+from tests.unit.services.replication.replicating_cluster import ReplicatingCluster
 
 SOURCE, HERE = "there", "here"
 T = TypeVar("T")

@@ -14,7 +14,7 @@ import tomli_w
 from node.cli.client import AdminClient
 from tests.servers.holdfast import PASSWORD, PROGRAM, USER, Holdfast
 from tests.servers.process import until
-from tests.unit.cli.test_escaping import ESCAPED, HOSTILE, assert_harmless
+from tests.unit.cli.hostile_text import ESCAPED, HOSTILE, assert_harmless
 
 
 @pytest.fixture(scope="module")

@@ -18,8 +18,14 @@ from tests.fakes.in_process_cluster import simulate_with
 from tests.fakes.virtual_time import LoopClock
 from tests.servers.holdfast import Holdfast
 from tests.servers.minio import Minio
-from tests.unit.services.replication.test_replication import ReplicatingCluster, bucket, put, state
-from tests.unit.services.replication.test_replication_changes import protect, tag
+from tests.unit.services.replication.replicating_cluster import (
+    ReplicatingCluster,
+    bucket,
+    protect,
+    put,
+    state,
+    tag,
+)
 
 
 class RealWallClock(LoopClock):

@@ -2,13 +2,6 @@
 
 from __future__ import annotations
 
-import os
-import shutil
-import tempfile
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from pathlib import Path
-
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
@@ -17,42 +10,13 @@ from node.base.protocol import epoch as ep
 from node.base.protocol import record as rec
 from node.base.protocol import register as reg
 from node.base.protocol.register import KeyRegister, RegisterEntry
-from node.storage_engine.catalog.catalog import Catalog
-from node.storage_engine.catalog.key_ops import KeyOps
-from node.storage_engine.catalog.rocksdb import RocksDatabase
 from node.storage_engine.errors import DriveError
-from node.storage_engine.layout import FreeSpace
-from node.storage_engine.segment_files import SegmentDirectory
-from tests.contract.drive_harness import NO_RESERVE
+from tests.property.catalog_drive import KEYS, SMALL, Drive, drive, epoch, record
 
-DRIVE = bytes(range(16))
-KEYS = [b"bucket\0a", b"bucket\0a\0", b"bucket\0b"]
 LARGE = b"L" * 3000  # has a row of its own
-SMALL = b"s" * 100
-
-
-def epoch(number: int, writer: int) -> bytes:
-    return ep.make_epoch(number, bytes((writer,)) * ep.ATTEMPT_BYTES)
 
 
 EPOCHS = [epoch(number, writer) for number in range(1, 6) for writer in (1, 2)]
-
-
-def record(of: bytes, base: bytes, *, tombstone: bool, shard: bytes) -> bytes:
-    if tombstone:
-        return rec.encode(rec.new_tombstone(of, base, 1, 0))
-    part = rec.Part(1, len(shard), b"", 1)
-    return rec.encode(
-        rec.Record(
-            epoch=of,
-            base=base,
-            kind=rec.RecordKind.OBJECT,
-            mtime_ns=1,
-            inline=True,
-            size=len(shard),
-            parts=(part,),
-        )
-    )
 
 
 class Oracle:
@@ -151,61 +115,6 @@ def messages(draw: st.DrawFn) -> drive_ops.DriveOp:
     if kind == 9:
         return drive_ops.Repair(key, record(of, base, tombstone=tombstone, shard=shard), shard)
     return drive_ops.CollectTombstones(key, of)
-
-
-class Drive:
-    """A catalog in a directory, with a simulated power-off."""
-
-    def __init__(self, path: Path) -> None:
-        self.path = path
-        self.open()
-
-    def open(self) -> None:
-        self.engine = RocksDatabase(str(self.path / "catalog"))
-        self.catalog = Catalog(self.engine, DRIVE, lambda: 1000.0, SegmentDirectory(str(self.path)))
-        self.keys = KeyOps(self.catalog, FreeSpace(str(self.path), NO_RESERVE))
-        self.handlers: dict[type, Callable[..., tuple[drive_ops.Reply, bool]]] = {
-            drive_ops.Read: self.keys.read,
-            drive_ops.Commit: self.keys.commit,
-            drive_ops.Fence: self.keys.fence,
-            drive_ops.MarkCommitted: self.keys.mark_committed,
-            drive_ops.Discard: self.keys.discard_aborted_write,
-            drive_ops.Repair: self.keys.repair,
-            drive_ops.CollectTombstones: self.keys.purge_tombstones,
-        }
-        self.synced = self.log_sizes()
-
-    def log_sizes(self) -> dict[str, int]:
-        return {file.name: file.stat().st_size for file in (self.path / "catalog").glob("*.log")}
-
-    def flush(self) -> None:
-        written = self.catalog.written
-        self.engine.sync_wal()
-        self.catalog.durable = written
-        self.synced = self.log_sizes()
-
-    def power_off(self, torn: float) -> None:
-        """Truncates the log to its synced part plus the fraction `torn` of the rest."""
-        copy = self.path.with_name(self.path.name + "-after")
-        shutil.copytree(self.path, copy)
-        self.engine.close()
-        shutil.rmtree(self.path)
-        os.rename(copy, self.path)
-        for file in (self.path / "catalog").glob("*.log"):
-            kept = self.synced.get(file.name, 0)
-            os.truncate(file, kept + int((file.stat().st_size - kept) * torn))
-        self.open()
-
-
-@contextmanager
-def drive() -> Iterator[Drive]:
-    root = Path(tempfile.mkdtemp(dir="/dev/shm" if os.path.isdir("/dev/shm") else None))
-    one = Drive(root / "drive")
-    try:
-        yield one
-    finally:
-        one.engine.close()
-        shutil.rmtree(root)
 
 
 def states(one: Drive) -> dict[bytes, drive_ops.Reply]:

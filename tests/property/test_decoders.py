@@ -29,8 +29,8 @@ from node.base.errors import CodedError
 from node.base.protocol.record import RecordError, decode
 from node.cluster.shards.upload_bodies import BytesBody
 from tests.fakes.invalid_requests import GOOD_DOCUMENTS
-from tests.unit.iam.test_chunked import CHUNKS, CRC, SIGNED_TRAILER, decoder, encode
-from tests.unit.iam.test_post_policy import form, signed, verify
+from tests.unit.iam.chunked_bodies import CHUNKS, CRC, SIGNED_TRAILER, decoder, encode
+from tests.unit.iam.post_forms import form, signed, verify
 
 _GOLDEN = Path(__file__).parents[1] / "golden/drive/format-1.json"
 _FRAMED = (PayloadKind.STREAMING_UNSIGNED_TRAILER, SIGNED_TRAILER)

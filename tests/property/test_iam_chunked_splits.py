@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from iam.chunked import ChunkedDecoder
 from iam.errors import AuthError
 from iam.sigv4 import PayloadKind
-from tests.unit.iam.test_chunked import CRC, SIGNED, decoder, encode
+from tests.unit.iam.chunked_bodies import CRC, SIGNED, decoder, encode
 
 kinds = st.sampled_from(
     [

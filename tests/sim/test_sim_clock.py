@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.sim.test_sim_world import get, put
+from tests.sim.object_requests import get, put
 from tests.sim.world import SimulatedCluster, simulate
 
 pytestmark = pytest.mark.system

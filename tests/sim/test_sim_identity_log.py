@@ -16,7 +16,7 @@ from node.services.identity import directory_log
 from node.services.identity.directory_log import segment_name
 from tests.sim.world import SimulatedCluster, simulate
 from tests.unit.services.identity.identity_cluster import change
-from tests.unit.services.identity.test_log import SECRET, add_users
+from tests.unit.services.identity.scenarios import SECRET, add_users
 
 
 async def _ask_drives(world: SimulatedCluster, number: int, op: drive_ops.DriveOp) -> list[Any]:

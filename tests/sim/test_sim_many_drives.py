@@ -11,8 +11,7 @@ from node.base.protocol.drive_ops import FileContents, IdentityRead
 from node.cluster.drives.monitored_drive import DriveState
 from node.runtime.system.smart_health import SMARTCTL_TIMEOUT_S
 from node.services.identity.local_copies import LocalDirectoryCopies
-from tests.sim.test_sim_rollback import keys
-from tests.sim.test_sim_world import get, put
+from tests.sim.object_requests import get, keys, put
 from tests.sim.world import SimulatedCluster, simulate
 
 pytestmark = pytest.mark.system

@@ -12,7 +12,7 @@ import pytest
 from node.base.config.feature_levels import NEWEST, SCALE
 from node.base.protocol import drive_ops
 from tests.sim.drive import SimDrive
-from tests.sim.test_sim_world import put
+from tests.sim.object_requests import put
 from tests.sim.world import SimulatedCluster, simulate
 
 pytestmark = pytest.mark.system

@@ -6,7 +6,7 @@ from itertools import permutations
 
 import pytest
 
-from tests.sim.test_sim_world import put
+from tests.sim.object_requests import put
 from tests.sim.world import SimMachine, SimulatedCluster, simulate
 
 pytestmark = pytest.mark.system

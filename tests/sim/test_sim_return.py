@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from locks.messages import LockMode
-from tests.sim.test_sim_world import get, put
+from tests.sim.object_requests import get, put
 from tests.sim.world import SimulatedCluster, simulate
 
 pytestmark = pytest.mark.system

@@ -8,18 +8,12 @@ import pytest
 
 from node.base.limits import BOOTSTRAP_REPORT_S, WATERMARK_INTERVAL_S
 from tests.sim.monitors import collect_tombstones
-from tests.sim.test_sim_world import get, put
+from tests.sim.object_requests import get, keys, put
 from tests.sim.world import SimulatedCluster, simulate
 
 pytestmark = pytest.mark.system
 
 LARGE = bytes(range(256)) * 8192
-
-
-async def keys(world: SimulatedCluster, number: int) -> list[str]:
-    response = await world.client.request(number, "GET", "/bucket", query=[("list-type", "2")])
-    assert response.status == 200, response
-    return [part.split(b"<")[0].decode() for part in response.body.split(b"<Key>")[1:]]
 
 
 @pytest.mark.parametrize("drives", [1, 4, 8])

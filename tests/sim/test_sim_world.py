@@ -8,20 +8,10 @@ import pytest
 
 from tests.sim.hash_seeds import run_with_hash_seed
 from tests.sim.loop import Deadlock, Livelock, run
+from tests.sim.object_requests import get, put
 from tests.sim.world import SimulatedCluster, simulate
 
 pytestmark = pytest.mark.system
-
-
-async def put(world: SimulatedCluster, number: int, key: str, body: bytes) -> None:
-    response = await world.client.request(number, "PUT", f"/bucket/{key}", body=body)
-    assert response.status == 200, response
-
-
-async def get(world: SimulatedCluster, number: int, key: str) -> bytes:
-    response = await world.client.request(number, "GET", f"/bucket/{key}")
-    assert response.status == 200, response
-    return response.body
 
 
 async def first_steps(world: SimulatedCluster) -> None:
@@ -82,7 +72,7 @@ def test_a_request_with_a_wrong_signature_is_refused() -> None:
 def trace_under(hash_seed: str, seed: int) -> str:
     return run_with_hash_seed(
         hash_seed,
-        "from tests.sim.test_sim_world import first_steps\n"
+        "from tests.sim.object_requests import first_steps\n"
         "from tests.sim.world import simulate\n"
         f"print(simulate(first_steps, seed={seed}).final_trace)",
     )

@@ -12,7 +12,7 @@ from node.base.protocol import epoch as ep
 from node.base.protocol import record as rec
 from node.storage_engine.catalog import listing_scan, row_format
 from node.storage_engine.errors import DriveError
-from tests.property.test_catalog_scan import OBJECT, TOMBSTONE, Listing
+from tests.property.catalog_listing import OBJECT, TOMBSTONE, Listing
 
 HORIZON = ep.first_epoch_of_revision(1)
 

@@ -2,7 +2,7 @@
 
 from iam.errors import AuthError
 from iam.sigv4 import PayloadKind
-from tests.unit.iam.test_chunked import CRC, decoder, encode
+from tests.unit.iam.chunked_bodies import CRC, decoder, encode
 
 KINDS = [
     (PayloadKind.STREAMING_SIGNED, {}),

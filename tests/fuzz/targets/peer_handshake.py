@@ -8,7 +8,7 @@ from node.cluster.rpc.errors import PeerRefused, decode_error
 from node.cluster.rpc.wire.holdfast import peer_pb2 as pb
 from tests.fakes.peer_wire import hello
 from tests.sim.loop import run
-from tests.unit.cluster.rpc.test_peer_proofs import ME, PEER, Callee, ScriptedStream, heartbeat
+from tests.unit.cluster.rpc.handshakes import ME, PEER, Callee, ScriptedStream, heartbeat
 
 KINDS = ["frames", "upload", "download", "unknown", "heartbeat", "refusal"]
 NEXT = b"|||"  # separates messages

@@ -16,7 +16,7 @@ from node.app.launch import credential_history
 from node.base.errors import ConfigError
 from node.services.identity.directory_encryption import DirectoryCipher, KeyEncryptionKeys
 from tests.fakes.virtual_time import SeededRng
-from tests.unit.app.test_launch import OWN, mark_formatted, serve, server, snapshot
+from tests.unit.app.launching import OWN, mark_formatted, serve, server, snapshot
 
 SECRET = {"HOLDFAST_CLUSTER_SECRET": "a-long-cluster-secret-0123456789"}
 DEFAULT = {"MINIO_ROOT_USER": "minioadmin", "MINIO_ROOT_PASSWORD": "minioadmin"}

@@ -10,37 +10,14 @@ import pytest
 
 from node.app.launch import folders
 from node.app.launch.banner import format_banner
-from node.app.launch.prepare import prepare_launch
-from node.base.config.minio_arguments import MinioArguments
-from node.base.config.sources import resolve_settings
 from node.base.errors import ConfigError
-
-OWN = {"HOLDFAST_ROOT_USER": "operator", "HOLDFAST_ROOT_PASSWORD": "operator-password"}
+from tests.unit.app.launching import OWN, mark_formatted, serve, server, snapshot
 
 
 @pytest.fixture(autouse=True)
 def _work_in_a_temporary_folder(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("HOME", str(tmp_path))
-
-
-def serve(*paths, **env):
-    return prepare_launch(resolve_settings({}, env, folders=paths))
-
-
-def server(*paths, **env):
-    return prepare_launch(resolve_settings({}, env, minio=MinioArguments(drives=paths)))
-
-
-def mark_formatted(launch):
-    for path in launch.settings.local_drive_paths:
-        os.mkdir(f"{path}/catalog")
-        open(f"{path}/format.json", "w").close()
-    return launch.settings
-
-
-def snapshot(root):
-    return {path: path.is_file() and path.read_bytes() for path in root.rglob("*")}
 
 
 def test_the_first_start_creates_folders_and_private_credentials_on_every_drive(tmp_path):

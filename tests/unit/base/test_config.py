@@ -9,35 +9,14 @@ import pytest
 
 from node.base.config.drive_reserve import DEFAULT_RESERVE, parse_reserve
 from node.base.config.options import OPTIONS, Secret, parse_listen_address
-from node.base.config.settings import InvalidConfig, Settings, load_settings
+from node.base.config.settings import InvalidConfig, load_settings
 from node.base.config.sizes import parse_binary_size
 from node.base.config.sources import resolve_settings
 from node.base.limits import GIB
 from tests import ROOT
+from tests.unit.base.sample_settings import ENVIRONMENT, load_with, problems_with
 
 DOCS = ROOT / "docs"
-ENVIRONMENT = {
-    "HOLDFAST_VOLUMES": "node{1...4}:9002/data/disk{1...4}",
-    "HOLDFAST_NODE": "node2:9002",
-    "HOLDFAST_ROOT_USER": "admin",
-    "HOLDFAST_ROOT_PASSWORD": "long-enough",
-}
-
-
-def load_with(**changes: str | None) -> Settings:
-    environment = dict(ENVIRONMENT)
-    for name, value in changes.items():
-        if value is None:
-            environment.pop(f"HOLDFAST_{name}", None)
-        else:
-            environment[f"HOLDFAST_{name}"] = value
-    return load_settings({}, environment)
-
-
-def problems_with(**changes: str | None) -> str:
-    with pytest.raises(InvalidConfig) as caught:
-        load_with(**changes)
-    return "\n".join(caught.value.problems)
 
 
 def test_minimal_environment_gets_the_defaults() -> None:

@@ -14,7 +14,7 @@ from node.base.config import text_files
 from node.base.config.options import Secret
 from node.base.config.settings import InvalidConfig, Settings, load_settings
 from node.base.limits import MAX_CONFIG_BYTES
-from tests.unit.cli.test_cli import ROOT, Node, node, run
+from tests.unit.cli.commands import ROOT, Node, node, run
 
 assert node  # a fixture
 

@@ -9,7 +9,7 @@ import pytest
 
 from node.cli.local_commands import BundledFile
 from tests import ROOT
-from tests.unit.cli.test_cli import run
+from tests.unit.cli.commands import run
 
 SOURCES = {
     BundledFile.ALERTS: "alerts.yml",

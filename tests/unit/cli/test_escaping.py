@@ -15,14 +15,7 @@ from node import cli
 from node.cli import client, terminal_output
 from node.cli.admin_requests import print_rows
 from node.cli.mc import __main__ as mc
-
-HOSTILE = "\x1b[2K\x9b1A\x07\r\u202e\u2066\u2028[/red]\nforged"
-ESCAPED = r"\x1b[2K\x9b1A\x07\r\u202e\u2066\u2028[/red]\nforged"
-
-
-def assert_harmless(output):
-    assert output.replace("\n", "").isprintable(), output
-    assert not any(line.lstrip().startswith("forged") for line in output.split("\n")), output
+from tests.unit.cli.hostile_text import ESCAPED, HOSTILE, assert_harmless
 
 
 def test_only_terminal_output_prints():

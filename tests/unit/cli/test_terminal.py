@@ -12,7 +12,7 @@ import pytest
 
 from chaos import environments
 from node.cli import dev
-from tests.unit.cli.test_cli import CLUSTER, ROOT, Node, holdfast, node, run
+from tests.unit.cli.commands import CLUSTER, ROOT, Node, holdfast, node, run
 
 assert node  # a fixture
 

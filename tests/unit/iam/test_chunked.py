@@ -2,62 +2,26 @@
 
 from __future__ import annotations
 
-import hashlib
-
 import pytest
 
 from iam import sigv4
-from iam.canonical import EMPTY_SHA256, parse_amz_date, sign_string
+from iam.canonical import parse_amz_date
 from iam.chunked import MAX_CHUNK_HEADER_BYTES, MAX_TRAILER_BYTES, ChunkedDecoder
 from iam.errors import AuthError
 from iam.sigv4 import PayloadKind, RequestParts, Verified
+from tests.unit.iam.chunked_bodies import (
+    AMZ_DATE,
+    CHUNKS,
+    CRC,
+    SCOPE,
+    SIGNED,
+    SIGNED_TRAILER,
+    UNSIGNED_TRAILER,
+    decoder,
+    encode,
+)
 
-AMZ_DATE = "20130524T000000Z"
-SCOPE = "20130524/us-east-1/s3/aws4_request"
 SECRET = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY"
-KEY = bytes(range(32))
-SEED = "ab" * 32
-SIGNED = PayloadKind.STREAMING_SIGNED
-SIGNED_TRAILER = PayloadKind.STREAMING_SIGNED_TRAILER
-UNSIGNED_TRAILER = PayloadKind.STREAMING_UNSIGNED_TRAILER
-CRC = "x-amz-checksum-crc32c"
-
-
-def encode(
-    kind: PayloadKind,
-    chunks: list[bytes],
-    trailers: dict[str, str] | None = None,
-    *,
-    key: bytes = KEY,
-    seed: str = SEED,
-) -> list[bytes]:
-    """Returns the body as frames: one per chunk, then the final chunk and the trailer."""
-    frames = []
-    previous = seed
-    for chunk in [*chunks, b""]:
-        header = f"{len(chunk):x}"
-        if kind is not UNSIGNED_TRAILER:
-            digest = hashlib.sha256(chunk).hexdigest()
-            previous = sign_string(
-                key,
-                f"AWS4-HMAC-SHA256-PAYLOAD\n{AMZ_DATE}\n{SCOPE}\n{previous}\n{EMPTY_SHA256}\n"
-                f"{digest}",
-            )
-            header += f";chunk-signature={previous}"
-        frames.append(header.encode() + b"\r\n" + (chunk + b"\r\n" if chunk else b""))
-    lines = "".join(f"{name}:{value}\n" for name, value in (trailers or {}).items())
-    tail = lines.replace("\n", "\r\n")
-    if kind is SIGNED_TRAILER and trailers:
-        digest = hashlib.sha256(lines.encode()).hexdigest()
-        signature = sign_string(
-            key, f"AWS4-HMAC-SHA256-TRAILER\n{AMZ_DATE}\n{SCOPE}\n{previous}\n{digest}"
-        )
-        tail += f"x-amz-trailer-signature:{signature}\r\n"
-    return [*frames, tail.encode() + b"\r\n"]
-
-
-def decoder(kind: PayloadKind, length: int, trailers: tuple[str, ...] = ()) -> ChunkedDecoder:
-    return ChunkedDecoder(kind, KEY, SEED, SCOPE, AMZ_DATE, length, trailers)
 
 
 def decode(decoding: ChunkedDecoder, body: bytes) -> tuple[bytes, dict[str, str]]:
@@ -183,7 +147,6 @@ def test_progress_is_reported() -> None:
 
 # ---- the chain ----------------------------------------------------------------------------------
 
-CHUNKS = [b"first chunk", b"second one!", b"third"]
 LENGTH = sum(map(len, CHUNKS))
 
 

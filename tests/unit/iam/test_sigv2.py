@@ -14,8 +14,7 @@ from botocore.credentials import Credentials
 from iam import sigv4
 from iam.errors import AuthError
 from iam.sigv4 import RequestParts
-
-from .test_iam_sigv4 import ACCESS_KEY, SECRET, parts_of
+from tests.unit.iam.example_requests import ACCESS_KEY, SECRET, parts_of
 
 HOST = "http://127.0.0.1:9000"
 

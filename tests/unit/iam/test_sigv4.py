@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Mapping
-from urllib.parse import urlsplit
 
 import pytest
 from botocore.auth import S3SigV4Auth, S3SigV4QueryAuth, SigV4Auth
@@ -15,20 +13,11 @@ from iam import sigv4
 from iam.canonical import EMPTY_SHA256, parse_amz_date
 from iam.errors import AuthError
 from iam.sigv4 import AuthKind, PayloadKind, RequestParts, Verified
+from tests.unit.iam.example_requests import ACCESS_KEY, SECRET, parts_of
 
-ACCESS_KEY = "AKIAIOSFODNN7EXAMPLE"
-SECRET = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY"
 AMZ_DATE = "20130524T000000Z"
 NOW_S = parse_amz_date(AMZ_DATE)
 HOST = "examplebucket.s3.amazonaws.com"
-
-
-def parts_of(method: str, url: str, headers: Mapping[str, str]) -> RequestParts:
-    split = urlsplit(url)
-    raw = [(k.lower().encode(), v.encode()) for k, v in headers.items()]
-    if not any(name == b"host" for name, _ in raw):
-        raw.append((b"host", split.netloc.encode()))
-    return RequestParts(method, split.path.encode(), split.query.encode(), raw)
 
 
 def check(

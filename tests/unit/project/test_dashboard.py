@@ -4,16 +4,9 @@ from __future__ import annotations
 
 import json
 import re
-from typing import Any
 
-from tests.unit.project.alert_rules import ROOT, exported_names, label_names, metric_names
-
-DASHBOARD: dict[str, Any] = json.loads((ROOT / "monitoring/grafana/holdfast.json").read_text())
-PANELS: list[dict[str, Any]] = [p for p in DASHBOARD["panels"] if p["type"] != "row"]
-
-
-def expressions() -> list[str]:
-    return [target["expr"] for panel in PANELS for target in panel["targets"]]
+from tests.unit.project.alert_rules import exported_names, label_names, metric_names
+from tests.unit.project.deployment_files import DASHBOARD, PANELS, expressions
 
 
 def test_dashboard_uses_only_exported_metrics() -> None:

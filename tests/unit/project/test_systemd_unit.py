@@ -7,17 +7,8 @@ import socket
 from pathlib import Path
 
 from chaos.environments import find_free_port
-from tests.unit.cli.test_cli import holdfast
-from tests.unit.project import documents
-
-
-def unit() -> str:
-    (text,) = [
-        b.text
-        for b in documents.parse_blocks(documents.read_document("docs/deploy/cluster.md"))
-        if b.language == "ini"
-    ]
-    return text
+from tests.unit.cli.commands import holdfast
+from tests.unit.project.deployment_files import unit
 
 
 def settings() -> configparser.ConfigParser:

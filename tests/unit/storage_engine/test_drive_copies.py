@@ -7,7 +7,7 @@ from node.base.protocol import drive_ops
 from node.base.protocol import record as rec
 from node.base.protocol.epoch import ZERO
 from node.storage_engine.errors import DriveError
-from tests.property.test_catalog_oracle import drive, epoch
+from tests.property.catalog_drive import drive, epoch
 
 KEY, KEPT = b"bucket\0key", b"bucket\0kept"
 WRITTEN, COPIED, DELETED = epoch(1, 1), epoch(1, 2), epoch(2, 3)

@@ -8,7 +8,7 @@ from node.storage_engine.catalog.key_ops import KeyOps
 from node.storage_engine.catalog.superseded_commits import SupersededEpochs
 from node.storage_engine.layout import FreeSpace
 from tests.contract.drive_harness import NO_RESERVE
-from tests.property.test_catalog_oracle import KEYS, SMALL, Drive, drive, epoch, record
+from tests.property.catalog_drive import KEYS, SMALL, Drive, drive, epoch, record
 
 FIRST, SECOND, THIRD = (epoch(number, 1) for number in (1, 2, 3))
 RIVAL = epoch(2, 2)  # based on FIRST, like SECOND

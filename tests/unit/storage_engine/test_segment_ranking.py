@@ -8,7 +8,7 @@ import pytest
 
 from node.storage_engine.catalog.segment_table import SegmentTable, SegmentUsage
 from node.storage_engine.segments.ranking import GarbageRanking
-from tests.unit.storage_engine.test_drive_usage_counters import Drive
+from tests.unit.storage_engine.counted_drive import Drive
 
 SIZE = 1 << 20
 

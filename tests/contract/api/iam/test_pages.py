@@ -9,7 +9,7 @@ import pytest
 
 from node.base import limits
 from tests.fakes.s3_server import S3TestServer, serve_s3
-from tests.unit.iam.test_rows import policy_text
+from tests.unit.iam.directory_changes import policy_text
 
 READONLY = "arn:aws:iam::aws:policy/readonly"
 NAMES = ["Al", "ann", "Bea", "bob", "Cy", "dan"]

@@ -15,7 +15,7 @@ from botocore.exceptions import ClientError
 from node.base.model.notifications import NotificationRule
 from tests.conformance.one_node import run_one_node
 from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, make_s3_client, serve_s3
-from tests.unit.api.s3.test_wire import Wire, read_answer
+from tests.unit.api.s3.raw_http import Wire, read_answer
 
 H2C = {"Connection": "Upgrade, HTTP2-Settings", "Upgrade": "h2c", "HTTP2-Settings": "AAMAAABk"}
 

@@ -23,7 +23,7 @@ from node.runtime.system.arena import Arena, SlabQuota
 from node.runtime.system.system_resources import SystemClock, SystemRng
 from tests.contract.drive_harness import DRIVE, FORMAT, NO_RESERVE
 from tests.fakes.waiting import until
-from tests.unit.cluster.drives.test_dispatcher import Metrics
+from tests.unit.cluster.drives.recorded_metrics import Metrics
 
 
 async def test_hung_drive_fails_fast_and_recovers(

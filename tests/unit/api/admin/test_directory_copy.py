@@ -11,6 +11,7 @@ import pytest
 from iam import policies, stored
 from iam.model import AccessKey, Directory, User
 from tests.fakes.console_server import Console
+from tests.unit.api.console.users import directory_of
 from tests.unit.services.identity.identity_cluster import ROOT_USER, change
 
 EXPORT, COPY = "/admin/v1/identities/export", "/admin/v1/identities/copy"
@@ -18,10 +19,6 @@ EXPORT, COPY = "/admin/v1/identities/export", "/admin/v1/identities/copy"
 
 async def export(root: httpx.AsyncClient) -> bytes:
     return base64.b64decode((await root.post(EXPORT)).json()["data"])
-
-
-async def directory_of(console: Console) -> Directory:
-    return await console.identities.identity().get_directory(deadline=console.identities.by(5))
 
 
 async def test_copy_keeps_secrets_and_can_be_repeated() -> None:

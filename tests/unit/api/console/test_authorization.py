@@ -9,14 +9,12 @@ import json
 from collections.abc import Iterator
 from typing import Any
 
-import httpx
 import pytest
 from fastapi.routing import APIRoute
 
-from iam import policies
 from node.api.admin import interfaces
 from tests.fakes.console_server import Console
-from tests.unit.services.identity.identity_cluster import change
+from tests.unit.api.console.users import allow, user
 
 ADMIN_V1 = "/admin/v1"
 ALL = "arn:aws:s3:::"
@@ -89,21 +87,6 @@ def request_for(method: str, path: str) -> dict[str, Any]:
     elif method in ("POST", "PUT", "PATCH"):
         arguments["json"] = BODIES.get(path.removeprefix(ADMIN_V1), {})
     return arguments
-
-
-async def user(console: Console, name: str, *statements: dict[str, Any]) -> httpx.AsyncClient:
-    """Returns a logged-in client of a new user whose policy has these statements."""
-    key = await console.identities.new_key(name)
-    if statements:
-        identity, deadline = console.identities.identity(), console.identities.by(5)
-        text = json.dumps({"Version": "2012-10-17", "Statement": statements})
-        await change(identity, policies.put_policy, f"for-{name}", text, deadline=deadline)
-        await change(identity, policies.attach, f"for-{name}", user=name, deadline=deadline)
-    return await console.logged_in(*key)
-
-
-def allow(action: str | list[str], resource: str = "*", **more: Any) -> dict[str, Any]:
-    return {"Effect": "Allow", "Action": action, "Resource": resource, **more}
 
 
 @pytest.fixture

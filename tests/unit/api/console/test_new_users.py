@@ -9,7 +9,7 @@ import pytest
 
 from tests.fakes.console_server import Console
 from tests.fakes.virtual_time import run_virtual
-from tests.unit.api.console.test_authorization import allow, user
+from tests.unit.api.console.users import allow, user
 
 USERS = "/admin/v1/users"
 EVERYTHING = {"name": "eve", "policies": ["readonly"], "groups": ["staff"], "key": {"name": "CI"}}

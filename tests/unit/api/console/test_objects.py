@@ -11,7 +11,7 @@ from iam.model import canonical_id, owner_display_name
 from node.base.protocol import record as records
 from node.services.buckets.access_log import TARGET, LogDestination, encode_log_destination
 from tests.fakes.console_server import Console
-from tests.unit.api.console.test_authorization import allow, user
+from tests.unit.api.console.users import allow, user
 
 OBJECT = "/api/buckets/photos/object?key=a"
 BUCKET_ARN, KEYS_ARN = "arn:aws:s3:::photos", "arn:aws:s3:::photos/*"

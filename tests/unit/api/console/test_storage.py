@@ -12,7 +12,7 @@ import pytest
 
 from node.api.console.zip_download import assign_archive_paths
 from tests.fakes.console_server import HOST, Console
-from tests.unit.api.console.test_authorization import allow, user
+from tests.unit.api.console.users import allow, user
 
 PHOTOS = "/api/buckets/photos"
 OBJECT = f"{PHOTOS}/object"

@@ -22,7 +22,7 @@ from tests.fakes.s3_server import ROOT_SECRET as SECRET
 from tests.fakes.s3_server import S3TestServer as S3World
 from tests.fakes.s3_server import serve_s3
 from tests.fakes.virtual_time import run_virtual
-from tests.unit.cli.test_cli import ROOT, Node, node, run
+from tests.unit.cli.commands import ROOT, Node, node, run
 from tests.unit.services.identity.identity_cluster import IdentityCluster, change
 
 assert node  # a fixture

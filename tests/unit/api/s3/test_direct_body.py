@@ -17,7 +17,7 @@ from node.base.model.objects import Body
 from node.cluster.shards.upload_bodies import BytesBody
 from tests.fakes.local_store import LocalStore
 from tests.fakes.s3_server import S3TestServer, serve_s3
-from tests.unit.api.s3.test_wire import Answer, Wire, read_answer
+from tests.unit.api.s3.raw_http import Answer, Wire, read_answer
 
 ROW = 100_003  # an odd length, so that buffered chunks never align with a row
 

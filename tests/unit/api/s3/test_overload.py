@@ -23,7 +23,7 @@ from node.base import limits
 from node.base.errors import ConfigError
 from node.runtime.guard.policy import S3_LANES
 from tests.fakes.s3_server import S3TestServer, serve_s3
-from tests.unit.api.s3.test_wire import Wire, read_answer
+from tests.unit.api.s3.raw_http import Wire, read_answer
 
 
 def limit_class(

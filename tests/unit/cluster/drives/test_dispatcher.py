@@ -20,6 +20,7 @@ from node.runtime.interfaces import Clock
 from node.runtime.system.system_resources import SystemClock, SystemRng
 from tests.fakes.virtual_time import LoopClock, run_virtual
 from tests.fakes.waiting import until
+from tests.unit.cluster.drives.recorded_metrics import Metrics
 
 DRIVE = b"d" * 16
 CHECK_S = 0.05
@@ -88,28 +89,6 @@ class FakeDrive:
                     future.set_exception(TargetFailed("process ended"))
         if self.on_change is not None:
             self.on_change(running)
-
-
-class Metrics:
-    def __init__(self) -> None:
-        self.timeouts: list[str] = []
-        self.checks: list[float] = []
-        self.states: list[int] = []
-
-    def record_state_check(self, seconds: float) -> None:
-        self.checks.append(seconds)
-
-    def count_state_check_timeout(self, set_drive: str) -> None:
-        self.timeouts.append(set_drive)
-
-    def set_drive_state(self, drive: str, state: int) -> None:
-        self.states.append(state)
-
-    def record_operation(self, drive: str, operation: str, seconds: float) -> None: ...
-
-    def set_drive_usage(self, drive: str, total: int, free: int, reserve: int) -> None: ...
-
-    def record_sync_duration(self, drive: str, s: float) -> None: ...
 
 
 class Slab:

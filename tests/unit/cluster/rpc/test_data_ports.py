@@ -10,7 +10,7 @@ import pytest
 
 from node.cluster.rpc.data_link import choose_data_port
 from node.cluster.rpc.transport.tcp_frames import FramedConnection
-from tests.unit.base.test_config import load_with, problems_with
+from tests.unit.base.sample_settings import load_with, problems_with
 
 
 @pytest.mark.parametrize(

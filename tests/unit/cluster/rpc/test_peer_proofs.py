@@ -1,67 +1,20 @@
 """A callee sends proofs, against which the secret could be guessed, only to callers that know it."""
 
 import asyncio
-import types
 
 import pytest
 
-from node.base.errors import TargetFailed
 from node.cluster.rpc import auth
 from node.cluster.rpc.errors import PeerRefused
-from node.cluster.rpc.link import NodeCredentials
-from node.cluster.rpc.server import PeerServer
-from node.cluster.rpc.wire.holdfast import peer_pb2 as pb
-from node.cluster.state.membership import Membership
 from tests.fakes.peer_wire import hello
 from tests.sim.loop import run
-from tests.unit.cluster.state.test_membership import Links, NoHeartbeats, RecordingObserver
-
-ME, PEER, OTHER = "n1:9002", "n2:9002", "n3:9002"
-KEYS = auth.ClusterKeys(b"current", b"previous")
-
-
-class ScriptedStream:
-    def __init__(self, *messages):
-        self.unread, self.sent, self.is_authenticated = list(messages), [], False
-
-    async def receive(self):
-        return self.unread.pop(0) if self.unread else None
-
-    async def send(self, message):
-        self.sent.append(message)
-
-    def mark_authenticated(self):
-        self.is_authenticated = True
-
-
-class Callee:
-    def __init__(self):
-        shared = {
-            "me": NodeCredentials(node=ME, incarnation=1, keys=KEYS),
-            "peers": (PEER, OTHER),
-            "incarnations": auth.IncarnationTable(),
-            "clock": types.SimpleNamespace(
-                monotonic=asyncio.get_running_loop().time, sleep=asyncio.sleep
-            ),
-        }
-        rng = types.SimpleNamespace(bytes=bytes)
-        self.server = PeerServer(handlers={}, upload=None, download=None, rng=rng, **shared)
-        self.membership = Membership(
-            heartbeats=NoHeartbeats(), links=Links(), observer=RecordingObserver(), **shared
-        )
-
-    async def gives_proofs(self, message):
-        stream = ScriptedStream(message.SerializeToString())
-        with pytest.raises(TargetFailed):
-            await self.server.accept("frames", stream)
-        assert not stream.is_authenticated
-        return bool(pb.Challenge.FromString(stream.sent[0]).proofs)
-
-
-def heartbeat(incarnation, keys=KEYS, **fields):
-    beat = pb.Beat(node=PEER, target=ME, incarnation=incarnation, sequence=1, **fields)
-    body = beat.SerializeToString()
-    return pb.Sealed(body=body, macs=keys.sign_heartbeat(body)).SerializeToString()
+from tests.unit.cluster.rpc.handshakes import (
+    ME,
+    OTHER,
+    PEER,
+    Callee,
+    heartbeat,
+)
 
 
 @pytest.mark.parametrize(

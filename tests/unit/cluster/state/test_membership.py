@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import random
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 
 import pytest
 
@@ -23,6 +23,7 @@ from node.cluster.state.failure_detector import DetectorTimeouts, FailureDetecto
 from node.cluster.state.membership import TICK_S, Membership
 from node.runtime.guard.breaker import BreakerState
 from node.runtime.guard.guard import Guard
+from tests.unit.cluster.state.idle_peers import Links, NoHeartbeats
 from tests.unit.runtime.guard.guard_harness import NoJitterRng, RecordingObserver
 
 RULES = DetectorTimeouts()
@@ -148,39 +149,6 @@ class ManualClock:
 
     async def sleep(self, seconds: float) -> None:
         raise AssertionError
-
-
-class NoHeartbeats:
-    def start(
-        self,
-        peers: Sequence[str],
-        interval_s: float,
-        make: Callable[[str], bytes],
-        answered: Callable[[str, bytes, float], None],
-    ) -> None: ...
-
-    def stop(self) -> None: ...
-
-
-class Links:
-    def __init__(self) -> None:
-        self.log: list[str] = []
-        self.kicks = 0
-
-    def on_peer_offline(self, peer: str) -> None:
-        self.log.append(f"lost {peer}")
-
-    def on_peer_online(self, peer: str) -> None:
-        self.log.append(f"returned {peer}")
-
-    def set_data_ports(self, peer, ports):
-        pass
-
-    def reconnect_and_probe(self, peer: str) -> None:
-        self.kicks += 1
-
-    def set_peer_activity_callback(self, on_traffic: Callable[[str], None]) -> None:
-        self.on_traffic = on_traffic
 
 
 NAMES = ("n1:9002", "n2:9002", "n3:9002", "n4:9002")

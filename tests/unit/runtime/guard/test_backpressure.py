@@ -14,7 +14,7 @@ from node.runtime.guard.backpressure import Backpressure, QuorumDelays
 from node.runtime.guard.breaker import BreakerState
 from node.runtime.guard.calls import PENDING
 from tests.fakes.virtual_time import LoopClock, run_virtual
-from tests.unit.runtime.guard.test_call_groups import FakeDrives
+from tests.unit.runtime.guard.fake_drives import FakeDrives
 
 ATTEMPT_S = 2.0
 

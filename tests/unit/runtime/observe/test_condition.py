@@ -14,7 +14,7 @@ from node.runtime.observe.failure_prediction import (
     FailurePredictor,
 )
 from node.runtime.observe.metrics import Metrics
-from tests.unit.runtime.observe.test_metrics import ManualClock
+from tests.unit.runtime.observe.manual_clock import ManualClock
 
 HOUR = int(3600 / WINDOW_S)
 DRIVES = ["a", "b", "c", "d"]

@@ -5,7 +5,6 @@ from __future__ import annotations
 import inspect
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 
 import pytest
 from prometheus_client import CollectorRegistry
@@ -18,6 +17,7 @@ from node.runtime.interfaces import Clock
 from node.runtime.observe.metric_types import CounterFamily
 from node.runtime.observe.metrics import Metrics
 from node.runtime.observe.metrics.calls_and_peers import INSTANT_OUTCOMES
+from tests.unit.runtime.observe.manual_clock import ManualClock
 
 SPECIFIED = {
     "rustfs_disk_state_check_duration_seconds": ("histogram", ()),
@@ -27,22 +27,6 @@ SPECIFIED = {
     "rustfs_config_lock_timeouts": ("counter", ("operation",)),
     "rustfs_config_read_timeouts": ("counter", ("operation",)),
 }
-
-
-@dataclass
-class ManualClock:
-    """A clock that the test advances."""
-
-    at: float = 100.0
-
-    def monotonic(self) -> float:
-        return self.at
-
-    def now(self) -> float:
-        return 1_700_000_000.0 + self.at
-
-    async def sleep(self, seconds: float) -> None:
-        self.at += seconds
 
 
 def samples(metrics: Metrics) -> dict[str, float]:

@@ -5,8 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import random
-from collections import Counter
-from collections.abc import Awaitable, Iterator
+from collections.abc import Awaitable
 from contextlib import suppress
 from typing import Any
 
@@ -20,8 +19,8 @@ from node.base.protocol.bucket_labels import DEFAULT_ACCOUNT, make_owner_label, 
 from node.cluster.state.pools import LEVEL
 from node.storage_engine.catalog import bucket_index, row_format
 from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, simulate
-from tests.fakes.memory_drive import MemoryCursor, MemoryEngine
-from tests.unit.services.object_jobs.test_rebalance import TWO_POOLS, move
+from tests.unit.services.buckets.listings import count_rows_read
+from tests.unit.services.object_jobs.rebalancing import TWO_POOLS, move
 
 SETTLED_S = 2.0  # until every drive has the commit notification
 SMALL = {"nodes": 4, "drives": 1}
@@ -210,26 +209,6 @@ def test_buckets_above_the_limit_are_refused(monkeypatch: pytest.MonkeyPatch) ->
         assert await list_names(world) == ["another", *NAMES[1:3]]
 
     simulate(scenario, **SMALL)
-
-
-def count_rows_read(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
-    """Returns a counter whose "rows" grows with every row that any drive reads."""
-    work: Counter[str] = Counter()
-    scan, get, current_row = MemoryEngine.scan, MemoryEngine.get, MemoryCursor.current_row
-
-    def counted_scan(
-        self: MemoryEngine, *bounds: bytes, **options: int
-    ) -> Iterator[tuple[bytes, bytes]]:
-        for row in scan(self, *bounds, **options):
-            work["rows"] += 1
-            yield row
-
-    monkeypatch.setattr(MemoryEngine, "scan", counted_scan)
-    monkeypatch.setattr(MemoryEngine, "get", lambda *a: work.update(["rows"]) or get(*a))
-    monkeypatch.setattr(
-        MemoryCursor, "current_row", lambda c: work.update(["rows"]) or current_row(c)
-    )
-    return work
 
 
 def test_pages_and_creation_cost_the_same_at_ten_times_the_buckets(

@@ -13,6 +13,7 @@ from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
 from node.cluster.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import InProcessCluster, simulate
+from tests.unit.services.buckets.listings import oracle
 
 NAMES = [
     "a",
@@ -31,19 +32,6 @@ NAMES = [
     "z/q/1",
 ]
 DELIMITERS = ["", "/", "b", "/b"]
-
-
-def oracle(keys: set[str], prefix: str, delimiter: str) -> list[str]:
-    """Returns the expected keys and common prefixes in order."""
-    found = []
-    for key in sorted(keys, key=str.encode):
-        if not key.startswith(prefix):
-            continue
-        cut = key.find(delimiter, len(prefix)) if delimiter else -1
-        name = "group " + key[: cut + len(delimiter)] if cut >= 0 else key
-        if name not in found:
-            found.append(name)
-    return found
 
 
 async def listed(

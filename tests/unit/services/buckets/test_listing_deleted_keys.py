@@ -18,7 +18,7 @@ from node.services.buckets import listing, paged_scan
 from tests.fakes.catalog_rows import Work, count_work, write_keys
 from tests.fakes.in_process_cluster import InProcessCluster, simulate, simulate_with
 from tests.fakes.memory_drive import MemoryDrive
-from tests.unit.services.buckets.test_listing import oracle
+from tests.unit.services.buckets.listings import oracle
 
 READ_QUORUM = 8
 RELEASED_SCAN_FIELDS = 8  # with the tag

@@ -8,37 +8,12 @@ from typing import Any
 
 import pytest
 
-from node.api.s3.response_fields import parse_version_id
-from node.base.model.listings import VersionListing
-from node.base.model.objects import DeleteRequest
 from node.base.protocol.record import SYSTEM_BUCKET, RecordKind
 from node.services.buckets.listing import KeyLister
 from tests.fakes.catalog_rows import write_keys
 from tests.fakes.in_process_cluster import InProcessCluster, simulate
-from tests.unit.services.objects.test_versions import delete, put, versioned
-
-Row = tuple[str, str]  # a key and version id, or a common prefix and ""
-
-
-async def list_page(world: InProcessCluster, markers: Row, **options: object) -> VersionListing:
-    key, version = markers
-    return await world.on(
-        2,
-        lambda o, d: o.list_versions(
-            "bucket",
-            after=key,
-            after_version=parse_version_id(version or None),
-            may_truncate=True,
-            deadline=d,
-            **options,
-        ),
-    )
-
-
-async def delete_together(world: InProcessCluster, rows: list[Row]) -> None:
-    requests = [DeleteRequest(key=key, version=version) for key, version in rows]
-    results = await world.on(1, lambda o, d: o.delete_batch("bucket", requests, deadline=d))
-    assert not any(isinstance(result, Exception) for result in results)
+from tests.unit.services.buckets.listings import Row, delete_together, list_page
+from tests.unit.services.objects.versioning import delete, put, versioned
 
 
 def test_deleting_each_page_before_the_next_misses_no_version() -> None:

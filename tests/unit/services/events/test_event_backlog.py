@@ -21,8 +21,8 @@ from node.cluster.quorum.slot_requests import run_ops_on_slots
 from node.services.events.event_outbox import EVENTS, REPLICATION, EventOutbox
 from node.services.jobs.controls import JobSettings
 from tests.fakes.in_process_cluster import InProcessCluster, simulate_with
-from tests.unit.services.events.test_events import RULE, WebhookCluster, left, put
-from tests.unit.services.replication import test_replication as replication
+from tests.unit.services.events.webhook_cluster import RULE, WebhookCluster, left, put
+from tests.unit.services.replication import replicating_cluster as replication
 
 SIZES = (400, 4000)
 

@@ -6,15 +6,15 @@ import asyncio
 import contextlib
 import random
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 
 import msgspec
 import pytest
 
 from iam import directory as ops
-from iam import policies, row_map, stored
+from iam import policies, stored
 from iam.errors import AuthError, IamError, LimitExceeded
-from iam.model import AccessKey, Directory, KeyStatus, Policy, User
+from iam.model import Directory, KeyStatus
 from node.base import limits
 from node.base.errors import OutcomeUnknown, QuorumLost, Unavailable
 from node.services.documents.store import SystemDocument
@@ -22,7 +22,7 @@ from node.services.identity import directory_log
 from node.services.identity.directory_encryption import DOCUMENT, KeyEncryptionKeys
 from node.services.identity.directory_store import SEGMENT_PREFIX
 from node.services.identity.replica import IdentityUnreadable
-from tests.unit.iam.test_rows import make_random_change, policy_text
+from tests.unit.iam.directory_changes import make_random_change, policy_text
 from tests.unit.services.identity.identity_cluster import (
     KEKS,
     REGION,
@@ -30,9 +30,7 @@ from tests.unit.services.identity.identity_cluster import (
     change,
     create_user,
 )
-from tests.unit.services.identity.test_service import run_scenario
-
-SECRET = "a-secret-to-hide"
+from tests.unit.services.identity.scenarios import SECRET, add_users, count_leaf_reads, run_scenario
 
 
 @pytest.fixture
@@ -40,18 +38,6 @@ def small_log(monkeypatch: pytest.MonkeyPatch) -> None:
     """Makes a few changes fill the head, and a few users need several segments."""
     monkeypatch.setattr(limits, "IDENTITY_HEAD_BYTES", 1500)
     monkeypatch.setattr(directory_log, "MAX_COPY_BYTES", 4000)
-
-
-def add_users(directory: Directory, numbers: range) -> Directory:
-    """Adds users that each have an access key and their own policy."""
-    for number in numbers:
-        name = f"user{number:06}"
-        key = AccessKey(id=f"KEY{number:06}", secret=SECRET, created_s=1.0)
-        directory = directory.with_changes(
-            Policy(name=name, document=policy_text(name)),
-            User(name=name, access_keys=(key,), policies=(name,), created_s=1.0),
-        )
-    return directory
 
 
 async def fill(world: IdentityCluster, users: int) -> None:
@@ -351,21 +337,6 @@ def test_a_large_change_leaves_the_head_and_lets_the_event_loop_run() -> None:
         assert reads["leaves"] > 100 and len(loading.result().user_index) == 500
 
     run_scenario(scenario, nodes=2)
-
-
-@contextlib.contextmanager
-def count_leaf_reads() -> Iterator[Counter[str]]:
-    """Counts the decoded leaves of all row maps. Every access to an identity decodes one."""
-    counts: Counter[str] = Counter()
-    decode = msgspec.msgpack.Decoder(dict[bytes, bytes]).decode
-
-    def count(leaf: bytes) -> dict[bytes, bytes]:
-        counts["leaves"] += 1
-        return decode(leaf)
-
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(row_map, "_decode_leaf", count)
-        yield counts
 
 
 def test_a_change_costs_the_same_with_ten_times_the_users() -> None:

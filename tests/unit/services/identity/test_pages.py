@@ -10,7 +10,7 @@ import pytest
 from node.base import limits
 from tests.fakes.console_server import Console
 from tests.unit.services.identity.identity_cluster import change
-from tests.unit.services.identity.test_log import add_users, count_leaf_reads
+from tests.unit.services.identity.scenarios import add_users, count_leaf_reads
 
 PATHS = (
     "/users",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable
 
 import pytest
 
@@ -18,7 +18,6 @@ from node.base.errors import DeadlineExceeded, OutcomeUnknown, QuorumLost, Unava
 from node.services.identity.directory_encryption import DOCUMENT, KeyEncryptionKeys
 from node.services.identity.replica import IdentityUnreadable
 from node.services.identity.service import Caller
-from tests.fakes.virtual_time import run_virtual
 from tests.unit.services.identity.identity_cluster import (
     KEKS,
     ROOT_PASSWORD,
@@ -27,6 +26,7 @@ from tests.unit.services.identity.identity_cluster import (
     change,
     create_user,
 )
+from tests.unit.services.identity.scenarios import run_scenario
 
 ARN = "arn:aws:s3:::bucket/key"
 READ_ONLY = json.dumps(
@@ -35,13 +35,6 @@ READ_ONLY = json.dumps(
         "Statement": [{"Effect": "Allow", "Action": "s3:GetObject", "Resource": ARN}],
     }
 )
-
-
-def run_scenario(scenario: Callable[[IdentityCluster], Awaitable[None]], nodes: int = 4) -> None:
-    async def main() -> None:
-        await scenario(IdentityCluster(nodes))
-
-    run_virtual(main())
 
 
 async def _caller(world: IdentityCluster, key: tuple[str, str], number: int = 1) -> Caller:

@@ -15,7 +15,11 @@ from node.migration.job import Job
 from node.runtime.network.http_client import HttpResponse
 from tests.fakes.in_process_cluster import make_data, simulate_with
 from tests.fakes.s3_server import ROOT, ROOT_SECRET
-from tests.unit.services.replication.test_replication import ReplicatingCluster, bucket, run_resync
+from tests.unit.services.replication.replicating_cluster import (
+    ReplicatingCluster,
+    bucket,
+    run_resync,
+)
 
 TIMEOUT_S = 10.0
 NOT_INLINE = make_data(2 * limits.MIB + 1)

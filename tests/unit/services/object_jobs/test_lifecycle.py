@@ -15,41 +15,14 @@ from node.base.model.replication import ReplicaOrigin, replica_origin_to_metadat
 from node.cluster.shards.upload_bodies import BytesBody
 from node.services.objects.store import ObjectStore
 from tests.fakes.in_process_cluster import InProcessCluster, simulate_with
-from tests.unit.services.objects.test_versions import delete, put, versioned, versions
-
-DAY_S = 100.0
-
-
-class ShortDays(InProcessCluster):
-    """A cluster with short days."""
-
-    day_s = DAY_S
-
-
-def rule(actions: str, where: str = "<Prefix></Prefix>") -> str:
-    return (
-        f"<LifecycleConfiguration><Rule><ID>r</ID>{where}<Status>Enabled</Status>{actions}</Rule>"
-        "</LifecycleConfiguration>"
-    )
-
-
-async def bucket(world: InProcessCluster, rules: str, **settings: str) -> None:
-    settings["lifecycle"] = rules
-    await world.on(1, lambda o, d: o.create_bucket("bucket", "root", settings=settings, deadline=d))
-
-
-async def midnight(world: InProcessCluster) -> None:
-    """Sleeps until just after the next midnight."""
-    await asyncio.sleep(DAY_S - world.clock.now() % DAY_S + 1)
-
-
-async def work(world: InProcessCluster, turns: int = 3) -> int:
-    """Runs the lifecycle job on every node. Returns the total number of expirations so far."""
-    for _ in range(turns):
-        for node in world.up():
-            await world.spawn(node.process, node.engine.lifecycle.run_once())
-        await asyncio.sleep(DAY_S / 19)
-    return sum(node.engine.lifecycle.status.expired for node in world.up())
+from tests.unit.services.object_jobs.lifecycle_rules import (
+    ShortDays,
+    bucket,
+    midnight,
+    rule,
+    work,
+)
+from tests.unit.services.objects.versioning import delete, put, versioned, versions
 
 
 def run(scenario) -> None:

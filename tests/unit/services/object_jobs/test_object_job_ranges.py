@@ -26,12 +26,12 @@ from node.services.object_jobs import (
     rebalance,
 )
 from tests.fakes.in_process_cluster import InProcessCluster, simulate, simulate_with
-from tests.unit.services.buckets.test_bucket_listing import count_rows_read
-from tests.unit.services.object_jobs import test_inventory as inventories
-from tests.unit.services.object_jobs.test_lifecycle import ShortDays, bucket, midnight, rule, work
-from tests.unit.services.object_jobs.test_rebalance import live_keys, move
-from tests.unit.services.objects.test_versions import delete, put, versions
-from tests.unit.services.replication import test_replication as replication
+from tests.unit.services.buckets.listings import count_rows_read
+from tests.unit.services.object_jobs import inventories
+from tests.unit.services.object_jobs.lifecycle_rules import ShortDays, bucket, midnight, rule, work
+from tests.unit.services.object_jobs.rebalancing import live_keys, move
+from tests.unit.services.objects.versioning import delete, put, versions
+from tests.unit.services.replication import replicating_cluster as replication
 
 EXPIRE = "<Expiration><Days>1</Days></Expiration>"
 NEVER = "<Expiration><Days>1000</Days></Expiration>"

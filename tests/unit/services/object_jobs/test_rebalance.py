@@ -22,12 +22,11 @@ from node.cluster.shards.upload_bodies import BytesBody
 from node.services.object_jobs import key_mover, rebalance
 from node.services.objects.upload_records import part_record_name, upload_record_name
 from node.services.objects.version_names import noncurrent_record_name
-from node.storage_engine.catalog import row_format
 from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate
-from tests.unit.services.objects.test_faults import corrupt_inline
-from tests.unit.services.objects.test_versions import delete, get, put, versioned, versions
+from tests.unit.services.object_jobs.rebalancing import TWO_POOLS, live_keys, move
+from tests.unit.services.objects.shard_faults import corrupt_inline
+from tests.unit.services.objects.versioning import delete, get, put, versioned, versions
 
-TWO_POOLS = {"nodes": 4, "drives": 2, "pools": (2, 2)}
 SMALL, LARGE = 3_000, 2 * MIB + 77
 COUNT = 12
 
@@ -49,36 +48,6 @@ async def check(world: InProcessCluster, data: dict[str, bytes]) -> None:
         for key, value in data.items():
             assert await world.get(key, at=at) == value, key
         assert await world.keys(at=at) == sorted(data)
-
-
-async def move(world: InProcessCluster, timeout_s: float = 900.0) -> None:
-    """Runs the rebalancer on every node until the rebalance has finished."""
-    async with asyncio.timeout(timeout_s):
-        while world.former_weights is not None:
-            for node in world.up():
-                await world.spawn(node.process, node.engine.resolver.run_once())
-                await world.spawn(node.process, node.engine.rebalancer.run_once())
-                world.run_in(node.process, node.engine.publish_heartbeat_values)
-            await asyncio.sleep(MOVE_GRACE_S / 4)
-
-
-def live_keys(world: InProcessCluster, pool: int) -> set[str]:
-    """Returns the keys whose newest version is an object on some drive of the pool."""
-    found = set()
-    for erasure_set in world.topology(world.names[0]).sets:
-        if erasure_set.pool != pool:
-            continue
-        for slot in erasure_set.slots:
-            engine = world.disk_of(slot.drive_id).engine
-            for row, value in engine.scan(
-                row_format.REGISTER, row_format.prefix_upper_bound(row_format.REGISTER)
-            ):
-                entries = row_format.decode_register(row, value).entries
-                bucket, key = records.split_catalog_key(row[1:])
-                kinds = [records.decode(entry.record).kind for entry in entries]
-                if bucket == "bucket" and kinds[-1:] == [RecordKind.OBJECT]:
-                    found.add(key)
-    return found
 
 
 def test_a_new_pool_takes_its_share_while_the_cluster_is_used() -> None:

@@ -14,43 +14,28 @@ from node.base.config import feature_levels
 from node.base.errors import HoldfastError, NoSuchKey, PreconditionFailed
 from node.base.limits import GROUP_DELETE_KEYS, MIB
 from node.base.model.object_lock_rules import ObjectLocked
-from node.base.model.objects import Conditions, DeleteRequest, DeleteResult
+from node.base.model.objects import Conditions, DeleteRequest
 from node.base.protocol.drive_ops import CommitCopy, DriveFault
-from node.base.protocol.record import Record, RecordKind
+from node.base.protocol.record import RecordKind
 from node.cluster.drives.dispatcher import peek_operation_name
 from node.cluster.state.pools import LEVEL
 from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, make_data, simulate
-from tests.unit.services.objects.test_lock import hold, locked_bucket
-from tests.unit.services.objects.test_versions import get, put, versioned, versions
-
-
-def names(count: int) -> list[str]:
-    return [f"k{number:04}" for number in range(count)]
-
-
-async def fill(world: InProcessCluster, keys: Sequence[str], size: int = 100) -> None:
-    for number, key in enumerate(keys):
-        await world.put(key, make_data(size, number), at=1 + number % 4)
-
-
-async def delete_all(
-    world: InProcessCluster, deletions: Sequence[DeleteRequest], at: int = 2
-) -> list[DeleteResult]:
-    return await world.on(at, lambda o, d: o.delete_batch("bucket", deletions, deadline=d))
-
-
-def by_name(keys: Sequence[str]) -> list[DeleteRequest]:
-    return [DeleteRequest(key=key) for key in keys]
-
-
-def kinds(outcomes: Sequence[DeleteResult]) -> Counter[object]:
-    """Counts the outcomes by record kind, error type or None."""
-    return Counter(o.kind if isinstance(o, Record) else o and type(o) for o in outcomes)
-
-
-async def assert_listings_empty(world: InProcessCluster) -> None:
-    for node in world.up():
-        assert await world.keys(at=world.names.index(node.name) + 1) == []
+from tests.unit.services.objects.bulk_deletes import (
+    assert_listings_empty,
+    by_name,
+    delete_all,
+    fill,
+    kinds,
+    names,
+)
+from tests.unit.services.objects.versioning import (
+    get,
+    hold,
+    locked_bucket,
+    put,
+    versioned,
+    versions,
+)
 
 
 def record_ops(world: InProcessCluster) -> set[str | None]:

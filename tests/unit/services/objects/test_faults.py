@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Sequence
 
 import pytest
 from structlog.testing import capture_logs
@@ -17,7 +16,6 @@ from node.base.errors import (
     Unavailable,
 )
 from node.base.limits import DRIVE_UNLINK_AFTER_S, LATE_DRIVE_S, MIB, QUIET_AFTER_S
-from node.base.model.listings import CompletedPart
 from node.base.model.objects import NewObjectMetadata
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
@@ -25,32 +23,16 @@ from node.cluster.quorum.messages import ShardWriteHeader
 from node.cluster.shards.upload_bodies import BytesBody
 from node.cluster.shards.upload_receiver import ShardReceiver
 from node.runtime.observe.failure_prediction import AvoidanceLevel
-from node.storage_engine.catalog import row_format
 from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, make_data, simulate
-from tests.fakes.memory_drive import MemoryDisk
+from tests.unit.services.objects.shard_faults import (
+    corrupt_file,
+    corrupt_inline,
+    no_buffer_is_held,
+    upload_parts_that_were_missed,
+)
 
 LARGE = 2 * MIB + 77
 SMALL = 3_000
-
-
-def corrupt_file(disk: MemoryDisk, at: int = -5) -> None:
-    (data,) = disk.files.values()
-    data[at] ^= 0x40
-
-
-def corrupt_inline(world: InProcessCluster, disk: MemoryDisk, key: str) -> None:
-    """Flips a bit of an inline shard and keeps the row's checksum valid."""
-    name = b"bucket\0" + key.encode()
-    row = row_format.REGISTER + name
-    old = row_format.decode_register(row, disk.engine.get(row) or b"")
-    entry = old.entries[-1]
-    shard = bytearray(entry.shard)
-    shard[-1] ^= 1
-    fresh = row_format.RegisterRow(
-        old.highest, (row_format.EntryRow(entry.epoch, entry.base, entry.record, bytes(shard)),)
-    )
-    disk.engine.write({row: row_format.encode(row, fresh)}, {})
-    disk.engine.sync_wal()
 
 
 # ---- nodes -------------------------------------------------------------------------------------------
@@ -446,10 +428,6 @@ def test_lost_commit_response_is_retried(size: int) -> None:
 
 
 # ---- memory ------------------------------------------------------------------------------------------
-async def no_buffer_is_held(world: InProcessCluster) -> None:
-    await asyncio.sleep(30)
-    for node in world.up():
-        assert node.arena.free_bytes == node.arena.size_bytes, node.name
 
 
 def test_cancelled_requests_leak_no_buffer() -> None:
@@ -561,27 +539,6 @@ def test_failed_requests_leak_no_buffer() -> None:
 
 
 # ---- multipart uploads ----
-async def upload_parts_that_were_missed(
-    world: InProcessCluster, offline_nodes: Sequence[int]
-) -> tuple[str, tuple[CompletedPart, ...]]:
-    """Uploads one part while each of these nodes is offline. Returns the upload id and the parts."""
-    info = await world.on(
-        1, lambda o, d: o.create_upload("bucket", "big", NewObjectMetadata(), deadline=d)
-    )
-    chosen = []
-    for number, offline in enumerate(offline_nodes, start=1):
-        world.power_off(offline)
-        await world.detect_failures()
-        part = await world.on(
-            offline % 4 + 1,
-            lambda o, d, n=number: o.upload_part(
-                "bucket", "big", info.upload_id, n, BytesBody(make_data(5 * MIB, n)), deadline=d
-            ),
-        )
-        chosen.append(CompletedPart(number=number, etag=part.etag))
-        await world.power_on(offline)
-        await world.detect_failures()
-    return info.upload_id, tuple(chosen)
 
 
 @pytest.mark.parametrize("offline_nodes", [(4, 3), (4, 3, 2), (4, 3, 2, 1)])

@@ -16,30 +16,19 @@ from node.base.model.object_lock_rules import (
     default_retention,
     lock_state_to_metadata,
 )
-from node.base.model.objects import NewObjectMetadata, Subresource
+from node.base.model.objects import NewObjectMetadata
 from node.cluster.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import InProcessCluster, simulate
-from tests.unit.services.objects.test_versions import delete, get, put, versions
+from tests.unit.services.objects.versioning import (
+    delete,
+    get,
+    hold,
+    locked_bucket,
+    put,
+    versions,
+)
 
 DAY_NS = 86_400 * 10**9
-LOCKED = {"versioning": "Enabled", OBJECT_LOCK: ""}
-
-
-async def locked_bucket(world: InProcessCluster, default: str = "") -> None:
-    settings = LOCKED | {OBJECT_LOCK: default}
-    await world.on(1, lambda o, d: o.create_bucket("bucket", "root", settings=settings, deadline=d))
-
-
-async def hold(world: InProcessCluster, version: str, *, on: bool = True, at: int = 2) -> None:
-    def change(protection: ObjectLockState) -> ObjectLockState:
-        return replace(protection, legal_hold=on)
-
-    await world.on(
-        at,
-        lambda o, d: o.update_object_lock_state(
-            "bucket", "k", change, aspect=Subresource.LEGAL_HOLD, version=version, deadline=d
-        ),
-    )
 
 
 async def protection(world: InProcessCluster, version: str = "") -> ObjectLockState:

@@ -14,7 +14,7 @@ from node.base.protocol import drive_ops
 from node.base.protocol import epoch as ep
 from node.cluster.quorum.epoch_cache import EpochCache
 from tests.fakes.in_process_cluster import InProcessCluster, simulate
-from tests.unit.services.repair.test_tombstones import collect
+from tests.unit.services.repair.tombstone_floors import collect
 
 
 class Traffic:

@@ -15,7 +15,7 @@ from node.cluster.quorum.messages import ShardWriteHeader
 from node.cluster.shards.upload_receiver import ShardReceiver
 from tests.fakes.in_process_cluster import FakeDownload, InProcessCluster, make_data, simulate
 from tests.fakes.memory_drive import MemoryDrive
-from tests.unit.services.objects.test_faults import no_buffer_is_held
+from tests.unit.services.objects.shard_faults import no_buffer_is_held
 
 SIZE = 8 * MIB + 77  # nine stripes
 

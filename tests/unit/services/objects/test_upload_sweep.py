@@ -22,8 +22,8 @@ from tests.fakes.in_process_cluster import (
     make_data,
     simulate,
 )
-from tests.unit.services.buckets.test_bucket_listing import count_rows_read
-from tests.unit.services.objects.test_versions import versioned, versions
+from tests.unit.services.buckets.listings import count_rows_read
+from tests.unit.services.objects.versioning import versioned, versions
 
 DATA = make_data(40_000, 7)
 

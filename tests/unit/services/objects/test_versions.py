@@ -17,55 +17,13 @@ from node.base.errors import (
     PreconditionFailed,
 )
 from node.base.limits import MIB
-from node.base.model.listings import ListedVersion
 from node.base.model.objects import Conditions, NewObjectMetadata
 from node.base.protocol import record as records
 from node.cluster.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate
+from tests.unit.services.objects.versioning import delete, get, put, versioned, versions
 
 SMALL, LARGE = 3_000, 2 * MIB + 77
-
-
-async def versioned(world: InProcessCluster, state: str = "Enabled", at: int = 1) -> None:
-    def change(settings: dict[str, str]) -> None:
-        settings["versioning"] = state
-
-    await world.on(at, lambda o, d: o.configure_bucket("bucket", change, at_once=True, deadline=d))
-
-
-async def put(world: InProcessCluster, key: str, data: bytes, at: int = 1) -> str:
-    record = await world.on(
-        at, lambda o, d: o.put("bucket", key, BytesBody(data), NewObjectMetadata(), deadline=d)
-    )
-    return record.version_id or "null"
-
-
-async def get(world: InProcessCluster, key: str, version: str = "", at: int = 2) -> bytes:
-    async def read(objects, deadline):
-        reading = await objects.get("bucket", key, version=version, deadline=deadline)
-        return b"".join([bytes(chunk) async for chunk in reading.chunks()])
-
-    return await world.on(at, read)
-
-
-async def delete(world: InProcessCluster, key: str, version: str = "", at: int = 3) -> str:
-    """Returns the id of the new delete marker or of the deleted version."""
-    record = await world.on(at, lambda o, d: o.delete("bucket", key, version=version, deadline=d))
-    return "" if record is None else record.version_id or "null"
-
-
-async def versions(world: InProcessCluster, **options: object) -> list[ListedVersion]:
-    """Returns all versions, across pages."""
-    found: list[ListedVersion] = []
-    after = {}
-    while True:
-        page = await world.on(
-            4, lambda o, d, a=after: o.list_versions("bucket", deadline=d, **options, **a)
-        )
-        found += page.versions
-        if not page.next_key:
-            return found
-        after = {"after": page.next_key, "after_version": page.next_version}
 
 
 @pytest.mark.parametrize("size", [0, SMALL, LARGE])

@@ -15,8 +15,8 @@ from node.base.protocol.register import EntryRow, KeyRegister, RegisterEntry
 from node.services.objects.version_names import noncurrent_record_name
 from tests.fakes.catalog_rows import count_work
 from tests.fakes.in_process_cluster import InProcessCluster, simulate
-from tests.unit.services.buckets.test_version_listing import delete_together, list_page
-from tests.unit.services.objects.test_versions import delete, get, put, versioned
+from tests.unit.services.buckets.listings import delete_together, list_page
+from tests.unit.services.objects.versioning import delete, get, put, versioned
 
 SIZE, PAGE = 100, 10
 

@@ -16,7 +16,7 @@ from node.cluster.drives.dispatcher import DriveDispatcher
 from node.storage_engine.catalog import row_format
 from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate
 from tests.fakes.memory_drive import MemoryDisk
-from tests.unit.services.objects.test_faults import corrupt_file, corrupt_inline
+from tests.unit.services.objects.shard_faults import corrupt_file, corrupt_inline
 
 SMALL, LARGE = 3_000, 2 * MIB + 77
 NODE, DRIVE = 4, 1

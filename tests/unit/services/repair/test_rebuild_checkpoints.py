@@ -14,7 +14,7 @@ from node.base.protocol.drive_ops import DriveFault
 from node.storage_engine.catalog import row_format
 from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate
 from tests.fakes.memory_drive import MemoryDisk
-from tests.unit.services.repair.test_rebuild_pages import (
+from tests.unit.services.repair.rebuilding import (
     NODE,
     WorkCounter,
     assert_rebuilt,

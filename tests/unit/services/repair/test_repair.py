@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine
 from typing import Any
 
 import pytest
@@ -15,14 +14,10 @@ from node.base.protocol import drive_ops
 from node.services.repair.key_repair import RepairResult
 from node.services.repair.queue import drain as queue
 from node.services.repair.scan.report import RedundancyReport
-from node.storage_engine.catalog import row_format
 from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate
+from tests.unit.services.repair.repairing import at, lose_row, repair_and_check
 
 SMALL, LARGE = 3_000, 2 * MIB + 77
-
-
-async def at(world: InProcessCluster, number: int, work: Coroutine[Any, Any, Any]) -> Any:
-    return await world.spawn(world.node(number).process, work)
 
 
 async def background_scan(world: InProcessCluster, number: int = 1) -> RedundancyReport:
@@ -31,13 +26,6 @@ async def background_scan(world: InProcessCluster, number: int = 1) -> Redundanc
     done = await at(world, number, scanner.run_once(world.clock.monotonic() + 60))
     assert isinstance(done, RedundancyReport)
     return done
-
-
-def lose_row(world: InProcessCluster, slot: int, key: bytes) -> None:
-    """Deletes a key's row, as on a drive that ignored a sync."""
-    disk = world.disk(slot)
-    disk.engine.write({row_format.REGISTER + key: None}, {})
-    disk.engine.sync_wal()
 
 
 # ---- repair queue ----
@@ -136,15 +124,6 @@ def test_write_in_progress_is_not_reported_degraded() -> None:
 
 
 # ---- completion check ----
-async def repair_and_check(world: InProcessCluster, turns: int) -> RedundancyReport | None:
-    """Runs repair and the completion check on every node. Returns node 1's last redundancy report."""
-    for _ in range(turns):
-        for node in world.up():
-            await world.spawn(node.process, node.engine.repairs.run_once())
-            until = world.clock.monotonic() + 30
-            await world.spawn(node.process, node.engine.completion_check.run_once(until))
-        await asyncio.sleep(5.0)
-    return world.node(1).engine.redundancy_scanner.last
 
 
 def test_leader_runs_redundancy_scan_after_repair() -> None:

@@ -15,7 +15,7 @@ from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
 from node.services.repair.in_doubt_resolver import RESOLVE_TAKEOVER_S
 from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, make_data, simulate
-from tests.unit.services.repair.test_tombstones import raise_floor_above_missed_write
+from tests.unit.services.repair.tombstone_floors import raise_floor_above_missed_write
 
 
 class Counts:

@@ -12,7 +12,7 @@ from node.base.protocol import drive_ops
 from node.storage_engine.catalog import row_format
 from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate
 from tests.fakes.memory_segments import MemorySegment, find_accounting_errors
-from tests.unit.services.objects.test_faults import corrupt_file, corrupt_inline
+from tests.unit.services.objects.shard_faults import corrupt_file, corrupt_inline
 
 
 async def register_drives(world: InProcessCluster) -> None:

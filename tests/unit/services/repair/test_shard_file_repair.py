@@ -17,7 +17,7 @@ from node.services.jobs.step import Step, get_current_step
 from node.services.repair import shard_file_rebuilder
 from node.services.repair.key_repair import RepairResult
 from tests.fakes.in_process_cluster import FakeUpload, InProcessCluster, make_data, simulate
-from tests.unit.services.objects.test_faults import corrupt_file, no_buffer_is_held
+from tests.unit.services.objects.shard_faults import corrupt_file, no_buffer_is_held
 
 SIZE = 14 * MIB + 77  # 15 stripes
 PIECES = 3

@@ -11,13 +11,13 @@ from node.base.protocol import drive_ops
 from node.cluster.quorum.slot_requests import run_ops_awaiting_slow_drives
 from node.runtime.guard.breaker import CLOSED
 from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate
-from tests.unit.services.repair.test_rebuild_pages import (
+from tests.unit.services.repair.rebuilding import (
     assert_rebuilt,
     replace_drives,
     start_rebuild,
 )
-from tests.unit.services.repair.test_repair import at
-from tests.unit.services.repair.test_tombstone_collector import (
+from tests.unit.services.repair.repairing import at
+from tests.unit.services.repair.tombstone_collection import (
     KEYS,
     deleted,
     run_collector,

@@ -17,7 +17,7 @@ from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.rocksdb import RocksDatabase
 from tests.fakes.in_process_cluster import InProcessCluster, simulate
 from tests.fakes.memory_drive import MemorySegments
-from tests.unit.services.repair.test_backlog import (
+from tests.unit.services.repair.backlogs import (
     EPOCH,
     NODE_4,
     DriveWork,
@@ -28,7 +28,7 @@ from tests.unit.services.repair.test_backlog import (
     refuse_bad_keys,
     run_repair,
 )
-from tests.unit.services.repair.test_repair import at
+from tests.unit.services.repair.repairing import at
 
 PAGE = 256
 KEYS = [b"k%05d" % number for number in range(20_000)]

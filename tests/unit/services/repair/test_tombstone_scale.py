@@ -20,7 +20,7 @@ from node.cluster.shards.upload_bodies import BytesBody
 from node.cluster.state.pools import LEVEL, NEWEST_LEVEL
 from node.services.repair.tombstones.ranges import COLLECT_PAGE
 from tests.fakes.in_process_cluster import InProcessCluster, simulate
-from tests.unit.services.repair.test_tombstone_collector import (
+from tests.unit.services.repair.tombstone_collection import (
     absent,
     repaired,
     run_collector,

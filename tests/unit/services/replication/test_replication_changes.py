@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from dataclasses import replace
 from typing import Any
 
 import httpx
@@ -20,37 +19,17 @@ from node.base.model.objects import Subresource
 from node.base.protocol import record as records
 from node.base.protocol.record import Record
 from node.runtime.network.http_client import HttpResponse
-from tests.unit.services.replication.test_replication import (
+from tests.unit.services.replication.replicating_cluster import (
     ReplicatingCluster,
     bucket,
+    protect,
     put,
     run,
     state,
+    tag,
     third_party_target,
     versions,
 )
-
-
-async def tag(
-    world: ReplicatingCluster, key: str, version: str = "", at: int = 1, **tags: str
-) -> Record:
-    return await world.on(
-        at,
-        lambda o, d: o.update_metadata(
-            "here", key, lambda r: records.replace(r, tags=tags), version=version, deadline=d
-        ),
-    )
-
-
-async def protect(
-    world: ReplicatingCluster, key: str, aspect: Subresource, **protection: Any
-) -> None:
-    def change(there: ObjectLockState) -> ObjectLockState:
-        return replace(there, **protection)
-
-    await world.on(
-        2, lambda o, d: o.update_object_lock_state("here", key, change, aspect=aspect, deadline=d)
-    )
 
 
 async def there(

@@ -1,0 +1,38 @@
+"""Links and a heartbeat sender for a membership without a network."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+
+class NoHeartbeats:
+    def start(
+        self,
+        peers: Sequence[str],
+        interval_s: float,
+        make: Callable[[str], bytes],
+        answered: Callable[[str, bytes, float], None],
+    ) -> None: ...
+
+    def stop(self) -> None: ...
+
+
+class Links:
+    def __init__(self) -> None:
+        self.log: list[str] = []
+        self.kicks = 0
+
+    def on_peer_offline(self, peer: str) -> None:
+        self.log.append(f"lost {peer}")
+
+    def on_peer_online(self, peer: str) -> None:
+        self.log.append(f"returned {peer}")
+
+    def set_data_ports(self, peer, ports):
+        pass
+
+    def reconnect_and_probe(self, peer: str) -> None:
+        self.kicks += 1
+
+    def set_peer_activity_callback(self, on_traffic: Callable[[str], None]) -> None:
+        self.on_traffic = on_traffic
