@@ -17,15 +17,9 @@ from node.base.protocol.drive_ops import DriveFault
 from node.storage_engine import layout
 from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog import row_format
-from node.storage_engine.catalog.batched_ops import run_batched_ops
-from node.storage_engine.catalog.key_ops import KeyOps
-from node.storage_engine.catalog.rebuild_ops import RebuildOps
+from node.storage_engine.catalog.batched_ops import OpResult, run_batched_ops
+from node.storage_engine.catalog.handlers import build_catalog_handlers
 from node.storage_engine.catalog.reclaimer import CatalogReclaimer
-from node.storage_engine.catalog.repair_ops import RepairOps
-from node.storage_engine.catalog.repair_pages import RepairPageReader
-from node.storage_engine.catalog.scans import ScanOps
-from node.storage_engine.catalog.scrub import ScrubOps
-from node.storage_engine.catalog.tombstone_ops import TombstoneOps
 from node.storage_engine.catalog.wal_flusher import EncodedReply, WalFlusher
 from node.storage_engine.catalog.watermarks import (
     WatermarkStore,
@@ -110,16 +104,20 @@ class DriveStore:
             direct_block_bytes=direct_io.direct_io_block_size(options.path) if is_direct else 0,
         )
         self._flusher = WalFlusher(self.catalog, replies.send, self._on_sync_failure, ack_record)
-        self._scans = ScanOps(self.catalog)
-        self._rebuild = RebuildOps(self.catalog)
-        self._keys = KeyOps(self.catalog, self._space, time.monotonic)
         if opened.is_new or options.relaxed:  # no acknowledged write can be missing
             ack_record.mark_rollback_check_passed()
         self._watermarks = WatermarkStore(
             self.catalog, drive_id, ack_record, opened.found_sequence_number
         )
         self._rollback_checked = False
-        self._handlers = self._build_handlers()
+        handlers = build_catalog_handlers(self.catalog, self._space, time.monotonic)
+        self._handlers: dict[type, Callable[..., OpResult]] = handlers | {
+            drive_ops.FinishRebuild: partial(
+                self._finish_rebuild, handlers[drive_ops.FinishRebuild]
+            ),
+            drive_ops.ShardPin: self._postpone_shard_deletion,
+            drive_ops.StoreWatermarks: self._watermarks.store_watermarks,
+        }
         self._identity = layout.IamDataFile(options.path)
         self._file_reclaimer = FileReclaimer(
             options.path, self.catalog, self.files, self._space, options.unlink_after_s
@@ -143,47 +141,6 @@ class DriveStore:
             log=self._log,
         )
         return SegmentMaintenance(self.catalog, self._space, hooks)
-
-    def _build_handlers(self) -> dict[type, Callable[..., tuple[drive_ops.Reply, bool]]]:
-        keys, scans, scrubs = self._keys, self._scans, ScrubOps(self.catalog)
-        tombstones = TombstoneOps(self.catalog, keys, time.monotonic)
-        return {
-            drive_ops.Read: keys.read,
-            drive_ops.Fence: keys.fence,
-            drive_ops.Commit: keys.commit,
-            drive_ops.CommitCopy: keys.commit,
-            drive_ops.MarkCommitted: keys.mark_committed,
-            drive_ops.Discard: keys.discard_aborted_write,
-            drive_ops.Repair: keys.repair,
-            drive_ops.CollectTombstones: keys.purge_tombstones,
-            drive_ops.BucketFence: keys.fence_bucket,
-            drive_ops.AdoptView: self._rebuild.adopt_view,
-            drive_ops.ReadRepairPage: RepairPageReader(self.catalog).read_page,
-            drive_ops.LoadRebuildCheckpoint: self._rebuild.load_checkpoint,
-            drive_ops.SaveRebuildCheckpoint: self._rebuild.save_checkpoint,
-            drive_ops.EnableSegments: keys.enable_segments,
-            drive_ops.RestoreFence: keys.restore_fence,
-            drive_ops.MarkRepaired: keys.mark_repaired,
-            drive_ops.EnqueueRepair: keys.enqueue_repair,
-            drive_ops.Scan: scans.list_objects,
-            drive_ops.ListEntries: scans.list_catalog_entries,
-            drive_ops.ReadEntries: scans.read_catalog_entries,
-            drive_ops.MarkAllRepaired: keys.mark_all_repaired,
-            **RepairOps(self.catalog).list_handlers(),
-            drive_ops.ListTombstones: scans.list_tombstones,
-            drive_ops.CheckTombstones: keys.report_tombstone_states,
-            drive_ops.CheckTombstoneAges: tombstones.check_ages,
-            drive_ops.PurgeTombstones: tombstones.purge,
-            drive_ops.Scrub: scrubs.scrub_next_keys,
-            drive_ops.SaveScrubState: scrubs.save_progress,
-            drive_ops.FinishRebuild: self._finish_rebuild,
-            drive_ops.ShardPin: self._postpone_shard_deletion,
-            drive_ops.ScanBuckets: self.catalog.bucket_index.scan_buckets,
-            drive_ops.ReadUsage: self.catalog.usage.read_usage,
-            drive_ops.ReadKeyChecksum: self.catalog.usage.read_key_checksum,
-            drive_ops.Recount: self.catalog.usage.recount,
-            drive_ops.StoreWatermarks: self._watermarks.store_watermarks,
-        }
 
     # ---- the serving thread ------------------------------------------------------------------------
     def run_catalog_op(self, op: drive_ops.DriveOp) -> tuple[drive_ops.Reply, bool] | None:
@@ -289,8 +246,8 @@ class DriveStore:
         elif changed and not waiting and not here:
             self._flusher.schedule_flush()
 
-    def _finish_rebuild(self, op: drive_ops.FinishRebuild) -> tuple[drive_ops.Reply, bool]:
-        answer = self._rebuild.finish_rebuild(op)
+    def _finish_rebuild(self, finish: Callable[..., OpResult], op: drive_ops.DriveOp) -> OpResult:
+        answer = finish(op)
         layout.mark_old_data_obsolete(self._options.path)
         return answer
 

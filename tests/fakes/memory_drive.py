@@ -13,7 +13,6 @@ import bisect
 import os
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
-from typing import Any
 
 from node.base.errors import HoldfastError, TargetFailed
 from node.base.limits import (
@@ -27,13 +26,7 @@ from node.base.protocol.drive_ops import DriveFault
 from node.runtime.system.shared_memory import create_memory_file
 from node.storage_engine.catalog.batched_ops import run_batched_ops
 from node.storage_engine.catalog.catalog import Catalog
-from node.storage_engine.catalog.key_ops import KeyOps
-from node.storage_engine.catalog.rebuild_ops import RebuildOps
-from node.storage_engine.catalog.repair_ops import RepairOps
-from node.storage_engine.catalog.repair_pages import RepairPageReader
-from node.storage_engine.catalog.scans import ScanOps
-from node.storage_engine.catalog.scrub import ScrubOps
-from node.storage_engine.catalog.tombstone_ops import TombstoneOps
+from node.storage_engine.catalog.handlers import build_catalog_handlers
 from node.storage_engine.errors import DriveError
 from node.storage_engine.segments.recovery import recover_segments
 from node.storage_engine.shards.deferred_unlink import DeferredUnlinks
@@ -188,46 +181,8 @@ class MemoryDrive:
         self.catalog.durable = self.catalog.written
         self._arena = arena
         time = asyncio.get_running_loop().time
-        keys, scans = KeyOps(self.catalog, disk, time), ScanOps(self.catalog)  # type: ignore[arg-type]
-        scrubs = ScrubOps(self.catalog)
-        rebuild = RebuildOps(self.catalog)
-        tombstones = TombstoneOps(self.catalog, keys, time)
-        self._small: dict[type, Callable[[Any], tuple[drive_ops.Reply, bool]]] = {
-            drive_ops.Read: keys.read,
-            drive_ops.Fence: keys.fence,
-            drive_ops.Commit: keys.commit,
-            drive_ops.CommitCopy: keys.commit,
-            drive_ops.MarkCommitted: keys.mark_committed,
-            drive_ops.Discard: keys.discard_aborted_write,
-            drive_ops.Repair: keys.repair,
-            drive_ops.CollectTombstones: keys.purge_tombstones,
-            drive_ops.BucketFence: keys.fence_bucket,
-            drive_ops.AdoptView: rebuild.adopt_view,
-            drive_ops.ReadRepairPage: RepairPageReader(self.catalog).read_page,
-            drive_ops.LoadRebuildCheckpoint: rebuild.load_checkpoint,
-            drive_ops.SaveRebuildCheckpoint: rebuild.save_checkpoint,
-            drive_ops.EnableSegments: keys.enable_segments,
-            drive_ops.RestoreFence: keys.restore_fence,
-            drive_ops.MarkRepaired: keys.mark_repaired,
-            drive_ops.EnqueueRepair: keys.enqueue_repair,
-            drive_ops.Scan: scans.list_objects,
-            drive_ops.ListEntries: scans.list_catalog_entries,
-            drive_ops.ReadEntries: scans.read_catalog_entries,
-            drive_ops.MarkAllRepaired: keys.mark_all_repaired,
-            **RepairOps(self.catalog).list_handlers(),
-            drive_ops.ListTombstones: scans.list_tombstones,
-            drive_ops.CheckTombstones: keys.report_tombstone_states,
-            drive_ops.CheckTombstoneAges: tombstones.check_ages,
-            drive_ops.PurgeTombstones: tombstones.purge,
-            drive_ops.ScanBuckets: self.catalog.bucket_index.scan_buckets,
-            drive_ops.FinishRebuild: rebuild.finish_rebuild,
-            drive_ops.ReadUsage: self.catalog.usage.read_usage,
-            drive_ops.ReadKeyChecksum: self.catalog.usage.read_key_checksum,
-            drive_ops.Recount: self.catalog.usage.recount,
-            drive_ops.Scrub: scrubs.scrub_next_keys,
-            drive_ops.ShardPin: self._keep,
-            drive_ops.SaveScrubState: scrubs.save_progress,
-        }
+        self._handlers = build_catalog_handlers(self.catalog, disk, time)  # type: ignore[arg-type]
+        self._handlers[drive_ops.ShardPin] = self._keep
         self.stages: dict[bytes, bytearray] = {}
         self._identity_version = 0
         self._touched: dict[bytes, float] = {}  # last write to each staged file
@@ -314,8 +269,7 @@ class MemoryDrive:
         fault = self.disk.refuse(op)
         if fault is not None:
             raise DriveError(fault, "refused, for the test")
-        small = self._small.get(type(op))
-        return self._large(op) if small is None else small(op)
+        return self._handlers.get(type(op), self._run_file_op)(op)
 
     def _end_batch(self, waits: bool) -> None:
         catalog = self.catalog
@@ -380,7 +334,7 @@ class MemoryDrive:
             data_id in self.catalog.staged or self.catalog.get_shard_file_row(data_id) is not None
         )
 
-    def _large(self, op: drive_ops.DriveOp) -> tuple[drive_ops.Reply, bool]:
+    def _run_file_op(self, op: drive_ops.DriveOp) -> tuple[drive_ops.Reply, bool]:
         files, catalog = self.disk.files, self.catalog
         match op:
             case drive_ops.StageOpen():

@@ -5,7 +5,8 @@ from __future__ import annotations
 import os
 import shutil
 import tempfile
-from collections.abc import Callable, Iterator
+import time
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -13,7 +14,7 @@ from node.base.protocol import drive_ops
 from node.base.protocol import epoch as ep
 from node.base.protocol import record as rec
 from node.storage_engine.catalog.catalog import Catalog
-from node.storage_engine.catalog.key_ops import KeyOps
+from node.storage_engine.catalog.handlers import build_catalog_handlers
 from node.storage_engine.catalog.rocksdb import RocksDatabase
 from node.storage_engine.layout import FreeSpace
 from node.storage_engine.segment_files import SegmentDirectory
@@ -55,17 +56,12 @@ class Drive:
     def open(self) -> None:
         self.engine = RocksDatabase(str(self.path / "catalog"))
         self.catalog = Catalog(self.engine, DRIVE, lambda: 1000.0, SegmentDirectory(str(self.path)))
-        self.keys = KeyOps(self.catalog, FreeSpace(str(self.path), NO_RESERVE))
-        self.handlers: dict[type, Callable[..., tuple[drive_ops.Reply, bool]]] = {
-            drive_ops.Read: self.keys.read,
-            drive_ops.Commit: self.keys.commit,
-            drive_ops.Fence: self.keys.fence,
-            drive_ops.MarkCommitted: self.keys.mark_committed,
-            drive_ops.Discard: self.keys.discard_aborted_write,
-            drive_ops.Repair: self.keys.repair,
-            drive_ops.CollectTombstones: self.keys.purge_tombstones,
-        }
+        space = FreeSpace(str(self.path), NO_RESERVE)
+        self.handlers = build_catalog_handlers(self.catalog, space, time.monotonic)
         self.synced = self.log_sizes()
+
+    def run(self, op: drive_ops.DriveOp) -> tuple[drive_ops.Reply, bool]:
+        return self.handlers[type(op)](op)
 
     def log_sizes(self) -> dict[str, int]:
         return {file.name: file.stat().st_size for file in (self.path / "catalog").glob("*.log")}

@@ -118,7 +118,7 @@ def messages(draw: st.DrawFn) -> drive_ops.DriveOp:
 
 
 def states(one: Drive) -> dict[bytes, drive_ops.Reply]:
-    return {key: one.keys.read(drive_ops.Read(key, True))[0] for key in KEYS}
+    return {key: one.run(drive_ops.Read(key, True))[0] for key in KEYS}
 
 
 def count_tombstones(one: Drive) -> int:
@@ -134,7 +134,7 @@ QUIET = settings(max_examples=60, deadline=None, database=None)
 def step(one: Drive, oracle: Oracle, op: drive_ops.DriveOp) -> None:
     expected = oracle.apply(op)
     try:
-        reply, _ = one.handlers[type(op)](op)
+        reply, _ = one.run(op)
     except DriveError:
         assert isinstance(op, drive_ops.Discard | drive_ops.CollectTombstones)
         return
@@ -214,7 +214,7 @@ def test_response_waits_only_for_unsynced_state(
             for op in batch:
                 step(one, oracle, op)
             for key in KEYS:
-                reply, waits = one.keys.read(drive_ops.Read(key))
+                reply, waits = one.run(drive_ops.Read(key))
                 assert isinstance(reply, drive_ops.KeyState)
                 before = durable.answer(key)
                 known = {e.epoch for e in before.entries}
@@ -225,7 +225,7 @@ def test_response_waits_only_for_unsynced_state(
             one.flush()
             durable = oracle.copy()
             for key in KEYS:
-                assert not one.keys.read(drive_ops.Read(key))[1]
+                assert not one.run(drive_ops.Read(key))[1]
 
 
 FILES = [bytes((n,)) * 16 for n in (1, 2)]
@@ -281,7 +281,7 @@ def test_file_is_kept_while_a_record_references_it(steps: list[tuple[str, bytes]
                     op = drive_ops.Discard(key, of)
             held = {e.epoch for e in one.catalog.load_key_state(key).entries}
             try:
-                one.handlers[type(op)](op)
+                one.run(op)
             except DriveError:
                 assert what == "discard" or not there
             named = [rec.decode(e.payload.record) for e in one.catalog.load_key_state(key).entries]

@@ -29,14 +29,12 @@ def shards(keys, key):
 @pytest.mark.parametrize("size", [20, DRIVE_EMBEDDED_SHARD_BYTES + 1])
 def test_copy_outlives_its_source_and_is_idempotent(size):
     with drive() as one:
-        one.keys.commit(drive_ops.Commit(KEY, inline(WRITTEN), b"s" * size))
-        vote, waits_for_a_sync = one.keys.commit(COPY)
+        one.run(drive_ops.Commit(KEY, inline(WRITTEN), b"s" * size))
+        vote, waits_for_a_sync = one.run(COPY)
         assert vote.accepted and waits_for_a_sync
-        one.keys.commit(
-            drive_ops.Commit(KEY, rec.encode(rec.new_tombstone(DELETED, WRITTEN, 2, 0)))
-        )
-        one.keys.mark_committed(drive_ops.MarkCommitted(KEY, DELETED))
-        assert one.keys.commit(COPY)[0].accepted
+        one.run(drive_ops.Commit(KEY, rec.encode(rec.new_tombstone(DELETED, WRITTEN, 2, 0))))
+        one.run(drive_ops.MarkCommitted(KEY, DELETED))
+        assert one.run(COPY)[0].accepted
         assert shards(one.keys, KEY) == [b""]
         assert shards(one.keys, KEPT) == [b"s" * size]
 
@@ -51,17 +49,17 @@ def test_copy_outlives_its_source_and_is_idempotent(size):
 )
 def test_copy_fails_without_the_source_shard(held):
     with drive() as one:
-        one.keys.repair(held)
+        one.run(held)
         with pytest.raises(DriveError) as refused:
-            one.keys.commit(COPY)
+            one.run(COPY)
         assert refused.value.fault is drive_ops.DriveFault.NOT_FOUND
         assert shards(one.keys, KEPT) == []
 
 
 def test_fence_after_a_copy_is_enforced():
     with drive() as one:
-        one.keys.commit(drive_ops.Commit(KEY, inline(WRITTEN), b"shard"))
-        one.keys.commit(COPY)
-        one.keys.fence(drive_ops.Fence(KEY, epoch(5, 1)))
+        one.run(drive_ops.Commit(KEY, inline(WRITTEN), b"shard"))
+        one.run(COPY)
+        one.run(drive_ops.Fence(KEY, epoch(5, 1)))
         late = drive_ops.Commit(KEY, rec.encode(rec.new_tombstone(DELETED, WRITTEN, 2, 0)))
-        assert not one.keys.commit(late)[0].accepted
+        assert not one.run(late)[0].accepted
