@@ -72,7 +72,7 @@ def test_a_request_with_a_wrong_signature_is_refused() -> None:
 def trace_under(hash_seed: str, seed: int) -> str:
     return run_with_hash_seed(
         hash_seed,
-        "from tests.sim.object_requests import first_steps\n"
+        "from tests.sim.test_sim_world import first_steps\n"
         "from tests.sim.world import simulate\n"
         f"print(simulate(first_steps, seed={seed}).final_trace)",
     )

@@ -23,7 +23,7 @@ COPY = drive_ops.CommitCopy(KEPT, inline(COPIED), (KEY, WRITTEN))
 
 
 def shards(keys, key):
-    return [entry.shard for entry in keys.read(drive_ops.Read(key, True))[0].entries]
+    return [entry.shard for entry in one.run(drive_ops.Read(key, True))[0].entries]
 
 
 @pytest.mark.parametrize("size", [20, DRIVE_EMBEDDED_SHARD_BYTES + 1])
@@ -35,8 +35,8 @@ def test_copy_outlives_its_source_and_is_idempotent(size):
         one.run(drive_ops.Commit(KEY, rec.encode(rec.new_tombstone(DELETED, WRITTEN, 2, 0))))
         one.run(drive_ops.MarkCommitted(KEY, DELETED))
         assert one.run(COPY)[0].accepted
-        assert shards(one.keys, KEY) == [b""]
-        assert shards(one.keys, KEPT) == [b"s" * size]
+        assert shards(one, KEY) == [b""]
+        assert shards(one, KEPT) == [b"s" * size]
 
 
 @pytest.mark.parametrize(
@@ -53,7 +53,7 @@ def test_copy_fails_without_the_source_shard(held):
         with pytest.raises(DriveError) as refused:
             one.run(COPY)
         assert refused.value.fault is drive_ops.DriveFault.NOT_FOUND
-        assert shards(one.keys, KEPT) == []
+        assert shards(one, KEPT) == []
 
 
 def test_fence_after_a_copy_is_enforced():
