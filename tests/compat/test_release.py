@@ -152,4 +152,5 @@ def test_wheel_built_from_the_source_distribution_is_complete(tmp_path: Path) ->
         assert wheel.read("node/cli/static/alerts.yml") == (ROOT / "alerts.yml").read_bytes()
         names = set(wheel.namelist())
     assert {str(path.relative_to(source)) for path in source.glob("node/**/*.py")} <= names
-    assert any(name.endswith("/ALERTS.md") for name in names)
+    pages = {f"node/api/admin/{path.relative_to(source)}" for path in source.glob("docs/**/*.md")}
+    assert pages and pages <= names

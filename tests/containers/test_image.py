@@ -21,9 +21,9 @@ def test_the_image_has_the_manual_the_alerts_and_an_sbom(images, checkout):
         script = f"cd /opt/holdfast/lib/*/site-packages/node && {command}"
         return docker("run", "--rm", "--entrypoint=sh", images["default"], "-c", script)
 
-    pages = {path.name for path in checkout.glob("docs/*.md")}
-    assert set(shell("ls admin_api/docs").split()) == pages
-    assert "## WriteQuorumLost" in shell("cat admin_api/docs/ALERTS.md")
+    pages = {str(path.relative_to(checkout)) for path in checkout.glob("docs/**/*.md")}
+    assert set(shell("cd api/admin && find docs -name '*.md'").split()) == pages
+    assert "## WriteQuorumLost" in shell("cat api/admin/docs/ALERTS.md")
     assert shell("cat cli/static/alerts.yml") == (checkout / "alerts.yml").read_text().strip()
     assert "pkg:pypi/grpcio@" in shell("cat /opt/holdfast/share/sbom.cdx.json")
 

@@ -5,6 +5,7 @@ The `docs` directory next to this module is a symlink to the project's docs. An 
 
 from __future__ import annotations
 
+import posixpath
 import re
 from pathlib import Path
 
@@ -13,10 +14,43 @@ from markdown_it.token import Token
 
 _DOCS = Path(__file__).parent / "docs"
 _ALERTS = "ALERTS"
-
+# The names that pages have in the URLs of 0.1.0 and 0.2.0.
+_RELEASED_NAMES = {
+    "ARCHITECTURE": "design/architecture",
+    "AUDIT": "operate/audit",
+    "BUCKETS": "operate/buckets",
+    "CHAOS": "operate/chaos",
+    "CLI": "start/cli",
+    "CLIENTS": "start/clients",
+    "CONSOLE": "start/console",
+    "DEPLOYMENT": "deploy/cluster",
+    "DEVELOPMENT": "design/development",
+    "FAILURE_MODEL": "design/failure-model",
+    "GLOSSARY": "reference/glossary",
+    "GROWING": "operate/growing",
+    "IAM_COMPATIBILITY": "reference/iam",
+    "JOBS": "operate/jobs",
+    "KUBERNETES": "deploy/kubernetes",
+    "LIMITS": "reference/limits",
+    "MIGRATION": "minio/migration",
+    "MINIO_CLIENT": "minio/client",
+    "MINIO_COMPATIBILITY": "minio/compatibility",
+    "MINIO_IDENTITIES": "minio/identities",
+    "OPERATIONS": "operate/operations",
+    "PERFORMANCE": "design/performance",
+    "RECIPES": "deploy/recipes",
+    "REPLACING_MINIO": "minio/README",
+    "S3_COMPATIBILITY": "reference/s3",
+    "SECURITY": "operate/security",
+    "SINGLE_NODE": "start/single-node",
+    "VAULT": "deploy/vault",
+}
 
 # Read at import time, because the disk may be unresponsive later.
-_PAGES = {path.stem: path.read_text("utf-8") for path in sorted(_DOCS.glob("*.md"))}
+_PAGES = {
+    str(path.relative_to(_DOCS).with_suffix("")): path.read_text("utf-8")
+    for path in _DOCS.rglob("*.md")
+}
 
 
 def find_runbook(alert: str) -> str:
@@ -27,9 +61,13 @@ def find_runbook(alert: str) -> str:
     return found[1].strip() if found else ""
 
 
-def render_manual_page(name: str) -> str | None:
+def render_manual_page(name: str) -> tuple[str, str] | None:
+    """Returns the title and HTML of a page such as "start/cli", or of the index for ""."""
+    name = _RELEASED_NAMES.get(name, name) or "README"
     text = _PAGES.get(name)
-    return None if text is None else render_markdown(text, name)
+    if text is None:
+        return None
+    return text.partition("\n")[0].removeprefix("# "), render_markdown(text, name)
 
 
 def render_markdown(text: str, name: str = _ALERTS) -> str:
@@ -56,8 +94,10 @@ def _rewrite_link(token: Token, name: str) -> None:
     if token.type != "link_open":
         return
     target = str(token.attrGet("href"))
-    found = re.fullmatch(r"(?:([A-Z0-9_]+)\.md)?(#[\w-]+)?", target)
-    if found is not None and (found[1] or name) in _PAGES:
-        token.attrSet("href", f"/manual/{found[1] or name}{found[2] or ''}")
+    file, mark, anchor = target.partition("#")
+    if file:
+        name = posixpath.normpath(posixpath.join(posixpath.dirname(name), file)).removesuffix(".md")
+    if name in _PAGES:
+        token.attrSet("href", f"/manual/{name}{mark}{anchor}")
     elif not target.startswith("https://"):
         token.attrs.pop("href")

@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable
 
 from fastapi import Request
 from fastapi.responses import Response
+from starlette.concurrency import run_in_threadpool
 
 from node.api.admin import models, runbooks
 from node.api.admin.routes.router import get_cluster_status, list_active_alerts
@@ -40,14 +41,16 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
     _add_auto_refresh_page(router, pages, "locks", "ListLocks", _load_locks_page)
     access, services = pages.access, pages.services
 
-    @router.page_route("/manual/{page}")
+    @router.page_route("/manual/{page:path}")
     async def manual(request: Request, page: str) -> Response:
         """Renders a page of the bundled manual."""
         requester = await access.make_permission_dependency("GetCluster")(request)
-        text = runbooks.render_manual_page(page)
-        if text is None:
+        # A long reference page would stall the event loop.
+        found = await run_in_threadpool(runbooks.render_manual_page, page)
+        if found is None:
             raise CodedError("NoSuchPage", "Manual page not found.")
-        return pages.render(request, "manual.html", requester, text=text, title=page.capitalize())
+        title, text = found
+        return pages.render(request, "manual.html", requester, text=text, title=title)
 
     @router.page_route("/load")
     async def metrics(request: Request, node: str = "", hours: bool = False) -> Response:
