@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
-from tests.contract.cluster.rpc.test_tls_renewals import knock
+from tests.contract.tls_handshakes import knock
 from tests.fakes.certificate_authority import CertAuthority
 
 from .dev_cluster import DevCluster

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from tests.compat.cli_client import CLIENTS
-from tests.contract.api.iam.test_botocore import document, trust
+from tests.contract.api.iam.documents import document, trust
 from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, serve_s3
 
 pytestmark = pytest.mark.timeout(240)

@@ -19,7 +19,7 @@ from node.migration.job import TaskKind
 from node.runtime.network.http_client import HttpResponse
 from tests.compat.cli_client import CLIENTS
 from tests.conformance.one_node import run_one_node
-from tests.contract.migration.test_migration import ClusterWithTargets, Operator, no_poll_delay  # noqa: F401
+from tests.contract.migration.harness import ClusterWithTargets, Operator, no_poll_delay  # noqa: F401
 from tests.servers.process import Servers, aws_client, free_port, request
 
 pytestmark = pytest.mark.timeout(300)

@@ -11,9 +11,9 @@ import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
 from node.base.limits import COLD_BLOCK_BYTES, EVENTS_CONCURRENCY
+from tests.interop.cold_buckets import bucket_with, classes, read, transition
 from tests.interop.remote_targets import NodeWithTargets
-from tests.interop.test_cold_data import bucket_with, classes, read, transition
-from tests.interop.test_replication import Pair
+from tests.interop.replicated_buckets import Pair
 from tests.servers.holdfast import Holdfast
 from tests.servers.process import until
 from tests.servers.vault import Vault

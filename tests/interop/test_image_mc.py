@@ -13,7 +13,7 @@ from botocore.exceptions import ClientError
 
 from iam.foreign_policies import as_list
 from node.cli.mc.objects import MAX_FILE_BYTES, PART_BYTES
-from tests.interop.test_mc_commands import start_both
+from tests.interop.mc_client import start_both
 from tests.servers import holdfast
 from tests.servers.process import aws_client, find_program
 

@@ -23,7 +23,7 @@ from node.cluster.shards.upload_bodies import BytesBody
 from node.migration.job import TaskKind
 from node.runtime.network.http_client import HttpResponse
 from tests.conformance.one_node import run_one_node
-from tests.contract.migration.test_migration import ClusterWithTargets, Operator, no_poll_delay  # noqa: F401
+from tests.contract.migration.harness import ClusterWithTargets, Operator, no_poll_delay  # noqa: F401
 from tests.interop import comparer
 from tests.interop.source_data import MIB, SSE_KMS, SSE_S3, put_parts, set_versioning
 from tests.servers.minio import KMS_KEY, PASSWORD, USER, Minio

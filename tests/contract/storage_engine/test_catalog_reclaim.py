@@ -8,124 +8,23 @@ import random
 import shutil
 import subprocess
 import threading
-import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 
 import pytest
 
-from node.base.config.drive_reserve import DEFAULT_RESERVE
 from node.base.limits import KIB, MIB
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
 from node.runtime.drive_client import DriveProcessOptions
 from node.storage_engine.catalog import row_format, shard_file_space
-from node.storage_engine.catalog.catalog import Catalog
-from node.storage_engine.catalog.key_ops import KeyOps
-from node.storage_engine.catalog.reclaimer import CatalogReclaimer, choose_sizes_for_full_drive
-from node.storage_engine.catalog.rocksdb import RocksDatabase
 from node.storage_engine.catalog.segment_table import SegmentUsage
 from node.storage_engine.errors import DriveError
-from node.storage_engine.layout import FreeSpace
-from tests.contract.drive_harness import DRIVE, new_epoch, object_record, running_drive, tombstone
-from tests.fakes.memory_segments import MemorySegments
+from tests.contract.drive_harness import new_epoch, object_record, running_drive
+from tests.contract.storage_engine.catalog_drive import Drive
 
 EMBEDDED, BLOB = 2 * KIB, 32 * KIB  # shard sizes
-
-
-class Drive:
-    """A catalog and its reclaimer in virtual time. Nothing runs unless a test calls it."""
-
-    def __init__(self, path: Path) -> None:
-        self.path = path
-        self.now = 0.0
-        self.shards: dict[bytes, bytes] = {}
-        self.epochs: dict[bytes, bytes] = {}
-        self.rng = random.Random(1)
-        self.errors: list[str] = []
-        self.space = FreeSpace(str(path), DEFAULT_RESERVE)
-        self.open()
-
-    def open(self) -> None:
-        sizes = choose_sizes_for_full_drive(self.space)
-        self.engine = RocksDatabase(str(self.path / "catalog"), sizes=sizes)
-        self.catalog = Catalog(self.engine, DRIVE, lambda: 1.0, MemorySegments())  # type: ignore[arg-type]
-        self.keys = KeyOps(self.catalog, self.space)
-        self.reclaimer = CatalogReclaimer(
-            self.catalog, self.space, self.errors.append, lambda: self.now
-        )
-
-    def restart(self) -> None:
-        self.catalog.close(clean=False)
-        self.open()
-
-    def put(self, count: int, shard_bytes: int) -> None:
-        for _ in range(count):
-            key, shard = (
-                b"b\0" + self.rng.randbytes(8).hex().encode(),
-                self.rng.randbytes(shard_bytes),
-            )
-            epoch = self.epochs[key] = new_epoch()
-            vote, _ = self.keys.commit(drive_ops.Commit(key, object_record(epoch), shard))
-            assert isinstance(vote, drive_ops.CommitVote) and vote.accepted
-            self.keys.mark_committed(drive_ops.MarkCommitted(key, epoch))
-            self.catalog.write_pending_batch()
-            self.shards[key] = shard
-
-    def delete(self, keys: Iterable[bytes]) -> int:
-        """Returns the size of the deleted shards."""
-        deleted_bytes = 0
-        for key in list(keys):
-            epoch = new_epoch(2)
-            self.keys.commit(drive_ops.Commit(key, tombstone(epoch, self.epochs[key])))
-            self.keys.mark_committed(drive_ops.MarkCommitted(key, epoch))
-            self.catalog.write_pending_batch()
-            deleted_bytes += len(self.shards.pop(key))
-        return deleted_bytes
-
-    def sample(self, share: float) -> list[bytes]:
-        return self.rng.sample(list(self.shards), int(len(self.shards) * share))
-
-    def idle(self, seconds: int = 30) -> None:
-        for _ in range(0, seconds, 3):
-            self.now += 3
-            self.wait_for_compactions()
-            self.reclaimer.run_once()
-        self.wait_for_compactions()
-        assert not self.errors
-
-    def wait_for_compactions(self) -> None:
-        """Lets RocksDB's own jobs finish. They run in real time, and hold their data twice while they run."""
-        families, deadline = (self.engine.row_files, self.engine.shard_files), time.monotonic() + 60
-        while any(files.has_background_work() for files in families):
-            assert time.monotonic() < deadline
-            time.sleep(0.002)
-
-    def flush(self) -> None:
-        """Empties the write-ahead log."""
-        for files in (self.engine.row_files, self.engine.shard_files):
-            files.flush()
-        self.wait_for_compactions()
-        self.space.refresh()
-
-    def settle(self) -> None:
-        """Moves everything to the lowest level, so that the next measurement sees only the reclaimer's work."""
-        for files in (self.engine.row_files, self.engine.shard_files):
-            files.flush()
-            files.compact(None, None)
-
-    def list_files(self) -> dict[str, int]:
-        files = (self.path / "catalog").iterdir()
-        return {f.name: f.stat().st_size for f in files if f.suffix in (".sst", ".blob", ".log")}
-
-    def count_bytes(self) -> int:
-        return sum(self.list_files().values())
-
-    def check_shards(self) -> None:
-        for key, shard in self.shards.items():
-            state, _ = self.keys.read(drive_ops.Read(key, True))
-            assert isinstance(state, drive_ops.KeyState) and state.entries[0].shard == shard
 
 
 @pytest.fixture

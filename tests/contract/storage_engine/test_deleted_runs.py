@@ -13,7 +13,7 @@ from node.base.protocol import epoch as ep
 from node.storage_engine.catalog import deleted_runs, listing_scan
 from node.storage_engine.catalog.scans import ScanOps
 from tests.contract.drive_harness import object_record, tombstone
-from tests.contract.storage_engine.test_catalog_reclaim import Drive
+from tests.contract.storage_engine.catalog_drive import Drive
 
 HORIZON = ep.first_epoch_of_revision(1)
 

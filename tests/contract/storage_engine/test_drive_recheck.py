@@ -31,7 +31,7 @@ from tests.contract.drive_harness import (
     object_record,
     running_drive,
 )
-from tests.contract.storage_engine.test_drive_scrub import DATA, KEY, quarantined, shard_file
+from tests.contract.storage_engine.shard_files import DATA, KEY, quarantined, shard_file
 
 OTHER = b"bucket\0other"
 

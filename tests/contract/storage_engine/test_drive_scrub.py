@@ -4,13 +4,10 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from erasure import frame
-from erasure.stripe import StripeLayout
 from node.base.limits import KIB
 from node.base.protocol import drive_ops
 from node.base.protocol import epoch as ep
 from node.base.protocol.drive_ops import DriveFault
-from node.storage_engine import layout
 from tests.contract.drive_harness import (
     DriveHarness,
     fault_code,
@@ -18,26 +15,7 @@ from tests.contract.drive_harness import (
     object_record,
     running_drive,
 )
-
-KEY = b"bucket\0key"
-DATA = b"d" * 16
-LAYOUT = StripeLayout(80 * KIB, 2, 16 * KIB)
-
-
-def shard_file() -> bytes:
-    """Returns a shard file with five blocks of 8 KiB."""
-    header = frame.ShardHeader.from_layout(LAYOUT, data_id=DATA, shard=1, n=4).encode()
-    parts = [header]
-    for block in range(LAYOUT.stripes):
-        piece = bytearray(LAYOUT.block_bytes(block) + frame.CHECKSUM_BYTES)
-        frame.write_checksum(memoryview(piece), data_id=DATA, shard=1, block=block)
-        parts.append(bytes(piece))
-    return b"".join(parts)
-
-
-def quarantined(path: Path) -> list[bytes]:
-    found = [each for each in path.rglob(DATA.hex()) if layout.QUARANTINE in each.parts]
-    return [each.read_bytes() for each in found]
+from tests.contract.storage_engine.shard_files import DATA, KEY, quarantined, shard_file
 
 
 async def scan(world: DriveHarness, block: int, size: int) -> drive_ops.Reply:

@@ -19,7 +19,7 @@ from iam.signer import sign_headers
 from node.api.iam.actions import ACTIONS, VERSIONS
 from node.api.iam.types import ActionSpec
 from node.runtime.guard.policy import ADMIN
-from tests.contract.api.iam.test_botocore import ACCOUNT, document, trust
+from tests.contract.api.iam.documents import ACCOUNT, document, trust
 from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer
 
 WRONG_VALUES = (

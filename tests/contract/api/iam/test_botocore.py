@@ -6,7 +6,6 @@ import json
 import re
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -14,70 +13,18 @@ import pytest
 from botocore.exceptions import ClientError
 
 from node.api.iam import api as face
-from node.api.iam import responses
 from node.api.iam.actions import ACTIONS, VERSIONS
 from node.api.iam.errors import IamApiError
 from node.api.iam.parameters import PARSERS
-from node.api.iam.responses import MapEntries
-from tests.fakes.response_schema import service_model
+from tests.contract.api.iam.documents import ACCOUNT, document, trust
+from tests.contract.api.iam.response_shapes import MODELS, checked_responses
 from tests.fakes.s3_server import S3TestServer, error_of, serve_s3
 from tests.unit.services.identity.identity_cluster import REGION
-
-MODELS = {name: service_model(name) for name in VERSIONS}
-ACCOUNT = "000000000000"
-
 
 # Filters for a list that is always empty.
 _OF_NOTHING = {
     "ListServiceSpecificCredentials": {"ServiceName", "AllUsers"},
 }
-
-
-def document(action: str | list[str], resource: str = "*", effect: str = "Allow") -> str:
-    statement = {"Effect": effect, "Action": action, "Resource": resource}
-    return json.dumps({"Version": "2012-10-17", "Statement": [statement]})
-
-
-def trust(principal: object, action: str | list[str] = "sts:AssumeRole", **more: object) -> str:
-    statement = {"Effect": "Allow", "Principal": principal, "Action": action, **more}
-    return json.dumps({"Version": "2012-10-17", "Statement": [statement]})
-
-
-def check_shape(value: Any, shape: Any, where: str) -> None:
-    """Asserts that the value has all required members of the shape and no unknown ones."""
-    if isinstance(value, MapEntries):
-        assert shape.type_name == "map", where
-    elif shape.type_name == "structure":
-        assert set(value) <= set(shape.members), (where, set(value) - set(shape.members))
-        given = {name for name, inner in value.items() if inner is not None}
-        assert set(shape.required_members) <= given, (where, shape.required_members)
-        for name in given:
-            check_shape(value[name], shape.members[name], f"{where}.{name}")
-    elif shape.type_name == "list":
-        for inner in value:
-            check_shape(inner, shape.member, where)
-    else:
-        kinds = {"blob": str, "string": str, "timestamp": str, "boolean": bool, "integer": int}
-        assert isinstance(value, kinds[shape.type_name]), (where, value)
-
-
-@contextmanager
-def checked_responses() -> Iterator[set[str]]:
-    """Checks every response against the model. Yields the set of actions that were called."""
-    write = responses.render_response_xml
-    asked: set[str] = set()
-
-    def checked(action: str, service: str, result: Any, request_id: str) -> bytes:
-        shape = MODELS[service].operation_model(action).output_shape
-        assert (result is None) == (shape is None), action
-        if result is not None:
-            check_shape(result, shape, action)
-        asked.add(action)
-        return write(action, service, result, request_id)
-
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(responses, "render_response_xml", checked)
-        yield asked
 
 
 @pytest.fixture(scope="module")

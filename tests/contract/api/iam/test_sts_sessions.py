@@ -18,7 +18,8 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from iam import mfa
 from node.base import limits
-from tests.contract.api.iam.test_botocore import ACCOUNT, checked_responses, document, trust
+from tests.contract.api.iam.documents import ACCOUNT, document, trust
+from tests.contract.api.iam.response_shapes import checked_responses
 from tests.fakes.openid_issuer import FakeIssuer
 from tests.fakes.s3_server import HTTP, S3TestServer, error_of, serve_s3
 

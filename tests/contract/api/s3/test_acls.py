@@ -10,7 +10,7 @@ import pytest
 
 from iam.model import canonical_id
 from node.api.s3.authorization.acl import ALL_USERS, AUTHENTICATED_USERS
-from tests.contract.api.s3.test_policies import DENIED, put, statement
+from tests.contract.api.s3.calls import DENIED, put, statement
 from tests.fakes.s3_server import error_of
 
 ROOT_ID = canonical_id("root")

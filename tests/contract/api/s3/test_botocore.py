@@ -26,6 +26,7 @@ from node.base import limits
 from node.base.errors import QuorumLost
 from node.base.xml_writer import DECLARATION
 from tests.contract import encryption_scenario, versioning_scenario
+from tests.contract.api.s3.calls import code_of
 from tests.fakes.checksums import checksum
 from tests.fakes.response_schema import check_response, service_model
 from tests.fakes.s3_server import (
@@ -82,11 +83,6 @@ def bucket(world: S3TestServer, s3: Any, request: pytest.FixtureRequest) -> str:
     name = "b-" + hashlib.sha256(request.node.name.encode()).hexdigest()[:20]
     s3.create_bucket(Bucket=name)
     return name
-
-
-def code_of(error: pytest.ExceptionInfo[ClientError]) -> tuple[str, int]:
-    response = error.value.response
-    return response["Error"]["Code"], response["ResponseMetadata"]["HTTPStatusCode"]
 
 
 # ---- the operation table ----

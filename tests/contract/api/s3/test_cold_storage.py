@@ -12,7 +12,7 @@ import pytest
 from node.base.config.options import RemoteTargetConfig, Secret
 from node.base.limits import MIB
 from tests.conformance.one_node import OneNode, expect_error, run_one_node
-from tests.contract.migration.test_migration import ClusterWithTargets
+from tests.contract.migration.harness import ClusterWithTargets
 
 DATA = bytes(range(256)) * (20 * MIB // 1024)  # 5 MiB
 RULE = {

@@ -7,25 +7,11 @@ from typing import Any
 
 import pytest
 
-from tests.contract.api.s3.test_principals_by_id import create_user
+from tests.contract.api.s3.users import User, create_user
 from tests.fakes.s3_server import S3TestServer, error_of
 
 DENIED = ("AccessDenied", 403)
 HOME = "arn:aws:iam::000000000000"
-
-
-class User:
-    """A user with one inline policy that tests replace."""
-
-    def __init__(self, world: S3TestServer, name: str) -> None:
-        self.name, self._root = name, world.client("iam")
-        key = create_user(world, self._root, name)
-        self.s3, self.iam = world.client("s3", **key), world.client("iam", **key)
-
-    def may(self, *actions: str, on: str = "*") -> None:
-        statement = {"Effect": "Allow", "Action": actions, "Resource": on}
-        text = json.dumps({"Version": "2012-10-17", "Statement": statement})
-        self._root.put_user_policy(UserName=self.name, PolicyName="p", PolicyDocument=text)
 
 
 @pytest.fixture(scope="module")

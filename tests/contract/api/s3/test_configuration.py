@@ -17,8 +17,8 @@ from botocore.exceptions import ClientError
 from iam.model import canonical_id
 from node.services.buckets.access_log import TARGET, LogDestination, PartitionDateSource
 from tests.contract import object_lock_scenario
-from tests.contract.api.s3.test_botocore import code_of, make_s3_client
-from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, error_of
+from tests.contract.api.s3.calls import code_of, tag_set
+from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, error_of, make_s3_client
 
 
 @pytest.fixture
@@ -26,10 +26,6 @@ def bucket(s3: Any, request: pytest.FixtureRequest) -> str:
     name = f"b{abs(hash(request.node.name)) % 10**12}"
     s3.create_bucket(Bucket=name)
     return name
-
-
-def tag_set(**tags: str) -> dict[str, Any]:
-    return {"TagSet": [{"Key": name, "Value": value} for name, value in tags.items()]}
 
 
 # ---- tags --------------------------------------------------------------------------------------------

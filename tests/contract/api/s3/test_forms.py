@@ -13,7 +13,7 @@ import pytest
 
 from node.api.s3.authorization.acl import ALL_USERS
 from node.base.limits import MIB
-from tests.contract.api.s3.test_policies import put, statement
+from tests.contract.api.s3.calls import put, statement
 from tests.fakes.checksums import checksum
 from tests.fakes.s3_server import GUEST_ARN, HTTP, S3TestServer, error_of, make_s3_client
 

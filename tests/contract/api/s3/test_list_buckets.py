@@ -10,7 +10,7 @@ import pytest
 from node.api.s3.messages import codec
 from node.base import limits
 from node.cluster.quorum.cluster import Cluster
-from tests.contract.api.iam.test_botocore import document
+from tests.contract.api.iam.documents import document
 from tests.fakes.s3_server import S3TestServer, error_of, serve_s3
 
 

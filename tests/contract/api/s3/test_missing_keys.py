@@ -10,7 +10,7 @@ import pytest
 
 from node.api.s3.operations.table import IMPLEMENTED
 from node.api.s3.types import Operation, ResourceLevel
-from tests.contract.api.s3.test_unauthorized import Keys, Setup
+from tests.contract.api.s3.raw_requests import Keys, Setup
 from tests.fakes.invalid_requests import BUCKET, RawClient, operation_id, valid_case
 from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, serve_s3
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from node.base.errors import QuorumLost
-from tests.contract.api.s3.test_configuration import tag_set
+from tests.contract.api.s3.calls import DENIED, put, statement, tag_set
 from tests.fakes.s3_server import (
     GUEST_ARN,
     HTTP,
@@ -22,8 +22,6 @@ from tests.fakes.s3_server import (
     serve_s3,
 )
 
-DENIED = ("AccessDenied", 403)
-
 
 @pytest.fixture
 def bucket(s3: Any, request: pytest.FixtureRequest) -> str:
@@ -31,22 +29,6 @@ def bucket(s3: Any, request: pytest.FixtureRequest) -> str:
     s3.create_bucket(Bucket=name)
     s3.put_object(Bucket=name, Key="k", Body=b"content", Tagging="open=yes")
     return name
-
-
-def statement(bucket: str, action: Any, principal: Any = "*", **more: Any) -> dict[str, Any]:
-    resources = [f"arn:aws:s3:::{bucket}", f"arn:aws:s3:::{bucket}/*"]
-    return {
-        "Effect": "Allow",
-        "Principal": principal,
-        "Action": action,
-        "Resource": resources,
-    } | more
-
-
-def put(s3: Any, bucket: str, *statements: dict[str, Any]) -> str:
-    text = json.dumps({"Version": "2012-10-17", "Statement": statements}, indent=3)
-    s3.put_bucket_policy(Bucket=bucket, Policy=text)
-    return text
 
 
 def test_a_policy_reads_back_as_it_was_written(s3: Any, bucket: str) -> None:

@@ -10,6 +10,7 @@ import pytest
 from iam.model import canonical_id
 from node.api.s3.authorization.principal_ids import PrincipalIdBackfill
 from node.base.protocol.bucket_labels import UNLABELED
+from tests.contract.api.s3.users import create_user
 from tests.fakes.s3_server import S3TestServer, error_of
 
 ANN = "arn:aws:iam::000000000000:user/ann"
@@ -19,13 +20,6 @@ DENIED = ("AccessDenied", 403)
 @pytest.fixture
 def iam(world: S3TestServer) -> Any:
     return world.client("iam")
-
-
-def create_user(world: S3TestServer, iam: Any, name: str) -> dict[str, str]:
-    """Creates a user and returns the credentials as arguments for `client`."""
-    iam.create_user(UserName=name)
-    key = iam.create_access_key(UserName=name)["AccessKey"]
-    return {"key": key["AccessKeyId"], "secret": key["SecretAccessKey"]}
 
 
 def delete_user(iam: Any, name: str) -> None:

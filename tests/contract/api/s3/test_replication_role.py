@@ -10,7 +10,7 @@ import pytest
 
 from node.api.s3.authorization.replication_role import ReplicationRoleAuthorizer
 from node.base.protocol.record import Record
-from tests.contract.api.s3.test_combined_permissions import User
+from tests.contract.api.s3.users import User
 from tests.fakes.s3_server import FakeSettings, S3TestServer, error_of, serve_s3
 
 DENIED = ("AccessDenied", 403)

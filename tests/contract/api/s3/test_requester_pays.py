@@ -16,7 +16,7 @@ from iam.signer import presign
 from node.api.s3.authorization import requester_pays
 from node.api.s3.operations.table import IMPLEMENTED
 from node.api.s3.types import ResourceLevel
-from tests.contract.api.iam.test_botocore import document
+from tests.contract.api.iam.documents import document
 from tests.fakes.response_schema import service_model
 from tests.fakes.s3_server import HTTP, S3TestServer, error_of, serve_s3
 

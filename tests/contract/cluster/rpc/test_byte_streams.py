@@ -13,7 +13,6 @@ from node.base.errors import TargetFailed
 from node.cluster.rpc.transport.grpc_transport import (
     GrpcConnection,
     GrpcServer,
-    GrpcServerStream,
     GrpcTransport,
 )
 from node.cluster.rpc.transport.tcp_streams import (
@@ -24,31 +23,16 @@ from node.cluster.rpc.transport.tcp_streams import (
     TcpStreamListener,
 )
 from node.runtime.network.tls import CertificateStore
+from tests.contract.echo_streams import echo, exchange
 from tests.fakes.certificate_authority import CertAuthority
 
 MIB = 1 << 20
-
-
-async def echo(_kind: str, stream: GrpcServerStream | InboundTcpStream) -> None:
-    stream.mark_authenticated()
-    while message := await stream.receive():
-        await stream.send(message)
 
 
 async def reached(port: int, certificates: CertificateStore | None = None) -> GrpcConnection:
     connection = GrpcTransport(certificates).dial(f"127.0.0.1:{port}", "bulk")
     await connection.discover_tcp_listener()
     return connection
-
-
-async def exchange(connection: GrpcConnection | TcpConnectionPool, message: bytes) -> bytes | None:
-    stream = connection.open("upload")
-    await stream.send(message)
-    answer = await stream.receive()
-    await stream.send(b"")
-    await stream.half_close()
-    assert await stream.receive() is None
-    return answer
 
 
 @pytest.mark.parametrize("secure", [False, True])

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import socket
 import ssl
 import subprocess
 import sys
@@ -22,33 +20,11 @@ from node.cluster.rpc.transport import grpc_tls
 from node.cluster.rpc.transport.grpc_transport import GrpcServer, GrpcTransport
 from node.runtime.network.tls import CertificateStore
 from tests import ROOT
+from tests.contract.tls_handshakes import knock
 from tests.fakes.certificate_authority import CertAuthority
 
 KNOCKING_S = 5.0
 KNOCKERS = 5
-
-
-def hello() -> bytes:
-    """Returns a TLS ClientHello."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.set_alpn_protocols(["h2"])
-    incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
-    with contextlib.suppress(ssl.SSLWantReadError):
-        context.wrap_bio(incoming, outgoing, server_hostname="127.0.0.1").do_handshake()
-    return outgoing.read()
-
-
-def knock(port: int, until: float, pause_s: float = 0.0) -> None:
-    """Starts handshakes and aborts each after the server's first byte, as clients that time out do."""
-    first = hello()
-    while time.monotonic() < until:
-        with (
-            contextlib.suppress(OSError),  # the test detects a crashed server
-            socket.create_connection(("127.0.0.1", port), 20) as connection,
-        ):
-            connection.sendall(first)
-            connection.recv(1)
-        time.sleep(pause_s)
 
 
 async def echo(_kind: str, stream: Any) -> None:

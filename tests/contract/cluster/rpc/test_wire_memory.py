@@ -9,8 +9,7 @@ from pathlib import Path
 
 from node.base.limits import KIB, MIB
 from node.cluster.rpc.methods import RpcMethod
-
-from .wire_harness import ListeningPeer, deadline_in, echo, open_client, serve_peer
+from tests.contract.wire_harness import ListeningPeer, deadline_in, echo, open_client, serve_peer
 
 
 def resident_bytes() -> int:

@@ -19,9 +19,8 @@ from node.runtime.network import name_resolver
 from node.runtime.network.event_loop import run_event_loop
 from node.runtime.network.http_client import HttpClient, http_get, post_json
 from node.runtime.network.tls import CertificateStore
+from tests.contract.echo_streams import echo, exchange
 from tests.fakes.certificate_authority import CertAuthority
-
-from .test_byte_streams import echo, exchange
 
 
 class Zone(dict[str, tuple[str, ...]]):
