@@ -22,7 +22,7 @@ def inline(of):
 COPY = drive_ops.CommitCopy(KEPT, inline(COPIED), (KEY, WRITTEN))
 
 
-def shards(keys, key):
+def shards(one, key):
     return [entry.shard for entry in one.run(drive_ops.Read(key, True))[0].entries]
 
 
