@@ -125,8 +125,6 @@ def build_real_machine(
     files: TlsFiles | None = None,
     process_memory_bytes: int = 0,
     listener: socket.socket | None = None,
-    *,
-    grpc_only: bool = False,
 ) -> Machine:
     """Returns the production machine. Raises ConfigError if the certificate in `files` is unusable.
 
@@ -140,7 +138,7 @@ def build_real_machine(
         rng=SystemRng(),
         cpu=CpuThreadPool(),
         file_threads=FileThreads(),
-        wire=GrpcTransport(for_peers, grpc_only=grpc_only),
+        wire=GrpcTransport(for_peers),
         heartbeats=GrpcHeartbeatSender(for_peers),
         drive=DriveProcess,
         peer_server=partial(GrpcServer, certificates=for_peers),

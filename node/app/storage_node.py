@@ -113,7 +113,6 @@ class Node:
         self.machine = machine = machine or build_real_machine(
             settings.tls,
             settings.memory_limit_bytes // settings.workers,
-            grpc_only=settings.grpc_only,
         )
         self.clock = machine.clock
         self.rng = machine.rng

@@ -93,7 +93,6 @@ def _build_worker_machine(
         settings.tls,
         settings.memory_limit_bytes // settings.workers,
         listener,
-        grpc_only=settings.grpc_only,
     )
     return replace(
         system,

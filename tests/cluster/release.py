@@ -13,12 +13,12 @@ import pytest
 
 from .dev_cluster import ROOT
 
-RELEASED = "76d3550"
-LEVELS = {RELEASED: "2", "ebd8a24": "3", "4c66aa2b": "6"}  # the feature level of each release
-BUILDS_OF_0_1 = (RELEASED, "ebd8a24")  # they have neither segment files nor data ports
+OLDEST_PEER = "4c66aa2b"  # 0.2.0, the oldest release that runs beside this version
+BUILDS_OF_0_1 = ("76d3550", "ebd8a24")
+LEVELS = {"76d3550": "2", "ebd8a24": "3", OLDEST_PEER: "6"}  # the feature level of each release
 
 
-def unpack_release(folder: Path, commit: str = RELEASED) -> Path:
+def unpack_release(folder: Path, commit: str) -> Path:
     """Extracts a released commit into `folder` and returns the folder, for DevCluster.programs."""
     # In CI the checkout may belong to another user.
     command = ("git", "-c", "safe.directory=*", "archive", "--format=tar", commit)

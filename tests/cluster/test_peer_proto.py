@@ -58,7 +58,7 @@ def test_a_generated_stub_calls_every_method(request, tmp_path, generated, relea
     caller = {"node": cluster.name(2), "target": callee, "incarnation": 1}
     with grpc.insecure_channel(callee, [("grpc.enable_http_proxy", 0)]) as channel:
         stub = generated.PeerStub(RawChannel(channel))
-        body = pb.Beat(**caller, sequence=1).SerializeToString()
+        body = pb.Beat(**caller, sequence=1, versions={"newest_level": 6}).SerializeToString()
         sealed = pb.Sealed(body=body, macs=keys.sign_heartbeat(body))
         response = stub.beat(sealed, timeout=60, wait_for_ready=True)
         assert pb.Beat.FromString(response.body).node == callee

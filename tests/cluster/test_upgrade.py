@@ -1,24 +1,26 @@
-"""Upgrades a cluster of each released commit node by node under load, and downgrades it the same way.
+"""Follows the procedures of docs/operate/upgrade.md with the released commits.
 
-A client that retries on another node sees no failure, and each version reads what the other stored. A downgrade
-remains possible until the upgrade is finalized.
+In a rolling upgrade, a client that retries on another node sees no failure, and each version reads what the other
+stored. A node of 0.1.0 is refused.
 """
 
 from __future__ import annotations
 
 import json
 import random
-from collections.abc import Iterable, Iterator
-from functools import partial
+from collections.abc import Callable, Iterable
+from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from tests.servers import process
+
 from .dev_cluster import CREDENTIALS, ROOT, DevCluster
 from .ledger_client import LedgerClient
 from .mixed_requests import alternate_requests
-from .release import LEVELS, RELEASED, unpack_release
+from .release import LEVELS, OLDEST_PEER, unpack_release
 from .snapshots import (
     Snapshot,
     account_snapshot,
@@ -31,24 +33,15 @@ from .snapshots import (
 pytestmark = pytest.mark.timeout(600)
 LEDGER = "ledger"
 ROOT_KEY = (CREDENTIALS.user, CREDENTIALS.password)
+TOO_OLD = "runs Holdfast 0.1.0, which is too old"
 
-
-@pytest.fixture(scope="module", params=LEVELS)
-def commit(request: pytest.FixtureRequest) -> str:
-    return request.param
+Releases = Callable[[str], Path]
+full = partial(pytest.param, marks=pytest.mark.full)
 
 
 @pytest.fixture(scope="module")
-def released(commit: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return unpack_release(tmp_path_factory.mktemp("released"), commit)
-
-
-@pytest.fixture
-def world(commit: str, released: Path) -> Iterator[DevCluster]:
-    """A cluster in which every node runs the released commit."""
-    # Holding the older feature level keeps the downgrade possible.
-    with DevCluster(drives=1, program=released, HOLDFAST_FEATURE_LEVEL=LEVELS[commit]) as world:
-        yield world
+def releases(tmp_path_factory: pytest.TempPathFactory) -> Releases:
+    return cache(lambda commit: unpack_release(tmp_path_factory.mktemp(commit), commit))
 
 
 def replace(world: DevCluster, nodes: Iterable[int], program: Path, *, kill: bool = False) -> None:
@@ -114,6 +107,13 @@ def logged_problems(world: DevCluster) -> str:
     return "\n".join(line for line in lines if '"warning"' in line or '"error"' in line)
 
 
+def start_ledger(world: DevCluster, *options: str) -> LedgerClient:
+    world.client(1).create_bucket(Bucket=LEDGER)
+    ledger = LedgerClient(world, world.dir / "journal", *world.numbers)
+    ledger.start("--failover", *options)
+    return ledger
+
+
 def stop_and_verify(world: DevCluster, ledger: LedgerClient) -> None:
     """Checks that no request failed at every node, and that every acknowledged write is fully redundant."""
     result = ledger.stop()
@@ -123,34 +123,55 @@ def stop_and_verify(world: DevCluster, ledger: LedgerClient) -> None:
     world.wait_repaired()
 
 
-def test_rolling_upgrade_and_downgrade(world: DevCluster, released: Path, tmp_path: Path) -> None:
-    world.client(1).create_bucket(Bucket=LEDGER)
-    ledger = LedgerClient(world, tmp_path / "journal", *world.numbers)
-    ledger.start("--failover")
+def test_rolling_upgrade_and_downgrade(releases: Releases) -> None:
+    with DevCluster(drives=1, program=releases(OLDEST_PEER)) as world:
+        ledger = start_ledger(world)
+        replace(world, (1, 2), ROOT)
+        exchange(world, 2, 3, "half-way")
+        write_new_formats(world, 2, "half-way")
 
-    replace(world, (1, 2), ROOT)
-    exchange(world, 2, 3, "half-way")
-    write_new_formats(world, 2, "half-way")
-    halfway = snapshot(world, 3)
-    assert diff_snapshots(halfway, snapshot(world, 2)) == []
+        replace(world, (3, 4), ROOT)
+        grant_access(world, 1, 4, "half-way")
+        upgraded = snapshot(world, 1)
 
-    replace(world, (3, 4), ROOT)
-    exchange(world, 1, 4, "upgraded")
-    upgraded = snapshot(world, 1)
-    assert diff_snapshots(halfway, {name: upgraded[name] for name in halfway}) == []
-
-    replace(world, (4, 3, 2, 1), released)
-    assert diff_snapshots(upgraded, snapshot(world, 3)) == []
-    stop_and_verify(world, ledger)
+        replace(world, (4, 3, 2, 1), releases(OLDEST_PEER))
+        assert diff_snapshots(upgraded, snapshot(world, 3)) == []
+        stop_and_verify(world, ledger)
+        assert TOO_OLD not in logged_problems(world)
 
 
-def restart_all(world: DevCluster, programs: dict[int, Path]) -> None:
-    """Restarts nodes together, which is quicker than a rolling restart."""
-    for node in programs:
+@pytest.mark.parametrize("commit", ["76d3550", full("ebd8a24")])
+def test_0_1_upgrades_through_0_2_at_its_feature_level(commit: str, releases: Releases) -> None:
+    with DevCluster(
+        drives=1, program=releases(commit), HOLDFAST_FEATURE_LEVEL=LEVELS[commit]
+    ) as world:
+        ledger = start_ledger(world)
+        replace(world, world.numbers, releases(OLDEST_PEER))
+        replace(world, (1, 2), ROOT)
+        exchange(world, 2, 3, "half-way")
+        replace(world, (3, 4), ROOT)
+        write_new_formats(world, 2, "half-way")
+        stop_and_verify(world, ledger)
+        assert TOO_OLD not in logged_problems(world)
+
+        # The held level has kept everything readable for 0.1.0.
+        upgraded = snapshot(world, 1)
+        restart_all(world, releases(commit))
+        assert diff_snapshots(snapshot(world, 3), upgraded) == []
+        ledger.verify()
+
+
+def restart(world: DevCluster, nodes: tuple[int, ...], program: Path, **settings: str) -> None:
+    """Stops all of `nodes`, and then starts them with `program`."""
+    for node in nodes:
         assert world.stop(node) == 0
-    world.programs |= programs
-    for node in programs:
-        world.start(node)
+    for node in nodes:
+        world.programs[node] = program
+        world.start(node, **settings)
+
+
+def restart_all(world: DevCluster, program: Path) -> None:
+    restart(world, tuple(world.numbers), program)
     world.wait_ready(*world.numbers)
 
 
@@ -177,34 +198,76 @@ def read_files(drive: Path) -> dict[Path, bytes]:
     return {file: file.read_bytes() for file in drive.rglob("*") if file.is_file()}
 
 
-@pytest.mark.parametrize(
-    "commit", [pytest.param(RELEASED, marks=pytest.mark.full), "ebd8a24"], indirect=True
-)
-def test_downgrade_is_possible_until_the_upgrade_is_finalized(released: Path) -> None:
+def wait_for_refusal(world: DevCluster, old: Iterable[int], read: Callable[[], str]) -> None:
+    messages = [f"{world.name(peer)} {TOO_OLD}" for peer in old]
+    world.until(lambda: all(each in read() for each in messages), f"the messages {messages}")
+
+
+def readiness(world: DevCluster, node: int) -> str:
+    return process.request("GET", f"{world.s3_url(node)}/health/ready").body.decode()
+
+
+def assert_isolated(world: DevCluster, node: int, bodies: dict[str, bytes]) -> None:
+    """Checks that a node cannot read, and that its drive got no shard of `bodies`."""
+    assert not world.ready(node, "ready")
+    refusal = result_or_code(world.client(node).get_object, Bucket="small", Key="released/0")
+    assert refusal in ("ServiceUnavailable", "SlowDown")
+    assert world.stop(node) == 0
+    stored = b"".join(read_files(world.drive(node, 1)).values())
+    assert not any(body[:64] in stored for body in bodies.values())
+
+
+@pytest.mark.parametrize(("commit", "workers"), [full("76d3550", "1"), ("ebd8a24", "2")])
+def test_0_1_is_refused_until_it_is_upgraded(commit: str, workers: str, releases: Releases) -> None:
+    with DevCluster(drives=1, program=releases(commit)) as world:
+        world.client(1).create_bucket(Bucket="small")
+        bodies = write_small_objects(world, "released")
+
+        # One new node: the old ones continue without it.
+        restart(world, (4,), ROOT, HOLDFAST_WORKERS=workers)
+        world.wait_ready(4, what="live")
+        wait_for_refusal(world, (1, 2, 3), partial(readiness, world, 4))
+        wait_for_refusal(world, (1,), partial(world.log, 1))
+        bodies |= (missed := write_small_objects(world, "old majority"))
+        assert not world.ready(1, "cluster?maintenance=true")
+        assert_isolated(world, 4, missed)
+        assert world.log(4).count(TOO_OLD) == 3
+
+        # One old node: the new ones continue without it.
+        restart(world, (1, 2), ROOT)
+        world.start(4)
+        world.wait_ready(1, 2, 4)
+        wait_for_refusal(world, (3,), lambda: " ".join(world.run("status").stdout.split()))
+        assert world.name(3) in world.command("upgrade", "finalize", "--yes", code=1)
+        bodies |= (missed := write_small_objects(world, "new majority"))
+        assert_isolated(world, 3, missed)
+
+        world.programs[3] = ROOT
+        world.start(3)
+        world.wait_ready(*world.numbers)
+        assert_readable(world, 3, bodies)
+        world.wait_repaired()
+        assert "0.1.0" not in world.run("status").stdout
+
+
+@pytest.mark.parametrize("commit", [full("76d3550"), "ebd8a24"])
+def test_stopped_cluster_upgrades_and_downgrades_until_finalized(
+    commit: str, releases: Releases
+) -> None:
+    released = releases(commit)
     with DevCluster(drives=1, program=released) as world:
         world.client(1).create_bucket(Bucket="small")
         bodies = write_small_objects(world, "released")
 
-        restart_all(world, dict.fromkeys((1, 2, 3), ROOT))
-        assert world.name(4) in world.command("upgrade", "finalize", "--yes", code=1)
-
-        def reported_drives() -> list[Any]:
-            drives = json.loads(world.command("drive", "list", "--json"))["drives"]
-            return drives if all(drive["state"] == "online" for drive in drives) else []
-
-        *new, old = world.until(reported_drives, "a report of every drive")
-        assert (old["live_bytes"], old["reclaimable_bytes"]) == (None, None)
-        assert all(drive["live_bytes"] > 0 for drive in new)
-
         # Upgrading every node is not enough to change the format.
-        restart_all(world, {4: ROOT})
+        restart_all(world, ROOT)
         world.until(lambda: not upgrade_status(world)["blockers"], "all nodes to be at level 5")
         bodies |= write_small_objects(world, "upgraded")
         assert upgrade_status(world)["finalized"] is False
-        restart_all(world, dict.fromkeys(world.numbers, released))
+        restart_all(world, released)
         assert_readable(world, 2, bodies)
 
-        restart_all(world, dict.fromkeys(world.numbers, ROOT))
+        restart_all(world, ROOT)
         world.until(lambda: not upgrade_status(world)["blockers"], "all nodes to be at level 5")
         world.command("upgrade", "finalize", "--yes")
         bodies |= write_small_objects(world, "converting")
@@ -236,13 +299,16 @@ def test_downgrade_is_possible_until_the_upgrade_is_finalized(released: Path) ->
 
 @pytest.mark.full
 @pytest.mark.timeout(1800)
+@pytest.mark.parametrize("level", ["3", "6"])
 def test_mixed_versions_survive_random_restarts_and_kills(
-    world: DevCluster, released: Path, tmp_path: Path
+    level: str, releases: Releases, request: pytest.FixtureRequest
 ) -> None:
     """Switches versions in random order, killing the node every second time, and then upgrades permanently."""
-    world.client(1).create_bucket(Bucket=LEDGER)
-    ledger = LedgerClient(world, tmp_path / "journal", *world.numbers)
-    ledger.start("--failover", "--rate", "60", "--conns", "12", "--seconds", "1700")
+    released = releases(OLDEST_PEER)
+    world = DevCluster(drives=1, program=released, HOLDFAST_FEATURE_LEVEL=level)
+    request.addfinalizer(world.down)
+    world.up()
+    ledger = start_ledger(world, "--rate", "60", "--conns", "12", "--seconds", "1700")
     chance, held = random.Random(7), {}
     for step in range(24):
         node = chance.choice(world.numbers)

@@ -16,7 +16,7 @@ from tests.fakes.certificate_authority import CertAuthority
 
 from .dev_cluster import DevCluster
 from .ledger_client import LedgerClient
-from .release import BUILDS_OF_0_1, LEVELS, unpack_release
+from .release import OLDEST_PEER, unpack_release
 
 pytestmark = pytest.mark.timeout(400)
 MIB = 1 << 20
@@ -135,24 +135,24 @@ def test_nodes_with_the_grpc_transport_neither_open_nor_use_data_ports(request):
         assert dialed == {find_peer_port(world, peer) for peer in world.numbers if peer != node}
 
 
-def test_workers_and_both_builds_of_0_1_form_one_cluster_over_tls(request, tmp_path):
+def test_workers_and_released_nodes_form_one_cluster_over_tls(request, tmp_path):
     authority = CertAuthority(tmp_path)
     files = authority.files()
     world = DevCluster(
         drives=1,
-        HOLDFAST_FEATURE_LEVEL=min(LEVELS.values()),
+        HOLDFAST_FEATURE_LEVEL="1",
         HOLDFAST_TLS_CERTIFICATE=files.certificate,
         HOLDFAST_TLS_KEY=files.key,
         HOLDFAST_TLS_CA=str(authority.ca),
     )
     request.addfinalizer(world.down)
-    for node, commit in zip((1, 2), BUILDS_OF_0_1, strict=True):
-        (tmp_path / commit).mkdir()
-        world.programs[node] = unpack_release(tmp_path / commit, commit)
+    released = unpack_release(tmp_path / "released", OLDEST_PEER)
+    for node in (1, 2):
+        world.programs[node] = released
         world.start(node)
     start_with_fixed_ports(world, {3: 3, 4: 2})
     worker_ports = list_data_ports(world, 4, 2)[1:]
-    wait_for_data_links(world, worker_ports, callers=4)
+    wait_for_data_links(world, worker_ports, callers=6)
     world.client(1).create_bucket(Bucket="ledger")
     for writer in world.numbers:
         exchange_objects(world, writer, world.numbers)

@@ -9,9 +9,9 @@ from dataclasses import dataclass, field
 from node.cluster.rpc.auth import ClusterKeys, IncarnationTable
 from node.cluster.rpc.client import PeerClient
 from node.cluster.rpc.link import NodeCredentials
-from node.cluster.rpc.methods import LINK_LANES, Lane, RpcMethod
+from node.cluster.rpc.methods import LINK_LANES, RpcMethod
 from node.cluster.rpc.server import CallContext, Handler, HandlerResult, PeerServer
-from node.cluster.rpc.transport.grpc_transport import GrpcConnection, GrpcServer, GrpcTransport
+from node.cluster.rpc.transport.grpc_transport import GrpcServer, GrpcTransport
 from node.runtime.guard.guard import Guard
 from node.runtime.interfaces import PeerTransport
 from node.runtime.system.system_resources import SystemClock, SystemRng
@@ -113,12 +113,10 @@ async def open_client(
         await peers.stop()
 
 
-async def use_direct_streams(peers: PeerClient, name: str) -> None:
+async def use_direct_streams(peers: PeerClient, callee: ListeningPeer) -> None:
     """Sets up direct TCP streams now, so that even the first transfer uses them."""
-    session = await peers.links[name, Lane.BULK].wait_for_session()
-    assert isinstance(session.connection, GrpcConnection)
-    await session.connection.discover_tcp_listener()
-    assert session.connection.tcp_pool.is_usable
+    peers.set_data_ports(callee.name, [callee.server.data_port])
+    await until(lambda: all(link.is_usable for link in peers.data_links.values()))
 
 
 @contextlib.asynccontextmanager

@@ -5,16 +5,15 @@ from __future__ import annotations
 from contextlib import ExitStack
 
 from tests.cluster.dev_cluster import CREDENTIALS, DevCluster
-from tests.cluster.release import LEVELS, unpack_release
+from tests.cluster.release import OLDEST_PEER, unpack_release
 from tests.interop.event_watchers import Listener, RunningMc, summarize
 from tests.servers.process import ROOT
 
-COMMIT = "ebd8a24"
 WRITES = 8  # for each node, on new connections, which spread over its workers
 
 
 def test_listeners_follow_a_changing_cluster(servers, tmp_path):
-    cluster = DevCluster(drives=1, HOLDFAST_FEATURE_LEVEL=LEVELS[COMMIT])
+    cluster = DevCluster(drives=1)
 
     def target(node):
         return cluster.s3_url(node).replace("://", f"://{CREDENTIALS.user}:{CREDENTIALS.password}@")
@@ -29,7 +28,7 @@ def test_listeners_follow_a_changing_cluster(servers, tmp_path):
 
     with ExitStack() as stack:
         stack.callback(cluster.down)
-        cluster.programs[4] = unpack_release(tmp_path, COMMIT)
+        cluster.programs[4] = unpack_release(tmp_path, OLDEST_PEER)
         for node in cluster.numbers:
             cluster.start(node, HOLDFAST_WORKERS="2" if node in (1, 2) else "1")
         cluster.wait_ready(*cluster.numbers)
@@ -40,8 +39,7 @@ def test_listeners_follow_a_changing_cluster(servers, tmp_path):
         watch = stack.enter_context(RunningMc(servers, target(1), "watch", "--json", "it"))
         watch.wait_until_listening(s3, "data")
         listener = stack.enter_context(Listener(target(3), "data"))
-        write_through(4)  # the released node works, but reports nothing
-        keys = write_through(1, 2, 3)
+        keys = write_through(1, 2, 3, 4)
         assert sorted(key for _, key in summarize(listener.read(len(keys)))) == keys
         paths = sorted(path for _, path, _ in watch.wait_for_events(len(keys)))
         assert paths == [f"data/{key}" for key in keys]

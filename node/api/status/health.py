@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from node.api.status.interfaces import NodeStatusSource
+from node.cluster.rpc.errors import TOO_OLD
 from node.runtime.observe.health import ClusterSnapshot, SetLayout
 
 
@@ -15,13 +16,14 @@ def build_health_snapshot(node: NodeStatusSource) -> ClusterSnapshot:
     linked = (peer for peer in online_peers if peer in names and node.peers.is_connected(peer))
     alive = frozenset((me, *linked))
     differences = node.handshake.incompatible_peers()
+    too_old = tuple(f.message for f in node.peers.link_failures().values() if f.reason == TOO_OLD)
     not_ready = ""
     if differences:
         peer, why = next(iter(differences.items()))
         not_ready = f"configuration mismatch with {peer}: {'; '.join(why)}"
     if engine is None:
         faults = node.certificate_monitor.faults.values() if node.certificate_monitor else ()
-        awaited = (*faults, *node.bootstrap.waiting_for)
+        awaited = (*too_old, *faults, *node.bootstrap.waiting_for)
         not_ready = f"waiting for the cluster: {awaited[0]}" if awaited else "starting"
         return ClusterSnapshot(me=me, nodes=names, alive=alive, sets=(), not_ready_reason=not_ready)
     if me not in members:
@@ -46,4 +48,5 @@ def build_health_snapshot(node: NodeStatusSource) -> ClusterSnapshot:
         lock_nodes=cluster.lock_servers,
         identity_ready=engine.identity.ready,
         not_ready_reason=not_ready,
+        refused_peers=too_old,
     )

@@ -48,7 +48,7 @@ def _describe_peer_connection_failures(
     """Describes peer connection failures, except those that an offline node or a TLS fault already explains."""
     explained = node.peers.peers if node.settings.node in faults else faults
     return [
-        f"{peer}: {failure.message}"
+        failure.message if failure.message.startswith(peer) else f"{peer}: {failure.message}"
         for peer, failure in node.peers.link_failures().items()
         if failure.reason != "unreachable"
         or (node.membership.peer_state(peer).status is PeerStatus.UP and peer not in explained)

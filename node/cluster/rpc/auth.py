@@ -6,7 +6,7 @@ secret that it has (Hello). The callee returns its name, incarnation, nonce, a s
 Replay is impossible because the transcript has both nonces and every batch has an authenticated counter per direction.
 
 A proof lets its holder test guesses of the secret offline, so the callee gives none to a caller that has not shown
-one. The exception is a running legacy peer (before 0.3.0), whose Hello has no proofs (docs/decisions/0036).
+one. The exception is a running legacy peer (0.2.0), whose Hello has no proofs (docs/decisions/0036).
 
 The MAC covers the counter, the length and the first SEALED_BYTES of a batch: all of a control message, and the
 start of a large one, whose shards have their own checksums. Use TLS against an attacker who can modify packets.
@@ -209,11 +209,18 @@ class StreamHeaderAuthenticator:
 class IncarnationTable:
     """Records each node's latest incarnation (start number), to reject messages from its earlier processes."""
 
-    __slots__ = ("_highest", "_legacy")
+    __slots__ = ("_highest", "_legacy", "_too_old")
 
     def __init__(self) -> None:
         self._highest: dict[str, int] = {}
         self._legacy: dict[str, tuple[int, float]] = {}  # incarnation and time of a heartbeat
+        self._too_old: dict[str, int] = {}
+
+    def record_too_old(self, node: str, incarnation: int) -> None:
+        self._too_old[node] = incarnation
+
+    def is_too_old(self, node: str, incarnation: int) -> bool:
+        return self._too_old.get(node) == incarnation
 
     def record_legacy_heartbeat(self, node: str, incarnation: int, now: float) -> None:
         """Records a new, authenticated heartbeat of a peer whose Hello has no proofs."""

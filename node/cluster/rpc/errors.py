@@ -19,6 +19,7 @@ class PeerRefused(TargetFailed):
 WRONG_SECRET = "wrong_secret"
 WRONG_TARGET = "wrong_target"
 WRONG_PROTOCOL = "wrong_protocol"
+TOO_OLD = "too_old"
 STALE_INCARNATION = "stale_incarnation"
 UNKNOWN_NODE = "unknown_node"
 UNKNOWN_SESSION = "unknown_session"

@@ -25,7 +25,7 @@ from google.protobuf.message import DecodeError
 
 from node.base import limits
 from node.base.errors import HoldfastError, Shed, TargetFailed
-from node.cluster.rpc import auth
+from node.cluster.rpc import auth, legacy_peers
 from node.cluster.rpc.errors import (
     BAD_MESSAGE,
     STALE_INCARNATION,
@@ -382,6 +382,10 @@ class PeerLink:
             )
         if not self._incarnations.record_if_current(self.peer, challenge.incarnation):
             raise PeerRefused(STALE_INCARNATION, f"{self.peer} responded with a stale incarnation")
+        if not challenge.proves_first and not await legacy_peers.wait_until_admitted(
+            self._incarnations, self._clock, self.peer, challenge.incarnation
+        ):
+            raise TargetFailed(f"{self.peer} has sent no heartbeat that shows its version")
         await stream.send(pb.Proof(proof=proof).SerializeToString())
         verdict = pb.Verdict.FromString(await self._receive_handshake_message(stream))
         if not verdict.accepted:

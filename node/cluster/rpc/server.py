@@ -25,7 +25,7 @@ from google.protobuf.message import DecodeError
 
 from node.base import limits
 from node.base.errors import Shed, TargetFailed
-from node.cluster.rpc import auth
+from node.cluster.rpc import auth, legacy_peers
 from node.cluster.rpc.errors import (
     BAD_MESSAGE,
     STALE_INCARNATION,
@@ -49,9 +49,6 @@ STANDSTILL_S = 1.0
 OVERTIME_S = 1.0
 # 10 % less than the caller's timeout, so that a handler's own error arrives first.
 _DEADLINE_S_PER_MS = 0.0009
-# A legacy peer's Hello may overtake its heartbeat. It waits 2 s for the response.
-LEGACY_HEARTBEAT_WAIT_S = 1.5
-_LEGACY_POLL_S = 0.05
 
 
 class CallContext(msgspec.Struct, frozen=True, kw_only=True):
@@ -156,15 +153,17 @@ class PeerServer:
             incarnation=self.me.incarnation,
             nonce=self.rng.bytes(auth.NONCE_BYTES),
             session=self.rng.bytes(auth.SESSION_BYTES),
+            proves_first=True,
         )
         try:
             self._validate_hello_message(hello)
+            may_receive_proofs = await self._may_receive_proofs(hello)
         except PeerRefused as error:
             challenge.error, challenge.detail = encode_error(error)
             await stream.send(challenge.SerializeToString())
             raise self.record_rejected_caller(error) from None
         # Without proofs, a caller of any version reports that the secrets differ.
-        if await self._may_receive_proofs(hello):
+        if may_receive_proofs:
             challenge.proofs.extend(auth.build_callee_proofs(self.me.keys, hello, challenge))
         await stream.send(challenge.SerializeToString())
         proof = pb.Proof.FromString(await _receive_handshake_message(stream))
@@ -187,13 +186,9 @@ class PeerServer:
     async def _may_receive_proofs(self, hello: pb.Hello) -> bool:
         if hello.proofs:
             return auth.verify_hello(self.me.keys, hello)
-        now = self.clock.monotonic
-        deadline = now() + LEGACY_HEARTBEAT_WAIT_S
-        while not self.incarnations.is_running_legacy_peer(hello.node, hello.incarnation, now()):
-            if now() >= deadline:
-                return False
-            await self.clock.sleep(_LEGACY_POLL_S)
-        return True
+        return await legacy_peers.wait_until_admitted(
+            self.incarnations, self.clock, hello.node, hello.incarnation
+        )
 
     def _validate_hello_message(self, hello: pb.Hello) -> None:
         if hello.protocol != auth.PROTOCOL:

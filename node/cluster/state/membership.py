@@ -25,6 +25,7 @@ import msgspec
 from google.protobuf.message import DecodeError
 
 from node.base.limits import QUIET_AFTER_S
+from node.cluster.rpc import legacy_peers
 from node.cluster.rpc.auth import IncarnationTable, wrong_secret_error
 from node.cluster.rpc.client import PeerClient
 from node.cluster.rpc.errors import (
@@ -316,6 +317,8 @@ class Membership:
     # ---- heartbeats ------------------------------------------------------------------------------------------
     def make_heartbeat_if_due(self, peer: str) -> bytes:
         """Returns the heartbeat to send to a peer now, or b"" if a recent response already carried one."""
+        if self._incarnations.is_too_old(peer, self._incarnations.highest_seen(peer)):
+            return b""  # it must count this node as offline too
         silent_s = self._clock.monotonic() - self._peers[peer].answered_at
         if peer < self._me.node and silent_s < ANSWERED_INTERVALS * self._rules.interval_s:
             return b""
@@ -409,6 +412,9 @@ class Membership:
             raise self._record_rejected_heartbeat(
                 PeerRefused(STALE_INCARNATION, f"{beat.node}: heartbeat from a stale incarnation")
             )
+        if legacy_peers.is_too_old(beat):
+            self._incarnations.record_too_old(beat.node, beat.incarnation)
+            raise self._record_rejected_heartbeat(legacy_peers.too_old_error(beat.node))
         return beat
 
     def _record_rejected_heartbeat(self, error: PeerRefused) -> PeerRefused:
@@ -416,6 +422,8 @@ class Membership:
         return error
 
     def _record_heartbeat(self, beat: pb.Beat) -> None:
+        if not legacy_peers.is_supported(beat):
+            return  # the peer is starting, and its version is not known yet
         peer = self._peers[beat.node]
         now = self._clock.monotonic()
         if beat.incarnation != peer.incarnation:

@@ -46,8 +46,8 @@ from node.runtime.interfaces import Clock, Rng
 from node.runtime.observe.log import Log
 
 # Heartbeat fields.
-LEVEL = "feature_level"  # a node that omits it has the oldest level
-NEWEST_LEVEL = "newest_level"  # of the node's version, even if it is held at an older LEVEL
+LEVEL = "feature_level"
+NEWEST_LEVEL = "newest_level"  # 0.2.0 treats a peer without it as 0.1.0
 REVISION = "revision"  # of the cluster format on the node's drives
 LISTED = "listed"  # a digest of the node's volume list
 CAPACITY = "capacity_gib"  # total of its drives

@@ -60,6 +60,9 @@ class ClusterSnapshot:
     lock_nodes: tuple[str, ...] | None = None  # nodes whose majority grants a lock; None means all
     identity_ready: bool = True
     not_ready_reason: str = ""
+    refused_peers: tuple[
+        str, ...
+    ] = ()  # why running peers are not `alive`; explains a failed check
 
     def __post_init__(self) -> None:
         assert self.me in self.alive and self.alive <= set(self.nodes), (self.me, self.alive)
@@ -193,7 +196,7 @@ def _build_result(
     return not reasons, {
         "status": healthy_status if not reasons else f"not {healthy_status}",
         "node": snapshot.me,
-        "reasons": reasons,
+        "reasons": [*snapshot.refused_peers, *reasons] if reasons else [],
         "nodes": {"listed": len(snapshot.nodes), "alive": len(snapshot.alive)},
         "sets": [
             {

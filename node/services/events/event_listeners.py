@@ -1,7 +1,6 @@
 """Connects the event listeners of one process to the feeds of all nodes (node.services.events.event_feed).
 
-A listener gets every event that is acknowledged after it has subscribed, or it ends with EventsLost. Only nodes of a
-version without feeds are left out.
+A listener gets every event that is acknowledged after it has subscribed, or it ends with EventsLost.
 """
 
 from __future__ import annotations
@@ -11,15 +10,12 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import NoReturn
 
-from node.base.config.feature_levels import SCALE
 from node.base.errors import HoldfastError, Shed, Unavailable
 from node.cluster.rpc.client import PeerClient
 from node.cluster.rpc.methods import RpcMethod
 from node.cluster.state.membership import Membership
-from node.cluster.state.pools import NEWEST_LEVEL
 from node.runtime.guard.shares import Share
 from node.runtime.interfaces import Clock
-from node.runtime.observe.log import get_logger
 from node.services.events import event_feed
 from node.services.events.event_feed import EventFilter, LiveEvent, Poll, Subscribe, Unsubscribe
 
@@ -68,11 +64,7 @@ class EventListeners:
         self, listener: str, wanted: EventFilter, share: Share | None, *, deadline: float
     ) -> set[str]:
         """Subscribes at all online nodes and returns them, for `follow`. Raises Unavailable."""
-        nodes = [_THIS_NODE, *filter(self._has_feed, self._peers.peers)]
-        if old := [peer for peer in self._membership.online_peers() if peer not in nodes]:
-            get_logger("holdfast.events").warning(
-                "event listener misses the requests to nodes of an older version", nodes=old
-            )
+        nodes = [_THIS_NODE, *filter(self._is_online, self._peers.peers)]
         payload = event_feed.encode(Subscribe(listener, wanted, share))
         results = await asyncio.gather(
             *(self._subscribe_at(node, payload, deadline) for node in nodes), return_exceptions=True
@@ -85,7 +77,7 @@ class EventListeners:
 
     async def _subscribe_at(self, node: str, payload: bytes, deadline: float) -> bool:
         """Returns False if the node has gone offline."""
-        while self._has_feed(node):
+        while self._is_online(node):
             try:
                 await self._call(node, payload, deadline)
                 return True
@@ -133,7 +125,7 @@ class EventListeners:
 
     async def _fail_when_node_joins(self, nodes: set[str]) -> None:
         absent = [peer for peer in self._peers.peers if peer not in nodes]
-        while not (joined := list(filter(self._has_feed, absent))):
+        while not (joined := list(filter(self._is_online, absent))):
             await self._clock.sleep(event_feed.POLL_WAIT_S)
         raise EventsLost(f"{joined[0]} came online after the listener had subscribed")
 
@@ -145,11 +137,8 @@ class EventListeners:
         with suppress(HoldfastError):
             await self._call(_THIS_NODE, payload, self._clock.monotonic() + RETRY_S)
 
-    def _has_feed(self, node: str) -> bool:
-        return node == _THIS_NODE or (
-            not self._membership.is_offline(node)
-            and self._membership.peer_heartbeat_value(node, NEWEST_LEVEL) >= SCALE
-        )
+    def _is_online(self, node: str) -> bool:
+        return node == _THIS_NODE or node in self._membership.online_peers()
 
     async def _call(self, node: str, payload: bytes, deadline: float) -> bytes:
         if node != _THIS_NODE:

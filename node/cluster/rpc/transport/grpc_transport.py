@@ -11,8 +11,7 @@ own, which gRPC's defaults never do. Its timeout is long, because pings queue be
 from __future__ import annotations
 
 import asyncio
-import time
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, ClassVar, NoReturn
 from urllib.parse import quote
@@ -25,11 +24,7 @@ from node.base.errors import HoldfastError, TargetFailed
 from node.cluster.rpc.transport.grpc_relay import GrpcRelay
 from node.cluster.rpc.transport.grpc_tls import ServerCredentials, client_credentials
 from node.cluster.rpc.transport.tcp_streams import (
-    CONNECT_S,
-    PROBE_INTERVAL_S,
     InboundTcpStream,
-    OutboundTcpStream,
-    TcpConnectionPool,
     TcpDataConnection,
     TcpStreamListener,
 )
@@ -38,9 +33,8 @@ from node.runtime.network.tls import CertificateStore
 
 SERVICE = "/holdfast.v1.Peer/"
 BEAT = SERVICE + "beat"
-BYTES = SERVICE + "bytes"  # returns the address of the TCP listener for shard data
-BYTE_KINDS = ("upload", "download")
-STREAM_KINDS = ("frames", *BYTE_KINDS)
+BYTES = SERVICE + "bytes"  # 0.2.0 asks for the main process's data port while it has no data link
+STREAM_KINDS = ("frames", "upload", "download")
 
 # Typed aliases for untyped grpc functions.
 _unary_handler: Callable[[Any], Any] = grpc.unary_unary_rpc_method_handler
@@ -194,26 +188,15 @@ class GrpcConnection:
 
     _tasks: ClassVar[set[asyncio.Task[None]]] = set()  # keeps tasks from being garbage-collected
 
-    def __init__(
-        self, peer: str, certificates: CertificateStore | None = None, *, grpc_only: bool = False
-    ) -> None:
+    def __init__(self, peer: str, certificates: CertificateStore | None = None) -> None:
         self._peer = peer
         self._host = split_host_port(peer)[0]
         self._certificates = certificates
-        self._grpc_only = grpc_only
         self._channel: Any = None
         self._calls: dict[str, Any] = {}
         self._open = True
-        self.tcp_pool = TcpConnectionPool(self._host, certificates)
-        self._look_at = 0.0
 
-    def open(self, kind: str) -> GrpcStream | OutboundTcpStream:
-        if kind in BYTE_KINDS and not self._grpc_only:
-            if self.tcp_pool.is_usable:
-                return self.tcp_pool.open(kind)
-            if time.monotonic() >= self._look_at:
-                self._look_at = time.monotonic() + PROBE_INTERVAL_S
-                self._spawn_task(self.discover_tcp_listener())
+    def open(self, kind: str) -> GrpcStream:
         return GrpcStream(partial(self._find_method, kind))
 
     async def _find_method(self, kind: str) -> Any:
@@ -246,34 +229,20 @@ class GrpcConnection:
     def close(self) -> None:
         if self._open:
             self._open = False
-            self.tcp_pool.close()
             if self._channel is not None:
-                self._spawn_task(self._channel.close(None))
-
-    async def discover_tcp_listener(self) -> None:
-        try:
-            stub = (await self._open_channel()).unary_unary(BYTES)
-            await self.tcp_pool.probe_listener(await stub(b"", timeout=CONNECT_S))
-        except (grpc.RpcError, aio.UsageError, HoldfastError):
-            return  # an older node, or a firewall
-
-    def _spawn_task(self, work: Coroutine[Any, Any, None]) -> None:
-        task = asyncio.get_running_loop().create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+                task = asyncio.get_running_loop().create_task(self._channel.close(None))
+                self._tasks.add(task)
+                task.add_done_callback(self._tasks.discard)
 
 
 class GrpcTransport:
     """Opens gRPC connections to peers, and TCP connections to their data ports."""
 
-    def __init__(
-        self, certificates: CertificateStore | None = None, *, grpc_only: bool = False
-    ) -> None:
+    def __init__(self, certificates: CertificateStore | None = None) -> None:
         self._certificates = certificates
-        self._grpc_only = grpc_only
 
     def dial(self, peer: str, lane: str) -> GrpcConnection:
-        return GrpcConnection(peer, self._certificates, grpc_only=self._grpc_only)
+        return GrpcConnection(peer, self._certificates)
 
     def dial_data_port(self, peer: str, port: int) -> TcpDataConnection:
         return TcpDataConnection(split_host_port(peer)[0], port, self._certificates)

@@ -1,8 +1,7 @@
 """Carries links and shard data between nodes over plain TCP, which needs a third to a quarter of gRPC's CPU time.
 
-Each process of a node listens on a data port. Heartbeats list the ports to use (node.cluster.rpc.data_link), and a gRPC
-connection asks for that of the main process. If a peer is too old or the port is unreachable, for example behind a
-firewall, data goes over gRPC. No transfer waits for this discovery.
+Each process of a node listens on a data port, and heartbeats list the ports to use (node.cluster.rpc.data_link). While
+a port is unreachable, for example behind a firewall, data goes over gRPC.
 
 A connection starts with the listener's random greeting, which identifies it. It then carries streams one at a time:
 the caller sends an OPEN frame, and the connection is reusable once both sides have sent END. A side that fails
@@ -99,7 +98,7 @@ class TcpStreamListener:
         self._tls: ssl.SSLContext | None = None
         self._greeting = secrets.token_bytes(_GREETING_BYTES)
         self._acceptor = PeerAcceptor(self._serve_connection, STRANGERS)
-        self.advertised_address = b""  # the port and greeting, as sent to peers
+        self.advertised_address = b""  # the port and greeting, for peers of 0.2.0
 
     async def start(self, host: str, port: int = 0) -> int:
         """Starts listening and returns the bound port, or 0. Raises OSError if a given `port` is unavailable."""
@@ -167,34 +166,38 @@ class TcpStreamListener:
 
 
 # ---- the dialling side ------------------------------------------------------------------------------
-class TcpConnectionPool:
-    """A pool of TCP connections to one peer's TcpStreamListener."""
+class TcpDataConnection:
+    """Implements DataConnection as a pool. The handshake on its first stream identifies the listener."""
 
-    def __init__(self, host: str, certificates: CertificateStore | None = None) -> None:
+    def __init__(self, host: str, port: int, certificates: CertificateStore | None = None) -> None:
         self._host = host
+        self._port = port
         self._certificates = certificates
-        self._port = 0
+        self._is_usable = True
         self._greeting = b""
         self._spare: list[FramedConnection] = []
         self._pipes: weakref.WeakSet[FramedConnection] = weakref.WeakSet()
+        self._probe: asyncio.Task[None] | None = None
 
-    @property
-    def is_usable(self) -> bool:
-        return self._port != 0
+    def check_usable(self) -> bool:
+        if not self._is_usable and (self._probe is None or self._probe.done()):
+            self._probe = asyncio.get_running_loop().create_task(self._probe_port())
+        return self._is_usable
 
-    async def probe_listener(self, address: bytes) -> None:
-        """Tests the listener at `address` and starts using it. Raises TargetFailed if it is unreachable."""
-        port, self._greeting = int.from_bytes(address[:_PORT_BYTES], "big"), address[_PORT_BYTES:]
-        if port:
+    async def _probe_port(self) -> None:
+        with contextlib.suppress(TargetFailed):
             # Not pooled: the listener closes a connection that does not authenticate in time.
-            (await self._connect(port, CONNECT_S)).abort()
-            self._port = port
+            (await self._connect(CONNECT_S)).abort()
+            self._is_usable = True
+        await asyncio.sleep(PROBE_INTERVAL_S)
 
     def open(self, kind: str) -> OutboundTcpStream:
         return OutboundTcpStream(self, kind)
 
     def close(self) -> None:
-        self._port = 0
+        if self._probe is not None:
+            self._probe.cancel()
+        self._is_usable = False
         for pipe in list(self._pipes):
             pipe.abort()
 
@@ -206,24 +209,26 @@ class TcpConnectionPool:
             if not pipe.lost and pipe.spare_since > began - SPARE_S:
                 return pipe
             pipe.abort()
+        if not self._is_usable:
+            raise TargetFailed(f"{self._host}:{self._port} is not connected")
         try:
-            return await self._connect(self._port, limits.SLOWEST_PEER_S)
+            return await self._connect(limits.SLOWEST_PEER_S)
         except TargetFailed:
-            self._port = 0  # use gRPC until the listener is found again
+            self._is_usable = False  # use gRPC until the listener is found again
             raise
         finally:
             # The network is slow, or the transfer gave up on a port that a firewall now blocks.
             if now() - began >= CONNECT_S:
-                self._port = 0
+                self._is_usable = False
 
     def release_connection(self, pipe: FramedConnection) -> None:
-        if self.is_usable and len(self._spare) < SPARE:
+        if self._is_usable and len(self._spare) < SPARE:
             pipe.spare_since = asyncio.get_running_loop().time()
             self._spare.append(pipe)
         else:
             pipe.abort()
 
-    async def _connect(self, port: int, timeout_s: float) -> FramedConnection:
+    async def _connect(self, timeout_s: float) -> FramedConnection:
         context = None
         if self._certificates is not None:
             context = self._certificates.bundle.build_peer_tls_context(ssl.PROTOCOL_TLS_CLIENT)
@@ -231,14 +236,14 @@ class TcpConnectionPool:
         try:
             async with asyncio.timeout(timeout_s):
                 addresses = await RESOLVER.resolve_peer(self._host)
-                await connect_to_any(lambda: pipe, self._host, addresses, port, ssl=context)
+                await connect_to_any(lambda: pipe, self._host, addresses, self._port, ssl=context)
                 _, greeting = await pipe.receive()
             self._greeting = self._greeting or greeting
             if greeting != self._greeting:
-                raise TargetFailed(f"{self._host}:{port} is not the expected peer")
+                raise TargetFailed(f"{self._host}:{self._port} is not the expected peer")
         except (OSError, TimeoutError) as error:
             pipe.abort()
-            raise TargetFailed(f"{self._host}:{port}: {str(error) or 'timed out'}") from error
+            raise TargetFailed(f"{self._host}:{self._port}: {str(error) or 'timed out'}") from error
         except BaseException:
             pipe.abort()
             raise
@@ -246,34 +251,10 @@ class TcpConnectionPool:
         return pipe
 
 
-class TcpDataConnection(TcpConnectionPool):
-    """Implements DataConnection. The handshake on its first stream identifies the listener."""
-
-    def __init__(self, host: str, port: int, certificates: CertificateStore | None = None) -> None:
-        super().__init__(host, certificates)
-        self._port = self._data_port = port
-        self._probe: asyncio.Task[None] | None = None
-
-    def check_usable(self) -> bool:
-        if not self.is_usable and (self._probe is None or self._probe.done()):
-            self._probe = asyncio.get_running_loop().create_task(self._probe_port())
-        return self.is_usable
-
-    def close(self) -> None:
-        if self._probe is not None:
-            self._probe.cancel()
-        super().close()
-
-    async def _probe_port(self) -> None:
-        with contextlib.suppress(TargetFailed):
-            await self.probe_listener(self._data_port.to_bytes(_PORT_BYTES, "big") + self._greeting)
-        await asyncio.sleep(PROBE_INTERVAL_S)
-
-
 class OutboundTcpStream:
     """A PeerStream to a peer. Its connection returns to the pool once both sides have ended it."""
 
-    def __init__(self, lane: TcpConnectionPool, kind: str) -> None:
+    def __init__(self, lane: TcpDataConnection, kind: str) -> None:
         self._lane = lane
         self._kind = kind
         self._pipe: FramedConnection | None = None

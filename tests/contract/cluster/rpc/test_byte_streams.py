@@ -11,28 +11,44 @@ import pytest
 
 from node.base.errors import TargetFailed
 from node.cluster.rpc.transport.grpc_transport import (
-    GrpcConnection,
     GrpcServer,
-    GrpcTransport,
+    GrpcServerStream,
 )
 from node.cluster.rpc.transport.tcp_streams import (
     FramedConnection,
     FrameKind,
     InboundTcpStream,
-    TcpConnectionPool,
+    TcpDataConnection,
     TcpStreamListener,
 )
 from node.runtime.network.tls import CertificateStore
-from tests.contract.echo_streams import echo, exchange
 from tests.fakes.certificate_authority import CertAuthority
+from tests.fakes.waiting import until
 
 MIB = 1 << 20
 
 
-async def reached(port: int, certificates: CertificateStore | None = None) -> GrpcConnection:
-    connection = GrpcTransport(certificates).dial(f"127.0.0.1:{port}", "bulk")
-    await connection.discover_tcp_listener()
-    return connection
+async def echo(_kind: str, stream: GrpcServerStream | InboundTcpStream) -> None:
+    stream.mark_authenticated()
+    while message := await stream.receive():
+        await stream.send(message)
+
+
+async def listen_and_dial(
+    server: GrpcServer, certificates: CertificateStore | None = None
+) -> TcpDataConnection:
+    await server.start("127.0.0.1", 0)
+    return TcpDataConnection("127.0.0.1", server.data_port, certificates)
+
+
+async def exchange(connection: TcpDataConnection, message: bytes) -> bytes | None:
+    stream = connection.open("upload")
+    await stream.send(message)
+    answer = await stream.receive()
+    await stream.send(b"")
+    await stream.half_close()
+    assert await stream.receive() is None
+    return answer
 
 
 @pytest.mark.parametrize("secure", [False, True])
@@ -45,9 +61,8 @@ async def test_consecutive_streams_reuse_one_connection(secure: bool, tmp_path: 
         await echo(kind, stream)
 
     server = GrpcServer(noted, lambda beat: beat, certificates)
-    connection = await reached(await server.start("127.0.0.1", 0), certificates)
+    connection = await listen_and_dial(server, certificates)
     try:
-        assert connection.tcp_pool.is_usable
         for size in (1, 3 * MIB, 5):
             message = bytes([size % 251]) * size
             assert await exchange(connection, message) == message
@@ -57,18 +72,17 @@ async def test_consecutive_streams_reuse_one_connection(secure: bool, tmp_path: 
         await server.stop()
 
 
-async def test_stream_requires_certificate_from_the_ca(tmp_path: Path) -> None:
+async def test_stream_requires_certificate_from_the_ca(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("node.base.limits.SLOWEST_PEER_S", 3)  # without TLS, no greeting arrives
     mine = CertificateStore(CertAuthority(tmp_path).files())
     stranger = CertificateStore(CertAuthority(tmp_path, "another").files("stranger"))
     server = GrpcServer(echo, lambda beat: beat, mine)
-    port = await server.start("127.0.0.1", 0)
-    connection = await reached(port, mine)
-    place = server.listener.advertised_address
+    connection = await listen_and_dial(server, mine)
     try:
         for certificates in (stranger, None):
-            other = GrpcTransport(certificates).dial(f"127.0.0.1:{port}", "bulk")
+            other = TcpDataConnection("127.0.0.1", server.data_port, certificates)
             with pytest.raises(TargetFailed):
-                await other.tcp_pool.probe_listener(place)
+                await exchange(other, b"theirs")
             other.close()
         assert await exchange(connection, b"mine") == b"mine"
     finally:
@@ -77,34 +91,25 @@ async def test_stream_requires_certificate_from_the_ca(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("port_use", ["closed", "another service"])
-async def test_falls_back_to_grpc_if_advertised_port_is_not_the_peer(port_use: str) -> None:
-    server = GrpcServer(echo, lambda beat: beat)
-    bound = await server.start("127.0.0.1", 0)
-
+async def test_port_that_is_not_the_peer_is_not_used(port_use: str) -> None:
     async def greet(_reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(b"220 ready\r\n" * 20)
+        writer.close()
 
-    stranger = await asyncio.start_server(greet, "127.0.0.1", 0)
-    port = stranger.sockets[0].getsockname()[1]
-    if port_use == "closed":
-        stranger.close()
-    server.listener.advertised_address = (
-        port.to_bytes(2, "big") + server.listener.advertised_address[2:]
-    )
-    connection = await reached(bound)
-    try:
-        assert not connection.tcp_pool.is_usable
-        assert await exchange(connection, b"x" * MIB) == b"x" * MIB
-    finally:
+    async with await asyncio.start_server(greet, "127.0.0.1", 0) as stranger:
+        connection = TcpDataConnection(*stranger.sockets[0].getsockname())
+        if port_use == "closed":
+            stranger.close()
+        with pytest.raises(TargetFailed):
+            await exchange(connection, b"x")
+        assert not connection.check_usable()
         connection.close()
-        stranger.close()
-        await server.stop()
 
 
 async def test_invalid_opening_closes_the_connection() -> None:
     server = GrpcServer(echo, lambda beat: beat)
-    connection = await reached(await server.start("127.0.0.1", 0))
-    port = int.from_bytes(server.listener.advertised_address[:2], "big")
+    connection = await listen_and_dial(server)
+    port = server.data_port
     try:
         for junk in (b"GET / HTTP/1.1\r\n\r\n", b"\x00\xff\xff\xff\xff", b"\x01\x00\x00\x00\x00"):
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
@@ -143,23 +148,24 @@ async def test_probe_connection_is_not_reused() -> None:
         received.set_result(await reader.read())
         writer.close()
 
-    async with await asyncio.start_server(greet, "127.0.0.1", 0) as server:
-        lane = TcpConnectionPool("127.0.0.1")
-        await lane.probe_listener(server.sockets[0].getsockname()[1].to_bytes(2, "big") + greeting)
-        assert lane.is_usable
+    port = socket.socket()
+    port.bind(("127.0.0.1", 0))
+    lane = TcpDataConnection(*port.getsockname())
+    with pytest.raises(TargetFailed):
+        await lane.acquire_connection()
+    async with await asyncio.start_server(greet, sock=port):
+        await until(lane.check_usable)
         assert await asyncio.wait_for(received, 10) == b""
+        lane.close()
 
 
 async def test_streams_survive_certificate_renewal(tmp_path: Path) -> None:
     authority = CertAuthority(tmp_path)
     certificates = CertificateStore(authority.files())
-    listener, lane = (
-        TcpStreamListener(echo, certificates),
-        TcpConnectionPool("127.0.0.1", certificates),
-    )
-    await listener.start("127.0.0.1")
+    listener = TcpStreamListener(echo, certificates)
+    lane = TcpDataConnection("127.0.0.1", await listener.start("127.0.0.1"), certificates)
     try:
-        await lane.probe_listener(listener.advertised_address)
+        assert await exchange(lane, b"before") == b"before"
         certificates.bundle = CertificateStore(authority.files("renewed")).bundle
         await listener.reload_certificate()
         together = await asyncio.gather(exchange(lane, b"one"), exchange(lane, b"other"))

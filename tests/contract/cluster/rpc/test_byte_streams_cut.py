@@ -72,7 +72,7 @@ async def test_cut_transfer_is_never_truncated_and_the_next_succeeds(transfer, m
 
     callee = ListeningPeer(upload=take, download=give)
     async with serve_peer(callee), open_client(callee.name) as peers:
-        await use_direct_streams(peers, callee.name)
+        await use_direct_streams(peers, callee)
         for cut_at in itertools.count():
             assert await transfer(peers, callee.name) == MESSAGES
             CutPipe.left = cut_at

@@ -89,14 +89,14 @@ async def test_peer_connects_while_strangers_fill_both_ports(connect, callee, so
         await connect(port, source)
     async with open_client(callee.name) as peers:
         await check_upload(peers, callee)
-        await use_direct_streams(peers, callee.name)
+        await use_direct_streams(peers, callee)
         await check_upload(peers, callee)
 
 
 async def test_host_of_a_peer_has_a_higher_limit(connect, callee, monkeypatch):
     monkeypatch.setattr(peer_acceptor, "MAX_PER_PEER_HOST", 8 * LIMIT)
     async with open_client(callee.name) as peers:
-        await use_direct_streams(peers, callee.name)
+        await use_direct_streams(peers, callee)
         await check_upload(peers, callee)
         await asyncio.gather(*(check_upload(peers, callee, 1) for _ in range(8 * LIMIT)))
         first, *kept = [await connect(callee.port, "127.0.0.1") for _ in range(8 * LIMIT + 1)]

@@ -14,7 +14,6 @@ from node.base.errors import DriveFailed, Shed, TargetDown, TargetFailed
 from node.cluster.rpc.client import PeerClient
 from node.cluster.rpc.methods import Lane
 from node.cluster.rpc.server import CallContext
-from node.cluster.rpc.transport import grpc_transport
 from node.runtime.guard.breaker import BreakerState
 from node.runtime.guard.guard import Guard
 from node.runtime.guard.policy import PEER_METHODS
@@ -29,16 +28,14 @@ Caller = Callable[..., contextlib.AbstractAsyncContextManager[PeerClient]]
 
 
 @pytest.fixture(params=["over gRPC", "past gRPC"])
-def caller(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Caller:
+def caller(request: pytest.FixtureRequest) -> Caller:
     @contextlib.asynccontextmanager
-    async def connected(name: str, **options: object) -> AsyncIterator[PeerClient]:
-        async with wire_harness.open_client(name, **options) as peers:
+    async def connected(callee: ListeningPeer, **options: object) -> AsyncIterator[PeerClient]:
+        async with wire_harness.open_client(callee.name, **options) as peers:
             if request.param == "past gRPC":
-                await wire_harness.use_direct_streams(peers, name)
+                await wire_harness.use_direct_streams(peers, callee)
             yield peers
 
-    if request.param == "over gRPC":  # like a peer without direct streams
-        monkeypatch.setattr(grpc_transport, "BYTES", grpc_transport.SERVICE + "unheard-of")
     return connected
 
 
@@ -64,7 +61,7 @@ def short_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
 
 async def test_upload_of_8_mib_arrives_intact(caller: Caller) -> None:
     parts = [RNG.bytes(MIB) for _ in range(8)]
-    async with serve_peer(ListeningPeer(upload=take_all)) as callee, caller(callee.name) as peers:
+    async with serve_peer(ListeningPeer(upload=take_all)) as callee, caller(callee) as peers:
         upload = await peers.open_upload(callee.name, b"header", deadline=deadline_in(60))
         for part in parts:
             await upload.send(part)
@@ -75,7 +72,7 @@ async def test_upload_of_8_mib_arrives_intact(caller: Caller) -> None:
 
 
 async def test_uploads_run_concurrently(caller: Caller) -> None:
-    async with serve_peer(ListeningPeer(upload=take_all)) as callee, caller(callee.name) as peers:
+    async with serve_peer(ListeningPeer(upload=take_all)) as callee, caller(callee) as peers:
 
         async def one(number: int) -> None:
             data = bytes([number]) * MIB
@@ -89,7 +86,7 @@ async def test_uploads_run_concurrently(caller: Caller) -> None:
 
 
 async def test_an_empty_upload_has_a_reply_too(caller: Caller) -> None:
-    async with serve_peer(ListeningPeer(upload=take_all)) as callee, caller(callee.name) as peers:
+    async with serve_peer(ListeningPeer(upload=take_all)) as callee, caller(callee) as peers:
         upload = await peers.open_upload(callee.name, b"h", deadline=deadline_in(60))
         assert await upload.finish() == hashlib.sha256(b"h").digest()
 
@@ -102,7 +99,7 @@ async def test_receiver_error_mid_upload_reaches_the_sender(caller: Caller) -> N
     guard = Guard(CLOCK, RNG)
     async with (
         serve_peer(ListeningPeer(upload=full)) as callee,
-        caller(callee.name, guard=guard) as peers,
+        caller(callee, guard=guard) as peers,
     ):
         for _ in range(4):
             upload = await peers.open_upload(callee.name, b"", deadline=deadline_in(60))
@@ -115,7 +112,7 @@ async def test_receiver_error_mid_upload_reaches_the_sender(caller: Caller) -> N
 
 @pytest.mark.usefixtures("short_timeouts")
 async def test_a_receiver_that_stops_reading_fails_the_upload(caller: Caller) -> None:
-    async with serve_peer(ListeningPeer(upload=stuck)) as callee, caller(callee.name) as peers:
+    async with serve_peer(ListeningPeer(upload=stuck)) as callee, caller(callee) as peers:
         upload = await peers.open_upload(callee.name, b"", deadline=deadline_in(60))
         with pytest.raises(TargetFailed, match="no progress"):
             for _ in range(200):
@@ -140,7 +137,7 @@ async def test_an_abort_ends_the_receivers_handler(caller: Caller, reading: bool
             raise
         return b"an aborted upload must not look like a finished one"
 
-    async with serve_peer(ListeningPeer(upload=watch)) as callee, caller(callee.name) as peers:
+    async with serve_peer(ListeningPeer(upload=watch)) as callee, caller(callee) as peers:
         upload = await peers.open_upload(callee.name, b"", deadline=deadline_in(60))
         await upload.send(b"part")
         # An abort that overtakes the opening message would leave no handler to end.
@@ -155,7 +152,7 @@ async def test_offline_peer_aborts_only_stalled_transfers(
     clock = SystemClock()
     async with (
         serve_peer(ListeningPeer(upload=take_all)) as callee,
-        caller(callee.name, clock=clock) as peers,
+        caller(callee, clock=clock) as peers,
     ):
         still = await peers.open_upload(callee.name, b"", deadline=deadline_in(60))
         clock.monotonic = lambda: deadline_in(2.0)  # two seconds later
@@ -174,7 +171,7 @@ async def test_more_uploads_than_allowed_are_shed(
 ) -> None:
     row = dataclasses.replace(PEER_METHODS["upload"], max_running=2)
     monkeypatch.setitem(PEER_METHODS, "upload", row)
-    async with serve_peer(ListeningPeer(upload=take_all)) as callee, caller(callee.name) as peers:
+    async with serve_peer(ListeningPeer(upload=take_all)) as callee, caller(callee) as peers:
         uploads = [
             await peers.open_upload(callee.name, b"", deadline=deadline_in(60)) for _ in range(2)
         ]
@@ -194,7 +191,7 @@ async def test_download_of_8_mib_arrives_intact(caller: Caller) -> None:
         for part in parts:
             yield part
 
-    async with serve_peer(ListeningPeer(download=give)) as callee, caller(callee.name) as peers:
+    async with serve_peer(ListeningPeer(download=give)) as callee, caller(callee) as peers:
         download = peers.open_download(callee.name, b"which", deadline=deadline_in(60))
         assert [data async for data in download] == parts
         assert peers.streams.running["download"] == 0
@@ -211,11 +208,11 @@ async def test_download_errors_are_raised_instead_of_truncating(
         yield b"first"
         raise DriveFailed("io", "disk2")
 
-    async with serve_peer(ListeningPeer(download=refuse)) as callee, caller(callee.name) as peers:
+    async with serve_peer(ListeningPeer(download=refuse)) as callee, caller(callee) as peers:
         with pytest.raises(DriveFailed, match="not_found"):
             async for _ in peers.open_download(callee.name, b"", deadline=deadline_in(60)):
                 pass
-    async with serve_peer(ListeningPeer(download=broken)) as callee, caller(callee.name) as peers:
+    async with serve_peer(ListeningPeer(download=broken)) as callee, caller(callee) as peers:
         download = peers.open_download(callee.name, b"", deadline=deadline_in(60))
         assert await anext(download) == b"first"
         with pytest.raises(TargetFailed, match="disk2"):
@@ -230,7 +227,7 @@ async def test_a_sender_that_stalls_fails_the_download(caller: Caller) -> None:
         yield b"first"
         await asyncio.Event().wait()
 
-    async with serve_peer(ListeningPeer(download=stall)) as callee, caller(callee.name) as peers:
+    async with serve_peer(ListeningPeer(download=stall)) as callee, caller(callee) as peers:
         download = peers.open_download(callee.name, b"", deadline=deadline_in(60))
         assert await anext(download) == b"first"
         with pytest.raises(TargetFailed, match="no progress"):
@@ -247,7 +244,7 @@ async def test_closing_a_download_early_stops_the_sender(caller: Caller) -> None
         finally:
             stopped.set()
 
-    async with serve_peer(ListeningPeer(download=endless)) as callee, caller(callee.name) as peers:
+    async with serve_peer(ListeningPeer(download=endless)) as callee, caller(callee) as peers:
         download = peers.open_download(callee.name, b"", deadline=deadline_in(60))
         await anext(download)
         download.close()

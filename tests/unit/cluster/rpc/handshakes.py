@@ -59,6 +59,7 @@ class Callee:
 
 
 def heartbeat(incarnation, keys=KEYS, **fields):
+    fields.setdefault("versions", {"feature_level": 2, "newest_level": 6, "listed": 1})  # of 0.2.0
     beat = pb.Beat(node=PEER, target=ME, incarnation=incarnation, sequence=1, **fields)
     body = beat.SerializeToString()
     return pb.Sealed(body=body, macs=keys.sign_heartbeat(body)).SerializeToString()

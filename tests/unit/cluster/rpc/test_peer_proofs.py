@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from node.cluster.rpc import auth
-from node.cluster.rpc.errors import PeerRefused
+from node.cluster.rpc.errors import TOO_OLD, PeerRefused
 from tests.fakes.peer_wire import hello
 from tests.sim.loop import run
 from tests.unit.cluster.rpc.handshakes import (
@@ -65,5 +65,35 @@ def test_upgrade_ends_the_exception_and_downgrade_restores_it():
             assert not await callee.gives_proofs(hello(PEER, ME, incarnation))
         callee.membership.handle_heartbeat(heartbeat(7))
         assert await callee.gives_proofs(hello(PEER, ME, 7))
+
+    run(scenario())
+
+
+def test_peer_of_0_1_gets_no_link_and_no_heartbeats_until_it_is_upgraded():
+    async def scenario():
+        callee = Callee()
+        membership = callee.membership
+        with pytest.raises(PeerRefused):
+            membership.handle_heartbeat(heartbeat(5, versions={"feature_level": 3, "listed": 1}))
+        assert not await callee.gives_proofs(hello(PEER, ME, 5))
+        assert callee.server.refused == membership.refused == {TOO_OLD: 1}
+        assert not membership.online_peers() and not membership.make_heartbeat_if_due(PEER)
+
+        membership.receive_heartbeat(heartbeat(6))
+        assert await callee.gives_proofs(hello(PEER, ME, 6))
+        assert membership.online_peers() == (PEER,) and membership.make_heartbeat_if_due(PEER)
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("published", [{}, {"feature_level": 3}])
+def test_starting_peer_is_neither_admitted_nor_called_too_old(published):
+    async def scenario():
+        callee = Callee()
+        callee.membership.handle_heartbeat(heartbeat(5, versions=published))
+        assert not await callee.gives_proofs(hello(PEER, ME, 5))
+        assert not callee.membership.online_peers() and not callee.server.refused
+        callee.membership.handle_heartbeat(heartbeat(5))
+        assert await callee.gives_proofs(hello(PEER, ME, 5))
 
     run(scenario())

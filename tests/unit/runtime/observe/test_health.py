@@ -196,7 +196,7 @@ def test_peer_with_heartbeats_but_no_link_does_not_count_for_reads() -> None:
     node: Any = SimpleNamespace(
         settings=SimpleNamespace(node="a", node_names=names),
         membership=SimpleNamespace(online_peers=lambda: ("b", "c", "d")),
-        peers=SimpleNamespace(is_connected=linked.__getitem__),
+        peers=SimpleNamespace(is_connected=linked.__getitem__, link_failures=dict),
         handshake=SimpleNamespace(incompatible_peers=dict),
         engine=SimpleNamespace(
             cluster=SimpleNamespace(

@@ -29,7 +29,7 @@ class Hello(_message.Message):
     def __init__(self, protocol: _Optional[int] = ..., node: _Optional[str] = ..., target: _Optional[str] = ..., incarnation: _Optional[int] = ..., lane: _Optional[str] = ..., nonce: _Optional[bytes] = ..., proofs: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class Challenge(_message.Message):
-    __slots__ = ("node", "incarnation", "nonce", "session", "proofs", "error", "detail")
+    __slots__ = ("node", "incarnation", "nonce", "session", "proofs", "error", "detail", "proves_first")
     NODE_FIELD_NUMBER: _ClassVar[int]
     INCARNATION_FIELD_NUMBER: _ClassVar[int]
     NONCE_FIELD_NUMBER: _ClassVar[int]
@@ -37,6 +37,7 @@ class Challenge(_message.Message):
     PROOFS_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
     DETAIL_FIELD_NUMBER: _ClassVar[int]
+    PROVES_FIRST_FIELD_NUMBER: _ClassVar[int]
     node: str
     incarnation: int
     nonce: bytes
@@ -44,7 +45,8 @@ class Challenge(_message.Message):
     proofs: _containers.RepeatedScalarFieldContainer[bytes]
     error: str
     detail: str
-    def __init__(self, node: _Optional[str] = ..., incarnation: _Optional[int] = ..., nonce: _Optional[bytes] = ..., session: _Optional[bytes] = ..., proofs: _Optional[_Iterable[bytes]] = ..., error: _Optional[str] = ..., detail: _Optional[str] = ...) -> None: ...
+    proves_first: bool
+    def __init__(self, node: _Optional[str] = ..., incarnation: _Optional[int] = ..., nonce: _Optional[bytes] = ..., session: _Optional[bytes] = ..., proofs: _Optional[_Iterable[bytes]] = ..., error: _Optional[str] = ..., detail: _Optional[str] = ..., proves_first: _Optional[bool] = ...) -> None: ...
 
 class Proof(_message.Message):
     __slots__ = ("proof",)
