@@ -84,9 +84,12 @@ format: setup ## Format the code
 	$(BIN)/ruff format .
 
 .PHONY: docs
-docs: setup ## Regenerate the files that are derived from the code
-	@$(BIN)/python -m node.api.s3.operations.compatibility_doc >docs/reference/s3.md
-	@$(BIN)/python -m node.api.iam.compatibility >docs/reference/iam.md
+docs: setup ## Regenerate the manual's reference pages from the code
+	@$(BIN)/python -m scripts.docs.generate
+
+.PHONY: site
+site: setup ## Build the manual into a searchable site in var/site, and check its links
+	@$(BIN)/python -m scripts.docs.build_site
 
 .PHONY: surface
 surface: setup ## For a release: add new public names to tests/golden/surface.txt

@@ -66,6 +66,7 @@ class Option:
     parse: Callable[[str], Any]
     help: str
     default: str | None = None
+    if_unset: str = ""  # for the manual, where no fixed value describes the default
     secret: bool = False
     from_file: bool = False  # NAME_FILE may name a file that contains the value
 
@@ -342,13 +343,16 @@ _cluster_secret = _make_secret_parser(MIN_CLUSTER_SECRET_CHARACTERS, "a cluster 
 _previous_secret = _make_secret_parser(MIN_PASSWORD_CHARACTERS, "the previous cluster secret")
 
 OPTIONS: tuple[Option, ...] = (
-    Option(name="volumes", parse=parse_volumes, help="drives of all nodes, such as node{1...4}:9002/data/disk{1...4}"),
-    Option(name="node", parse=str.lower, help="this node's host:port in the volume list"),
-    Option(name="root_user", parse=_parse_root_user, help="access key of the root user", from_file=True),
-    Option(name="root_password", parse=_password, help="secret key of the root user", secret=True, from_file=True),
+    Option(name="volumes", parse=parse_volumes, if_unset="required",
+           help="drives of all nodes, such as node{1...4}:9002/data/disk{1...4}"),
+    Option(name="node", parse=str.lower, help="this node's host:port in the volume list",
+           if_unset="required if the list has several nodes"),
+    Option(name="root_user", parse=_parse_root_user, help="access key of the root user", from_file=True,
+           if_unset="required"),
+    Option(name="root_password", parse=_password, help="secret key of the root user", secret=True, from_file=True,
+           if_unset="required"),
     Option(name="cluster_secret", parse=_cluster_secret, secret=True, from_file=True,
-           help="authenticates nodes to each other and encrypts identities; derived from the root password if not "
-           "set"),
+           help="authenticates nodes to each other and encrypts identities", if_unset="derived from the root password"),
     Option(name="cluster_secret_previous", parse=_previous_secret,
            help="previous cluster secret, during a rotation", secret=True, from_file=True),
     Option(name="adopted_cluster", parse=_parse_adopted_cluster, secret=True, from_file=True,
@@ -357,7 +361,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(name="console_listen", parse=parse_listen_address, help="listen address of the console",
            default="0.0.0.0:9001"),
     Option(name="peer_listen", parse=parse_listen_address,
-           help="listen address for peers; defaults to this node's port in the volume list"),
+           help="listen address for peers", if_unset="this node's port in the volume list"),
     Option(name="peer_transport", parse=_make_choice_parser("auto", "grpc"), default="auto",
            help="auto prefers the data ports; grpc sends all of this node's peer traffic over gRPC"),
     Option(name="data_ports", parse=parse_data_ports, default="auto",
@@ -367,11 +371,13 @@ OPTIONS: tuple[Option, ...] = (
     Option(name="tls_key", parse=str, help="PEM file with the certificate's private key"),
     Option(name="tls_ca", parse=str,
            help="PEM file with the CA that signed all node certificates; enables mutual TLS between nodes"),
-    Option(name="parity", parse=_parse_parity, help="parity shards per stripe"),
-    Option(name="durability", parse=_make_choice_parser("strict", "relaxed"),
+    Option(name="parity", parse=_parse_parity, help="parity shards per stripe",
+           if_unset="enough for reads to survive the loss of two nodes or a site, but at most half of a stripe"),
+    Option(name="durability", parse=_make_choice_parser("strict", "relaxed"), if_unset="`strict`",
            help="strict or relaxed; relaxed skips fsync and is only for benchmarks"),
     Option(name="region", parse=_parse_region, default="us-east-1",
-           help="region that clients must sign requests for; any region is accepted if not set"),
+           if_unset="accepts any region, and reports `us-east-1`",
+           help="region that clients must sign requests for; any value, even `us-east-1`, refuses other regions"),
     Option(name="compatibility", parse=_make_choice_parser("aws", "minio"), default="aws",
            help="aws or minio: whose behaviour applies where the two differ"),
     Option(name="cors_origins", parse=_parse_cors_origins, default="*",
@@ -381,18 +387,20 @@ OPTIONS: tuple[Option, ...] = (
     Option(name="website_domain", parse=_parse_domain,
            help="domain for static website hosting, which is disabled if not set"),
     Option(name="s3_url", parse=_parse_endpoint,
-           help="S3 URL that browsers use for console uploads and links; defaults to the console's host and the S3 "
-           "port"),
-    Option(name="endpoint", parse=_parse_endpoint, help="S3 endpoint that CLI commands connect to"),
+           help="S3 URL that browsers use for console uploads and links",
+           if_unset="the console's host and the S3 port"),
+    Option(name="endpoint", parse=_parse_endpoint, help="S3 endpoint that CLI commands connect to",
+           if_unset="the URL in `HOLDFAST_URL_FILE`, or `http://127.0.0.1:9000`"),
     Option(name="memory_limit", parse=_parse_memory_limit,
-           help="memory for a node and its drive processes, which determines the request limits; defaults to 512 MiB"
-           " per worker, up to a quarter of the available memory, plus 32 MiB per drive after the fourth"),
+           help="memory for a node and its drive processes, which determines the request limits",
+           if_unset="512 MiB per worker, up to a quarter of the available memory but at least 512 MiB, "
+           "plus 32 MiB per drive after the fourth"),
     Option(name="workers", parse=parse_worker_count,
-           help="processes that serve clients and peers; defaults to one per core (one in total on one or two cores), "
-           "and at most one per 512 MiB of the memory limit"),
+           help="processes that serve clients and peers",
+           if_unset="one per core (one in total on one or two cores), and at most one per 512 MiB of the memory limit"),
     Option(name="drive_reserve", parse=parse_reserve,
-           help="space kept free on each drive for deletes and repair, as a percentage (2%) or a size (10GiB); "
-           "the default is 1 % of the drive or 1 GiB, whichever is larger, but 5 % on a drive under 20 GiB"),
+           help="space kept free on each drive for deletes and repair, as a percentage (2%) or a size (10GiB)",
+           if_unset="1 % of the drive or 1 GiB, whichever is larger, but 5 % on a drive under 20 GiB"),
     Option(name="direct_io", parse=_make_choice_parser("on", "off"), default="on",
            help="on: writes of large objects bypass the page cache on ext4 and XFS"),
     Option(name="log_level", parse=_make_choice_parser("debug", "info", "warning", "error"), default="info",

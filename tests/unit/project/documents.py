@@ -8,9 +8,6 @@ from dataclasses import dataclass
 from textwrap import dedent
 
 from erasure.geometry import Tolerance, compute_tolerance
-from node.base.config.options import OPTIONS
-from node.base.config.settings import InvalidConfig, build_settings
-from node.base.config.sources import resolve_settings
 from tests import ROOT
 
 DOCUMENTS = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")])
@@ -80,7 +77,6 @@ def find_commands(text: str) -> Iterator[list[str]]:
 
 
 # ---- what tables should say ------------------------------------------------------------------------
-SETTINGS_HEADER = "| setting | default | meaning |"
 GEOMETRIES_HEADER = (
     "| nodes x drives | stripe | usable | reads survive losing | writes survive losing | parity |"
 )
@@ -89,23 +85,6 @@ GEOMETRIES = (
     (4, 4, None), (4, 4, 6), (4, 4, 4), (4, 1, None), (3, 4, None),
     (1, 4, None), (6, 4, None), (8, 4, None), (4, 24, None), (1, 60, None), (16, 4, None),
 )  # fmt: skip
-
-
-def settings_rows() -> list[str]:
-    """A row for each of node.base.config.options.OPTIONS."""
-    try:
-        build_settings(resolve_settings({}, {}))
-        problems: tuple[str, ...] = ()
-    except InvalidConfig as error:
-        problems = error.problems
-    required = {p.split()[0] for p in problems if " is not set" in p}
-    rows = []
-    for option in OPTIONS:
-        name = f"`{option.env_variable}`" + (", `_FILE`" if option.from_file else "")
-        default = f"`{option.default}`" if option.default else "none"
-        default = "required" if option.env_variable in required else default
-        rows.append(f"| {name} | {default} | {option.help} |")
-    return rows
 
 
 def geometry_rows() -> list[str]:

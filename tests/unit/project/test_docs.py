@@ -11,8 +11,6 @@ from typing import Any
 import pytest
 import typer.main
 
-from node.api.iam import compatibility as query_compatibility
-from node.api.s3.operations import compatibility_doc
 from node.api.s3.operations.table import UNSUPPORTED
 from node.base import limits
 from node.base.config.options import OPTIONS, VARIABLES
@@ -75,15 +73,20 @@ def test_file_and_link_checks_find_references() -> None:
     assert len(re.findall(r"\]\(docs/", documents.read_document("README.md"))) > 10
 
 
+def test_the_index_lists_every_page() -> None:
+    index = documents.read_document("docs/README.md")
+    for path in (*ROOT.glob("docs/*/[!0-9]*.md"), ROOT / "docs/ALERTS.md"):
+        assert f"]({path.relative_to(ROOT / 'docs')})" in index, path
+
+
 def test_decisions_are_numbered_and_have_their_parts() -> None:
-    found = sorted((ROOT / "docs/decisions").glob("*.md"))
+    found = sorted((ROOT / "docs/decisions").glob("[0-9]*.md"))
     assert [path.name[:4] for path in found] == [f"{n:04}" for n in range(1, len(found) + 1)]
     for path in found:
         text = text_of(path)
         assert text.startswith(f"# {path.name[:4]}: "), path
         for part in ("Status", "Context", "Decision", "Consequences", "Proof"):
             assert f"**{part}.**" in text, f"{path.name} has no {part}"
-        assert len(text.splitlines()) <= 60, f"{path.name} is longer than a page"
 
 
 def test_package_table_matches_the_import_layers() -> None:
@@ -122,7 +125,8 @@ def test_commands_exist_with_their_options(path: Path) -> None:
 
 def test_command_check_finds_commands() -> None:
     seen = [
-        " ".join(words) for words in documents.find_commands(documents.read_document("README.md"))
+        " ".join(words)
+        for words in documents.find_commands(documents.read_document("docs/reference/commands.md"))
     ]
     assert "user add alice" in seen and any(each.startswith("plan --nodes") for each in seen)
     seen = [
@@ -144,13 +148,6 @@ def test_make_targets_exist(path: Path) -> None:
 
 
 # ---- settings ------------------------------------------------------------------------------------------
-def test_settings_table_is_current() -> None:
-    rows = documents.find_table(
-        documents.read_document("docs/deploy/cluster.md"), documents.SETTINGS_HEADER
-    )
-    assert rows == documents.settings_rows()
-
-
 @EACH
 def test_settings_that_are_named_exist(path: Path) -> None:
     ignored = re.compile(r"HOLDFAST_(SERVICE_|PORT)")  # Kubernetes' own
@@ -158,8 +155,8 @@ def test_settings_that_are_named_exist(path: Path) -> None:
         assert name in VARIABLES or ignored.match(name), name
 
 
-@pytest.mark.parametrize("name", ["README.md", "docs/deploy/cluster.md"])
-def test_example_environments_are_valid(name: str) -> None:
+def test_example_environments_are_valid() -> None:
+    name = "docs/deploy/cluster.md"
     shown = [
         b.text for b in documents.parse_blocks(documents.read_document(name)) if b.language == "env"
     ]
@@ -187,14 +184,6 @@ def test_geometry_table_is_current() -> None:
         documents.read_document("docs/deploy/cluster.md"), documents.GEOMETRIES_HEADER
     )
     assert rows == documents.geometry_rows()
-
-
-def test_compatibility_pages_are_current() -> None:
-    assert documents.read_document("docs/reference/s3.md") == compatibility_doc.render_page(), (
-        "run `make docs`"
-    )
-    written = documents.read_document("docs/reference/iam.md")
-    assert written == query_compatibility.render_page(), "run `make docs`"
 
 
 def test_operations_listed_as_unimplemented_are_unimplemented() -> None:

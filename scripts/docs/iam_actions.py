@@ -1,4 +1,4 @@
-"""Generates docs/reference/iam.md from the action table. `make docs` writes the file and a test compares it."""
+"""Generates docs/reference/iam.md from the action table."""
 
 from __future__ import annotations
 
@@ -45,7 +45,3 @@ def render_page() -> str:
                 lines.append(f"| `{row.name}` | {', '.join(names)} | {unsupported} |")
         parts.append("\n".join(lines) + "\n")
     return "\n".join(parts)
-
-
-if __name__ == "__main__":
-    print(render_page(), end="")

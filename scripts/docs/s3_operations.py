@@ -1,4 +1,4 @@
-"""Generates docs/reference/s3.md from the operation table. `make docs` writes the file and a test compares it."""
+"""Generates docs/reference/s3.md from the operation table."""
 
 from __future__ import annotations
 
@@ -101,7 +101,3 @@ def _format_request_line(row: Operation) -> str:
     query = "&".join(row.query)
     headers = "".join(f" {name}:" for name in row.headers)
     return f"{row.method} {PATHS[row.level]}{'?' if query else ''}{query}{headers}"
-
-
-if __name__ == "__main__":
-    print(render_page(), end="")

@@ -1,0 +1,73 @@
+"""Generates the reference of the commands from the definitions behind `--help`."""
+
+from collections.abc import Iterator
+from typing import Any
+
+import typer.main
+
+from node.cli.app import app
+from node.cli.help_examples import EXAMPLES
+from scripts.docs.markup import format_help, format_names, format_table
+
+_HEAD = """\
+# Commands
+
+This page lists every command with its arguments, options and examples, as `--help` does. `make docs` generates it from
+`node/cli/`. [Command line](../start/cli.md) is an introduction. `holdfast --version` prints the version.
+
+Commands that contact a cluster read `HOLDFAST_ENDPOINT`, `HOLDFAST_ROOT_USER` and `HOLDFAST_ROOT_PASSWORD`, and share
+these options:
+"""
+_COLUMNS = ("argument or option", "default", "meaning")
+_SHARED = ("endpoint", "console")
+
+Command = Any  # Typer does not export the classes of its commands and parameters
+Parameter = Any
+Row = tuple[str, str, str]
+
+
+def render_page() -> str:
+    root: Command = typer.main.get_command(app)
+    shared = [_format_row(p) for p in root.commands["status"].params if p.name in _SHARED]
+    parts = [_HEAD, format_table(_COLUMNS, shared)]
+    for name, command in sorted(root.commands.items()):
+        parts += _render_command(name, command, shared)
+    return "\n".join(parts)
+
+
+def _render_command(name: str, command: Command, shared: list[Row]) -> Iterator[str]:
+    yield f"{'###' if ' ' in name else '##'} holdfast {name}\n"
+    for paragraph in command.help.split("\n\n"):
+        yield format_help(paragraph) + "\n"
+    rows = [_format_row(parameter) for parameter in command.params if not parameter.hidden]
+    if own := [row for row in rows if row not in shared]:
+        yield format_table(_COLUMNS, own)
+    if common := [row[0] for row in rows if row in shared]:
+        yield f"Shared options: {', '.join(common)}.\n"
+    if name in EXAMPLES:
+        yield "\n".join(("```", *EXAMPLES[name], "```\n"))
+    for word, inner in getattr(command, "commands", {}).items():
+        yield from _render_command(f"{name} {word}", inner, shared)
+
+
+def _format_row(parameter: Parameter) -> Row:
+    if parameter.param_type_name == "argument":
+        names = [parameter.name.upper() + ("..." if parameter.nargs < 0 else "")]
+    else:
+        value = "" if parameter.is_flag else f" {parameter.metavar or 'VALUE'}"
+        names = [name + value for name in (*parameter.opts, *parameter.secondary_opts)]
+    meaning = format_help(parameter.help or "")
+    if choices := getattr(parameter.type, "choices", ()):
+        meaning += f" One of {format_names(choices)}."
+    return format_names(names), _format_default(parameter), meaning.strip()
+
+
+def _format_default(parameter: Parameter) -> str:
+    default = parameter.default
+    if parameter.required:
+        return "required"
+    if isinstance(parameter.show_default, str):
+        return parameter.show_default
+    if isinstance(default, bool):
+        return "on" if default else ""
+    return "" if default in (None, "") or not parameter.show_default else f"`{default}`"

@@ -1,0 +1,43 @@
+"""Generates the reference of the metrics from the collectors that a node registers."""
+
+from typing import Any
+
+from prometheus_client import CollectorRegistry
+from prometheus_client.registry import Collector
+
+from node.runtime.observe.metrics import Metrics
+from scripts.docs.markup import format_help, format_names, format_table
+
+_HEAD = """\
+# Metrics
+
+This page lists every metric. `make docs` generates it from `node/runtime/observe/metrics/`.
+
+Each node serves its own metrics at `/metrics` on the S3 port, without authentication, so
+[Prometheus](../deploy/cluster.md#prometheus) must scrape every node. A histogram has series with the suffixes `_bucket`,
+`_sum` and `_count`. Labels never contain names that clients choose, such as buckets or keys. The
+[alerts](../ALERTS.md) are built on these metrics.
+
+"""
+
+
+class _RecordingRegistry(CollectorRegistry):
+    """Keeps the collectors, because a scrape shows no labels for a metric without series."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.collectors: list[Any] = []
+
+    def register(self, collector: Collector) -> None:
+        self.collectors.append(collector)
+
+
+def render_page() -> str:
+    registry, rows = _RecordingRegistry(), []
+    Metrics(registry)
+    for collector in registry.collectors:
+        (family,) = collector.describe()
+        name = family.name + ("_total" if family.type == "counter" else "")
+        labels = format_names(collector.labels)
+        rows.append((f"`{name}`", family.type, labels, format_help(family.documentation)))
+    return _HEAD + format_table(("metric", "type", "labels", "meaning"), sorted(rows))
