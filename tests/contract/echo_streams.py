@@ -8,7 +8,7 @@ from node.cluster.rpc.transport.grpc_transport import (
 )
 from node.cluster.rpc.transport.tcp_streams import (
     InboundTcpStream,
-    TcpConnectionPool,
+    TcpDataConnection,
 )
 
 
@@ -18,7 +18,7 @@ async def echo(_kind: str, stream: GrpcServerStream | InboundTcpStream) -> None:
         await stream.send(message)
 
 
-async def exchange(connection: GrpcConnection | TcpConnectionPool, message: bytes) -> bytes | None:
+async def exchange(connection: GrpcConnection | TcpDataConnection, message: bytes) -> bytes | None:
     stream = connection.open("upload")
     await stream.send(message)
     answer = await stream.receive()

@@ -12,7 +12,6 @@ import pytest
 from node.base.errors import TargetFailed
 from node.cluster.rpc.transport.grpc_transport import (
     GrpcServer,
-    GrpcServerStream,
 )
 from node.cluster.rpc.transport.tcp_streams import (
     FramedConnection,
@@ -22,16 +21,11 @@ from node.cluster.rpc.transport.tcp_streams import (
     TcpStreamListener,
 )
 from node.runtime.network.tls import CertificateStore
+from tests.contract.echo_streams import echo, exchange
 from tests.fakes.certificate_authority import CertAuthority
 from tests.fakes.waiting import until
 
 MIB = 1 << 20
-
-
-async def echo(_kind: str, stream: GrpcServerStream | InboundTcpStream) -> None:
-    stream.mark_authenticated()
-    while message := await stream.receive():
-        await stream.send(message)
 
 
 async def listen_and_dial(
@@ -39,16 +33,6 @@ async def listen_and_dial(
 ) -> TcpDataConnection:
     await server.start("127.0.0.1", 0)
     return TcpDataConnection("127.0.0.1", server.data_port, certificates)
-
-
-async def exchange(connection: TcpDataConnection, message: bytes) -> bytes | None:
-    stream = connection.open("upload")
-    await stream.send(message)
-    answer = await stream.receive()
-    await stream.send(b"")
-    await stream.half_close()
-    assert await stream.receive() is None
-    return answer
 
 
 @pytest.mark.parametrize("secure", [False, True])
