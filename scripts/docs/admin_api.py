@@ -38,6 +38,16 @@ Root may call every route. Other callers need a [policy](../operate/security.md)
 Routes for identities list none: they check the [IAM action](iam.md) of each thing that they read or change, such as
 `iam:CreateUser`, in the caller's account.
 
+## Bodies
+
+Bodies are JSON, unless a route takes an archive or an export. This one is for `POST /users`, and its `key` object is
+also the body of `POST /users/{name}/keys`. Only `name` is required, and `expires_s` is a Unix time.
+
+```json
+{"name": "backup", "policies": ["readwrite"], "groups": ["jobs"],
+ "key": {"name": "Nightly job", "expires_s": 1900000000}}
+```
+
 ## Errors
 
 A failed request returns an [ErrorResponse](#errorresponse). The usual statuses are 400 (invalid request), 401 (not

@@ -22,6 +22,7 @@ _SECTIONS = {
     "start": "Start",
     "deploy": "Deploy",
     "operate": "Operate",
+    "buckets": "Buckets",
     "minio": "Move from MinIO",
     "reference": "Reference",
     "design": "Design",

@@ -1,12 +1,15 @@
 """Generates the reference of the commands from the definitions behind `--help`."""
 
 from collections.abc import Iterator
+from enum import Enum
 from typing import Any
 
 import typer.main
 
+from chaos.scenario import builtin_scenario_names, read_scenario
 from node.cli.app import app
 from node.cli.help_examples import EXAMPLES
+from node.cli.mc.__main__ import build_app as build_mc
 from scripts.docs.markup import format_help, format_names, format_table
 
 _HEAD = """\
@@ -32,7 +35,25 @@ def render_page() -> str:
     parts = [_HEAD, format_table(_COLUMNS, shared)]
     for name, command in sorted(root.commands.items()):
         parts += _render_command(name, command, shared)
+    mc_rows = sorted(_list_mc_commands("mc", typer.main.get_command(build_mc())))
+    parts += ["## `mc` in the container\n", format_table(("command", "options"), mc_rows)]
+    scenarios = map(_format_scenario, builtin_scenario_names())
+    parts += ["## Chaos scenarios\n", format_table(("scenario", "title", "faults"), scenarios)]
     return "\n".join(parts)
+
+
+def _list_mc_commands(name: str, command: Command) -> Iterator[tuple[str, str]]:
+    if hasattr(command, "commands"):
+        for word, inner in command.commands.items():
+            yield from _list_mc_commands(f"{name} {word}", inner)
+    else:
+        names = (each for parameter in command.params for each in parameter.opts)
+        yield f"`{name}`", format_names(each for each in names if each.startswith("-"))
+
+
+def _format_scenario(name: str) -> Row:
+    scenario = read_scenario(name)
+    return f"`{name}`", scenario.title, format_names(dict.fromkeys(f.kind for f in scenario.fault))
 
 
 def _render_command(name: str, command: Command, shared: list[Row]) -> Iterator[str]:
@@ -57,8 +78,9 @@ def _format_row(parameter: Parameter) -> Row:
         value = "" if parameter.is_flag else f" {parameter.metavar or 'VALUE'}"
         names = [name + value for name in (*parameter.opts, *parameter.secondary_opts)]
     meaning = format_help(parameter.help or "")
-    if choices := getattr(parameter.type, "choices", ()):
-        meaning += f" One of {format_names(choices)}."
+    kind = parameter.type_descriptor.annotation
+    if isinstance(kind, type) and issubclass(kind, Enum):
+        meaning += f" One of {format_names(choice.value for choice in kind)}."
     return format_names(names), _format_default(parameter), meaning.strip()
 
 

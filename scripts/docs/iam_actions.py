@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from iam.aliases import SAME_POLICY, STANDS_FOR
+from iam.model import BUILT_IN_POLICIES
 from node.api.iam.actions import ACTIONS
+from scripts.docs.markup import format_names, format_table
 
 _HEAD = """\
 # IAM and STS compatibility
@@ -25,6 +28,26 @@ Users have no console passwords, which AWS calls login profiles: they sign in to
 Only users can have MFA devices, and only virtual ones. Enter `Base32StringSeed` in an authenticator app; Holdfast does
 not generate a QR code. Each code can be used once.
 """
+_POLICIES = """\
+## Built-in policies
+
+Two names in one table row are the same policy, and an `iam:PolicyARN` condition on one matches both.
+"""
+_ALIASES = """\
+## Action aliases
+
+Policies can use these aliases for `/admin/v1`. A Deny or `NotAction` of either name applies to both.
+`iam:SetUserEnabled`, which enables or disables a user, is specific to Holdfast.
+"""
+_POLICY_GIVES = {
+    "AdministratorAccess": "everything in the account; in the default account, also the cluster",
+    "AmazonS3FullAccess": "everything in S3",
+    "AmazonS3ReadOnlyAccess": "reading and listing buckets, objects and settings",
+    "writeonly": "uploads and their tags",
+    "IAMFullAccess": "all of IAM, and so the means to gain any permission",
+    "IAMReadOnlyAccess": "reading IAM",
+    "diagnostics": "reading status, logs, requests, non-secret settings, identities, and all buckets' names and sizes",
+}
 
 
 def render_page() -> str:
@@ -44,4 +67,13 @@ def render_page() -> str:
                 unsupported = ", ".join(sorted(row.unsupported))
                 lines.append(f"| `{row.name}` | {', '.join(names)} | {unsupported} |")
         parts.append("\n".join(lines) + "\n")
+    policies = map(_format_policy, sorted(set(BUILT_IN_POLICIES) - set(SAME_POLICY)))
+    parts += [_POLICIES, format_table(("policy", "gives"), policies)]
+    aliases = ((f"`{name}`", format_names(actions)) for name, actions in STANDS_FOR.items())
+    parts += [_ALIASES, format_table(("name", "stands for"), aliases)]
     return "\n".join(parts)
+
+
+def _format_policy(name: str) -> tuple[str, str]:
+    short_names = (short for short, full in SAME_POLICY.items() if full == name)
+    return format_names((name, *short_names)), _POLICY_GIVES[name]

@@ -2,6 +2,15 @@
 
 import re
 from collections.abc import Iterable, Sequence
+from pathlib import Path
+
+import jinja2
+
+
+def render_template(name: str, **values: object) -> str:
+    text = (Path(__file__).parent / "templates" / name).read_text("utf-8")
+    environment = jinja2.Environment(undefined=jinja2.StrictUndefined, keep_trailing_newline=True)
+    return environment.from_string(text).render(values)
 
 
 def format_table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:

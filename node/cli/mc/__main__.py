@@ -28,7 +28,7 @@ _SCOPE = (
 )
 
 
-def _build_app() -> typer.Typer:
+def build_app() -> typer.Typer:
     groups = {"": typer.Typer(add_completion=False, pretty_exceptions_enable=False)}
 
     def get_group(path: str) -> typer.Typer:
@@ -67,7 +67,7 @@ def main() -> None:
     enable_output_escaping()
     words, known = _take_global_flags(sys.argv[1:])
     try:
-        _build_app()(words, prog_name="mc", obj=known)
+        build_app()(words, prog_name="mc", obj=known)
     except (RequestFailed, ConfigError, OSError) as error:
         print_line(f"mc: <ERROR> {error}", err=True)
         sys.exit(1)

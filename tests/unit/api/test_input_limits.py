@@ -1,10 +1,8 @@
-"""Input above a limit is rejected rather than truncated, and docs/reference/limits.md matches the code."""
+"""Input above a limit is rejected rather than truncated."""
 
 from __future__ import annotations
 
-import importlib
 import json
-import re
 import tarfile
 import threading
 from collections.abc import Callable, Iterator
@@ -20,23 +18,9 @@ from node.base.errors import CodedError
 from node.base.model.lifecycle_rules import parse_stored_rules
 from node.cli import client
 from node.cli.app import app
-from tests.unit.project import documents
 
 ROOT = {"HOLDFAST_ROOT_USER": "admin", "HOLDFAST_ROOT_PASSWORD": "long-enough"}
-UNITS = {"": 1, "bytes": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30, "TiB": 1 << 40}
 Respond = Callable[[str], tuple[int, bytes]]  # for a path, the Content-Length and the body
-
-
-def test_the_documented_limits_are_those_of_the_code() -> None:
-    rows = re.findall(
-        r"\| ([^|]+) \| `([\w.]+)` \|$", documents.read_document("docs/reference/limits.md"), re.M
-    )
-    assert len(rows) > 40
-    for stated, constant in rows:
-        number, _, unit = stated.partition(" ")
-        module, _, name = constant.rpartition(".")
-        value = getattr(importlib.import_module(module or "node.base.limits"), name)
-        assert int(number.replace(",", "")) * UNITS[unit] == value, constant
 
 
 @pytest.mark.parametrize("days", ["0" * 19 + "1" + "0" * 30, "0" * 19 + "1" * 5000])

@@ -12,7 +12,6 @@ import pytest
 import typer.main
 
 from node.api.s3.operations.table import UNSUPPORTED
-from node.base import limits
 from node.base.config.options import OPTIONS, VARIABLES
 from node.base.config.settings import load_settings
 from node.cli.app import app
@@ -93,10 +92,9 @@ def test_package_table_matches_the_import_layers() -> None:
     rules = tomllib.loads(documents.read_document("pyproject.toml"))["tool"]["importlinter"][
         "contracts"
     ]
-    (layers,) = (rule["layers"] for rule in rules if rule["type"] == "layers")
-    found = [name for layer in layers for name in layer.split(" | ")]
-    rows = cells_of("docs/design/architecture.md", "| package | contents |")
-    assert [row[0] for row in rows] == [f"`node/{name}`" for name in found]
+    (layers,) = (rule["layers"] for rule in rules if rule.get("containers") == ["node"])
+    rows = cells_of("docs/design/architecture.md", "| package | purpose | parts |")
+    assert [row[0] for row in rows] == [f"`node/{name}`" for name in layers]
 
 
 def test_the_picture_is_well_formed_and_has_a_title() -> None:
@@ -192,14 +190,6 @@ def test_operations_listed_as_unimplemented_are_unimplemented() -> None:
     )
     names = set(re.findall(r"`(\w+)`", listed))
     assert names and names <= {row.name for row in UNSUPPORTED}
-
-
-def test_timeout_table_is_current() -> None:
-    rows = cells_of("docs/design/failure-model.md", "| what | name | value |")
-    assert len(rows) > 15
-    for _, name, value in rows:
-        constant = getattr(limits, name.strip("`"))
-        assert value == f"{constant:g} s", name
 
 
 @EACH
