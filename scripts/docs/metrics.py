@@ -14,7 +14,7 @@ _HEAD = """\
 This page lists every metric. `make docs` generates it from `node/runtime/observe/metrics/`.
 
 Each node serves its own metrics at `/metrics` on the S3 port, without authentication, so
-[Prometheus](../deploy/cluster.md#prometheus) must scrape every node. A histogram has series with the suffixes
+[Prometheus](../operate/monitoring.md#prometheus) must scrape every node. A histogram has series with the suffixes
 `_bucket`, `_sum` and `_count`. Labels never contain names that clients choose, such as buckets or keys. The
 [alerts](../ALERTS.md) are built on these metrics.
 

@@ -1,4 +1,4 @@
-"""Runs the nginx example from docs/deploy/cluster.md in front of an S3 server."""
+"""Runs deploy/examples/nginx.conf in front of an S3 server."""
 
 from __future__ import annotations
 
@@ -35,8 +35,7 @@ PAGES = [
 
 def configuration(directory: Path, port: int, upstream: int) -> str:
     """Returns the example with this machine's addresses and files."""
-    text = (ROOT / "docs/deploy/cluster.md").read_text()
-    example = text.partition("```nginx\n")[2].partition("```")[0]
+    example = (ROOT / "deploy/examples/nginx.conf").read_text()
     example = re.sub(r"node\d:9000", f"127.0.0.1:{upstream}", example)
     example = example.replace("listen 443 ssl", f"listen 127.0.0.1:{port} ssl")
     example = example.replace("/etc/ssl/", f"{directory}/")

@@ -100,12 +100,6 @@ def test_rpm_installs_program_unit_and_user(packages: Path, overlay: Overlay) ->
     overlay.run("rpm --erase --nodeps holdfast && test ! -e /opt/holdfast/bin")
 
 
-def test_systemd_unit_matches_the_manual() -> None:
-    blocks = documents.parse_blocks(documents.read_document("docs/deploy/cluster.md"))
-    (unit,) = [block.text for block in blocks if block.language == "ini"]
-    assert (ROOT / "deploy/packages/holdfast.service").read_text() == unit
-
-
 @pytest.mark.parametrize("tool", ["uv", "pipx"])
 def test_installs_with_uv_and_pipx(tool: str, tmp_path: Path) -> None:
     program = install_pypi(tool, tool) / tool

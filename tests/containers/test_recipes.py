@@ -88,7 +88,8 @@ def test_steps_use_the_service(images, tmp_path) -> None:
 
 
 def test_pytest_fixture() -> None:
-    fixtures, example = read_blocks("python")
+    fixtures = documents.read_document("deploy/examples/conftest.py")
+    (example,) = read_blocks("python")
     with Servers() as servers:
         (servers.dir / "conftest.py").write_text(fixtures)
         (servers.dir / "test_example.py").write_text(example)

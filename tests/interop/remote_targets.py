@@ -18,7 +18,8 @@ KEYS = ("limited", "limited-secret")
 
 def documented_policy(begin: str, end: str, *, without: str = "\0") -> str:
     """Returns a policy with the actions that the manual lists between two phrases, for objects only."""
-    text = (ROOT / "docs/operate/buckets.md").read_text().partition(begin)[2].partition(end)[0]
+    pages = "".join(path.read_text() for path in ROOT.glob("docs/buckets/*.md"))
+    text = pages.partition(begin)[2].partition(end)[0]
     lines = [line for line in text.splitlines() if without not in line]
     actions = re.findall(r"`(s3:\w+)`", "\n".join(lines))
     assert actions, begin

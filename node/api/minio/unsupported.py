@@ -31,7 +31,7 @@ _ALTERNATIVES: tuple[tuple[tuple[str, ...], str], ...] = (
         "repair is automatic; `holdfast heal` shows it and starts a scrub",
     ),
     (("lock",), "use `holdfast locks`"),
-    (("update",), "install the new version on each node, and run `holdfast upgrade`"),
+    (("update",), "install the new version on each node, and run `holdfast node restart --all`"),
     (("-job",), "use `holdfast migrate` to copy buckets and lifecycle rules to expire objects"),
     (("speedtest",), "use an S3 benchmark such as `warp`"),
     (("metrics", "scanner"), "read /metrics, or use `holdfast status` and `holdfast jobs`"),

@@ -65,7 +65,7 @@ _PROTECTIONS = (
     _Protection(
         r"MINIO_(KMS|SSE)_.*",
         "objects would not be encrypted with this key. Set HOLDFAST_CLUSTER_SECRET or HOLDFAST_VAULT, give the "
-        "buckets default encryption (docs/operate/buckets.md), and remove the variable",
+        "buckets default encryption (docs/buckets/README.md), and remove the variable",
     ),
     _Protection(
         r"MINIO_POLICY_(PLUGIN|OPA)_URL",
@@ -77,7 +77,7 @@ _PROTECTIONS = (
     ),
     _Protection(
         r"MINIO_WORM",
-        "objects could be overwritten and deleted. Use object lock (docs/operate/buckets.md), and remove the variable",
+        "objects could be overwritten and deleted. Use object lock (docs/buckets/README.md), and remove the variable",
     ),
     _Protection(
         r"MINIO_AUDIT_\w+?_ENABLE(_\w+)?",

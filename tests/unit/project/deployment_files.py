@@ -17,9 +17,4 @@ def expressions() -> list[str]:
 
 
 def unit() -> str:
-    (text,) = [
-        b.text
-        for b in documents.parse_blocks(documents.read_document("docs/deploy/cluster.md"))
-        if b.language == "ini"
-    ]
-    return text
+    return documents.read_document("deploy/packages/holdfast.service")

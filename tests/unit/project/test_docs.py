@@ -67,9 +67,17 @@ def test_files_that_are_named_exist(path: Path) -> None:
 
 def test_file_and_link_checks_find_references() -> None:
     """Guards the two tests above against finding nothing to check."""
-    spans = documents.code_spans(documents.read_document("docs/design/failure-model.md"))
-    assert sum("/test_" in span for span in spans) > 20
+    spans = documents.code_spans(documents.read_document("docs/design/architecture.md"))
+    assert sum(span.startswith("node/") for span in spans) > 10
     assert len(re.findall(r"\]\(docs/", documents.read_document("README.md"))) > 10
+
+
+def test_the_failure_model_names_tests_that_exist() -> None:
+    spans = documents.code_spans(documents.read_document("docs/design/failure-model.md"))
+    names = {span.removesuffix(".py") for span in spans if "test_" in span}
+    files = list(ROOT.glob("tests/**/test_*.py"))
+    assert len(names) > 20
+    assert [name for name in names if not any(file.match(f"{name}.py") for file in files)] == []
 
 
 def test_the_index_lists_every_page() -> None:
@@ -131,7 +139,6 @@ def test_command_check_finds_commands() -> None:
         " ".join(words)
         for words in documents.find_commands(documents.read_document("docs/deploy/cluster.md"))
     ]
-    assert "serve" in seen  # of the systemd unit
     assert "status" in seen  # behind `docker compose exec`
 
 
@@ -167,7 +174,7 @@ def test_example_environments_are_valid() -> None:
 
 def test_ports_are_the_defaults() -> None:
     defaults = {option.env_variable: option.default for option in OPTIONS}
-    *rows, data_ports = cells_of("docs/deploy/cluster.md", "| port | setting | serves | used by |")
+    *rows, data_ports = cells_of("docs/deploy/network.md", "| port | setting | serves | used by |")
     assert (data_ports[0], defaults[data_ports[1].strip("`")]) == ("random", "auto")
     assert len(rows) == 3
     for port, setting, *_ in rows:
@@ -179,7 +186,7 @@ def test_ports_are_the_defaults() -> None:
 # ---- what is computed ----------------------------------------------------------------------------------
 def test_geometry_table_is_current() -> None:
     rows = documents.find_table(
-        documents.read_document("docs/deploy/cluster.md"), documents.GEOMETRIES_HEADER
+        documents.read_document("docs/deploy/planning.md"), documents.GEOMETRIES_HEADER
     )
     assert rows == documents.geometry_rows()
 

@@ -1,4 +1,4 @@
-"""Tests that the systemd unit of docs/deploy/cluster.md matches the program's exit codes."""
+"""Tests that the systemd unit matches the program's exit codes."""
 
 from __future__ import annotations
 

@@ -20,7 +20,7 @@ from node.api.s3.types import BodyKind, Operation
 
 _METADATA_NOTE = (
     "MinIO's `metadata=true` adds "
-    "[metadata and tags](../operate/buckets.md#finding-objects-by-tag-or-metadata)"
+    "[metadata and tags](../minio/client.md#finding-objects-by-tag-or-metadata)"
 )
 
 BUCKETS: tuple[Operation, ...] = (

@@ -16,7 +16,7 @@ MINIO_EXTENSIONS: tuple[Operation, ...] = tuple(
             listen.listen,
             optional="prefix suffix ping",
             note="MinIO's extension for `mc watch`: "
-            f"[streams the events](../operate/buckets.md#watching-events) of {scope}",
+            f"[streams the events](../buckets/events.md#watching-events) of {scope}",
             authorizes_itself=True,  # also while the stream runs
         ),
         repeatable=frozenset({"events"}),
