@@ -14,6 +14,7 @@ NODES ?= 4
 DRIVES ?= 4
 BASE_PORT ?= 9000
 PYTEST_ARGS ?=
+STAGE :=
 BENCH_ARGS ?=
 BUDGET ?= 60s
 SEED ?=
@@ -44,13 +45,17 @@ test: setup ## Run lint, type checks and the core tests; needs only Python and p
 	@scripts/test.sh $(PYTEST_ARGS)
 
 .PHONY: test-system
-test-system: setup test-setup rules ## Run the laboratory, containers, browser, real clients and servers, and upgrades
-	@scripts/test-system.sh
+test-system: setup test-setup ## Run the rest of CI, or STAGE=faults, containers, operations, clusters, interop or simulation
+	@scripts/test-system.sh $(STAGE)
 
 .PHONY: test-full
-test-full: setup test-setup lint rules ## Run every test, including the long runs
-	$(BIN)/pytest --hypothesis-profile=explore --ignore tests/containers $(PYTEST_ARGS)
-	$(if $(PYTEST_ARGS),,scripts/test-engine.sh $(BIN)/pytest tests/containers)
+test-full: export PYTEST_ADDOPTS += --hypothesis-profile=explore
+test-full: setup test-setup $(if $(STAGE)$(CASES)$(PYTEST_ARGS),,test) ## Run all but the soak tests; CASES=full runs only what CI omits; takes STAGE
+	@$(if $(PYTEST_ARGS),$(BIN)/pytest $(PYTEST_ARGS),CASES=$(or $(CASES),all) scripts/test-system.sh $(STAGE))
+
+.PHONY: test-soak
+test-soak: setup test-setup ## Run hours of load and random faults; takes STAGE
+	@CASES=soak scripts/test-system.sh $(STAGE)
 
 .PHONY: test-setup
 test-setup:

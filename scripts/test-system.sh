@@ -1,42 +1,115 @@
 #!/usr/bin/env bash
-# Runs the tests that `make test` leaves out.
+# Runs the tests that `make test` leaves out, in stages, and prints the time of each.
 #
-# The `exclusive` tests assert response times, so they run first and without competition. Tests in virtual time do not
-# depend on the speed of the machine, so they use the idle CPU time at the lowest priority from start to end.
+#   [CASES=ci|full|all|soak] scripts/test-system.sh [STAGE ...]
+#
+# `ci` is the default, `full` selects only the long cases that a release also needs, and `all` selects both.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
-export PATH="$PWD/.venv/bin:$PATH"
+export PATH="$PWD/.venv/bin:$PWD/var/tools/bin:$PATH"
 unset PYTHONDONTWRITEBYTECODE # otherwise every worker compiles every test module
 
-run=(pytest -m "system and not full" --durations=10)
-log="$(mktemp)"
-trap 'kill $(jobs -p) 2>/dev/null; rm -f "$log"' EXIT
-failed=0
+stages=(faults containers operations clusters interop simulation)
+selected=("${@:-${stages[@]}}")
 
-# Linux divides CPU time among sessions first, so the low priority must also apply to a session of its own.
-# The other tests can leave these without CPU time for many minutes, and the timeout must not mistake that for a hang.
-setsid bash -c '{ echo 19 >/proc/self/autogroup; } 2>/dev/null; exec nice -n 19 "$@"' - \
-  "${run[@]}" -n 2 --dist worksteal -p no:cacheprovider -o timeout=1800 \
-  tests/sim tests/crash tests/property >"$log" 2>&1 &
-background=$!
+usage() {
+  echo "test-system: $1" >&2
+  exit 2
+}
+for name in "${selected[@]}"; do
+  [[ " ${stages[*]} " == *" $name "* ]] || usage "unknown stage '$name'; the stages are: ${stages[*]}"
+done
+case "${CASES:=ci}" in
+  ci) cases="system and not full" ;;
+  full) cases="full and not soak" ;;
+  all) cases="(system or full) and not soak" ;;
+  soak) cases="soak" ;;
+  *) usage "CASES is '$CASES', but must be ci, full, all or soak" ;;
+esac
 
-echo "== clusters under faults, one test at a time"
-"${run[@]}" -m "exclusive and not full" tests/cluster tests/interop || failed=$?
+# Deleting the laboratory's fragmented drive images from a disk can take a minute, and other stages would slow its
+# drives down. The long cases write too much to keep them in memory.
+if [ "$CASES" = ci ] && [ "$(df --output=avail -B1G /dev/shm 2>/dev/null | tail -1)" -ge 12 ] 2>/dev/null; then
+  export POWER_LAB_DIR=${POWER_LAB_DIR:-/dev/shm/holdfast-lab}
+fi
 
-echo "== containers in a Docker engine, one test at a time"
-scripts/test-engine.sh "${run[@]}" tests/containers || failed=$?
+run_tests() { # STAGE
+  local pytest=(pytest --durations=10) by_file=(-n 3 --dist loadfile --no-loadscope-reorder)
+  case "$1" in
+    faults) "${pytest[@]}" -m "$cases and exclusive" tests/cluster tests/interop ;;
+    containers) scripts/test-engine.sh "${pytest[@]}" -m "$cases" tests/containers ;;
+    operations) "${pytest[@]}" -m "$cases and light and not exclusive" tests/cluster ;;
+    clusters) "${pytest[@]}" -m "$cases and not light and not exclusive" "${by_file[@]}" tests/cluster ;;
+    interop)
+      "${pytest[@]}" -m "$cases and not exclusive" "${by_file[@]}" -o timeout=600 \
+        tests/{interop,browser,compat,contract}
+      ;;
+    simulation)
+      # Linux divides CPU time among sessions first, so the low priority must also apply to a session of its own.
+      # Other stages can leave this one without CPU time for many minutes, which the timeout must not take for a hang.
+      setsid bash -c '{ echo 19 >/proc/self/autogroup; } 2>/dev/null; exec nice -n 19 "$@"' - \
+        "${pytest[@]}" -m "$cases" -n auto --dist worksteal -o timeout=1800 \
+        tests --ignore=tests/{cluster,containers,interop,browser,compat,contract}
+      ;;
+  esac
+}
 
-# These mostly wait for leases and repair, so more workers than cores pay off.
-echo "== other clusters"
-"${run[@]}" -m "not exclusive and not full" -n 3 --dist loadfile --no-loadscope-reorder \
-  tests/cluster || failed=$?
+is_selected() { [[ " ${selected[*]} " == *" $1 "* ]]; }
 
-echo "== real servers, clients, browser and drive processes"
-"${run[@]}" -m "system and not exclusive and not full" \
-  -n 3 --dist loadfile --no-loadscope-reorder -o timeout=600 \
-  tests/interop tests/browser tests/compat tests/contract || failed=$?
+run() { # STAGE
+  is_selected "$1" || return 0
+  local began=$SECONDS result=FAILED
+  echo "== $1"
+  run_tests "$1"
+  case "$?,$CASES" in
+    0,*) result=passed ;;
+    5,full | 5,soak) result="has no such cases" ;;
+  esac
+  local took=$((SECONDS - began))
+  printf '== %-10s %3d min %02d s  %s\n' "$1" $((took / 60)) $((took % 60)) "$result" | tee -a "$logs/times"
+}
 
-echo "== simulation, crash points and properties"
-tail -n +1 -f --pid="$background" "$log"
-wait "$background" || failed=$?
-exit "$failed"
+declare -A started
+start() { # STAGE
+  : >"$logs/$1"
+  run "$1" >>"$logs/$1" 2>&1 &
+  started[$1]=$!
+}
+
+finish() { # STAGE
+  tail -n +1 -f --pid="${started[$1]}" "$logs/$1"
+}
+
+# A background job ignores Ctrl-C, so its pytest and servers are ended one by one.
+end_tree() { # PID
+  local child children
+  children=$(cat /proc/"$1"/task/*/children)
+  kill "$1"
+  for child in $children; do end_tree "$child"; done
+} 2>/dev/null
+
+clean_up() {
+  for job in $(jobs -pr); do end_tree "$job"; done
+  rm -rf "$logs"
+}
+
+logs=$(mktemp -d)
+trap clean_up EXIT
+trap 'exit 130' INT
+
+# Tests in virtual time do not depend on the speed of the machine, so they use the idle CPU time from start to end.
+start simulation
+# `faults` and `containers` assert response times. Only one test that mostly waits runs beside them.
+start operations
+run faults
+run containers
+finish operations
+run clusters
+run interop
+finish simulation
+
+echo
+cat "$logs/times"
+for name in "${selected[@]}"; do
+  grep -Eq "^== $name .*(passed|no such cases)$" "$logs/times" || exit 1
+done

@@ -23,6 +23,8 @@ MIXED = {"sim", "crash"}  # core, except for the tests that are marked `system`
 def pytest_collection_modifyitems(items):
     """Marks the system tests, and refuses a test that neither make target would run."""
     for item in items:
+        if item.get_closest_marker("soak"):
+            item.add_marker("full")  # so that "not full" leaves out every long test
         folder = item.path.relative_to(ROOT).parts[0]
         if folder in SYSTEM:
             item.add_marker("system")

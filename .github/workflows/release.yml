@@ -1,4 +1,4 @@
-# Builds a release from a tag, pushes the images and creates a draft release. See CONTRIBUTING.md.
+# Runs the long tests on a tag, builds the release, pushes the images and creates a draft release. See CONTRIBUTING.md.
 name: release
 
 on:
@@ -23,6 +23,36 @@ jobs:
         with:
           persist-credentials: false
       - run: scripts/release.sh check "$GITHUB_REF_NAME"
+
+  full-tests:
+    needs: versions
+    strategy:
+      fail-fast: false
+      matrix:
+        stage: [faults, containers, operations, clusters, interop, simulation]
+    runs-on: ubuntu-24.04
+    container:
+      image: debian:12
+      # The laboratory creates namespaces and loop devices. The tests' Docker engine cannot store layers on an overlay.
+      options: --privileged --init --volume /dev:/dev --volume /tmp
+    timeout-minutes: 360
+    permissions:
+      contents: read
+    steps:
+      - name: Install what the actions need
+        run: |
+          apt-get update
+          apt-get install --yes --no-install-recommends ca-certificates git
+          git config --system --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # the upgrade tests run earlier releases
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+      - run: CASES=full .ci/run ${{ matrix.stage }}
 
   python-and-chart:
     needs: versions
@@ -74,8 +104,8 @@ jobs:
           if-no-files-found: error
 
   images:
-    # A push is immediately visible, so it waits until everything else is built.
-    needs: [python-and-chart, packages]
+    # A push is immediately visible, so it waits until everything else is tested and built.
+    needs: [full-tests, python-and-chart, packages]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     permissions:
