@@ -184,14 +184,16 @@ class DevCluster:
         self.wait_ready(*self.processes, what="cluster?maintenance=true")
 
     def wait_repaired(self, timeout_s: float = 180) -> None:
-        self.until(self.scan_is_healthy, "all objects to be healthy", timeout_s)
+        self.until(self.scan_is_healthy, "all objects to be healthy", timeout_s, step_s=0.5)
 
     def scan_is_healthy(self) -> bool:
         return self.run("heal", "--census").returncode == 0
 
-    def until(self, condition: Callable[[], Any], what: str, timeout_s: float = 90) -> Any:
+    def until(
+        self, condition: Callable[[], Any], what: str, timeout_s: float = 90, step_s: float = 0.1
+    ) -> Any:
         try:
-            return until(what, condition, timeout_s)
+            return until(what, condition, timeout_s, step_s)
         except AssertionError as error:
             error.add_note(self.logs())
             raise

@@ -16,7 +16,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cache, cached_property
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, NoReturn
 from urllib.parse import urlsplit
 
 import boto3
@@ -27,17 +27,27 @@ from tests.servers.certificates import Certificates
 
 ROOT = Path(__file__).resolve().parents[2]
 START_S = 120.0
-_FOLDERS = (ROOT / "var/tools/servers/bin", ROOT / "var/tools/bin")
+_FOLDERS = (ROOT / "var/tools/servers/bin", ROOT / "var/tools/bin", ROOT / "var/tools/clients/bin")
 # Below the ephemeral ports, which outgoing connections take, and below those of tests/cluster/dev_cluster.py.
 _PORT_BLOCKS = range(11_000, 20_900, 300)
 _reservations = contextlib.ExitStack()
 
 
 def find_program(name: str) -> Path:
-    """Returns the path of a server program. If it is missing, the test fails in CI and is skipped elsewhere."""
+    """Returns the path of a server or client that scripts/test-setup.sh installed under var/tools."""
     for folder in _FOLDERS:
         if (folder / name).exists():
             return folder / name
+    report_missing(name)
+
+
+def find_system_program(name: str) -> Path:
+    """Returns the path of a program that scripts/test-setup.sh installs as a Debian package."""
+    return Path(shutil.which(name) or report_missing(name))
+
+
+def report_missing(name: str) -> NoReturn:
+    """Fails the test in CI, and skips it elsewhere."""
     reason = f"{name} is not installed; scripts/test-setup.sh explains why"
     if os.environ.get("REQUIRE_SERVERS"):
         pytest.fail(reason)
@@ -66,7 +76,9 @@ def free_port(count: int = 1) -> int:
     raise AssertionError("no free ports")
 
 
-def until(what: str, check: Callable[[], Any], seconds: float = START_S) -> Any:
+def until(
+    what: str, check: Callable[[], Any], seconds: float = START_S, step_s: float = 0.1
+) -> Any:
     """Returns the first true result of `check`. A connection error counts as false."""
     end = time.monotonic() + seconds
     while True:
@@ -74,7 +86,7 @@ def until(what: str, check: Callable[[], Any], seconds: float = START_S) -> Any:
             if found := check():
                 return found
         assert time.monotonic() < end, f"timed out after {seconds:g} s waiting for {what}"
-        time.sleep(0.1)
+        time.sleep(step_s)
 
 
 class Response(NamedTuple):
