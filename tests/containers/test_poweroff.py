@@ -14,7 +14,7 @@ import pytest
 from chaos.cluster import BUCKET, START_S, ClusterHarness, wait_for_client_result
 from chaos.cluster_probe import CLOSED, wait_for
 from chaos.environments import NODES, create_root_s3_client
-from tests.cluster import test_poweroff as laboratory
+from tests.cluster.poweroff_checks import FULL_MB, check_idle_poweroff
 from tests.cluster.poweroff_report import REPORT
 from tests.containers.engine import Container
 from tests.containers.four_nodes import FourNodes, PoweredContainers
@@ -107,13 +107,13 @@ def check_return_of_node4(cluster, key, size_mb):
 def test_idle_node_loses_power_and_returns(cluster):
     dns = cluster.world.project.container("dns")
     lookups = dns.log().count("node4")
-    laboratory.test_1_idle_cluster_console_responds_and_breakers_open(cluster)
+    check_idle_poweroff(cluster)
     until("a lookup that gets no response", lambda: dns.log().count("node4") > lookups)
     upload_through(cluster, 1, 2, 3)  # needs new connections between the survivors
     check_return_of_node4(cluster, "small", 32)
 
 
-@pytest.mark.parametrize("size_mb", [256, pytest.param(laboratory.FULL_MB, marks=pytest.mark.full)])
+@pytest.mark.parametrize("size_mb", [256, pytest.param(FULL_MB, marks=pytest.mark.full)])
 def test_node_loses_power_during_an_upload_and_returns_with_a_new_address(cluster, images, size_mb):
     world = cluster.world
     old_address = world.containers[4].ip()
