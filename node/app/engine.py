@@ -39,7 +39,6 @@ from node.base.errors import TargetFailed
 from node.base.limits import (
     IDENTITY_CATCH_UP_TIMEOUT_S,
     UNLOCK_FLUSH_S,
-    WATERMARK_STARTUP_INTERVAL_S,
 )
 from node.cluster.drives.startup_classification import DriveClassification
 from node.cluster.quorum.cluster import (
@@ -53,7 +52,6 @@ from node.cluster.quorum.fan_out import FanOut
 from node.cluster.rpc.methods import RpcMethod
 from node.cluster.rpc.server import CallContext, Handler
 from node.cluster.state.lock_server import LOCKS_RECOVERING
-from node.cluster.state.pools import LEVEL
 from node.cluster.state.rollback_check import RollbackCheck
 from node.cluster.state.topology import Topology
 from node.migration.service import MigrationService
@@ -138,7 +136,7 @@ class NodeEngine:
 
         self.cold, self.lifecycle = build_lifecycle_jobs(node, path, objects, endpoints, scheduler)
         self.inventories = build_inventory_job(node, path, objects, scheduler)
-        self.delivery = build_notification_job(node, path)
+        self.delivery = build_notification_job(node, path, scheduler)
         role = ReplicationRoleAuthorizer(objects, self.identity, node.clock)
         self.replicator = replicator = Replicator(
             objects, endpoints, node.guard, node.clock, closest_canned_acl, role.may_replicate
@@ -166,7 +164,7 @@ class NodeEngine:
         )
         self.rebalancer = build_rebalancer(node, path, scheduler.job("rebalance"))
         self.resolver = InDoubtResolver(
-            cluster, node.dispatcher, path.repairer, node.metrics.repair
+            cluster, node.dispatcher, path.repairer, scheduler.job("in-doubt"), node.metrics.repair
         )
         self.collector = TombstoneCollector(
             cluster,
@@ -187,7 +185,7 @@ class NodeEngine:
             node.dispatcher,
             scheduler.job("recount"),
             node.metrics.buckets,
-            get_logger("holdfast.usage"),
+            get_logger("holdfast.recount"),
         )
         self.upload_sweep = UploadCleanupJob(
             cluster,
@@ -231,12 +229,7 @@ class NodeEngine:
         async def check(_deadline: float) -> None:
             await self.rollback_check.run_once()
 
-        due = self.rollback_check.is_due
-        self.runner.start(
-            PeriodicJob(
-                name="vouch", interval_s=WATERMARK_STARTUP_INTERVAL_S, work=check, is_due=due
-            )
-        )
+        self.runner.start(PeriodicJob("rollback-check", check, self.rollback_check.is_due))
         self.locks.start()
 
     def _build_local_identity_store(self) -> LocalDirectoryCopies:
@@ -347,7 +340,7 @@ class NodeEngine:
             publish(name, revision)
         publish(DRIVES_ONLINE, self._node.dispatcher.online_drives_bitmask())
         publish(DRIVES_AVOIDED, self.cluster.own_avoided())
-        self.scheduler.sample(self._node.membership.local_heartbeat_value(LEVEL))
+        self.scheduler.sample()
         self.scheduler.update_metrics(metrics.jobs)
         metrics.locks.set_locks_held(self.locks.count_locks())
         metrics.locks.set_locks_revoked(self.locks.table.broken)

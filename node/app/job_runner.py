@@ -1,4 +1,4 @@
-"""Runs background jobs periodically, each with its own timeout and concurrency limit."""
+"""Runs background jobs periodically, each with its own timeout."""
 
 from __future__ import annotations
 
@@ -9,10 +9,11 @@ from dataclasses import dataclass, field
 
 from node.base.errors import HoldfastError, Unavailable
 from node.runtime.guard.guard import Guard
-from node.runtime.guard.policy import JOBS
+from node.runtime.guard.policy import RetryPolicy
 from node.runtime.interfaces import Clock, Rng
 from node.runtime.observe.log import Log
 from node.runtime.system.scheduling import align_delay_to_tick
+from node.services.jobs.catalog import SCHEDULES
 
 # A starting cluster, or a peer whose death is not detected yet, makes jobs fail for a few seconds.
 REPORT_UNAVAILABLE_AFTER_S = 20.0
@@ -21,13 +22,9 @@ RECOVERED_AFTER_S = 10.0  # without a failure; a run with nothing to do succeeds
 
 @dataclass(frozen=True, slots=True)
 class PeriodicJob:
-    """A periodic job. `name` is its key in JOBS, and `interval_s` is the time from the end of a run to the next.
-
-    `work` takes a deadline. A run is skipped while `is_due` returns False.
-    """
+    """The code of a name in SCHEDULES. `work` takes a deadline. A run is skipped while `is_due` returns False."""
 
     name: str
-    interval_s: float
     work: Callable[[float], Awaitable[object]]
     is_due: Callable[[], bool] = lambda: True
 
@@ -52,7 +49,7 @@ class JobRunner:
         self.jobs: list[PeriodicJob] = []
 
     def start(self, job: PeriodicJob) -> None:
-        assert job.name in JOBS, f"the job {job.name} has no policy"
+        assert job.name in SCHEDULES, f"the job {job.name} is not in the catalog"
         self.jobs.append(job)
         self._tasks.append(
             asyncio.get_running_loop().create_task(
@@ -68,12 +65,14 @@ class JobRunner:
                 await task
 
     async def run_once(self, job: PeriodicJob) -> None:
-        """Runs the job once within its policy's timeout, and logs when it starts or stops failing."""
-        policy = JOBS[job.name]
+        """Runs the job once within its timeout, and logs when it starts or stops failing."""
+        schedule = SCHEDULES[job.name]
+        policy = RetryPolicy(schedule.timeout_s, schedule.timeout_s)
         began = self._clock.monotonic()
+        deadline = began + schedule.timeout_s
         try:
             await self._guard.run_with_retries(
-                "job", job.name, policy, None, job.work, deadline=began + policy.total_s
+                "job", job.name, policy, None, job.work, deadline=deadline, label=schedule.label
             )
         except Exception as error:
             self._record_failure(job, error, began)
@@ -110,5 +109,5 @@ class JobRunner:
             if self._is_due(job):
                 await self.run_once(job)
             # Jitter keeps the nodes from doing the same thing at the same moment.
-            interval_s = job.interval_s * self._rng.uniform(0.8, 1.2)
+            interval_s = SCHEDULES[job.name].interval_s * self._rng.uniform(0.8, 1.2)
             await self._clock.sleep(align_delay_to_tick(self._clock.monotonic(), interval_s))

@@ -36,11 +36,9 @@ from node.base.errors import ConfigError, TargetFailed
 from node.base.limits import (
     ARCHIVE_BYTES,
     CERTIFICATE_CHECK_INTERVAL_S,
-    GAUGES_INTERVAL_S,
     QUERY_BODY_BYTES,
     RECENT_LOG_LINES,
     RECENT_REQUESTS,
-    RESYNC_POLL_INTERVAL_S,
     WORKER_TIMEOUT_S,
 )
 from node.cluster.drives.drive_load import DriveLoad
@@ -391,10 +389,9 @@ def _build_worker_jobs(worker: Worker, engine: NodeEngine) -> Iterable[PeriodicJ
         engine.cluster.backpressure.refresh()
 
     return (
-        make_periodic_job("gauges", GAUGES_INTERVAL_S, evaluate_peers),
+        make_periodic_job("gauges", evaluate_peers),
         make_periodic_job(
-            "resync",
-            RESYNC_POLL_INTERVAL_S,
+            "outbox-overflow",
             engine.resync.rescan_after_outbox_overflow,
             lambda: bool(engine.objects.replication.buckets_to_rescan),
         ),

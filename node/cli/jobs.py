@@ -63,7 +63,7 @@ def _list_jobs(api: AdminApi, as_json: AsJson = False) -> None:
                 )
     terminal.print(f"clients need {response['client_load']:.0%} of the capacity; jobs get the rest")
     if unreported := response["unreported"]:
-        terminal.print(f"not shown (offline, or an older version): {', '.join(unreported)}")
+        terminal.print(f"not shown (offline or starting): {', '.join(unreported)}")
 
 
 def _format_share(job: dict[str, Any]) -> str:

@@ -41,7 +41,14 @@ from node.migration.bucket_settings import (
     plan_settings,
 )
 from node.migration.copier import CreateKey
-from node.migration.job import ATTRIBUTES, COMPARISONS, MIGRATION, Job, TaskKind, TaskReport
+from node.migration.job import (
+    ATTRIBUTES,
+    COMPARISONS,
+    MIGRATION,
+    MigrationJob,
+    TaskKind,
+    TaskReport,
+)
 from node.migration.job_store import JobStore
 from node.migration.listing_parser import parse_xml
 from node.migration.source import SourceBucket, SourceBucketFactory
@@ -186,7 +193,7 @@ class MigrationAdmin:
         accepted = _check_setting_losses_accepted(plan, options)
         if plan.drafted.default_master_key_id:
             await self._create_key(plan.drafted.default_master_key_id, deadline)
-        job = Job(
+        job = MigrationJob(
             bucket=into,
             target=options.target,
             source=options.bucket,
@@ -214,7 +221,7 @@ class MigrationAdmin:
         self._wake()
         return self._describe_job(job)
 
-    async def _create_job(self, job: Job, deadline: float) -> Job:
+    async def _create_job(self, job: MigrationJob, deadline: float) -> MigrationJob:
         """Stores the job, or returns the existing one if the same command ran before."""
         try:
             await self._job_store.create(job, deadline=deadline)
@@ -275,7 +282,7 @@ class MigrationAdmin:
             plan, differing = await self._compare_bucket_settings(scope, caller, job, deadline)
         info = await self._objects.head_bucket(bucket, deadline=deadline)
 
-        def request(now: Job) -> Job:
+        def request(now: MigrationJob) -> MigrationJob:
             _check_task_allowed(now, work, options)
             accepted = tuple(dict.fromkeys((*now.accepted, *options.accept_losses)))
             now = _with(now, accepted=accepted)
@@ -292,7 +299,7 @@ class MigrationAdmin:
         return await self._update_job(bucket, request, deadline)
 
     async def _compare_bucket_settings(
-        self, scope: Scope, caller: Caller, job: Job, deadline: float
+        self, scope: Scope, caller: Caller, job: MigrationJob, deadline: float
     ) -> tuple[_MigrationPlan | None, list[UnsupportedSetting]]:
         """A failure counts as a difference that cannot be accepted, and does not stop the rest of the task."""
         try:
@@ -306,7 +313,7 @@ class MigrationAdmin:
 
     async def _create_post_migration_job(
         self, caller: Caller, bucket: str, options: MigrationTaskOptions, deadline: float
-    ) -> Job:
+    ) -> MigrationJob:
         """Creates the record for comparing a bucket whose migration has ended. The bucket itself is not changed."""
         self._require_feature_level(RECHECKS)  # an older node would not know that it must not copy
         check_bucket_name(bucket)
@@ -322,7 +329,7 @@ class MigrationAdmin:
         versioned = await is_versioned(self._sources.for_target(options.target, name))
         source = self._sources.for_target(options.target, name, versioned=versioned)
         await _check_source_access(source)
-        job = Job(
+        job = MigrationJob(
             bucket=bucket,
             target=options.target,
             source=name,
@@ -338,7 +345,7 @@ class MigrationAdmin:
     async def finish(self, bucket: str, force: bool, *, deadline: float) -> models.Migration:
         """Ends the migration. Raises NotProven if the bucket has not passed verification, unless `force` is set."""
 
-        def end(job: Job) -> Job:
+        def end(job: MigrationJob) -> MigrationJob:
             if not force and (why := self._reason_cannot_finish(job)):
                 raise CodedError(
                     "NotProven",
@@ -350,7 +357,7 @@ class MigrationAdmin:
         return await self._update_job(bucket, end, deadline)
 
     async def _update_job(
-        self, bucket: str, change: Callable[[Job], Job], deadline: float
+        self, bucket: str, change: Callable[[MigrationJob], MigrationJob], deadline: float
     ) -> models.Migration:
         job = await self._job_store.update(bucket, change, deadline=deadline)
         if job is None:
@@ -362,13 +369,13 @@ class MigrationAdmin:
         if nodes := self._nodes_below_level(level):
             raise NodesTooOld(level, nodes)
 
-    def _reason_cannot_finish(self, job: Job) -> str:
+    def _reason_cannot_finish(self, job: MigrationJob) -> str:
         """Returns why the migration cannot finish, or "". Ending a recheck needs no verification."""
         if job.recheck:
             return ""
         return jobs.reason_not_verified(job, complete=not self._nodes_below_level(RECHECKS))
 
-    def _describe_job(self, job: Job) -> models.Migration:
+    def _describe_job(self, job: MigrationJob) -> models.Migration:
         return _to_api_migration(job, self._reason_cannot_finish(job))
 
 
@@ -397,7 +404,7 @@ def _format_unsupported_setting(loss: UnsupportedSetting) -> str:
     return f"bucket {loss}" + (f" (--accept-loss {loss.name})" if loss.name else "")
 
 
-def _check_task_allowed(job: Job, task: TaskKind, options: MigrationTaskOptions) -> None:
+def _check_task_allowed(job: MigrationJob, task: TaskKind, options: MigrationTaskOptions) -> None:
     """Raises CodedError if the request does not fit the migration."""
     source_path = f"{options.target}/{options.source_bucket or job.bucket}"
     is_repairing = TaskKind.REPAIR in job.wanted or (
@@ -463,7 +470,7 @@ def _bucket_exists_error(bucket: str) -> CodedError:
     )
 
 
-def _to_api_migration(job: Job, unverified_reason: str) -> models.Migration:
+def _to_api_migration(job: MigrationJob, unverified_reason: str) -> models.Migration:
     versions_per_s, bytes_per_s = jobs.recent_throughput(job)
     return models.Migration(
         bucket=job.bucket,
@@ -490,7 +497,7 @@ def _to_api_migration(job: Job, unverified_reason: str) -> models.Migration:
     )
 
 
-def _to_api_state(job: Job) -> models.MigrationState:
+def _to_api_state(job: MigrationJob) -> models.MigrationState:
     if job.ends:
         return "ending"
     if job.paused:

@@ -8,7 +8,7 @@ from node.base.errors import NoSuchBucket, PreconditionFailed
 from node.base.limits import MIGRATION_DEADLINE_S
 from node.base.model.versions import VERSIONING
 from node.base.protocol.record import Record, RecordKind
-from node.migration.job import MIGRATION, Job
+from node.migration.job import MIGRATION, MigrationJob
 from node.migration.job_store import JobStore
 from node.runtime.interfaces import Clock
 from node.services.buckets.listing import KeyLister
@@ -33,7 +33,7 @@ class MigrationCleanup:
     def _new_deadline(self) -> float:
         return self._clock.monotonic() + MIGRATION_DEADLINE_S
 
-    async def run(self, job: Job) -> None:
+    async def run(self, job: MigrationJob) -> None:
         try:
             info = await self._objects.configure_bucket(
                 job.bucket, _clear_migration_setting, at_once=True, deadline=self._new_deadline()

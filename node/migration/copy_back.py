@@ -17,7 +17,7 @@ from node.base.protocol.record import CLASS_HEADER, Record, RecordKind
 from node.migration import attribute_diff
 from node.migration.cleanup import remove_delete_marker
 from node.migration.importer import mark_copied_back, read_copy_origin
-from node.migration.job import Job
+from node.migration.job import MigrationJob
 from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff, VersionCopyState, local_and_source_id_suffixes
 from node.migration.key_result import KeyTaskResult
@@ -52,7 +52,7 @@ class ReverseCopier:
         return self._clock.monotonic() + MIGRATION_DEADLINE_S
 
     async def copy_key_back(
-        self, job: Job, source: SourceBucket, diff: KeyDiff, outcome: KeyTaskResult
+        self, job: MigrationJob, source: SourceBucket, diff: KeyDiff, outcome: KeyTaskResult
     ) -> None:
         """Writes before it deletes, so that the key is never absent at the source. Running it again is harmless."""
         states = list(diff.classify_versions())
@@ -96,7 +96,7 @@ class ReverseCopier:
 
     async def _copy_version_back(
         self,
-        job: Job,
+        job: MigrationJob,
         source: SourceBucket,
         key: str,
         record: Record,
@@ -147,7 +147,7 @@ class ReverseCopier:
 
     async def _write_to_source(
         self,
-        job: Job,
+        job: MigrationJob,
         source: SourceBucket,
         key: str,
         record: Record,
@@ -220,7 +220,7 @@ class ReverseCopier:
 
     async def _push_lock_state_if_changed(
         self,
-        job: Job,
+        job: MigrationJob,
         source: SourceBucket,
         remote: SourceVersion | None,
         record: Record,
@@ -242,13 +242,15 @@ class ReverseCopier:
             job.bucket, remote.key, version_id, annotate, deadline=self._new_deadline()
         )
 
-    async def _get_local_lock_state(self, job: Job, key: str, record: Record) -> ObjectLockState:
+    async def _get_local_lock_state(
+        self, job: MigrationJob, key: str, record: Record
+    ) -> ObjectLockState:
         return await self._objects.get_object_lock_state(
             job.bucket, key, record, deadline=self._new_deadline()
         )
 
     async def _delete_at_source(
-        self, job: Job, source: SourceBucket, one: SourceVersion, outcome: KeyTaskResult
+        self, job: MigrationJob, source: SourceBucket, one: SourceVersion, outcome: KeyTaskResult
     ) -> None:
         """Deletes a version that a client deleted here by its id."""
         version = (("versionId", one.version),)

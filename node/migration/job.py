@@ -122,7 +122,7 @@ class SourceSize(msgspec.Struct, frozen=True):
     after: str | None = ""
 
 
-class Job(msgspec.Struct, frozen=True):
+class MigrationJob(msgspec.Struct, frozen=True):
     """The stored state of one bucket migration. Times are wall-clock.
 
     `cursor` precedes the unclaimed keys, and is None if there are none. `wanted` are the queued tasks. `waits` is
@@ -187,7 +187,7 @@ def format_report_line(key: str, version: str, problem: str) -> str:
     return f"{key} (version {version}): {problem}"
 
 
-def start_next_task_if_due(job: Job, now_s: float) -> Job:
+def start_next_task_if_due(job: MigrationJob, now_s: float) -> MigrationJob:
     if not job.is_between_tasks or (not job.wanted and (job.recheck or now_s < job.next_s)):
         return job
     if _needs_copy_before_verify(job):
@@ -212,7 +212,7 @@ def start_next_task_if_due(job: Job, now_s: float) -> Job:
     )
 
 
-def _needs_copy_before_verify(job: Job) -> bool:
+def _needs_copy_before_verify(job: MigrationJob) -> bool:
     """A comparison would report as missing what the last round left for the next, so that one runs before it."""
     is_comparison = bool(job.wanted) and job.wanted[0] in COMPARISONS
     return (
@@ -220,7 +220,7 @@ def _needs_copy_before_verify(job: Job) -> bool:
     )
 
 
-def claim_range(job: Job, node: str, until: str | None) -> tuple[Job, KeyRange]:
+def claim_range(job: MigrationJob, node: str, until: str | None) -> tuple[MigrationJob, KeyRange]:
     """Assigns the next keys up to `until`, or all remaining ones if that is None, to a node."""
     assert job.cursor is not None
     key_range = KeyRange(job.numbers, node, job.cursor, until or "")
@@ -229,8 +229,8 @@ def claim_range(job: Job, node: str, until: str | None) -> tuple[Job, KeyRange]:
 
 
 def take_over_range(
-    job: Job, node: str, online_nodes: Collection[str]
-) -> tuple[Job, KeyRange] | None:
+    job: MigrationJob, node: str, online_nodes: Collection[str]
+) -> tuple[MigrationJob, KeyRange] | None:
     """Assigns to `node` a range that it held before a restart, or that an offline node holds."""
     for key_range in job.ranges:
         if key_range.node == node or key_range.node not in online_nodes:
@@ -240,13 +240,13 @@ def take_over_range(
 
 
 def complete_range(
-    job: Job,
+    job: MigrationJob,
     key_range: KeyRange,
     counters: TaskCounters,
     report_lines: Collection[str],
     now_s: float,
     cross_checked: ListingCheckResult | None = None,
-) -> Job:
+) -> MigrationJob:
     """Completes a range and adds its counters, unless another node completed it first."""
     left = tuple(each for each in job.ranges if each.number != key_range.number)
     if len(left) == len(job.ranges):
@@ -267,7 +267,7 @@ def complete_range(
     return _finish_task(job, now_s) if job.is_between_tasks else job
 
 
-def _finish_task(job: Job, now_s: float) -> Job:
+def _finish_task(job: MigrationJob, now_s: float) -> MigrationJob:
     report = _build_report(job, now_s)
     copies = job.task in (TaskKind.COPY, TaskKind.SWITCH)
     return _with(
@@ -282,12 +282,12 @@ def _finish_task(job: Job, now_s: float) -> Job:
     )
 
 
-def _task_found_changes(job: Job) -> bool:
+def _task_found_changes(job: MigrationJob) -> bool:
     """Returns whether the current task has copied a version, or has found one that it could not copy."""
     return job.task in COPYING and bool(job.tally.copied or job.tally.failed)
 
 
-def _build_report(job: Job, now_s: float) -> TaskReport:
+def _build_report(job: MigrationJob, now_s: float) -> TaskReport:
     """Adds what concerns the bucket as a whole, in front of the lines about single versions."""
     first = [*(job.settings or ())] if job.task in (*COMPARISONS, TaskKind.BACK) else []
     checked, uncounted = job.cross_checked, 0
@@ -315,12 +315,12 @@ def _build_report(job: Job, now_s: float) -> TaskReport:
     )
 
 
-def queue_task_if_absent(job: Job, task: TaskKind) -> Job:
+def queue_task_if_absent(job: MigrationJob, task: TaskKind) -> MigrationJob:
     wanted = job.wanted if task in job.wanted else (*job.wanted, task)
     return _with(job, wanted=wanted, paused=False)
 
 
-def reason_not_verified(job: Job, *, complete: bool = False) -> str:
+def reason_not_verified(job: MigrationJob, *, complete: bool = False) -> str:
     """Returns why the bucket is not verified to match its source, or "".
 
     `complete` requires a comparison with totals, which only nodes at feature level 4 produce.
@@ -343,7 +343,7 @@ def reason_not_verified(job: Job, *, complete: bool = False) -> str:
     return ""
 
 
-def recent_throughput(job: Job) -> tuple[float, float]:
+def recent_throughput(job: MigrationJob) -> tuple[float, float]:
     """Returns the versions and bytes per second over the most recent ranges."""
     if len(job.marks) < 2:
         return 0.0, 0.0
@@ -353,7 +353,7 @@ def recent_throughput(job: Job) -> tuple[float, float]:
     return versions / seconds, size_bytes / seconds
 
 
-def estimated_remaining_s(job: Job) -> float | None:
+def estimated_remaining_s(job: MigrationJob) -> float | None:
     """Returns the estimated seconds until the task completes, or None if unknown."""
     versions, size_bytes = recent_throughput(job)
     if job.is_between_tasks or job.ahead.after is not None or not versions:

@@ -13,7 +13,7 @@ import msgspec
 from node.base.errors import LockContended
 from node.base.limits import COMMIT_ATTEMPTS
 from node.cluster.quorum.cluster import SYSTEM_BUCKET
-from node.migration.job import Job
+from node.migration.job import MigrationJob
 from node.services.buckets.listing import KeyLister
 from node.services.documents.store import DocumentConflict, DocumentStore
 
@@ -32,18 +32,18 @@ class JobStore:
         names = await self._list_document_names(_JOBS, "", "", deadline)
         return [name.removeprefix(_JOBS) for name in names]
 
-    async def read(self, bucket: str, *, deadline: float) -> Job | None:
+    async def read(self, bucket: str, *, deadline: float) -> MigrationJob | None:
         document = await self._documents.read(_JOBS + bucket, deadline=deadline)
-        return None if document is None else msgspec.json.decode(document.data, type=Job)
+        return None if document is None else msgspec.json.decode(document.data, type=MigrationJob)
 
-    async def create(self, job: Job, *, deadline: float) -> None:
+    async def create(self, job: MigrationJob, *, deadline: float) -> None:
         """Creates the document. Raises DocumentConflict if the bucket already has one."""
         data = msgspec.json.encode(job)
         await self._documents.write(_JOBS + job.bucket, data, expected=0, deadline=deadline)
 
     async def update(
-        self, bucket: str, change: Callable[[Job], Job | None], *, deadline: float
-    ) -> Job | None:
+        self, bucket: str, change: Callable[[MigrationJob], MigrationJob | None], *, deadline: float
+    ) -> MigrationJob | None:
         """Applies `change`, retrying on conflicts, and returns the job, or None if it does not exist.
 
         If `change` returns None, the job is left unchanged.
@@ -52,7 +52,7 @@ class JobStore:
             document = await self._documents.read(_JOBS + bucket, deadline=deadline)
             if document is None:
                 return None
-            job = msgspec.json.decode(document.data, type=Job)
+            job = msgspec.json.decode(document.data, type=MigrationJob)
             changed = change(job)
             if changed is None or changed == job:
                 return job

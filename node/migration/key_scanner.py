@@ -9,7 +9,7 @@ from itertools import groupby
 from node.base.limits import MIGRATION_BATCH, MIGRATION_DEADLINE_S
 from node.base.model.listings import ListedVersion
 from node.migration.importer import read_copy_origin
-from node.migration.job import Job
+from node.migration.job import MigrationJob
 from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff
 from node.migration.source import SourceBucket
@@ -40,7 +40,7 @@ class KeyScanner:
         return self._clock.monotonic() + MIGRATION_DEADLINE_S
 
     async def scan_range(
-        self, source: SourceBucket, job: Job, after: str, until: str
+        self, source: SourceBucket, job: MigrationJob, after: str, until: str
     ) -> AsyncIterator[KeyDiffBatch]:
         """Yields the keys of either side after `after`, up to `until` ("" for no limit)."""
         at_source = await self._list_source_keys(source, after, until)
@@ -69,7 +69,7 @@ class KeyScanner:
             yield KeyDiffBatch(diffs, end)
             after = end
 
-    async def diff_key(self, source: SourceBucket, job: Job, key: str) -> KeyDiff:
+    async def diff_key(self, source: SourceBucket, job: MigrationJob, key: str) -> KeyDiff:
         local = await list_local_versions(self._objects, job.bucket, key, self._new_deadline())
         deleted = await self._job_store.list_deletions_of_key(
             job.bucket, key, deadline=self._new_deadline()

@@ -23,7 +23,7 @@ from node.base.limits import MAX_MIGRATION_REPORT_LINES, MIB, MIGRATION_DEADLINE
 from node.base.model.listings import ListedVersion
 from node.base.model.versions import NULL
 from node.migration.importer import read_copy_origin
-from node.migration.job import Job, ListingCheckResult, ListingTotals
+from node.migration.job import ListingCheckResult, ListingTotals, MigrationJob
 from node.migration.job_store import JobStore
 from node.migration.key_diff import local_and_source_id_suffixes
 from node.migration.source_versions import SourceVersion, assign_sort_keys
@@ -75,7 +75,7 @@ class ListingCheckProgress:
     last: tuple[str, _LocalVersions] = ("", _LocalVersions())
 
     @classmethod
-    def for_job(cls, job: Job) -> ListingCheckProgress:
+    def for_job(cls, job: MigrationJob) -> ListingCheckProgress:
         return cls([_VERSIONS, _OBJECTS_V2] if job.versioned else [_OBJECTS])
 
     @property
@@ -106,7 +106,7 @@ class ListingChecker:
         return self._clock.monotonic() + MIGRATION_DEADLINE_S
 
     async def check_next_page(
-        self, job: Job, remote: RemoteBucket, scan: ListingCheckProgress
+        self, job: MigrationJob, remote: RemoteBucket, scan: ListingCheckProgress
     ) -> None:
         """Checks the next page. After an error the scan is unchanged, so the call can be repeated."""
         method = scan.routes[0]

@@ -13,7 +13,7 @@ from node.base.model.versions import NULL, NULL_SORT_KEY, NULL_SUFFIX, sort_key_
 from node.base.protocol import epoch as ep
 from node.base.protocol.record import CLASS_HEADER, Record, RecordKind, storage_class_of
 from node.migration.importer import VersionImporter
-from node.migration.job import Job
+from node.migration.job import MigrationJob
 from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff, VersionCopyState
 from node.migration.key_scanner import list_local_versions
@@ -62,7 +62,9 @@ class MergedListing:
         self._importer = importer
         self._fetcher = fetcher
 
-    async def list_objects(self, job: Job, request: ListRequest, after: str) -> ObjectListing:
+    async def list_objects(
+        self, job: MigrationJob, request: ListRequest, after: str
+    ) -> ObjectListing:
         info = await self._objects.get_cached_bucket(job.bucket, deadline=request.deadline)
         rows: list[str | ListedObject] = []
 
@@ -81,7 +83,7 @@ class MergedListing:
         )
 
     async def list_versions(
-        self, job: Job, request: ListRequest, after: str, after_version: str
+        self, job: MigrationJob, request: ListRequest, after: str, after_version: str
     ) -> VersionListing:
         rows: list[str | ListedVersion] = []
         if after_version:
@@ -98,7 +100,7 @@ class MergedListing:
 
     async def _fill_page(
         self,
-        job: Job,
+        job: MigrationJob,
         request: ListRequest,
         after: str,
         rows: list[T],
@@ -120,7 +122,7 @@ class MergedListing:
         return last
 
     async def _list_key_versions_after(
-        self, job: Job, request: ListRequest, key: str, after_version: str
+        self, job: MigrationJob, request: ListRequest, key: str, after_version: str
     ) -> tuple[ListedVersion, ...]:
         prefix, deadline = request.prefix, request.deadline
         if common_prefix(key, prefix, request.delimiter) or not key.startswith(prefix):
@@ -131,7 +133,7 @@ class MergedListing:
         diff = KeyDiff(key=key, source=source, local=local, deleted=frozenset(deleted))
         return tuple(versions_after_marker(self._merge_versions(diff), after_version))
 
-    async def _merge_page(self, job: Job, request: ListRequest, after: str) -> _MergedPage:
+    async def _merge_page(self, job: MigrationJob, request: ListRequest, after: str) -> _MergedPage:
         """Merges one page of each side, up to the last key that both cover."""
         source: SourceBucket = self._fetcher.source_bucket_for(job)
         source_page = await source.lister.list_page(
@@ -168,7 +170,9 @@ class MergedListing:
             until = group
         return _MergedPage(tuple(rows[name] for name in sorted(rows, key=str.encode)), until)
 
-    async def _list_local_page(self, job: Job, request: ListRequest, after: str) -> VersionListing:
+    async def _list_local_page(
+        self, job: MigrationJob, request: ListRequest, after: str
+    ) -> VersionListing:
         list_versions = partial(
             self._objects.list_versions,
             job.bucket,

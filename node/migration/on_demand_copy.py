@@ -14,7 +14,7 @@ from node.base.limits import BUCKET_CACHE_S
 from node.base.model.versions import NULL, sort_key_of
 from node.cluster.quorum.cluster import Cluster
 from node.migration.copier import VersionCopier
-from node.migration.job import MIGRATION, Job
+from node.migration.job import MIGRATION, MigrationJob
 from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff, VersionCopyState
 from node.migration.key_scanner import KeyScanner
@@ -57,10 +57,10 @@ class OnDemandCopier:
         self._sources = sources
         self._scanner = scanner
         self._copier = copier
-        self._known: dict[str, tuple[float, Job]] = {}
+        self._known: dict[str, tuple[float, MigrationJob]] = {}
         self._in_flight: dict[tuple[str, str, str], asyncio.Future[None]] = {}
 
-    async def get_job(self, bucket: str, *, deadline: float) -> Job | None:
+    async def get_job(self, bucket: str, *, deadline: float) -> MigrationJob | None:
         """Returns the bucket's migration, cached for up to BUCKET_CACHE_S, or None if it has ended."""
         now = self._clock.monotonic()
         self._known = {name: one for name, one in self._known.items() if one[0] > now}
@@ -80,7 +80,7 @@ class OnDemandCopier:
             )
         return None
 
-    def source_bucket_for(self, job: Job) -> SourceBucket:
+    def source_bucket_for(self, job: MigrationJob) -> SourceBucket:
         return self._sources.for_job(job)
 
     async def plan_copy_if_missing(

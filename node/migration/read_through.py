@@ -44,7 +44,7 @@ from node.base.protocol import record as records
 from node.base.protocol.record import Part, Record
 from node.cluster.quorum.lookup import LookupResult
 from node.migration.importer import VersionImporter, mark_client_modified
-from node.migration.job import MIGRATION, Job
+from node.migration.job import MIGRATION, MigrationJob
 from node.migration.job_store import JobStore
 from node.migration.key_diff import local_and_source_id_suffixes
 from node.migration.merged_listing import ListRequest, MergedListing
@@ -260,7 +260,9 @@ class ReadThroughStore(ObjectStore):
             deadline=deadline,
         )
 
-    async def _get_job_unless_fully_copied(self, bucket: str, deadline: float) -> Job | None:
+    async def _get_job_unless_fully_copied(
+        self, bucket: str, deadline: float
+    ) -> MigrationJob | None:
         if not await self._is_migrating(bucket, deadline):
             return None
         job = await self._fetcher.get_job(bucket, deadline=deadline)

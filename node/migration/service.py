@@ -17,7 +17,7 @@ from node.migration.verifier import CopyVerifier
 from node.migration.worker import MigrationWorker
 from node.runtime.observe.log import Log
 from node.services.documents.store import DocumentStore
-from node.services.jobs.job import Job
+from node.services.jobs.job import JobHandle
 from node.services.objects.store import ObjectStore
 from node.services.remote_s3.client import RemoteTargets
 
@@ -31,7 +31,7 @@ class MigrationService:
         documents: DocumentStore,
         write_back: WriteBack,
         endpoints: RemoteTargets,
-        job: Job,
+        job: JobHandle,
         log: Log,
         create_key: CreateKey,
     ) -> None:

@@ -17,7 +17,7 @@ from node.base.limits import MIB
 from node.base.model.objects import MemoryCredit
 from node.base.protocol import record as records
 from node.base.protocol.record import Part, Record
-from node.migration.job import Job
+from node.migration.job import MigrationJob
 from node.migration.listing_parser import parse_xml
 from node.migration.source_lister import PLAIN, SourceLister
 from node.migration.source_metadata import record_from_headers, unsupported_attributes
@@ -205,7 +205,7 @@ class SourceBucketFactory:
     def __init__(self, endpoints: RemoteTargets) -> None:
         self._endpoints = endpoints
 
-    def for_job(self, job: Job, step: StepFactory | None = None) -> SourceBucket:
+    def for_job(self, job: MigrationJob, step: StepFactory | None = None) -> SourceBucket:
         """Returns the job's source for a client or, with `step`, for background work. Raises UnknownRemoteTarget."""
         return self._create_client(job.target, job.source, job.versioned, step)
 

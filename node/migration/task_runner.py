@@ -18,7 +18,7 @@ from node.migration import attribute_diff
 from node.migration.copier import CopyResult, VersionCopier
 from node.migration.copy_back import ReverseCopier
 from node.migration.importer import RETURNED, RETURNED_ID, read_copy_origin, source_version_id
-from node.migration.job import Job, TaskKind
+from node.migration.job import MigrationJob, TaskKind
 from node.migration.key_diff import KeyDiff, VersionCopyState
 from node.migration.key_result import KeyTaskResult
 from node.migration.source import SourceBucket, SourceChanged
@@ -28,7 +28,7 @@ from node.migration.verifier import CopyVerifier, diff_attributes_needing_recopy
 from node.runtime.interfaces import Clock
 from node.services.objects.store import ObjectStore
 
-_Work = Callable[[Job, SourceBucket, KeyDiff, KeyTaskResult], Awaitable[None]]
+_Work = Callable[[MigrationJob, SourceBucket, KeyDiff, KeyTaskResult], Awaitable[None]]
 
 
 class TaskRunner:
@@ -58,7 +58,7 @@ class TaskRunner:
     def _new_deadline(self) -> float:
         return self._clock.monotonic() + MIGRATION_DEADLINE_S
 
-    async def run(self, job: Job, source: SourceBucket, diff: KeyDiff) -> KeyTaskResult:
+    async def run(self, job: MigrationJob, source: SourceBucket, diff: KeyDiff) -> KeyTaskResult:
         """A problem with one version is part of the outcome."""
         outcome = KeyTaskResult(diff.key)
         if job.task is not TaskKind.REPAIR or diff.key.startswith(job.prefix):
@@ -66,7 +66,7 @@ class TaskRunner:
         return outcome
 
     async def _copy_key(
-        self, job: Job, source: SourceBucket, diff: KeyDiff, outcome: KeyTaskResult
+        self, job: MigrationJob, source: SourceBucket, diff: KeyDiff, outcome: KeyTaskResult
     ) -> None:
         """Copies the newest version first, so that clients get the right one soonest.
 
@@ -95,7 +95,7 @@ class TaskRunner:
             blocked = not covered and outcome.counters.failed > failed
 
     async def _delete_null_version(
-        self, job: Job, source: SourceBucket, diff: KeyDiff, new: SourceVersion
+        self, job: MigrationJob, source: SourceBucket, diff: KeyDiff, new: SourceVersion
     ) -> None:
         """Deletes the local null version once the source confirms that it has replaced it."""
         if not new.is_marker:
@@ -107,7 +107,7 @@ class TaskRunner:
                 await self._delete_local_copy(job.bucket, diff.key, version.record)
 
     async def _copy_and_mirror_deletes(
-        self, job: Job, source: SourceBucket, diff: KeyDiff, outcome: KeyTaskResult
+        self, job: MigrationJob, source: SourceBucket, diff: KeyDiff, outcome: KeyTaskResult
     ) -> None:
         await self._copy_key(job, source, diff, outcome)
         for version in diff.find_deleted_at_source():
@@ -135,7 +135,7 @@ class TaskRunner:
         )
 
     async def _repair_key(
-        self, job: Job, source: SourceBucket, diff: KeyDiff, outcome: KeyTaskResult
+        self, job: MigrationJob, source: SourceBucket, diff: KeyDiff, outcome: KeyTaskResult
     ) -> None:
         await self._copy_key(job, source, diff, outcome)
         for version, state, record in diff.classify_versions():
@@ -161,7 +161,7 @@ class TaskRunner:
                 outcome.report_problem(version.version, f"cannot be repaired: {error}", failed=1)
 
     async def _pull_tags_and_lock_state(
-        self, job: Job, key: str, original: Record, record: Record
+        self, job: MigrationJob, key: str, original: Record, record: Record
     ) -> bool:
         """Applies the tags and the protection that changed at the source. Returns whether there were any."""
         bucket, version = job.bucket, version_id_or_null(record)

@@ -15,7 +15,7 @@ from node.base.model.versions import version_id_or_null
 from node.base.protocol.record import Record, RecordKind
 from node.migration import attribute_diff
 from node.migration.importer import RETURNED, attributes_lost_in_copy, read_copy_origin
-from node.migration.job import ATTRIBUTES, Job, TaskKind
+from node.migration.job import ATTRIBUTES, MigrationJob, TaskKind
 from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff, VersionCopyState
 from node.migration.key_result import KeyTaskResult
@@ -38,7 +38,7 @@ class CopyVerifier:
         return self._clock.monotonic() + MIGRATION_DEADLINE_S
 
     async def verify_key(
-        self, job: Job, source: SourceBucket, diff: KeyDiff, outcome: KeyTaskResult
+        self, job: MigrationJob, source: SourceBucket, diff: KeyDiff, outcome: KeyTaskResult
     ) -> None:
         if any(state not in _SETTLED for _, state, _ in diff.classify_versions()):
             diff = await self._reload_local_versions(job, diff)
@@ -67,13 +67,15 @@ class CopyVerifier:
         if order != sorted(order):
             outcome.report_problem("", "its versions are in a different order", different=1)
 
-    async def _is_superseded_now(self, job: Job, diff: KeyDiff, version: SourceVersion) -> bool:
+    async def _is_superseded_now(
+        self, job: MigrationJob, diff: KeyDiff, version: SourceVersion
+    ) -> bool:
         """Returns whether a client has deleted or overwritten the copy while it was being compared."""
         reloaded = await self._reload_local_versions(job, replace(diff, source=(version,)))
         ((_, state, record),) = reloaded.classify_versions()
         return state is VersionCopyState.SUPERSEDED and (record is None or version.is_null_version)
 
-    async def _reload_local_versions(self, job: Job, diff: KeyDiff) -> KeyDiff:
+    async def _reload_local_versions(self, job: MigrationJob, diff: KeyDiff) -> KeyDiff:
         """Reads this side again: a client may have fetched or deleted a version since the range was listed.
 
         The notes are read last, because a client's delete writes its note first.
@@ -86,7 +88,7 @@ class CopyVerifier:
 
     async def _compare_version(
         self,
-        job: Job,
+        job: MigrationJob,
         source: SourceBucket,
         version: SourceVersion,
         record: Record,
@@ -117,7 +119,7 @@ class CopyVerifier:
             outcome.report_problem(version.version, "; ".join(found_lines), different=1)
 
     async def has_source_lock_state_changed(
-        self, job: Job, key: str, original: Record, record: Record
+        self, job: MigrationJob, key: str, original: Record, record: Record
     ) -> bool:
         """A retention or legal hold that only a client here has changed is no difference."""
         theirs, now_s = initial_lock_state(original), self._clock.now()
@@ -130,7 +132,7 @@ class CopyVerifier:
         return not attribute_diff.is_same_lock_state(theirs, ours, now_s)
 
     async def _has_same_data(
-        self, job: Job, source: SourceBucket, version: SourceVersion, record: Record
+        self, job: MigrationJob, source: SourceBucket, version: SourceVersion, record: Record
     ) -> bool:
         theirs = await _sha256_of_stream(await source.open(version))
         version_id = version_id_or_null(record)

@@ -29,7 +29,15 @@ from node.base.model.versions import VERSIONING
 from node.cluster.quorum.cluster import Cluster
 from node.migration import job as jobs
 from node.migration.cleanup import MigrationCleanup
-from node.migration.job import COPYING, MIGRATION, Job, KeyRange, SourceSize, TaskCounters, TaskKind
+from node.migration.job import (
+    COPYING,
+    MIGRATION,
+    KeyRange,
+    MigrationJob,
+    SourceSize,
+    TaskCounters,
+    TaskKind,
+)
 from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff
 from node.migration.key_scanner import KeyScanner
@@ -37,7 +45,7 @@ from node.migration.listing_check import ListingChecker, ListingCheckProgress
 from node.migration.source import MIGRATION_RANGE_BYTES, SourceBucket, SourceBucketFactory
 from node.migration.task_runner import TaskRunner, error_text
 from node.runtime.observe.log import Log
-from node.services.jobs.job import Job as JobHandle
+from node.services.jobs.job import JobHandle
 from node.services.objects.store import ObjectStore
 
 MIGRATION_AHEAD_PAGES = 10  # source pages counted between two ranges
@@ -127,7 +135,7 @@ class MigrationWorker:
         if self._handle.paused or self._clock.monotonic() < self._retry_at.get(bucket, 0.0):
             return False
 
-        def start_next_task(job: Job) -> Job | None:
+        def start_next_task(job: MigrationJob) -> MigrationJob | None:
             if job.paused or job.ends:
                 return None
             return jobs.start_next_task_if_due(job, self._clock.now())
@@ -154,7 +162,7 @@ class MigrationWorker:
         idle_at = self._busy_at + MIGRATION_RETRY_S
         return self._clock.monotonic() < min(self._yields_until.get(target, 0.0), idle_at)
 
-    async def _claim_and_run_range(self, job: Job) -> bool:
+    async def _claim_and_run_range(self, job: MigrationJob) -> bool:
         """Returns whether there was a range."""
         began = self._clock.monotonic()
         try:
@@ -172,7 +180,7 @@ class MigrationWorker:
         self._busy_at = self._clock.monotonic()
         return True
 
-    def _report_progress(self, bucket: str, job: Job | None) -> None:
+    def _report_progress(self, bucket: str, job: MigrationJob | None) -> None:
         """The document counts the work of all nodes, so only the leader node reports it."""
         if job is None or job.ends or job.is_between_tasks or not self._cluster.is_leader():
             self._handle.track(bucket).finish()
@@ -183,7 +191,7 @@ class MigrationWorker:
         progress.done = done  # each task counts from zero
         progress.blocked = "the migration is paused" if job.paused else job.waits
 
-    async def _confirm_bucket_or_drop_job(self, job: Job) -> bool:
+    async def _confirm_bucket_or_drop_job(self, job: MigrationJob) -> bool:
         """Returns whether the job's bucket exists. Deletes a job whose start was interrupted before creating it."""
         try:
             info = await self._objects.head_bucket(job.bucket, deadline=self._new_deadline())
@@ -214,17 +222,17 @@ class MigrationWorker:
         except HoldfastError as error:  # the next failure tries to record it again
             self._log.warning("migration state write failed", reason=error_text(error))
 
-    async def _claim_range(self, job: Job, source: SourceBucket) -> KeyRange | None:
+    async def _claim_range(self, job: MigrationJob, source: SourceBucket) -> KeyRange | None:
         """Claims an abandoned range, or else the next keys of the listing."""
         me, alive = self._cluster.me, {self._cluster.me, *self._cluster.membership.online_peers()}
         found: list[KeyRange] = []
 
-        def is_current(now: Job) -> bool:
+        def is_current(now: MigrationJob) -> bool:
             """Other nodes may have finished the task and begun the next while this one waited for the source."""
             is_same_task = now.begun_s == job.begun_s and now.task_begun_s == job.task_begun_s
             return is_same_task and not now.paused
 
-        def inherit(now: Job) -> Job | None:
+        def inherit(now: MigrationJob) -> MigrationJob | None:
             found.clear()
             if not is_current(now) or (taken := jobs.take_over_range(now, me, alive)) is None:
                 return None
@@ -238,7 +246,9 @@ class MigrationWorker:
             if not after and not page.keys and page.after is None:
                 _raise_if_source_became_empty(stored)
 
-            def take(now: Job, after: str = after, until: str | None = page.after) -> Job | None:
+            def take(
+                now: MigrationJob, after: str = after, until: str | None = page.after
+            ) -> MigrationJob | None:
                 found.clear()
                 if now.cursor != after or not is_current(now):
                     return None  # another node was faster
@@ -249,7 +259,9 @@ class MigrationWorker:
             stored = await self._job_store.update(job.bucket, take, deadline=self._new_deadline())
         return found[0] if found else None
 
-    async def _run_range(self, job: Job, source: SourceBucket, key_range: KeyRange) -> None:
+    async def _run_range(
+        self, job: MigrationJob, source: SourceBucket, key_range: KeyRange
+    ) -> None:
         progress = self._progress.get(job.bucket)
         if progress is None or (progress.begun_s, progress.key_range) != (job.begun_s, key_range):
             progress = _RangeProgress(job.begun_s, key_range, key_range.after)
@@ -274,7 +286,9 @@ class MigrationWorker:
         )
         del self._progress[job.bucket]
 
-    async def _process_keys(self, job: Job, source: SourceBucket, progress: _RangeProgress) -> None:
+    async def _process_keys(
+        self, job: MigrationJob, source: SourceBucket, progress: _RangeProgress
+    ) -> None:
         check_at = self._clock.monotonic() + MIGRATION_POLL_INTERVAL_S
 
         async def one(diff: KeyDiff, source: SourceBucket = source) -> None:
@@ -313,12 +327,12 @@ class MigrationWorker:
             progress.done.clear()
         progress.is_complete = True
 
-    async def _raise_if_stopped(self, job: Job) -> None:
+    async def _raise_if_stopped(self, job: MigrationJob) -> None:
         now = await self._job_store.read(job.bucket, deadline=self._new_deadline())
         if now is None or now.paused or now.ends or now.begun_s != job.begun_s:
             raise MigrationStopped()
 
-    async def _count_source_versions(self, job: Job, source: SourceBucket) -> None:
+    async def _count_source_versions(self, job: MigrationJob, source: SourceBucket) -> None:
         """Counts more of the source's versions for the time estimate. Only the leader node does this."""
         if job.ahead.after is None or not self._cluster.is_leader():
             return
@@ -331,7 +345,7 @@ class MigrationWorker:
             size_bytes = ahead.size_bytes + sum(one.size for one in every)
             ahead = SourceSize(ahead.versions + len(every), size_bytes, page.after)
 
-        def advance(now: Job) -> Job | None:
+        def advance(now: MigrationJob) -> MigrationJob | None:
             return msgspec.structs.replace(now, ahead=ahead) if now.ahead == job.ahead else None
 
         await self._job_store.update(job.bucket, advance, deadline=self._new_deadline())
@@ -341,7 +355,7 @@ def _has_large_version(diff: KeyDiff) -> bool:
     return any(version.size > MIGRATION_RANGE_BYTES for version in diff.source)
 
 
-def _raise_if_source_became_empty(job: Job) -> None:
+def _raise_if_source_became_empty(job: MigrationJob) -> None:
     """Refuses to delete all copies after an empty listing, which a source that lost its drive also returns."""
     seen = max((report.tally.versions for report in job.reports.values()), default=0)
     if job.task is TaskKind.SWITCH and seen:

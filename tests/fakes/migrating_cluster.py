@@ -11,7 +11,7 @@ import msgspec
 from node.base import limits
 from node.base.model.versions import VERSIONING
 from node.migration import job as jobs
-from node.migration.job import Job, TaskKind
+from node.migration.job import MigrationJob, TaskKind
 from tests.unit.services.replication.replicating_cluster import ReplicatingCluster
 
 SOURCE, HERE = "there", "here"
@@ -26,7 +26,7 @@ class MigratingCluster(ReplicatingCluster):
 
     async def begin(self, **settings: str) -> None:
         await self.make(HERE, migration=f"default/{SOURCE}", **settings)
-        job = Job(
+        job = MigrationJob(
             bucket=HERE,
             target="default",
             source=SOURCE,
@@ -36,7 +36,7 @@ class MigratingCluster(ReplicatingCluster):
         node = self.node(1)
         await node.engine.migration.job_store.create(job, deadline=self.clock.monotonic() + 10)
 
-    async def job(self, number: int = 2) -> Job:
+    async def job(self, number: int = 2) -> MigrationJob:
         job_store = self.node(number).engine.migration.job_store
         found = await self.spawn(
             self.node(number).process, job_store.read(HERE, deadline=self.clock.monotonic() + 10)
@@ -44,7 +44,9 @@ class MigratingCluster(ReplicatingCluster):
         assert found is not None
         return found
 
-    async def work(self, until: Callable[[Job], bool], timeout_s: float = 900.0) -> Job:
+    async def work(
+        self, until: Callable[[MigrationJob], bool], timeout_s: float = 900.0
+    ) -> MigrationJob:
         """Runs the migration worker on every online node until the job satisfies `until`."""
         end = self.clock.monotonic() + timeout_s
         while not until(job := await self.job(self.last_online_node())):
@@ -93,7 +95,7 @@ class MigratingCluster(ReplicatingCluster):
     def last_online_node(self) -> int:
         return self.names.index(self.up()[-1].name) + 1
 
-    async def task(self, task: TaskKind) -> Job:
+    async def task(self, task: TaskKind) -> MigrationJob:
         """Queues `task` and waits for its report."""
         before = await self.job()
         job_store = self.node(2).engine.migration.job_store
@@ -121,5 +123,5 @@ class MigratingCluster(ReplicatingCluster):
         ]
 
 
-def is_copied(job: Job) -> bool:
+def is_copied(job: MigrationJob) -> bool:
     return TaskKind.COPY in job.reports

@@ -19,7 +19,7 @@ from typing import Any
 import pytest
 
 from node.base.limits import DRAIN_S, LOCK_LEASE_S, STALL_TIMEOUT_S
-from node.runtime.guard.policy import JOBS
+from node.services.jobs.catalog import SCHEDULES
 from tests.sim.branch import run_in_fork
 from tests.sim.client import Response
 from tests.sim.hangs import Call, CallInterceptor, Hang, intercept_calls
@@ -293,7 +293,7 @@ async def refresh_job_state(running: Any) -> None:
         deadline = running.clock.monotonic() + 5.0
         await running.handshake.exchange_handshakes(peer, running.peers, deadline=deadline)
     for job in runner.jobs:
-        if job.name in ("pause", "drive_review", "gauges"):
+        if job.name in ("job-settings", "drive-review", "gauges"):
             await runner.run_once(job)
 
 
@@ -319,7 +319,7 @@ async def jobs(stage: IdleCluster, seed: int | None) -> list[Verdict]:
             began = stage.world.now
             await once()
             took_s = stage.world.now - began
-            late = took_s > JOBS[job.name].total_s + 0.5
+            late = took_s > SCHEDULES[job.name].timeout_s + 0.5
             wrong = [f"took {took_s:.1f} s"] if late else []
             wrong += await stage.leftovers()
             wrong += stage.world.anomalies

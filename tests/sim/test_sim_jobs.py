@@ -9,6 +9,7 @@ from dataclasses import replace
 import pytest
 
 from node.base.config.feature_levels import SCALE
+from node.services.jobs.catalog import SCHEDULES
 from node.services.jobs.scheduler import JobScheduler
 from tests.sim.world import simulate
 
@@ -103,7 +104,7 @@ def test_ranges_run_in_every_worker_and_outlive_a_power_off(monkeypatch):
     run(scenario, workers=2)
 
 
-def test_an_older_node_gets_no_ranges_and_prevents_settings(monkeypatch):
+def test_a_pinned_node_runs_ranges_and_follows_settings(monkeypatch):
     job = Counting(monkeypatch)
 
     async def scenario(world):
@@ -111,9 +112,9 @@ def test_an_older_node_gets_no_ranges_and_prevents_settings(monkeypatch):
         await world.start()
         await asyncio.sleep(3)
         assert await job.run(world)
-        assert sorted(node[:5] for node, _ in job.processes) == ["node1", "node3", "node4"]
-        status, error = await request(world, "POST", "/jobs/scrub", {"paused": True})
-        assert status == 400 and "upgrade node2" in error["message"]
+        assert sorted(node[:5] for node, _ in job.processes) == ["node1", "node2", "node3", "node4"]
+        assert (await request(world, "POST", "/jobs/scrub", {"paused": True}))[0] == 200
+        assert list_paused(await list_jobs(world, 2)) == {"scrub"}
 
     run(scenario, console=True)
 
@@ -184,5 +185,20 @@ def test_bad_settings_are_refused():
         assert status == 404 and "rebuild, repair" in error["message"]
         for share in (0, 101, 2.5, "many"):
             assert (await request(world, "POST", "/jobs/scrub", {"share": share}))[0] == 400
+        for name, change in (("in-doubt", {"paused": True}), ("events", {"share": 5})):
+            status, error = await request(world, "POST", f"/jobs/{name}", change)
+            assert status == 400 and "cannot be paused or slowed" in error["message"]
+            shown = (await list_jobs(world, 1))[name]
+            assert (shown["state"], shown["share"], shown["adjustable"]) == ("idle", 100, False)
 
     run(scenario, console=True)
+
+
+def test_every_name_in_the_catalog_is_bound_once():
+    async def scenario(world):
+        await world.start()
+        started = [job.name for job in world.engine(1).runner.jobs]
+        # The other two need Vault and a worker.
+        assert sorted([*started, "vault-token", "outbox-overflow"]) == sorted(SCHEDULES)
+
+    run(scenario, nodes=1)

@@ -9,7 +9,6 @@ from node.api.admin import models
 from node.api.admin.models.jobs import JobState
 from node.api.status.interfaces import EngineStatusSource
 from node.api.status.reports import NodeReport
-from node.base.config.feature_levels import SCALE
 from node.base.errors import ClientError
 from node.services.jobs.catalog import JOB_SPECS, JobSpec
 from node.services.jobs.progress import ProgressReport
@@ -54,6 +53,7 @@ def _describe_job(scheduler: JobScheduler, spec: JobSpec, runs: list[models.JobR
         share=scheduler.controls.get_share(spec.name),
         effective_share=scheduler.get_share(spec.name),
         unit=spec.unit,
+        adjustable=spec.adjustable,
         runs=tuple(runs),
     )
 
@@ -78,12 +78,8 @@ def _describe_run(node: str, run: ProgressReport) -> models.JobRun:
 async def store_job_settings(
     engine: EngineStatusSource, name: str, wanted: models.UpdateJobRequest, *, deadline: float
 ) -> None:
-    """Raises ClientError while a node would ignore the settings, so that nobody relies on a partial pause."""
-    if older := engine.pools.nodes_below_feature_level(SCALE):
-        raise ClientError(
-            f"job settings need feature level {SCALE} on every node: upgrade {', '.join(older)} "
-            "first. `holdfast heal pause` works on all versions"
-        )
+    if not JOB_SPECS[name].adjustable:
+        raise ClientError(f"the job {name} cannot be paused or slowed, because clients wait for it")
     controls = engine.scheduler.controls
     if wanted.share is not None:
         await controls.set_share(name, wanted.share, deadline=deadline)

@@ -145,7 +145,7 @@ class NodeReport(msgspec.Struct, array_like=True, frozen=True):
     alerts: tuple[Alert, ...] = ()
     clock_s: float = 0.0  # its Unix time; 0 from older versions
     pending_alerts: tuple[Alert, ...] = ()
-    jobs: tuple[ProgressReport, ...] | None = None  # None from older versions
+    jobs: tuple[ProgressReport, ...] | None = None  # None while the node starts
 
 
 class PauseRepairRequest(msgspec.Struct, array_like=True, frozen=True, tag=1):

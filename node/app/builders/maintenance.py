@@ -17,7 +17,7 @@ from node.cluster.state.pools import PoolManager
 from node.runtime.observe.log import get_logger
 from node.services.jobs.client_load import ClientLoad
 from node.services.jobs.controls import JobControls
-from node.services.jobs.job import Job
+from node.services.jobs.job import JobHandle
 from node.services.jobs.repair_pause import RepairPauseFlag
 from node.services.jobs.scheduler import JobScheduler
 from node.services.object_jobs.key_mover import KeyMover
@@ -59,9 +59,9 @@ def build_repair_jobs(
 
 
 def build_drive_rebuilder(
-    node: NodeComponents, path: DataPath, job: Job
+    node: NodeComponents, path: DataPath, job: JobHandle
 ) -> tuple[DriveRebuilder, RollbackRecovery]:
-    log = get_logger("holdfast.fill")
+    log = get_logger("holdfast.rebuild")
     rebuilder = DriveRebuilder(path.cluster, node.dispatcher, path.repairer, log, job)
     return rebuilder, RollbackRecovery(
         path.cluster,
@@ -72,7 +72,7 @@ def build_drive_rebuilder(
     )
 
 
-def build_rebalancer(node: NodeComponents, path: DataPath, job: Job) -> Rebalancer:
+def build_rebalancer(node: NodeComponents, path: DataPath, job: JobHandle) -> Rebalancer:
     def expected_keys(view: SetView) -> int:
         drives = (d for d in node.dispatcher.local_drives() if d.drive_id in view.drive_of)
         return max((d.usage.keys_estimate for d in drives if d.usage is not None), default=0)

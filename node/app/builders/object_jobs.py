@@ -67,13 +67,16 @@ def build_inventory_job(
     )
 
 
-def build_notification_job(node: NodeComponents, path: DataPath) -> DeliveryJob:
+def build_notification_job(
+    node: NodeComponents, path: DataPath, scheduler: JobScheduler
+) -> DeliveryJob:
     addresses = {name: address.value for name, address in node.settings.webhooks.items()}
     tokens = {name: token.value for name, token in node.settings.webhook_tokens.items()}
     sender = WebhookSender(addresses, node.machine.post, tokens)
     metrics, log = node.metrics.webhooks, get_logger("holdfast.events")
+    job = scheduler.job("events")
     return DeliveryJob(
-        path.cluster, path.documents, path.lister, event_outbox.EVENTS, sender, metrics, log
+        path.cluster, path.documents, path.lister, event_outbox.EVENTS, sender, metrics, log, job
     )
 
 

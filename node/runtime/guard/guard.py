@@ -308,10 +308,12 @@ class Guard:
         deadline: float,
         retry_on: tuple[type[HoldfastError], ...] = RETRYABLE,
         server: str = "",
+        label: str = "",
     ) -> T:
         """Runs `attempt(attempt_deadline)` with the policy's limits, timeouts and retries.
 
-        Each target, or each `server` if there is no target, has its own permits and retry budget.
+        Each target, or each `server` if there is no target, has its own permits and retry budget. The outcome is
+        recorded under `label`, if given, and errors contain `name`.
         """
         if not self._enabled:
             return await attempt(deadline)
@@ -343,7 +345,9 @@ class Guard:
             outcome = _outcome_label(error)
             raise
         finally:
-            self.observer.record_call_durations(path, name, outcome, clock.monotonic() - began)
+            self.observer.record_call_durations(
+                path, label or name, outcome, clock.monotonic() - began
+            )
 
     def _extend_for_policy(self, policy: RetryPolicy, timeout_s: float) -> float:
         return (

@@ -1,4 +1,4 @@
-"""Timeouts, concurrency limits and retries for each peer method, drive operation, S3 operation and job.
+"""Timeouts, concurrency limits and retries for each peer method, drive operation, S3 operation and admin request.
 
 `retries` excludes the first attempt. `validate_policy_tables` checks the tables at startup.
 The numbers follow from the guarantees in docs/design/failure-model.md.
@@ -183,44 +183,16 @@ S3_LANES: dict[str, AdmissionClass] = {
     ),
 }
 
-# ---- background jobs: seconds per attempt and in total ----
-JOBS: dict[str, RetryPolicy] = {
-    "heal": RetryPolicy(DAY_S, DAY_S, max_running=4),
-    "upload_sweep": RetryPolicy(60.0, 60.0),
-    "lifecycle": RetryPolicy(DAY_S, DAY_S),
-    "cold": RetryPolicy(DAY_S, DAY_S),
-    "inventory": RetryPolicy(DAY_S, DAY_S),
-    "events": RetryPolicy(60.0, 60.0),
-    "replication": RetryPolicy(60.0, 60.0),
-    "resync": RetryPolicy(DAY_S, DAY_S),
+# ---- calls to remote servers and reads of the identities: seconds per attempt and in total ----
+BACKGROUND_CALLS: dict[str, RetryPolicy] = {
     "replicate": RetryPolicy(DAY_S, DAY_S, max_running=8),
-    "migrate": RetryPolicy(DAY_S, DAY_S),
     "read_source": RetryPolicy(
         30.0, 200.0, retries=5, backoff_s=(0.5, 1.0, 2.0, 4.0, 8.0), max_running=64, max_waiting=256
     ),
     "ask_source": RetryPolicy(15.0, 15.0, max_running=64, max_waiting=256),
-    "fill": RetryPolicy(DAY_S, DAY_S),
-    "rollback": RetryPolicy(120.0, 120.0),
-    "vouch": RetryPolicy(10.0, 10.0),
-    "move": RetryPolicy(DAY_S, DAY_S),
-    "pause": RetryPolicy(10.0, 10.0),
-    "census": RetryPolicy(120.0, 120.0),
-    "settle": RetryPolicy(60.0, 60.0),
-    "collect": RetryPolicy(60.0, 60.0),
-    "readings": RetryPolicy(10.0, 10.0),
-    "scrub": RetryPolicy(60.0, 60.0),
     "identity_refresh": RetryPolicy(
         3.0, 10.0, retries=2, backoff_s=(0.1, 0.2), max_running=4, waits_for_quorum=True
     ),
-    "key_uses": RetryPolicy(10.0, 10.0),
-    "access_log": RetryPolicy(60.0, 60.0),
-    "usage": RetryPolicy(60.0, 60.0),
-    "vault_token": RetryPolicy(30.0, 30.0),
-    "smart": RetryPolicy(60.0, 60.0),
-    "drive_review": RetryPolicy(10.0, 10.0),
-    "pools": RetryPolicy(5.0, 5.0),
-    "peer_facts": RetryPolicy(2.0, 2.0),
-    "gauges": RetryPolicy(1.0, 1.0),
 }
 
 # ---- console and admin API requests, and the calls that they make ----
@@ -269,7 +241,7 @@ def validate_policy_tables(peer_methods: Iterable[str]) -> None:
     """
     _assert_table_complete("PEER_METHODS", PEER_METHODS, frozenset(peer_methods) | STREAMS)
     _assert_table_complete("DRIVE_OPERATIONS", DRIVE_OPERATIONS, drive_operation_names())
-    for table, rows in {"JOBS": JOBS, "ADMIN": ADMIN}.items():
+    for table, rows in {"BACKGROUND_CALLS": BACKGROUND_CALLS, "ADMIN": ADMIN}.items():
         for name, row in rows.items():
             _assert_policy_consistent(f"{table}[{name}]", row)
     assert sum(lane.share for lane in S3_LANES.values()) <= 1 + 1e-9, "S3_LANES: shares exceed 1"

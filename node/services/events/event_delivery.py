@@ -19,7 +19,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Sized
-from contextlib import AbstractAsyncContextManager, nullcontext, suppress
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Protocol
 
@@ -34,7 +34,7 @@ from node.services.buckets.listing import KeyLister
 from node.services.documents.store import DocumentConflict, DocumentStore
 from node.services.events import event_outbox
 from node.services.events.event_backlog import EventBacklog, LaneName, OutboxDocument
-from node.services.jobs.job import Job
+from node.services.jobs.job import JobHandle
 
 EVENTS_IDLE_INTERVAL_S = 60.0  # between polls on a node without targets
 EVENTS_RUN_S = 20.0
@@ -43,7 +43,7 @@ EVENTS_BACKOFF_S = 1.0  # doubles with each further failure
 STALLED_POLL_S_PER_DOCUMENT = 0.01  # between polls while every queued event waits for a retry
 SEND_STEP_S = 0.1  # for which one step lets deliveries start
 STALLED_RUN_S = 1.0  # a run in which no delivery ends for this long yields to the next poll
-_SUBJECT = "queued versions"
+_SUBJECT = "queue"
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,10 +108,7 @@ class _DeliveryState:
 
 
 class DeliveryJob:
-    """Delivers the queued events of one kind, notifications or replication, for the whole cluster.
-
-    Notifications have no `job`: clients wait for them, and sending one reads nothing from the drives.
-    """
+    """Delivers the queued events of one kind, notifications or replication, for the whole cluster."""
 
     def __init__(
         self,
@@ -122,7 +119,7 @@ class DeliveryJob:
         sender: EventSender,
         observer: DeliveryMetrics,
         log: Log,
-        job: Job | None = None,
+        job: JobHandle,
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
@@ -164,8 +161,7 @@ class DeliveryJob:
         """Cancels the deliveries in progress. The next leader node repeats them."""
         for sender in self._state.senders:
             sender.cancel()
-        if self._job is not None:
-            self._job.track(_SUBJECT).finish()
+        self._job.track(_SUBJECT).finish()
         self._state = _DeliveryState()
         self.status = DeliveryStatus()
 
@@ -173,7 +169,7 @@ class DeliveryJob:
         if problem and problem != self.status.problem:
             self._log.warning("event delivery failing", reason=problem)
         self.status.problem = problem
-        if self._job is not None and self.status.waiting:
+        if self.status.waiting:
             self._job.track(_SUBJECT).blocked = problem
 
     def _report_failing_targets(self) -> None:
@@ -203,11 +199,10 @@ class DeliveryJob:
         self._observer.set_backlog(waiting)
         age_s = 0.0 if oldest_s is None else self._clock.now() - oldest_s
         self._observer.set_oldest_pending_age(age_s)
-        if self._job is not None:
-            progress = self._job.track(_SUBJECT)
-            progress.total = progress.done + waiting
-            if not waiting:
-                progress.finish()
+        progress = self._job.track(_SUBJECT)
+        progress.total = progress.done + waiting
+        if not waiting:
+            progress.finish()
 
     # ---- outbox documents ----
     async def _poll_outboxes(self, backlog: EventBacklog) -> None:
@@ -259,7 +254,7 @@ class DeliveryJob:
         return self._clock.now() - time_s > EVENTS_KEEP_S
 
     def _may_send(self, target: str, time_s: float) -> bool:
-        if self._job is not None and self._job.paused:
+        if self._job.paused:
             return False
         return not self._is_backing_off(target) or self._is_expired(time_s)
 
@@ -267,9 +262,6 @@ class DeliveryJob:
         running = self._state.in_progress
         targets = len(running) + (target not in running)
         return running[target] * targets < EVENTS_CONCURRENCY and self._may_send(target, time_s)
-
-    def _begin_step(self) -> AbstractAsyncContextManager[None]:
-        return nullcontext() if self._job is None else self._job.step()
 
     async def _send_events(self, state: _DeliveryState) -> bool:
         """Sends events for at most EVENTS_RUN_S, and returns whether any was ready.
@@ -284,7 +276,7 @@ class DeliveryJob:
         while (left_s := self._find_run_end(state, until) - self._clock.monotonic()) > 0:
             if state.backlog.has_lane_to_send(self._may_send if started else self._may_start):
                 has_sent = True
-                async with self._begin_step():
+                async with self._job.step():
                     state.step_end = self._clock.monotonic() + SEND_STEP_S
                     while lane := self._take_lane(state):
                         started.add(self._start_sender(state, lane))
@@ -364,5 +356,4 @@ class DeliveryJob:
         state.key_backoffs.get(event.target, {}).pop(event.deduplication_key[:3], None)
         state.backlog.finish_event(event)
         self._observer.count_delivery(outcome)
-        if self._job is not None:
-            self._job.track(_SUBJECT).add(1)
+        self._job.track(_SUBJECT).add(1)

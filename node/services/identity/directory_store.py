@@ -22,7 +22,7 @@ from iam.model import Directory
 from node.base import limits
 from node.base.errors import HoldfastError, Unavailable
 from node.runtime.guard.guard import Guard
-from node.runtime.guard.policy import JOBS
+from node.runtime.guard.policy import BACKGROUND_CALLS
 from node.runtime.interfaces import Clock
 from node.services.documents.store import DocumentStore
 from node.services.identity import directory_log as log
@@ -35,7 +35,7 @@ SEGMENT_PREFIX = "config/iam/log/"
 CONVERSION_RETRY_S = 60.0
 # A full directory still accepts a change that is this small, such as the deactivation of a key.
 UNLIMITED_GROWTH_BYTES = 16
-_READ = JOBS["identity_refresh"]
+_READ = BACKGROUND_CALLS["identity_refresh"]
 
 
 @dataclass(frozen=True, slots=True)

@@ -36,7 +36,7 @@ from node.base import limits
 from node.base.config.feature_levels import IDENTITIES, KEYS, MINIO_POLICIES
 from node.base.errors import DeadlineExceeded, HoldfastError, OutcomeUnknown, Unavailable
 from node.runtime.guard.guard import Guard
-from node.runtime.guard.policy import ADMIN, JOBS
+from node.runtime.guard.policy import ADMIN, BACKGROUND_CALLS
 from node.runtime.interfaces import Clock, Rng
 from node.runtime.observe.metrics.identity import IdentityMetrics
 from node.runtime.system.scheduling import align_delay_to_tick
@@ -47,7 +47,7 @@ from node.services.identity.interfaces import DirectoryCopyStore, LogSegments, V
 from node.services.identity.steps import run_in_steps
 
 VERSION_NAME = "identity"  # in heartbeats
-_READ = JOBS["identity_refresh"]
+_READ = BACKGROUND_CALLS["identity_refresh"]
 
 
 class IdentityUnreadable(Unavailable):

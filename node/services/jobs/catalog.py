@@ -1,9 +1,16 @@
-"""Lists the background jobs with their priorities and default shares."""
+"""Defines all periodic work: its name, schedule and timeout, and what operators see and control.
+
+A name is the same in the log, the CLI, the console and the admin API. Stored settings and messages between nodes
+contain the names in JOB_SPECS, so those cannot change. node.app.jobs binds each name to the code that it runs.
+"""
 
 from __future__ import annotations
 
 import enum
-from dataclasses import dataclass
+from dataclasses import KW_ONLY, dataclass
+
+from node.base import limits
+from node.runtime.guard.policy import DAY_S, HOUR_S
 
 MIN_SHARE = 1  # percent; a job that should not run at all is paused instead
 MAX_SHARE = 100
@@ -18,35 +25,84 @@ class Priority(enum.IntEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class JobSpec:
-    """A job's constants. `share` is the percentage of time that it may work however busy the clients are."""
+class Schedule:
+    """How often periodic work runs, and for how long."""
 
     name: str
-    priority: Priority
-    share: int
-    unit: str  # what its progress counts
+    interval_s: float  # from the end of a run to the next check whether one is due
+    timeout_s: float  # of a run
+    _: KW_ONLY
+    label: str = ""  # in the metrics of calls, where the released one differs from `name`
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class JobSpec(Schedule):
+    """A job that operators see. `share` is the percentage of time that it may work however busy the clients are."""
+
     description: str
+    priority: Priority = Priority.NORMAL
+    share: int = MAX_SHARE
+    unit: str = "keys"  # what its progress counts
+    adjustable: bool = True  # False if clients wait for it, so that nothing may slow or pause it
 
 
-_SPECS = (
-    JobSpec("rebuild", Priority.HIGH, 35, "keys", "Fills replacement drives."),
-    JobSpec("repair", Priority.HIGH, 35, "keys", "Restores writes that drives missed."),
-    JobSpec("tombstones", Priority.NORMAL, 30, "keys", "Removes the records of deleted keys."),
+_JOBS = (
+    JobSpec("rebuild", 0.5, DAY_S, priority=Priority.HIGH, share=35, label="fill",
+            description="Fills replacement drives."),
+    JobSpec("repair", limits.REPAIR_INTERVAL_S, DAY_S, priority=Priority.HIGH, share=35, label="heal",
+            description="Restores writes that drives missed."),
+    JobSpec("in-doubt", limits.RESOLVE_INTERVAL_S, 60.0, priority=Priority.HIGH, adjustable=False, label="settle",
+            description="Completes or discards interrupted writes."),
+    JobSpec("events", limits.EVENTS_INTERVAL_S, 60.0, priority=Priority.HIGH, adjustable=False, unit="events",
+            description="Sends notifications to webhooks."),
+    JobSpec("tombstones", limits.COLLECT_INTERVAL_S, 60.0, share=30, label="collect",
+            description="Removes the records of deleted keys."),
     # Clients' writes create this work, so with a lower share it falls behind while they are busy.
-    JobSpec("replication", Priority.NORMAL, 100, "objects", "Copies objects to remote targets."),
-    JobSpec("resync", Priority.NORMAL, 25, "objects", "Finds objects to replicate."),
-    JobSpec("migration", Priority.NORMAL, 25, "keys", "Copies buckets from other servers."),
-    JobSpec("rebalance", Priority.NORMAL, 20, "keys", "Moves objects between pools."),
-    JobSpec("lifecycle", Priority.NORMAL, 20, "keys", "Applies lifecycle rules."),
-    JobSpec("cold-storage", Priority.NORMAL, 10, "objects", "Restores and cleans up cold data."),
-    JobSpec("scan", Priority.NORMAL, 10, "keys", "Counts the shards of objects."),
-    JobSpec("inventory", Priority.LOW, 10, "keys", "Writes inventory reports."),
-    JobSpec("scrub", Priority.LOW, 10, "keys", "Verifies the checksums of stored data."),
-    JobSpec("recount", Priority.LOW, 5, "keys", "Verifies the usage counters."),
-    JobSpec("upload-cleanup", Priority.LOW, 5, "uploads", "Removes the parts of ended uploads."),
-)
-JOB_SPECS = {spec.name: spec for spec in _SPECS}
+    JobSpec("replication", limits.EVENTS_INTERVAL_S, 60.0, share=100, unit="objects",
+            description="Copies objects to remote targets."),
+    JobSpec("resync", 3.0, DAY_S, share=25, unit="objects",
+            description="Finds objects to replicate."),
+    JobSpec("migration", 1.0, DAY_S, share=25, label="migrate",
+            description="Copies buckets from other servers."),
+    JobSpec("rebalance", 3.0, DAY_S, share=20, label="move",
+            description="Moves objects between pools."),
+    JobSpec("lifecycle", 3.0, DAY_S, share=20,
+            description="Applies lifecycle rules."),
+    JobSpec("cold-storage", 3.0, DAY_S, share=10, unit="objects", label="cold",
+            description="Restores and cleans up cold data."),
+    JobSpec("scan", 1.0, 120.0, share=10, label="census",
+            description="Counts the shards of objects."),
+    JobSpec("inventory", 3.0, DAY_S, priority=Priority.LOW, share=10,
+            description="Writes inventory reports."),
+    JobSpec("scrub", 5.0, 60.0, priority=Priority.LOW, share=10,
+            description="Verifies the checksums of stored data."),
+    JobSpec("recount", 10.0, 60.0, priority=Priority.LOW, share=5, label="usage",
+            description="Verifies the usage counters."),
+    JobSpec("upload-cleanup", 30.0, 60.0, priority=Priority.LOW, share=5, unit="uploads", label="upload_sweep",
+            description="Removes the parts of ended uploads."),
+)  # fmt: skip
 
+# These are short and have no progress to show, so operators see them only in the log, when they fail.
+_HOUSEKEEPING = (
+    Schedule("gauges", limits.GAUGES_INTERVAL_S, 1.0),
+    Schedule("status-reports", limits.STATUS_REPORT_INTERVAL_S, 2.0, label="peer_facts"),
+    Schedule("drive-review", limits.BOOTSTRAP_REPORT_S, 10.0, label="drive_review"),
+    Schedule("pools", limits.POOLS_STEP_S, 5.0),
+    Schedule("smart", HOUR_S, 60.0),
+    Schedule("vault-token", 1.0, 30.0, label="vault_token"),
+    Schedule("job-settings", 30.0, 10.0, label="pause"),
+    Schedule("rollback-check", limits.WATERMARK_STARTUP_INTERVAL_S, 10.0, label="vouch"),
+    Schedule("rollback-recovery", 3.0, 120.0, label="rollback"),
+    Schedule("usage", 10.0, 60.0),
+    Schedule("principal-ids", 1.0, 10.0, label="identity_refresh"),
+    Schedule("outbox-overflow", limits.RESYNC_POLL_INTERVAL_S, DAY_S, label="resync"),
+    Schedule("shard-pins", limits.SHARD_KEEP_INTERVAL_S, 10.0, label="readings"),
+    Schedule("access-log", 10.0, 60.0, label="access_log"),
+    Schedule("key-usage", limits.KEY_USE_STORE_INTERVAL_S, 10.0, label="key_uses"),
+)
+
+JOB_SPECS = {spec.name: spec for spec in _JOBS}
+SCHEDULES = {each.name: each for each in (*_JOBS, *_HOUSEKEEPING)}
 PAUSED_WITH_REPAIR = frozenset({"rebuild", "repair", "rebalance"})  # by `holdfast heal pause`
 
 

@@ -1,7 +1,7 @@
 """Chooses the node that runs a key range, and waits for its result.
 
 A node publishes in its heartbeats how many ranges of a job it takes at once, and passes them to its workers if it has
-any. Older releases publish nothing and get none. A range that fails elsewhere is repeated in the coordinating
+any. A node that publishes nothing gets none. A range that fails elsewhere is repeated in the coordinating
 process, whose error is the one that the job sees.
 """
 
@@ -12,7 +12,6 @@ import contextlib
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection
 
-from node.base.config.feature_levels import SCALE
 from node.base.errors import HoldfastError, TargetFailed
 from node.cluster.quorum.cluster import Cluster
 from node.cluster.rpc.methods import RpcMethod
@@ -59,8 +58,6 @@ class RangeDispatcher:
         """Returns the slots of each of `nodes` (or any) that can run the job's ranges now, or else of this node."""
         cluster, now = self._cluster, self._clock.monotonic()
         slots = {cluster.me: self._local_slots}
-        if not cluster.membership.local_heartbeat_value(RANGE_SLOTS):
-            return slots  # this node is held at an older feature level
         for peer in cluster.membership.online_peers():
             is_usable = (
                 (nodes is None or peer in nodes)
@@ -73,9 +70,8 @@ class RangeDispatcher:
             del slots[cluster.me]
         return slots
 
-    def publish_slots(self, feature_level: int) -> None:
-        if feature_level >= SCALE:
-            self._cluster.membership.set_heartbeat_value(RANGE_SLOTS, self._local_slots)
+    def publish_slots(self) -> None:
+        self._cluster.membership.set_heartbeat_value(RANGE_SLOTS, self._local_slots)
 
     async def run_range(self, job: str, request: bytes, nodes: Collection[str] | None) -> bytes:
         """Runs a range on the least busy node and returns the handler's result."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Awaitable, Callable, Collection, Sequence
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import TypeVar
 
 from node.runtime.interfaces import Clock
@@ -23,7 +23,7 @@ T = TypeVar("T")
 R = TypeVar("R")
 
 
-class Job:
+class JobHandle:
     """One job in one process."""
 
     def __init__(
@@ -49,6 +49,8 @@ class Job:
     # ---- steps ----------------------------------------------------------------------------------
     def step(self) -> AbstractAsyncContextManager[None]:
         """Waits until one unit of work may start. Steps must not nest, and deadlines start inside them."""
+        if not self.spec.adjustable:
+            return nullcontext()
         return Step(lambda: self._admission.admit(self.spec))
 
     async def run_all(

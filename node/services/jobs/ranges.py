@@ -46,7 +46,7 @@ class _PlannedRange(Generic[Cursor]):
 
 
 class RangeRun(Generic[Cursor]):
-    """One call of Job.run_ranges."""
+    """One call of JobHandle.run_ranges."""
 
     def __init__(
         self,

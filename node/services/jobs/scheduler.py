@@ -16,7 +16,7 @@ from node.services.jobs.client_load import ClientLoad
 from node.services.jobs.controls import JobControls
 from node.services.jobs.dispatcher import RangeDispatcher
 from node.services.jobs.executor import RangeExecutor
-from node.services.jobs.job import Job
+from node.services.jobs.job import JobHandle
 from node.services.jobs.progress import ProgressReport
 
 
@@ -29,7 +29,7 @@ class SchedulerState(msgspec.Struct, array_like=True, frozen=True):
 
 
 class JobScheduler:
-    """Schedules all background work of a process."""
+    """Paces the jobs of a process, and distributes their key ranges."""
 
     def __init__(
         self, cluster: Cluster, controls: JobControls, clients: ClientLoad, rng: Rng, log: Log
@@ -43,13 +43,13 @@ class JobScheduler:
         self._redundancy: list[tuple[int, int]] = []  # (spare shards, parity) of each set
         admission = StepAdmission(cluster.clock, self.get_load, self.get_share)
         self._jobs = {
-            name: Job(
+            name: JobHandle(
                 spec, cluster.clock, admission, self.dispatcher, partial(self.is_paused, name)
             )
             for name, spec in JOB_SPECS.items()
         }
 
-    def job(self, name: str) -> Job:
+    def job(self, name: str) -> JobHandle:
         return self._jobs[name]
 
     def get_load(self) -> float:
@@ -69,11 +69,11 @@ class JobScheduler:
             return share
         return max((compute_repair_share(share, *each) for each in self._redundancy), default=share)
 
-    def sample(self, feature_level: int) -> None:
+    def sample(self) -> None:
         """Measures the load and the redundancy, and publishes this node's figures. Call it periodically."""
         cluster = self._cluster
         self.clients.sample()
-        self.dispatcher.publish_slots(feature_level)
+        self.dispatcher.publish_slots()
         self._redundancy = [
             (
                 len(cluster.online_slots(view) - cluster.rebuilding_slots(view)) - view.geometry.k,

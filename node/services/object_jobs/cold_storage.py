@@ -46,7 +46,7 @@ from node.runtime.interfaces import Rng
 from node.runtime.observe.log import Log
 from node.services.buckets.listing import KeyLister
 from node.services.documents.store import DocumentStore
-from node.services.jobs.job import Job
+from node.services.jobs.job import JobHandle
 from node.services.object_jobs.cold_transfer import (
     ColdObjectMissing,
     ColdStorageClient,
@@ -118,7 +118,7 @@ class ColdStorageJob:
         lister: KeyLister,
         endpoints: RemoteTargets,
         classes: Mapping[str, str],
-        job: Job,
+        job: JobHandle,
         rng: Rng,
         log: Log,
         day_s: float,

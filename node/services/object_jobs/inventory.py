@@ -49,7 +49,7 @@ from node.runtime.observe.metrics.buckets import BucketMetrics
 from node.services.buckets.change_feed import BucketChangeFeed
 from node.services.buckets.listing import KeyLister
 from node.services.documents.store import DocumentConflict, DocumentStore
-from node.services.jobs.job import Job
+from node.services.jobs.job import JobHandle
 from node.services.object_jobs.bucket_ranges import BucketRange
 from node.services.object_jobs.inventory_rows import InventoryRowBuilder, RowBatch
 from node.services.objects.store import ObjectStore
@@ -123,7 +123,7 @@ class InventoryJob:
         objects: ObjectStore,
         documents: DocumentStore,
         lister: KeyLister,
-        job: Job,
+        job: JobHandle,
         cpu: CpuExecutor,
         rng: Rng,
         observer: BucketMetrics,

@@ -21,7 +21,7 @@ from node.base.model.lifecycle_rules import LIFECYCLE, parse_stored_rules
 from node.base.model.listings import ListedVersion
 from node.base.model.object_lock_rules import OBJECT_LOCK, ObjectLockState, initial_lock_state
 from node.cluster.quorum.cluster import Cluster
-from node.services.jobs.job import Job
+from node.services.jobs.job import JobHandle
 from node.services.object_jobs.bucket_ranges import (
     LIST_DEADLINE_S,
     REQUEST_PAGES,
@@ -88,7 +88,7 @@ class _RowRanges:
 class InventoryRowBuilder:
     """Coordinates and handles the ranges of the inventory job."""
 
-    def __init__(self, objects: ObjectStore, job: Job, day_s: float) -> None:
+    def __init__(self, objects: ObjectStore, job: JobHandle, day_s: float) -> None:
         self._clock = objects.cluster.clock
         self._objects = objects
         self._job = job

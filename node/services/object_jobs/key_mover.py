@@ -31,7 +31,7 @@ from node.cluster.quorum.lookup import QuorumLookup
 from node.cluster.quorum.slot_requests import run_ops_on_slots
 from node.services.buckets.listing import KeyLister
 from node.services.buckets.registry import BucketRegistry
-from node.services.jobs.job import Job
+from node.services.jobs.job import JobHandle
 from node.services.objects.upload_records import (
     PART_PREFIX,
     UPLOAD_PREFIX,
@@ -100,7 +100,7 @@ class KeyMover:
         lister: KeyLister,
         buckets: BucketRegistry,
         relocator: KeyRelocator,
-        job: Job,
+        job: JobHandle,
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock

@@ -25,7 +25,7 @@ from node.runtime.observe.log import Log
 from node.runtime.observe.metrics.buckets import BucketMetrics
 from node.services.buckets.change_feed import MAX_CHANGED_BUCKETS, BucketChangeFeed
 from node.services.documents.store import DocumentStore
-from node.services.jobs.job import Job
+from node.services.jobs.job import JobHandle
 from node.services.object_jobs import lifecycle_actions as actions
 from node.services.object_jobs.bucket_ranges import (
     BucketRange,
@@ -161,7 +161,7 @@ class LifecycleJob:
         objects: ObjectStore,
         cold: ColdStorageJob,
         documents: DocumentStore,
-        job: Job,
+        job: JobHandle,
         observer: BucketMetrics,
         log: Log,
         day_s: float,

@@ -33,7 +33,7 @@ from node.base.model.replication_changes import has_unreplicated_data
 from node.base.model.versions import VERSIONING
 from node.base.protocol.record import Record, RecordKind
 from node.cluster.quorum.cluster import Cluster
-from node.services.jobs.job import Job
+from node.services.jobs.job import JobHandle
 from node.services.object_jobs.bucket_ranges import (
     PAGE_KEYS,
     REQUEST_PAGES,
@@ -132,7 +132,9 @@ async def read_rules(
 class LifecycleActions:
     """Handles the ranges of the lifecycle job."""
 
-    def __init__(self, objects: ObjectStore, cold: ColdStorageJob, job: Job, day_s: float) -> None:
+    def __init__(
+        self, objects: ObjectStore, cold: ColdStorageJob, job: JobHandle, day_s: float
+    ) -> None:
         self._clock = objects.cluster.clock
         self._objects = objects
         self._cold = cold

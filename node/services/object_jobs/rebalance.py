@@ -27,7 +27,7 @@ from node.base.limits import MAX_PENDING_MOVE_DELETES, MOVE_GRACE_S, REDUNDANCY_
 from node.cluster.quorum.cluster import Cluster, SetView
 from node.runtime.observe.log import Log
 from node.services.documents.store import DocumentStore
-from node.services.jobs.job import Job
+from node.services.jobs.job import JobHandle
 from node.services.jobs.key_ranges import find_range_end
 from node.services.jobs.progress import Progress
 from node.services.object_jobs import key_mover
@@ -158,7 +158,7 @@ class Rebalancer:
         cluster: Cluster,
         documents: DocumentStore,
         mover: key_mover.KeyMover,
-        job: Job,
+        job: JobHandle,
         log: Log,
         expected: Callable[[SetView], int],
         end_of_move: Callable[[int], Awaitable[None]],

@@ -29,7 +29,7 @@ from node.cluster.quorum.lookup import LookupResult, QuorumLookup
 from node.services.buckets.listing import KeyLister
 from node.services.buckets.registry import BucketRegistry
 from node.services.documents.store import DocumentStore
-from node.services.jobs.job import Job
+from node.services.jobs.job import JobHandle
 from node.services.objects.upload_records import (
     PART_PREFIX,
     UPLOAD_PREFIX,
@@ -74,7 +74,7 @@ class UploadCleanupJob:
         documents: DocumentStore,
         buckets: BucketRegistry,
         uploads: UploadRecords,
-        job: Job,
+        job: JobHandle,
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock

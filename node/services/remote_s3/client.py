@@ -22,7 +22,7 @@ from node.base.errors import CodedError, DeadlineExceeded, TargetDown, TargetFai
 from node.base.limits import KIB
 from node.base.model.objects import Subresource
 from node.runtime.guard.guard import Guard
-from node.runtime.guard.policy import JOBS
+from node.runtime.guard.policy import BACKGROUND_CALLS
 from node.runtime.guard.remote_waits import RemoteWaits
 from node.runtime.interfaces import Clock
 from node.runtime.network.http_client import HttpResponse
@@ -123,7 +123,7 @@ class _UploadStream:
 
 @dataclass(frozen=True, slots=True)
 class RemoteRetryPolicy:
-    """Applies a background job's timeout, retries and circuit breaker to each request. `row` is its key in JOBS."""
+    """Applies a circuit breaker, and the timeout and retries of BACKGROUND_CALLS[row], to each request."""
 
     guard: Guard
     row: str
@@ -133,7 +133,7 @@ class RemoteRetryPolicy:
     async def run(
         self, attempt: Callable[[float], Awaitable[HttpResponse]], now: float
     ) -> HttpResponse:
-        policy = JOBS[self.row]
+        policy = BACKGROUND_CALLS[self.row]
         target = self.guard.get_target("remote", f"{self.name} (read)", "remote")
         try:
             async with self.waits.track():

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator
 
-from node.services.jobs.job import Job
+from node.services.jobs.job import JobHandle
 
 
 class DriveSteps:
@@ -15,7 +15,7 @@ class DriveSteps:
     The step lasts as long as the work of the drive that waited first.
     """
 
-    def __init__(self, job: Job) -> None:
+    def __init__(self, job: JobHandle) -> None:
         self._job = job
         self._admitted: asyncio.Event | None = None  # exists while a drive waits for a step
 

@@ -21,6 +21,7 @@ from node.base.protocol import drive_ops
 from node.cluster.drives.dispatcher import DriveDispatcher
 from node.cluster.quorum.cluster import Cluster, SetView
 from node.runtime.observe.metrics.repair import RepairMetrics
+from node.services.jobs.job import JobHandle
 from node.services.repair.key_repair import KeyRepairer
 from node.services.repair.queue.groups import FAILURE_WAIT_FACTOR, MAX_RETRY_WAIT_S
 from node.services.repair.work_assignment import ask_local_drives, measure_age_s, rendezvous_rank
@@ -60,12 +61,14 @@ class InDoubtResolver:
         cluster: Cluster,
         dispatcher: DriveDispatcher,
         repairer: KeyRepairer,
+        job: JobHandle,
         observer: RepairMetrics,
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
         self._drives = dispatcher
         self._repairer = repairer
+        self._job = job
         self._observer = observer
         self._passes: dict[bytes, _DrivePass] = {}
         self.status = ResolverStatus()
@@ -82,6 +85,10 @@ class InDoubtResolver:
         self.status.undecided = max((each.in_doubt_keys for _, _, each in found), default=0)
         self.status.oldest_s = max(ages_s, default=0.0)
         self._observer.set_in_doubt_writes(self.status.undecided, self.status.oldest_s)
+        progress = self._job.track()
+        progress.total = progress.done + self.status.undecided
+        if self.status.oldest_s < self._cluster.backpressure.extend(RESOLVE_AFTER_S):
+            progress.finish()  # every write is in doubt while it commits
         known, self._passes = self._passes, {}
         seen: set[tuple[bytes, bytes]] = set()
         for at, (view, drive_id, summary) in enumerate(found):
@@ -94,6 +101,8 @@ class InDoubtResolver:
                 share_until = now + (until - now) / (len(found) - at)
                 is_long = summary.in_doubt_keys > RESOLVE_PAGE_KEYS
                 await self._continue_pass(view, drive_id, seen, share_until, is_long=is_long)
+            else:
+                progress.blocked = f"erasure set {view.index} has no read quorum"
 
     async def _continue_pass(
         self,
@@ -155,6 +164,7 @@ class InDoubtResolver:
                     # The row stays for the next pass, and the age metric reveals it.
                     self.status.failed += 1
                     self.status.last_error = f"{type(error).__name__}: {error}"
+                    self._job.track().blocked = str(error)
                     self._observer.count_failed_in_doubt_resolution()
 
         workers = range(min(REPAIR_CONCURRENCY, len(entries)))
@@ -165,6 +175,9 @@ class InDoubtResolver:
         deadline = self._clock.monotonic() + RESOLVE_DEADLINE_S
         found = await self._repairer.resolve_in_doubt(view, entry.key, deadline=deadline)
         self.status.settled += 1
+        progress = self._job.track()
+        progress.add(1)
+        progress.blocked = ""
         if found.record is not None and found.record.epoch == entry.epoch:
             self._observer.count_in_doubt_resolution("forward")
         elif found.record is not None and found.record.epoch > entry.epoch:

@@ -34,7 +34,7 @@ from node.cluster.quorum.slot_requests import (
 from node.cluster.shards import stripes
 from node.cluster.shards.download_streams import ShardStreamFactory
 from node.runtime.system.arena import Arena
-from node.services.jobs.job import Job
+from node.services.jobs.job import JobHandle
 from node.services.repair.page_repair import PAGE_KEYS, PageRepairer, rebuild_quorum_size
 from node.services.repair.shard_file_rebuilder import ShardFileRebuilder
 
@@ -169,7 +169,7 @@ class KeyRepairer:
     async def repair_all(
         self,
         tasks: Sequence[RepairTask],
-        job: Job,
+        job: JobHandle,
         *,
         adopted: Collection[int] | None = None,
         bare: bool = False,
@@ -221,7 +221,7 @@ class KeyRepairer:
     async def repair_without_pages(
         self,
         tasks: Sequence[RepairTask],
-        job: Job,
+        job: JobHandle,
         *,
         with_shard_files: Collection[bytes],
         adopted: Collection[int] | None,

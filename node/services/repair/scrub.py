@@ -24,7 +24,7 @@ from node.cluster.drives.monitored_drive import DriveState, LocalDriveStatus
 from node.cluster.quorum.cluster import Cluster, SetView
 from node.runtime.observe.log import Log
 from node.runtime.observe.metrics.integrity import IntegrityMetrics
-from node.services.jobs.job import Job
+from node.services.jobs.job import JobHandle
 from node.services.jobs.progress import Progress
 from node.services.repair.drive_steps import DriveSteps
 
@@ -61,7 +61,7 @@ class Scrubber:
         self,
         cluster: Cluster,
         dispatcher: DriveDispatcher,
-        job: Job,
+        job: JobHandle,
         observer: IntegrityMetrics,
         log: Log,
     ) -> None:

@@ -12,7 +12,7 @@ from node.cluster.drives.monitored_drive import DriveState, LocalDriveStatus
 from node.runtime.interfaces import Clock
 from node.runtime.observe.log import Log
 from node.runtime.observe.metrics.buckets import BucketMetrics
-from node.services.jobs.job import Job
+from node.services.jobs.job import JobHandle
 from node.services.jobs.progress import Progress
 from node.services.repair.drive_steps import DriveSteps
 
@@ -25,7 +25,12 @@ class UsageRecounter:
     """Paces the recounts. Each drive stores its own cursor (node.storage_engine.catalog.usage_recount)."""
 
     def __init__(
-        self, clock: Clock, drives: DriveDispatcher, job: Job, observer: BucketMetrics, log: Log
+        self,
+        clock: Clock,
+        drives: DriveDispatcher,
+        job: JobHandle,
+        observer: BucketMetrics,
+        log: Log,
     ) -> None:
         self._clock = clock
         self._drives = drives

@@ -44,7 +44,7 @@ from node.base.model.replication_changes import (
 from node.base.model.versions import sort_key_of, version_id_or_null
 from node.base.protocol.record import Part, Record, RecordKind
 from node.runtime.guard.guard import Guard
-from node.runtime.guard.policy import JOBS
+from node.runtime.guard.policy import BACKGROUND_CALLS
 from node.runtime.interfaces import Clock
 from node.runtime.network.http_client import HttpResponse
 from node.services.events.event_delivery import DeliveryFailure
@@ -117,7 +117,7 @@ class Replicator:
             remote = self._endpoints.open_bucket(name, bucket)
         except UnknownRemoteTarget as error:
             return DeliveryFailure(str(error), affects_target=True)
-        policy = JOBS["replicate"]
+        policy = BACKGROUND_CALLS["replicate"]
         try:
             await self._guard.run_with_retries(
                 "job",

@@ -37,7 +37,7 @@ from node.cluster.quorum.cluster import Cluster
 from node.runtime.observe.log import Log
 from node.services.buckets.listing import KeyLister
 from node.services.events.event_delivery import DeliveryJob
-from node.services.jobs.job import Job
+from node.services.jobs.job import JobHandle
 from node.services.jobs.progress import Progress
 from node.services.object_jobs.bucket_ranges import (
     REQUEST_PAGES,
@@ -128,7 +128,7 @@ class ResyncJob:
         scans: ResyncScanStore,
         lister: KeyLister,
         delivery: DeliveryJob,
-        job: Job,
+        job: JobHandle,
         log: Log,
     ) -> None:
         self._cluster = cluster

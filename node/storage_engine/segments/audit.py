@@ -10,7 +10,7 @@ from node.storage_engine.segments import entries
 from node.storage_engine.segments.copier import SWITCHED_PER_TURN, ShardCopier
 from node.storage_engine.segments.entries import StoredShard
 from node.storage_engine.segments.holes import survey_index
-from node.storage_engine.segments.worker import Job, release_lock
+from node.storage_engine.segments.worker import Steps, release_lock
 
 
 class SegmentAuditor:
@@ -20,7 +20,7 @@ class SegmentAuditor:
         self._log = log
         self._queued: set[int] = set()  # missing segments whose repairs this process has queued
 
-    def check_files(self) -> Job:
+    def check_files(self) -> Steps:
         """Finds missing files, and queues the repair of their shards.
 
         The entries keep referring to such a file until they are repaired, so nothing is lost if it is restored.
@@ -50,7 +50,7 @@ class SegmentAuditor:
         except OSError as error:
             raise from_os_error(error, "listing the segments", writing=False) from error
 
-    def audit_next_counter(self, first: int) -> Job:
+    def audit_next_counter(self, first: int) -> Steps:
         """Sets a segment's live bytes to the sum of its index rows, which the scrub has just made complete."""
         segments, table = self._catalog.segments, self._catalog.segments.table
         segments.audit_from = None

@@ -19,7 +19,7 @@ from node.storage_engine.errors import DriveError, from_os_error
 from node.storage_engine.segment_files import SegmentFile
 from node.storage_engine.segments.copier import ShardCopier
 from node.storage_engine.segments.entries import StoredShard
-from node.storage_engine.segments.worker import Job
+from node.storage_engine.segments.worker import Steps
 
 STEP_SHARDS = 512  # at most this many are copied at once; a vectored write takes 1024 buffers
 
@@ -33,7 +33,7 @@ class Compactor:
         self._had_read_errors: set[int] = set()
         self.progress_bytes = 0
 
-    def compact_segment(self, number: int) -> Job:
+    def compact_segment(self, number: int) -> Steps:
         """Empties and deletes a segment. Raises DriveError if some of its shards have to stay for now."""
         segments, table = self._catalog.segments, self._catalog.segments.table
         segments.seal(number)

@@ -16,7 +16,7 @@ from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.errors import DriveError
 from node.storage_engine.segments.copier import ShardCopier
 from node.storage_engine.segments.entries import StoredShard
-from node.storage_engine.segments.worker import Job, release_lock
+from node.storage_engine.segments.worker import Steps, release_lock
 
 PAGE_KEYS = 256
 
@@ -30,7 +30,7 @@ class BlobConverter:
         self._measure_room = measure_room
         self._had_read_error = False  # in the page at the cursor
 
-    def convert_next_page(self) -> Job:
+    def convert_next_page(self) -> Steps:
         catalog = self._catalog
         shards, last_key = self._list_blob_shards()
         # A read error may be transient, so a shard is given up only at the second attempt.

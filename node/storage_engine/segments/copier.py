@@ -18,7 +18,7 @@ from node.storage_engine.catalog.segment_store import sync_error
 from node.storage_engine.errors import DriveError, from_os_error
 from node.storage_engine.segments import entries
 from node.storage_engine.segments.entries import StoredShard
-from node.storage_engine.segments.worker import Job, release_lock
+from node.storage_engine.segments.worker import Steps, release_lock
 
 MIN_STEP_BYTES = 256 * KIB
 MAX_STEP_BYTES = 4 * MIB
@@ -39,7 +39,7 @@ class ShardCopier:
         if self.output == number:
             self.output = None
 
-    def move_shards(self, shards: Sequence[tuple[StoredShard, bytes | None]]) -> Job:
+    def move_shards(self, shards: Sequence[tuple[StoredShard, bytes | None]]) -> Steps:
         """Moves shards, given with their verified bytes and checksum. Those without bytes are marked as lost."""
         catalog, table = self._catalog, self._catalog.segments.table
         buffers = [memoryview(data) for _, data in shards if data is not None]

@@ -18,7 +18,7 @@ from node.storage_engine.catalog.segment_store import sync_error
 from node.storage_engine.catalog.segment_table import IndexSum, SegmentTable, SegmentUsage
 from node.storage_engine.errors import from_os_error
 from node.storage_engine.segment_files import BLOCK_BYTES
-from node.storage_engine.segments.worker import Job, Step, release_lock
+from node.storage_engine.segments.worker import Step, Steps, release_lock
 
 INDEX_ROWS_PER_TURN = 512
 HOLES_PER_STEP = 64
@@ -79,7 +79,7 @@ class HolePuncher:
         self._catalog = catalog
         self.is_supported = True  # until the file system refuses
 
-    def punch_holes(self, number: int, survey: IndexSurvey) -> Job:
+    def punch_holes(self, number: int, survey: IndexSurvey) -> Steps:
         """Frees what it can, and records the rest as tolerated so that the segment is not chosen again."""
         table, holes = self._catalog.segments.table, survey.usage.holes
         if self.is_supported and survey.is_consistent and survey.hole_bytes > holes:

@@ -29,7 +29,7 @@ from node.storage_engine.segments.conversion import BlobConverter
 from node.storage_engine.segments.copier import ShardCopier
 from node.storage_engine.segments.holes import HolePuncher, survey_index
 from node.storage_engine.segments.ranking import GarbageRanking
-from node.storage_engine.segments.worker import Job, MaintenanceThread, Step
+from node.storage_engine.segments.worker import MaintenanceThread, Step, Steps
 
 BUSY_GARBAGE_SHARE = 0.5  # copying then writes at most one byte for each that it frees
 IDLE_GARBAGE_SHARE = 0.05
@@ -79,7 +79,7 @@ class SegmentMaintenance:
         self._converter = BlobConverter(catalog, self._copier, self._measure_room_to_convert)
         self._auditor = SegmentAuditor(catalog, self._copier, hooks.log)
         self.has_clients = False
-        self._job: Job | None = None
+        self._job: Steps | None = None
         self._subject = _AUDIT  # of the job
         self._result: Any = None  # of the job's last step
         self._in_step = threading.Lock()
@@ -238,7 +238,7 @@ class SegmentMaintenance:
         )
         return 1 - (space.free_bytes - space.reserve_bytes) / wanted
 
-    def _choose_reclamation(self, now: float, is_low: bool) -> tuple[int, Job] | None:
+    def _choose_reclamation(self, now: float, is_low: bool) -> tuple[int, Steps] | None:
         table, is_idle = self._segments.table, now >= self._idle_from
         state = (table.version, is_low, is_idle, self._space.free_bytes.bit_length())
         if state == self._searched or now < self._next_search:
@@ -274,7 +274,7 @@ class SegmentMaintenance:
         left = self._space.free_bytes - live
         return not live or left >= max(MIB, self._space.reserve_bytes // 4)
 
-    def _punch_or_compact(self, number: int) -> Job:
+    def _punch_or_compact(self, number: int) -> Steps:
         """Punches holes in a segment, or compacts it if it is mostly garbage or holes would free too little."""
         usage = self._segments.table.get(number)
         dead = usage.size - usage.live

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
 
@@ -13,6 +14,7 @@ from node.base.errors import QuorumLost
 from node.runtime.guard.guard import Guard
 from node.runtime.system.scheduling import align_delay_to_tick
 from node.runtime.system.system_resources import SystemClock, SystemRng
+from node.services.jobs.catalog import SCHEDULES
 
 
 class Clock(SystemClock):
@@ -45,7 +47,7 @@ async def test_job_runs_only_when_due_and_survives_failing_due_check() -> None:
 
     clock, rng = Clock(), SystemRng()
     runner = JobRunner(Guard(clock, rng), clock, rng, SimpleNamespace(warning=note, exception=note))
-    runner.start(PeriodicJob(name="events", interval_s=1.0, work=work, is_due=is_due))
+    runner.start(PeriodicJob(name="events", work=work, is_due=is_due))
     await finished.wait()
     await runner.stop()
     failed = "job failed unexpectedly"
@@ -82,9 +84,25 @@ async def test_one_line_is_logged_for_each_change_of_state(runs: str, expected: 
     log = SimpleNamespace(info=note, warning=note, exception=note)
     runner = JobRunner(Guard(clock, rng), clock, rng, log)
     while number < len(runs):
-        await runner.run_once(PeriodicJob("events", 5.0, work))
+        await runner.run_once(PeriodicJob("events", work))
         number += 1
     assert events == expected
+
+
+async def test_the_log_has_the_name_and_metrics_keep_the_released_label(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setitem(SCHEDULES, "rebuild", replace(SCHEDULES["rebuild"], timeout_s=0.01))
+    monkeypatch.setattr("node.app.job_runner.REPORT_UNAVAILABLE_AFTER_S", 0.0)
+    logged, recorded = {}, []
+    clock, rng = Clock(), SystemRng()
+    guard = Guard(clock, rng)
+    guard.observer = SimpleNamespace(record_call_durations=lambda *call: recorded.append(call[:3]))
+    log = SimpleNamespace(warning=lambda _event, **fields: logged.update(fields))
+    hanging = PeriodicJob("rebuild", lambda _deadline: asyncio.Event().wait())
+    await JobRunner(guard, clock, rng, log).run_once(hanging)
+    assert logged["job"] == "rebuild" and logged["error"].startswith("job rebuild: ")
+    assert recorded == [("job", "fill", "timeout")]
 
 
 @pytest.mark.parametrize("now", [0.0, 12.34, 99.999, 1e6 + 0.05])

@@ -355,7 +355,7 @@ def test_jobs_shows_progress_and_what_blocks_a_job(node: str) -> None:
         "node2:9002 /<b>disk2 7 keys 0.0/s",
         "rebuild on node2:9002 /<b>disk2 is blocked: no quorum",
         "clients need 25% of the capacity; jobs get the rest",
-        "not shown (offline, or an older version): node4:9002",
+        "not shown (offline or starting): node4:9002",
     ]
 
 

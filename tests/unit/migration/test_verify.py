@@ -10,9 +10,9 @@ from node.base.limits import MAX_MIGRATION_REPORT_LINES
 from node.base.model.objects import Conditions
 from node.migration import job as jobs
 from node.migration.job import (
-    Job,
     ListingCheckResult,
     ListingTotals,
+    MigrationJob,
     TaskCounters,
     TaskKind,
     reason_not_verified,
@@ -74,7 +74,7 @@ NO_FINDINGS = ListingCheckResult(ListingTotals())
 
 def after(*rounds, named=(), checked=NO_FINDINGS):
     """Returns a job that has run these (task, tally) pairs."""
-    job = Job(
+    job = MigrationJob(
         bucket="b", target="t", source="b", versioned=False, begun_s=0, wanted=(), settings=()
     )
     for second, (task, tally) in enumerate(rounds):

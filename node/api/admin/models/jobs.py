@@ -32,7 +32,8 @@ class JobRun(ApiModel):
 class Job(ApiModel):
     """A background job. `share` is the percentage of time that it may work however busy the clients are.
 
-    `effective_share` is higher for repair jobs while little redundancy is left. `unit` is what `runs` count.
+    `effective_share` is higher for repair jobs while little redundancy is left. `unit` is what `runs` count. A job
+    that is not `adjustable` cannot be paused, and its share is fixed.
     """
 
     name: str
@@ -42,13 +43,14 @@ class Job(ApiModel):
     share: int
     effective_share: int
     unit: str
+    adjustable: bool = True
     runs: tuple[JobRun, ...] = ()
 
 
 class Jobs(ApiModel):
     """All background jobs. `client_load` is the part of the capacity, from 0 to 1, that clients need.
 
-    `unreported` lists the nodes whose runs are missing, because they are offline or run an older version.
+    `unreported` lists the nodes whose runs are missing, because they are offline or starting.
     """
 
     jobs: tuple[Job, ...]

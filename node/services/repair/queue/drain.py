@@ -22,7 +22,7 @@ from node.base.protocol import drive_ops
 from node.cluster.drives.dispatcher import DriveDispatcher
 from node.cluster.quorum.cluster import Cluster, SetView
 from node.runtime.observe.metrics.repair import RepairMetrics
-from node.services.jobs.job import Job
+from node.services.jobs.job import JobHandle
 from node.services.repair import work_assignment
 from node.services.repair.page_repair import PAGE_KEYS
 from node.services.repair.queue import pages as queue_pages
@@ -69,7 +69,7 @@ class RepairQueue:
     """Coordinates the repair of the groups that are assigned to this node."""
 
     def __init__(
-        self, cluster: Cluster, dispatcher: DriveDispatcher, job: Job, observer: RepairMetrics
+        self, cluster: Cluster, dispatcher: DriveDispatcher, job: JobHandle, observer: RepairMetrics
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock

@@ -28,7 +28,7 @@ from node.runtime.observe.metrics.repair import RepairMetrics
 from node.services.buckets.registry import BucketRegistry
 from node.services.buckets.stale_bucket_retry import write_retrying_stale_bucket
 from node.services.documents.store import DocumentConflict
-from node.services.jobs.job import Job
+from node.services.jobs.job import JobHandle
 from node.services.repair.key_repair import KeyRepairer, RepairResult, RepairTask
 from node.services.repair.shard_count import ShardCounter
 
@@ -71,7 +71,7 @@ class QueuePageRepairer:
         repairer: KeyRepairer,
         writer: WriteCoordinator,
         buckets: BucketRegistry,
-        job: Job,
+        job: JobHandle,
         observer: RepairMetrics,
     ) -> None:
         self._cluster = cluster

@@ -10,7 +10,7 @@ from node.base.protocol import drive_ops
 from node.base.protocol import epoch as ep
 from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.slot_requests import run_ops_awaiting_slow_drives
-from node.services.jobs.job import Job
+from node.services.jobs.job import JobHandle
 from node.services.repair.page_repair import rebuild_quorum_size
 
 FENCE_PAGE = 500
@@ -48,7 +48,7 @@ def check_rebuild_quorum(
 
 
 async def copy_bucket_fences(
-    cluster: Cluster, view: SetView, targets: Collection[int], job: Job
+    cluster: Cluster, view: SetView, targets: Collection[int], job: JobHandle
 ) -> bytes:
     """Gives `targets` the highest fence of every bucket, and returns the highest floor. Raises QuorumLost."""
     floor = ep.ZERO

@@ -11,7 +11,7 @@ from node.base.limits import REPAIR_DEADLINE_S
 from node.base.protocol import drive_ops
 from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.slot_requests import run_ops_awaiting_slow_drives
-from node.services.jobs.job import Job
+from node.services.jobs.job import JobHandle
 from node.services.repair.key_repair import KeyRepairer, RepairResult, RepairTask
 from node.services.repair.page_repair import PAGE_KEYS, PageResult
 from node.services.repair.rebuild.fences import check_rebuild_quorum
@@ -51,7 +51,7 @@ decode_result = msgspec.msgpack.Decoder(RangeResult).decode
 class RangeRebuilder:
     """Handles the ranges of the rebuild job."""
 
-    def __init__(self, cluster: Cluster, repairer: KeyRepairer, job: Job) -> None:
+    def __init__(self, cluster: Cluster, repairer: KeyRepairer, job: JobHandle) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
         self._repairer = repairer

@@ -32,7 +32,7 @@ from node.cluster.drives.dispatcher import DriveDispatcher
 from node.cluster.drives.monitored_drive import DriveState, LocalDriveStatus
 from node.cluster.quorum.cluster import Cluster, SetView
 from node.runtime.observe.log import Log
-from node.services.jobs.job import Job
+from node.services.jobs.job import JobHandle
 from node.services.repair import quorum_loss_recovery
 from node.services.repair.key_repair import KeyRepairer, RepairTask
 from node.services.repair.rebuild.fences import adopt_view, copy_bucket_fences
@@ -56,7 +56,7 @@ class DriveRebuilder:
         dispatcher: DriveDispatcher,
         repairer: KeyRepairer,
         log: Log,
-        job: Job,
+        job: JobHandle,
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock

@@ -16,7 +16,7 @@ from node.base.limits import MIB, REPAIR_DEADLINE_S
 from node.base.protocol import drive_ops
 from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.slot_requests import run_ops_on_slots
-from node.services.jobs.job import Job
+from node.services.jobs.job import JobHandle
 from node.services.repair.rebuild import ranges as rebuild_ranges
 from node.services.repair.rebuild.progress import RebuildProgress
 from node.services.repair.rebuild.ranges import RangeRequest
@@ -48,7 +48,7 @@ class RebuildScan:
         self._range_ends: deque[bytes] = deque()
         self._stopped_at: bytes | None = None
 
-    async def run(self, job: Job, until: float) -> None:
+    async def run(self, job: JobHandle, until: float) -> None:
         cursor = min(drive.after for drive in self._drives.values())
         # A node whose drives are all new has no shards to read, and enough to do with storing them.
         rebuilding = self._cluster.rebuilding_slots(self._view)

@@ -18,7 +18,7 @@ from node.base.limits import REDUNDANCY_SCAN_PAGE, REPAIR_DEADLINE_S
 from node.base.protocol import drive_ops
 from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.slot_requests import run_ops_on_slots
-from node.services.jobs.job import Job
+from node.services.jobs.job import JobHandle
 from node.services.repair.scan.report import SetRedundancy
 from node.services.repair.shard_count import CountedKey, ShardCounter
 
@@ -59,7 +59,7 @@ decode_counts = msgspec.msgpack.Decoder(RangeCounts, dec_hook=decode_counter).de
 class RangeScanner:
     """Handles the ranges of the job "scan"."""
 
-    def __init__(self, cluster: Cluster, job: Job) -> None:
+    def __init__(self, cluster: Cluster, job: JobHandle) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
         self._counter = ShardCounter(cluster)

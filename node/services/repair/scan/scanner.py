@@ -18,7 +18,7 @@ from node.base.limits import REDUNDANCY_SCAN_PAGE
 from node.base.protocol import drive_ops
 from node.cluster.drives.dispatcher import DriveDispatcher
 from node.cluster.quorum.cluster import Cluster, SetView
-from node.services.jobs.job import Job
+from node.services.jobs.job import JobHandle
 from node.services.jobs.key_ranges import find_range_end
 from node.services.repair.scan import ranges as scan_ranges
 from node.services.repair.scan.ranges import RangeCounts, RangeScanner, ScanRange
@@ -59,7 +59,7 @@ _decode_checkpoint = msgspec.msgpack.Decoder(
 class RedundancyScanner:
     """Runs redundancy scans, for a waiting caller (`scan_now`) or in the background (`request_scan`, `run_once`)."""
 
-    def __init__(self, cluster: Cluster, dispatcher: DriveDispatcher, job: Job) -> None:
+    def __init__(self, cluster: Cluster, dispatcher: DriveDispatcher, job: JobHandle) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
         self._drives = dispatcher

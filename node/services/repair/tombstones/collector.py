@@ -32,7 +32,7 @@ from node.base.protocol import drive_ops
 from node.cluster.quorum.cluster import Cluster, SetView
 from node.runtime.observe.metrics.repair import RepairMetrics
 from node.services.documents.store import DocumentStore
-from node.services.jobs.job import Job
+from node.services.jobs.job import JobHandle
 from node.services.repair.tombstones.passes import (
     CursorStore,
     PassCursor,
@@ -68,7 +68,7 @@ class TombstoneCollector:
         self,
         cluster: Cluster,
         documents: DocumentStore,
-        job: Job,
+        job: JobHandle,
         observer: RepairMetrics,
         busy: Callable[[], bool],
     ) -> None:

@@ -12,7 +12,7 @@ from node.base.protocol import record as records
 from node.cluster.quorum.cluster import SYSTEM_BUCKET, Cluster, SetView
 from node.cluster.quorum.slot_requests import run_ops_on_slots
 from node.services.documents.store import DocumentStore
-from node.services.jobs.job import Job
+from node.services.jobs.job import JobHandle
 from node.services.repair.tombstones import ranges as tombstone_ranges
 from node.services.repair.tombstones.ranges import (
     COLLECT_DEADLINE_S,
@@ -71,7 +71,7 @@ class TombstonePass:
     def __init__(
         self,
         cluster: Cluster,
-        job: Job,
+        job: JobHandle,
         view: SetView,
         cursors: CursorStore,
         depth: int,

@@ -13,7 +13,7 @@ from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import TombstoneState
 from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.slot_requests import run_ops_awaiting_slow_drives
-from node.services.jobs.job import Job
+from node.services.jobs.job import JobHandle
 
 COLLECT_PAGE = 500  # tombstones per drive operation
 COLLECT_DEADLINE_S = 10.0  # per round of drive operations
@@ -44,7 +44,7 @@ decode_outcome = msgspec.msgpack.Decoder(RangeOutcome).decode
 class TombstoneRangeHandler:
     """Checks tombstones on all drives of their set, and removes those that satisfy the collection rule."""
 
-    def __init__(self, cluster: Cluster, job: Job) -> None:
+    def __init__(self, cluster: Cluster, job: JobHandle) -> None:
         self._cluster = cluster
         self._job = job
 

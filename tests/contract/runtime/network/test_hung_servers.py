@@ -12,7 +12,7 @@ from iam.errors import AuthError
 from iam.model import Provider
 from node.base.config.options import BY_NAME
 from node.runtime.guard.guard import Guard
-from node.runtime.guard.policy import ADMIN, JOBS, RetryPolicy
+from node.runtime.guard.policy import ADMIN, BACKGROUND_CALLS, RetryPolicy
 from node.runtime.network.http_client import HttpClient, http_get, post_json
 from node.runtime.observe.audit_log import create_syslog_sender
 from node.runtime.system.system_resources import SystemClock, SystemRng
@@ -72,7 +72,7 @@ async def test_a_hung_target_leaves_connections_and_permits_to_another(hung, oth
         bucket = targets.open_bucket(name, "bucket", row=row)
         return asyncio.ensure_future(bucket.send_request("GET", "key", (), headers))
 
-    stuck = [get("hung") for _ in range(JOBS["read_source"].max_running)]
+    stuck = [get("hung") for _ in range(BACKGROUND_CALLS["read_source"].max_running)]
     await until(lambda: len(hung.connections) == 32)
     getting = get("other")
     await until(lambda: other.connections)

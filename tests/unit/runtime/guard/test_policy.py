@@ -15,8 +15,8 @@ from node.cluster.rpc.methods import RpcMethod
 from node.runtime.guard import policy as tables
 from node.runtime.guard.policy import (
     ADMIN,
+    BACKGROUND_CALLS,
     DRIVE_OPERATIONS,
-    JOBS,
     PEER_METHODS,
     S3_OPERATIONS,
     CallPolicy,
@@ -62,7 +62,7 @@ def test_policy_tables_are_consistent() -> None:
 
 def test_policies_have_the_documented_timeouts() -> None:
     assert DRIVE_STATE_CHECK_S == DRIVE_OPERATIONS["Check"].attempt_s == 3.0
-    refresh = JOBS["identity_refresh"]
+    refresh = BACKGROUND_CALLS["identity_refresh"]
     assert (refresh.attempt_s, refresh.total_s, refresh.retries) == (3.0, 10.0, 2)
     lock = LockPolicy()
     assert (lock.attempt_s, lock.total_s, lock.retry_delays_s) == (1.0, 5.0, (0.1, 0.2, 0.4))
@@ -192,7 +192,7 @@ def test_every_job_and_admin_policy_is_used(product: dict[str, Source]) -> None:
     named = set().union(
         *(each.strings for path, each in product.items() if path != "node/runtime/guard/policy.py")
     )
-    assert (JOBS.keys() | ADMIN.keys()) - named == set()
+    assert (BACKGROUND_CALLS.keys() | ADMIN.keys()) - named == set()
 
 
 def test_every_field_of_a_row_is_read(product: dict[str, Source]) -> None:

@@ -11,7 +11,7 @@ from node.base import limits
 from node.base.config.options import RemoteTargetConfig, Secret
 from node.base.errors import TargetDown, TargetFailed, Unavailable
 from node.base.model.replication import REPLICATION
-from node.migration.job import Job
+from node.migration.job import MigrationJob
 from node.runtime.network.http_client import HttpResponse
 from tests.fakes.in_process_cluster import make_data, simulate_with
 from tests.fakes.s3_server import ROOT, ROOT_SECRET
@@ -172,7 +172,7 @@ def test_hung_migration_source_yields_to_another(monkeypatch: pytest.MonkeyPatch
             await world.make(source)
             await world.fill(source, 8)
             await world.make(name, migration=f"{target}/{source}")
-            job = Job(name, target, source, versioned=False, begun_s=world.clock.now())
+            job = MigrationJob(name, target, source, versioned=False, begun_s=world.clock.now())
             await migration.job_store.create(job, deadline=world.clock.monotonic() + 10)
 
         async def copy(name: str) -> None:
