@@ -22,8 +22,8 @@ PROGRAM = Path(sys.executable).with_name("holdfast")
 class Holdfast:
     """A Holdfast node. `s3` and `iam` are the root's clients, and `target` is its URL with the root's keys."""
 
-    def __init__(self, servers: Servers, path: str = "", **env: Any) -> None:
-        """Runs `holdfast serve PATH` below the servers' folder, or without a path, a volume list of four drives."""
+    def __init__(self, servers: Servers, path: str = "", *, drives: int = 4, **env: Any) -> None:
+        """Runs `holdfast serve PATH` below the servers' folder, or without a path, a volume list of `drives`."""
         self.servers, self.port = servers, free_port(3)
         self.name = f"holdfast-{self.port}"
         self.dir = servers.dir / self.name
@@ -32,7 +32,7 @@ class Holdfast:
         self.target = self.url.replace("://", f"://{USER}:{PASSWORD}@")
         self.path = servers.dir / path if path else None
         self.env = {
-            **({} if path else self._create_volumes()),
+            **({} if path else self._create_volumes(drives)),
             "HOLDFAST_S3_LISTEN": f"127.0.0.1:{self.port}",
             "HOLDFAST_CONSOLE_LISTEN": f"127.0.0.1:{self.port + 1}",
             **ROOT_SETTINGS,
@@ -43,12 +43,12 @@ class Holdfast:
         self.start()
         self.s3, self.iam = self.client("s3"), self.client("iam")
 
-    def _create_volumes(self) -> dict[str, str]:
-        for number in range(1, 5):
+    def _create_volumes(self, drives: int) -> dict[str, str]:
+        for number in range(1, drives + 1):
             (self.dir / f"disk{number}").mkdir(parents=True)
         peer = f"127.0.0.1:{self.port + 2}"
         return {
-            "HOLDFAST_VOLUMES": f"{peer}{self.dir}/disk{{1...4}}",
+            "HOLDFAST_VOLUMES": f"{peer}{self.dir}/disk{{1...{drives}}}",
             "HOLDFAST_NODE": peer,
             "HOLDFAST_PEER_LISTEN": peer,
         }

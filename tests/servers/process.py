@@ -38,7 +38,7 @@ def find_program(name: str) -> Path:
     for folder in _FOLDERS:
         if (folder / name).exists():
             return folder / name
-    report_missing(name)
+    return report_missing(name)
 
 
 def find_system_program(name: str) -> Path:
@@ -168,6 +168,7 @@ class Servers(contextlib.ExitStack):
             "AWS_EC2_METADATA_DISABLED": "true",
             "CHECKPOINT_DISABLE": "1",
             "DBUS_SESSION_BUS_ADDRESS": "disabled:",
+            "GOGC": "400",  # most servers and clients are Go programs, which then need less CPU time
         }
 
     @cached_property

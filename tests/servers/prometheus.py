@@ -52,6 +52,7 @@ class Prometheus:
             f"--config.file={self.dir}/prometheus.yml",
             f"--storage.tsdb.path={self.dir}/data",
             f"--web.listen-address=127.0.0.1:{port}",
+            "--scrape.discovery-reload-interval=100ms",
             "--web.enable-lifecycle",
         ]
         process = servers.start(name, command)
