@@ -28,7 +28,7 @@ from node.cluster.quorum.local_member import LocalSetMember
 from node.cluster.rpc.client import PeerClient
 from node.cluster.rpc.methods import RpcMethod
 from node.cluster.state.membership import Membership
-from node.cluster.state.pools import LEVEL, NEWEST_LEVEL
+from node.cluster.state.pools import LEVEL
 from node.cluster.state.topology import ErasureSet, Topology
 from node.runtime.guard.backpressure import Backpressure
 from node.runtime.interfaces import Clock
@@ -227,15 +227,6 @@ class Cluster:
         published = [state.versions for state in self.membership.peer_states() if state.versions]
         mine = self.membership.local_heartbeat_value(LEVEL)
         return min([mine, *(versions.get(LEVEL, OLDEST) for versions in published)]) >= level
-
-    def understands_feature_level(self, level: int) -> bool:
-        """Returns whether every node that was ever seen knows a level's messages, even if it is held below it."""
-        return all(
-            max(state.versions.get(LEVEL, OLDEST), state.versions.get(NEWEST_LEVEL, OLDEST))
-            >= level
-            for state in self.membership.peer_states()
-            if state.versions
-        )
 
     @property
     def is_upgrade_finalized(self) -> bool:

@@ -23,7 +23,6 @@ OCCUPANCY = "client_occupancy"  # heartbeat fields, in percent
 UTILIZATION = "utilization"
 UNCONTENDED = 0.6  # the utilization up to which background work costs clients little
 CONTENDED = 0.9
-_OLD_NODE_PERCENT_PER_REQUEST = 2  # released versions publish only a count
 
 
 class ClientLoad:
@@ -63,8 +62,7 @@ class ClientLoad:
         utilization = 0.0
         for peer in self._membership.online_peers():
             values = self._membership.peer_state(peer).versions
-            guess = values.get(CLIENTS, 0) * _OLD_NODE_PERCENT_PER_REQUEST
-            occupancy += values.get(OCCUPANCY, guess) / 100
+            occupancy += values.get(OCCUPANCY, 0) / 100
             utilization = max(utilization, values.get(UTILIZATION, 100) / 100)
         # Without clients it has no effect, so an idle node publishes the cautious value instead of measuring.
         own = self._measure_utilization() if occupancy else 1.0

@@ -9,8 +9,9 @@
     a degraded result        Its degraded keys are counted again, or its set is scanned if they are not all known.
 
 All sets are scanned after any of these if the cluster is so small that this takes a moment, which keeps the status
-current, or while it has a node of an older release, which does not verify its repairs. Scans queue the degraded keys
-that they find, and repeat until they find none. SCAN_INTERVAL_FACTOR limits the share of time spent on them.
+current, or while a node is pinned below SCALE, which stops nodes of the previous release from verifying their repairs.
+Scans queue the degraded keys that they find, and repeat until they find none. SCAN_INTERVAL_FACTOR limits the share of
+time spent on them.
 """
 
 from __future__ import annotations

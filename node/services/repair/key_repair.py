@@ -204,7 +204,7 @@ class KeyRepairer:
                 )
             return [task for task in batch if page.last_key and task.key > page.last_key]
 
-        batches = _group_similar_tasks(tasks, PAGE_KEYS) if self.pages.is_supported else []
+        batches = _group_similar_tasks(tasks, PAGE_KEYS)
         while batches:
             left = await job.run_all(batches, repair_page, concurrency=concurrency, until=until)
             batches = [batch for batch in left if batch]

@@ -15,7 +15,6 @@ import msgspec
 
 from erasure import frame
 from erasure.codec import get_codec
-from node.base.config import feature_levels
 from node.base.limits import REPAIR_DEADLINE_S
 from node.base.protocol import drive_ops
 from node.base.protocol import record as records
@@ -61,10 +60,6 @@ class PageRepairer:
         self._clock = cluster.clock
         self._pages_read = 0
 
-    @property
-    def is_supported(self) -> bool:
-        return self._cluster.supports_feature_level(feature_levels.SCALE)
-
     async def repair_page(
         self,
         view: SetView,
@@ -74,9 +69,9 @@ class PageRepairer:
     ) -> PageResult | None:
         """Repairs the first page of `selection` on `targets`. For `adopted`, see KeyRepairer.repair.
 
-        Returns None, and changes nothing, if a node is too old for pages or too few sources respond.
+        Returns None, and changes nothing, if too few sources respond.
         """
-        if not targets or not self.is_supported:
+        if not targets:
             return None
         pages = await self._read_sources(view, selection, targets, adopted)
         if pages is None:

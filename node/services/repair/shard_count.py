@@ -77,7 +77,7 @@ class ShardCounter:
         return CountedPage(keys, last_key, frozenset(range(view.n)) - pages.keys())
 
     async def count_keys(self, view: SetView, keys: Sequence[bytes]) -> list[CountedKey]:
-        """Counts those of the sorted `keys` that any drive holds. It needs the feature level SCALE."""
+        """Counts those of the sorted `keys` that any drive holds."""
         pages = await self._fetch_page_from_each_drive(view, drive_ops.ReadEntries(tuple(keys)))
         return await self._find_slots_holding_keys(view, pages, None)
 

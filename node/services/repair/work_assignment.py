@@ -12,7 +12,6 @@ import math
 from collections.abc import Collection
 from hashlib import blake2b
 
-from node.base.config.feature_levels import SCALE
 from node.base.errors import HoldfastError
 from node.base.limits import REPAIR_DEADLINE_S
 from node.base.protocol import drive_ops
@@ -59,16 +58,10 @@ def list_preceding_members(cluster: Cluster, view: SetView) -> list[SetMember]:
 async def count_preceding_holders(
     cluster: Cluster, view: SetView, groups: Collection[Slots]
 ) -> dict[Slots, int]:
-    """Returns for each of `groups` how many nodes that rank before this one have entries in it.
-
-    Older releases cannot be asked, so every node that did not miss the writes entirely is then assumed to have some.
-    """
+    """Returns for each of `groups` how many nodes that rank before this one have entries in it."""
     members = list_preceding_members(cluster, view)
-    if not members or not cluster.supports_feature_level(SCALE):
-        return {
-            missed: sum(not set(missed).issuperset(member.slots) for member in members)
-            for missed in groups
-        }
+    if not members:
+        return dict.fromkeys(groups, 0)
     ops = dict.fromkeys((slot for m in members for slot in m.slots), (drive_ops.ReadBacklog(),))
     deadline = cluster.clock.monotonic() + cluster.backpressure.extend(SUMMARY_TIMEOUT_S)
     holders: dict[Slots, set[str]] = {}

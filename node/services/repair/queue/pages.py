@@ -2,8 +2,7 @@
 
 An entry is never removed merely because no error occurred. After the repair, the shards of its keys are counted on all
 drives, as in a redundancy scan, and further slots that turn out to be missing are queued. An empty queue therefore
-means that every write that a drive missed was verified. While a node of an older release is in the cluster, entries
-are removed on the drives' acknowledgement, and a full scan follows instead (node.services.repair.completion_check).
+means that every write that a drive missed was verified.
 """
 
 from __future__ import annotations
@@ -12,7 +11,6 @@ from collections.abc import Mapping
 
 import msgspec
 
-from node.base.config.feature_levels import SCALE
 from node.base.errors import HoldfastError, PlacementChanged, QuorumLost
 from node.base.limits import REPAIR_CONCURRENCY, REPAIR_DEADLINE_S
 from node.base.model.conditions import Condition
@@ -117,9 +115,8 @@ class QueuePageRepairer:
     async def _verify_and_dequeue(
         self, view: SetView, results: Mapping[RepairEntry, RepairResult], outcome: PageOutcome
     ) -> None:
-        has_page_ops = self._cluster.supports_feature_level(SCALE)
         keys = sorted(entry.key for entry, result in results.items() if not result.below_floor)
-        found = await self._counter.count_keys(view, keys) if has_page_ops and keys else []
+        found = await self._counter.count_keys(view, keys) if keys else []
         counted = {each.key: each for each in found}
         rebuilding = self._cluster.rebuilding_slots(view)
         ops: list[drive_ops.DriveOp] = []
@@ -146,11 +143,7 @@ class QueuePageRepairer:
                 outcome.size_bytes += result.size_bytes
         by_slots.pop(frozenset(), None)
         for done, versions in by_slots.items():
-            listed = tuple(sorted(done))
-            if has_page_ops:
-                ops.append(drive_ops.MarkAllRepaired(tuple(versions), listed))
-            else:
-                ops += [drive_ops.MarkRepaired(key, epoch, listed) for key, epoch in versions]
+            ops.append(drive_ops.MarkAllRepaired(tuple(versions), tuple(sorted(done))))
         # Waiting keeps the next pages from finding these entries on another drive.
         await run_ops_on_slots(
             self._cluster,

@@ -113,7 +113,7 @@ class RangeRebuilder:
         return tried[-1] if tried else after
 
     async def _list_keys(self, view: SetView, request: RangeRequest, after: bytes) -> PageResult:
-        """Lists a page with an operation that every release has, and repairs nothing. Raises QuorumLost."""
+        """Lists the keys of a page for which too few sources responded, and repairs nothing. Raises QuorumLost."""
         op = drive_ops.ListEntries(after, PAGE_KEYS, epochs=True)
         ops = dict.fromkeys(request.adopted, (op,))
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S

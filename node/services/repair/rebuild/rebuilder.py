@@ -138,7 +138,7 @@ class DriveRebuilder:
             return False
         adopted = await adopt_view(self._cluster, view, [drive.slot for drive in drives])
         for drive in drives:
-            drive.tracker.total = max(self._estimate_key_counts(view, adopted.values()))
+            drive.tracker.total = max((each.keys_estimate for each in adopted.values()), default=0)
         if self._job.paused:
             return False
         if fresh := [drive for drive in drives if not drive.has_bucket_fences]:
@@ -160,13 +160,6 @@ class DriveRebuilder:
         )
         await scan.run(self._job, self._clock.monotonic() + ROUND_S)
         return True
-
-    def _estimate_key_counts(
-        self, view: SetView, adopted: Collection[drive_ops.FenceState]
-    ) -> list[int]:
-        """Returns upper bounds on the keys. Older releases report none, so this node's drives are included."""
-        local = (d.usage for d in self._drives.local_drives() if d.drive_id in view.drive_of)
-        return [each.keys_estimate for each in (*adopted, *local) if each is not None]
 
     def _report_problem(self, drive: RebuildProgress, problem: str) -> None:
         if problem != drive.problem:

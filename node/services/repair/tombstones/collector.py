@@ -25,7 +25,6 @@ import contextlib
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from node.base.config.feature_levels import SCALE
 from node.base.errors import HoldfastError
 from node.base.limits import COLLECT_AFTER_S, COLLECT_GRACE_S, COLLECT_STRAY_S
 from node.base.protocol import drive_ops
@@ -152,9 +151,6 @@ class TombstoneCollector:
 
     def _find_blocker(self, view: SetView) -> str:
         cluster = self._cluster
-        # Nodes that are only held at an older level have no other collector.
-        if not cluster.understands_feature_level(SCALE):
-            return "until the upgrade is complete, only the older nodes collect tombstones"
         usable = len(cluster.online_slots(view) - cluster.rebuilding_slots(view))
         if usable < view.n:
             return f"{view.n - usable} of {view.n} drives are offline or being rebuilt"

@@ -8,7 +8,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.cluster.quorum.cluster import CLIENTS
 from node.runtime.guard.targets import RequestCounts
 from node.services.jobs.admission import MAX_STEP_GAP_S, StepAdmission
 from node.services.jobs.catalog import JOB_SPECS, compute_repair_share
@@ -134,7 +133,6 @@ def test_the_repair_share_rises_as_redundancy_falls():
         (RequestCounts(1, 0, 0.0), 0.2, {}, 0.0),  # the same with a slow client
         (RequestCounts(), 0.1, {OCCUPANCY: 100, UTILIZATION: 95}, 1.0),
         (RequestCounts(0, 4, 0.3), 1.0, {OCCUPANCY: 30}, 0.6),
-        (RequestCounts(), 0.1, {CLIENTS: 500}, 1.0),  # a busy node of an older release
     ],
 )
 def test_client_load(counts, utilization, peer, load):

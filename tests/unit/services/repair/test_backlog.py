@@ -31,15 +31,6 @@ from tests.unit.services.repair.backlogs import (
 )
 from tests.unit.services.repair.repairing import at, lose_row, repair_and_check
 
-NEW_OPS = {
-    "ReadBacklog",
-    "ListRepairs",
-    "SweepRepairs",
-    "ReadEntries",
-    "MarkAllRepaired",
-    "ScanCheckpoint",
-}
-
 
 async def share_ranges(world: InProcessCluster) -> None:
     world.publish_topology()
@@ -194,21 +185,16 @@ def test_entry_stays_until_the_shard_is_counted_and_further_losses_are_queued() 
     simulate(scenario)
 
 
-def test_node_of_an_older_release_gets_only_released_operations() -> None:
+def test_repair_is_verified_while_a_node_is_pinned() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         world.node(1).membership.set_heartbeat_value(LEVEL, SCALE - 1)
         await put_missing(world, ["a", "b"], 15)
-        received: set[str] = set()
-        for slot in range(4):
-            world.disk(slot).seen = lambda op: received.add(type(op).__name__)
-        assert await run_repair(world, 2) == 0, "the older node may be repairing them"
+        work = DriveWork(world)
+        assert await run_repair(world, 2) == 0, "the first node may be repairing them"
         await asyncio.sleep(TAKEOVER_DELAY_S)
         assert await run_repair(world, 2) == 2 and not any(world.pending())
-        scanner = world.node(2).engine.redundancy_scanner
-        scanner.request_scan()
-        assert (await at(world, 2, scanner.run_once(world.clock.monotonic() + 60))).is_healthy
-        assert "MarkRepaired" in received and not received & NEW_OPS
+        assert work.ops["ReadEntries"] == 16 and (await world.census()).is_healthy
 
     simulate(scenario)
 
@@ -235,6 +221,8 @@ def test_resolver_lists_nothing_without_a_quorum() -> None:
         work, resolver = DriveWork(world), world.node(1).engine.resolver
         await at(world, 1, resolver.run_once())
         assert work.ops == {"ReadBacklog": 4} and resolver.status.undecided == 3
+        (run,) = world.node(1).engine.scheduler.job("in-doubt").build_reports()
+        assert (run.total, run.blocked) == (3, "erasure set 0 has no read quorum")
 
     simulate(scenario)
 
@@ -249,6 +237,10 @@ def test_nodes_share_a_long_list_of_in_doubt_writes(monkeypatch: pytest.MonkeyPa
         await asyncio.sleep(1)
         settled = [resolver.status.settled for resolver in resolvers]
         assert not any(world.pending()) and sum(settled) == 40 and all(settled)
+        job = world.node(1).engine.scheduler.job("in-doubt")
+        assert [run.done for run in job.build_reports()] == [settled[0]]
+        await at(world, 1, resolvers[0].run_once())
+        assert not job.build_reports()
 
     simulate(scenario)
 

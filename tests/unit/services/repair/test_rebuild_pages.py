@@ -6,13 +6,11 @@ import asyncio
 
 import pytest
 
-from node.base.config.feature_levels import SCALE
 from node.base.limits import MIB
 from node.base.protocol import drive_ops
 from node.base.protocol import epoch as ep
 from node.base.protocol.drive_ops import DriveFault
 from node.cluster.quorum.slot_requests import run_ops_on_slots
-from node.cluster.state.pools import LEVEL
 from node.services.repair.key_repair import RepairResult, RepairTask
 from node.storage_engine.catalog import row_format
 from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate
@@ -164,19 +162,21 @@ def test_other_replacement_drives_do_not_count_towards_the_quorum() -> None:
     simulate(scenario)
 
 
-def test_no_page_is_requested_while_a_node_is_older(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_keys_are_listed_if_no_page_can_be_read(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.services.repair.rebuild.scan.RANGE_KEYS", 16)
     monkeypatch.setattr("node.services.repair.rebuild.ranges.PAGE_KEYS", 5)
 
     async def scenario(world: InProcessCluster) -> None:
         keys = await fill(world, 40)
         lost = await replace_drives(world, 1, 2)
-        world.node(2).membership.set_heartbeat_value(LEVEL, SCALE - 1)
-        await asyncio.sleep(1)
+        for disk in world.all_disks():
+            disk.refuse = lambda op: (
+                DriveFault.IO if isinstance(op, drive_ops.ReadRepairPage) else None
+            )
         counter = WorkCounter(world)
         await start_rebuild(world)
         assert_rebuilt(world, lost)
-        assert not counter.count(drive_ops.ReadRepairPage)
+        assert counter.list_looked_up_keys() >= set(keys)
         assert counter.count(drive_ops.Repair) == 2 * len(lost[1]) > 2 * len(keys)
 
     simulate(scenario)

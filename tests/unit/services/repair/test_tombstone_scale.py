@@ -17,7 +17,7 @@ from node.base.protocol import record as records
 from node.base.protocol.drive_ops import DriveFault
 from node.base.protocol.register import EntryRow, KeyRegister, RegisterEntry
 from node.cluster.shards.upload_bodies import BytesBody
-from node.cluster.state.pools import LEVEL, NEWEST_LEVEL
+from node.cluster.state.pools import LEVEL
 from node.services.repair.tombstones.ranges import COLLECT_PAGE
 from tests.fakes.in_process_cluster import InProcessCluster, simulate
 from tests.unit.services.repair.tombstone_collection import (
@@ -171,20 +171,11 @@ def test_grace_period_starts_when_the_last_drive_gets_the_tombstone(
     simulate(scenario, drives=1)
 
 
-@pytest.mark.parametrize(
-    "upgraded", [LEVEL, NEWEST_LEVEL]
-)  # the latter: still held at the old level
-def test_older_node_gets_no_new_operation_and_is_reported(upgraded: str) -> None:
+def test_tombstones_are_collected_while_a_node_is_pinned() -> None:
     async def scenario(world: InProcessCluster) -> None:
         add_tombstones(world, range(3))
         world.node(3).membership.set_heartbeat_value(LEVEL, SCALE - 1)
         await asyncio.sleep(DUE_S)
-        seen = record_ops(world)
-        await run_collector(world)
-        assert {type(op) for op in seen} <= {drive_ops.ListTombstones, drive_ops.HealthCheck}
-        assert "upgrade" in get_blocker(world)
-        world.node(3).membership.set_heartbeat_value(upgraded, SCALE)
-        await asyncio.sleep(1)
         await run_collector(world)
         assert tombstones(world) == [0] * 4 and not get_blocker(world)
 
