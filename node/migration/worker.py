@@ -1,9 +1,14 @@
 """The background job that runs migration tasks on this node, one key range at a time (node.migration.job).
 
-Every node claims ranges in the migration's document, as nodes of older releases do, and processes their keys in
-steps. After a crash, this node or another restarts the range and skips what was copied. If the
-source is unreachable, the node keeps the range, records the reason in the migration and resumes later. Ranges run
-one at a time, so a target that timed out yields to the others.
+Every node claims ranges in the migration's document, and processes their keys in steps. After a crash, this node or
+another restarts the range and skips what was copied. If the source is unreachable, the node keeps the range, records
+the reason in the migration and resumes later. Ranges run one at a time, so a target that timed out yields to the
+others.
+
+It does not use JobHandle.run_ranges, which stores only a cursor and repeats the ranges after it. A task's counters
+decide whether the migration may finish, so each range must count exactly once, and a claim is completed in the same
+write that adds its counters. Nodes of 4c66aa2b claim ranges of the same document, so a coordinator would have to
+claim for its peers, on top of this protocol.
 """
 
 from __future__ import annotations

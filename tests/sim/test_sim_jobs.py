@@ -6,6 +6,7 @@ import asyncio
 import json
 from dataclasses import replace
 
+import msgspec
 import pytest
 
 from node.base.config.feature_levels import SCALE
@@ -176,6 +177,23 @@ def test_status_shows_the_runs_of_other_nodes_and_the_raised_share():
         await world.wait_healthy(60)
 
     run(scenario, console=True)
+
+
+def test_a_resumed_rebuild_has_the_same_rate_in_every_status():
+    async def scenario(world):
+        await world.start()
+        progress = world.engine(1).scheduler.job("rebuild").track("/d1", total=9000, done=8000)
+        await asyncio.sleep(10)
+        progress.add(250)
+        (listed,) = (await list_jobs(world, 1))["rebuild"]["runs"]
+        (fill,) = (await request(world, "GET", "/heal"))[1]["fills"]
+        assert (fill["path"], fill["keys"], fill["expected"]) == ("/d1", 8250, 9000)
+        assert [listed["eta_s"], fill["eta_s"]] == pytest.approx([30, 30], rel=0.1)
+        # Nodes of 4c66aa2b read it at this position of the report.
+        sent = msgspec.to_builtins(world.node(1).status_exchange.build_local_report())
+        assert sent[6] == (("/d1", 8250, 9000, pytest.approx(330, rel=0.1), ""),)
+
+    run(scenario, nodes=1, console=True)
 
 
 def test_bad_settings_are_refused():

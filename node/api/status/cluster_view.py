@@ -32,7 +32,6 @@ from node.api.status.reports import (
     ReloadJobSettingsRequest,
     StartScrubRequest,
     StatusExchange,
-    build_redundancy_scan_report,
 )
 from node.api.status.safe_shutdown import NodeReadiness, ReadinessRequest, StopNodeRequest
 from node.base.config.feature_levels import OLDEST
@@ -102,7 +101,7 @@ class ClusterAdminService:
         queue = max(f.queue for f in every)
         repaired = sum(f.repaired for f in every)
         rate = self._exchange.repairs_per_second(repaired)
-        rebuilds = [(name, fill) for name, f in reports.items() for fill in f.fills]
+        rebuilds = [(name, run) for name, f in reports.items() for run in f.list_runs("rebuild")]
         return models.RepairStatus(
             queue=queue,
             oldest_s=max(f.oldest_s for f in every) if queue else 0.0,
@@ -112,7 +111,7 @@ class ClusterAdminService:
             rate_per_s=rate,
             eta_s=queue / rate if queue and rate > 0 else None,
             paused=any(f.paused for f in every),
-            fills=tuple(repair_status.describe_rebuild(name, fill) for name, fill in rebuilds),
+            fills=tuple(repair_status.describe_rebuild(name, run) for name, run in rebuilds),
             census=repair_status.find_newest_redundancy_scan(reports),
         )
 
@@ -154,9 +153,8 @@ class ClusterAdminService:
         return self.get_redundancy_scan_progress()
 
     def get_redundancy_scan_progress(self) -> models.RedundancyScan:
-        report = build_redundancy_scan_report(
-            self._require_engine().redundancy_scanner, self._node.clock.monotonic()
-        )
+        self._require_engine()
+        report = self._exchange.build_local_report()
         return repair_status.describe_redundancy_scan(self._node.settings.node, report)
 
     async def start_scrub(self, *, deadline: float) -> models.ScrubStatus:

@@ -5,25 +5,26 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from node.api.admin import models
-from node.api.status.reports import NodeReport, RebuildReport, RedundancyScanReport
+from node.api.status.reports import NodeReport
+from node.services.jobs.progress import ProgressReport
 
 
-def describe_redundancy_scan(node: str, reported: RedundancyScanReport) -> models.RedundancyScan:
+def describe_redundancy_scan(node: str, report: NodeReport) -> models.RedundancyScan:
     """Returns the model of a node's redundancy scan. The expected keys and the time left are upper bounds."""
+    reported = report.census
+    run = next(iter(report.list_runs("scan")), ProgressReport("scan"))
     total: dict[int, int] = {}
     for each in reported.sets:
         for shards, objects in each.by_shards.items():
             total[shards] = total.get(shards, 0) + objects
-    rate = reported.keys / reported.seconds if reported.seconds > 0 else 0.0
-    left = max(reported.expected - reported.keys, 0)
     return models.RedundancyScan(
         node=node,
         running=reported.seconds >= 0,
         problem=reported.problem,
-        counted=reported.keys,
-        expected=reported.expected,
-        rate_per_s=rate,
-        eta_s=left / rate if rate > 0 else None,
+        counted=run.done,
+        expected=run.total,
+        rate_per_s=run.rate_per_s,
+        eta_s=run.eta_s,
         objects=sum(each.objects for each in reported.sets),
         by_shards=_format_shard_count_histogram(total),
         complete=all(each.every_drive for each in reported.sets),
@@ -56,7 +57,7 @@ def _format_shard_count_histogram(by_shards: Mapping[int, int]) -> dict[str, int
 
 def find_newest_redundancy_scan(reported: Mapping[str, NodeReport]) -> models.RedundancyScan | None:
     known = [
-        describe_redundancy_scan(node, each.census)
+        describe_redundancy_scan(node, each)
         for node, each in reported.items()
         if each.census.finished_s or each.census.seconds >= 0
     ]
@@ -96,15 +97,13 @@ def describe_lifecycle(reported: Iterable[NodeReport]) -> models.LifecycleStatus
     )
 
 
-def describe_rebuild(node: str, reported: RebuildReport) -> models.DriveRebuild:
-    rate = reported.keys / reported.seconds if reported.seconds > 0 else 0.0
-    left = max(reported.expected - reported.keys, 0)
+def describe_rebuild(node: str, run: ProgressReport) -> models.DriveRebuild:
     return models.DriveRebuild(
         node=node,
-        path=reported.path,
-        keys=reported.keys,
-        expected=reported.expected,
-        rate_per_s=rate,
-        eta_s=left / rate if rate > 0 and not reported.problem else None,
-        problem=reported.problem,
+        path=run.subject,
+        keys=run.done,
+        expected=run.total,
+        rate_per_s=run.rate_per_s,
+        eta_s=run.eta_s,
+        problem=run.blocked,
     )

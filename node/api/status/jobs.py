@@ -59,18 +59,15 @@ def _describe_job(scheduler: JobScheduler, spec: JobSpec, runs: list[models.JobR
 
 
 def _describe_run(node: str, run: ProgressReport) -> models.JobRun:
-    # An estimate that the run has already passed says nothing about what is left.
-    total = run.total if run.total >= max(run.done, 1) else None
-    is_moving = run.rate_per_s > 0 and not run.blocked
     return models.JobRun(
         node=node,
         subject=run.subject,
         done=run.done,
-        total=total,
+        total=run.total if run.total >= max(run.done, 1) else None,
         size_bytes=run.size_bytes,
         rate_per_s=run.rate_per_s,
         bytes_per_s=run.bytes_per_s,
-        eta_s=(total - run.done) / run.rate_per_s if total is not None and is_moving else None,
+        eta_s=run.eta_s,
         blocked=run.blocked,
     )
 

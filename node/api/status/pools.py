@@ -75,7 +75,8 @@ def _sum_capacity(
 def describe_rebalance_progress(reports: Mapping[str, NodeReport]) -> models.RebalanceProgress:
     """Returns the combined rebalancing progress of the nodes, each of which moves the keys of its erasure sets."""
     every = [(node, each.move) for node, each in reports.items()]
-    left, rate = sum(m.keys_left for _, m in every), sum(m.rate for _, m in every)
+    runs = [run for each in reports.values() for run in each.list_runs("rebalance")]
+    left, rate = sum(run.remaining for run in runs), sum(run.rate_per_s for run in runs)
     return models.RebalanceProgress(
         moved=sum(m.moved for _, m in every),
         left=left,

@@ -66,16 +66,6 @@ class DriveReport(msgspec.Struct, array_like=True, frozen=True):
     saturated: bool = False
 
 
-class RebuildReport(msgspec.Struct, array_like=True, frozen=True):
-    """Rebuild progress of a replaced drive."""
-
-    path: str
-    keys: int
-    expected: int
-    seconds: float
-    problem: str = ""
-
-
 class ErasureSetScanReport(msgspec.Struct, array_like=True, frozen=True):
     """The result for one erasure set in a node's last redundancy scan."""
 
@@ -105,7 +95,7 @@ class RedundancyScanReport(msgspec.Struct, array_like=True, frozen=True):
 
 
 class RebalanceReport(msgspec.Struct, array_like=True, frozen=True):
-    """A node's rebalancing progress since the placement changed."""
+    """What a node has moved since the placement changed."""
 
     moved: int = 0
     moved_bytes: int = 0
@@ -114,20 +104,12 @@ class RebalanceReport(msgspec.Struct, array_like=True, frozen=True):
     problem: str = ""
 
 
-class LifecycleReport(msgspec.Struct, array_like=True, frozen=True):
-    """A node's progress in applying lifecycle rules."""
-
-    bucket: str = ""
-    expired: int = 0
-    protected: int = 0
-    finished_s: float = 0.0
-    problem: str = ""
-    cold_objects: int = 0
-    cold_bytes: int = 0
-
-
 class NodeReport(msgspec.Struct, array_like=True, frozen=True):
-    """A node's drive and background job status, as sent to peers. New fields may only be appended."""
+    """A node's drive and background job status, as sent to peers. New fields may only be appended.
+
+    Progress is read from `jobs` alone. Nodes of 4c66aa2b read it from `fills`, `census.keys`, `census.expected`,
+    `move.keys_left` and `move.rate`, so those are still sent.
+    """
 
     drives: tuple[DriveReport, ...]
     queue: int = 0
@@ -135,17 +117,20 @@ class NodeReport(msgspec.Struct, array_like=True, frozen=True):
     undecided: int = 0
     repaired: int = 0
     paused: bool = False
-    fills: tuple[RebuildReport, ...] = ()
+    fills: tuple[tuple[str, int, int, float, str], ...] = ()  # path, done, total, seconds, blocked
     census: RedundancyScanReport = RedundancyScanReport()
     undecided_oldest_s: float = 0.0
     move: RebalanceReport = RebalanceReport()
-    lifecycle: LifecycleReport = LifecycleReport()
+    lifecycle: LifecycleStatus = msgspec.field(default_factory=LifecycleStatus)
     replication_problem: str = ""  # why it is blocked
     inventory_problem: str = ""  # why inventory reports are blocked
     alerts: tuple[Alert, ...] = ()
     clock_s: float = 0.0  # its Unix time; 0 from older versions
     pending_alerts: tuple[Alert, ...] = ()
     jobs: tuple[ProgressReport, ...] | None = None  # None while the node starts
+
+    def list_runs(self, job: str) -> list[ProgressReport]:
+        return [run for run in self.jobs or () if run.job == job]
 
 
 class PauseRepairRequest(msgspec.Struct, array_like=True, frozen=True, tag=1):
@@ -275,7 +260,10 @@ class StatusExchange:
         reported = self.reports_of_online_nodes()
         # Under load, some writes are always in doubt for a moment.
         return len(reported) <= len(self._node.membership.online_peers()) or any(
-            f.queue or f.fills or f.move.moved or f.undecided_oldest_s > RESOLVE_INTERVAL_S
+            f.queue
+            or f.list_runs("rebuild")
+            or f.move.moved
+            or f.undecided_oldest_s > RESOLVE_INTERVAL_S
             for f in reported.values()
         )
 
@@ -403,10 +391,14 @@ class StatusExchange:
         depths = [
             d.usage.repair_queue for d in node.dispatcher.local_drives() if d.usage is not None
         ]
+        runs = tuple(engine.scheduler.build_reports())
         rebuilds = tuple(
-            RebuildReport(each.drive, each.keys, each.expected, now - each.began, each.problem)
-            for each in engine.rebuilder.rebuilds.values()
+            (r.subject, r.done, r.total, r.done / r.rate_per_s if r.rate_per_s else 0.0, r.blocked)
+            for r in runs
+            if r.job == "rebuild"
         )
+        moves = [run for run in runs if run.job == "rebalance"]
+        left, rate = sum(run.remaining for run in moves), sum(run.rate_per_s for run in moves)
         return NodeReport(
             drives,
             max(depths, default=status.queue),
@@ -415,25 +407,23 @@ class StatusExchange:
             status.repaired,
             engine.scheduler.is_paused("repair"),
             rebuilds,
-            build_redundancy_scan_report(engine.redundancy_scanner, now),
+            _build_redundancy_scan_report(engine.redundancy_scanner, now),
             resolver.oldest_s,
-            RebalanceReport(
-                moving.moved, moving.moved_bytes, moving.keys_left, moving.rate, moving.problem
-            ),
-            build_lifecycle_report(engine.lifecycle.status),
+            RebalanceReport(moving.moved, moving.moved_bytes, left, rate, moving.problem),
+            engine.lifecycle.status,
             engine.replication.status.problem,
             engine.inventories.problem,
             node.alerts.active,
             node.clock.now(),
             node.alerts.pending,
-            jobs=tuple(engine.scheduler.build_reports()),
+            jobs=runs,
         )
 
     def is_any_drive_rebuilding(self) -> bool:
         if self._node.dispatcher.rebuilding_drives_bitmask():
             return True
         alive = self._node.membership.online_peers()
-        return any(reported.fills for peer, (_, reported) in self.cached.items() if peer in alive)
+        return any(r.list_runs("rebuild") for peer, (_, r) in self.cached.items() if peer in alive)
 
     async def send_admin_request(
         self, peer: str, admin_request: AdminRequest, *, deadline: float
@@ -531,7 +521,7 @@ class StatusExchange:
         return True
 
 
-def build_redundancy_scan_report(scanner: RedundancyScanner, now: float) -> RedundancyScanReport:
+def _build_redundancy_scan_report(scanner: RedundancyScanner, now: float) -> RedundancyScanReport:
     """Returns the report of this node's redundancy scan. `now` is monotonic time."""
     last, progress = scanner.last, scanner.progress
     sets: tuple[ErasureSetScanReport, ...] = ()
@@ -560,16 +550,4 @@ def build_redundancy_scan_report(scanner: RedundancyScanner, now: float) -> Redu
         )
     return RedundancyScanReport(
         finished_s, sets, progress.keys, progress.expected, now - progress.began, scanner.problem
-    )
-
-
-def build_lifecycle_report(status: LifecycleStatus) -> LifecycleReport:
-    return LifecycleReport(
-        status.bucket,
-        status.expired,
-        status.protected,
-        status.finished_s,
-        status.problem,
-        status.cold_objects,
-        status.cold_bytes,
     )

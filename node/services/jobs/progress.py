@@ -25,6 +25,16 @@ class ProgressReport(msgspec.Struct, frozen=True):
     bytes_per_s: float = 0.0
     blocked: str = ""
 
+    @property
+    def remaining(self) -> int:
+        return max(self.total - self.done, 0)
+
+    @property
+    def eta_s(self) -> float | None:
+        """The time left. An estimate that the run has already passed says nothing about it."""
+        is_known = self.rate_per_s > 0 and not self.blocked and self.total >= max(self.done, 1)
+        return self.remaining / self.rate_per_s if is_known else None
+
 
 class Progress:
     """The progress of one run. The job may assign `total`, and `blocked` with the reason why it cannot continue."""

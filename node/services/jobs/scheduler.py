@@ -90,7 +90,7 @@ class JobScheduler:
                 name,
                 paused=job.paused,
                 blocked=any(run.blocked for run in runs),
-                remaining=sum(max(run.total - run.done, 0) for run in runs),
+                remaining=sum(run.remaining for run in runs),
             )
 
     def build_state(self) -> SchedulerState:

@@ -76,11 +76,10 @@ class LifecycleProgress(msgspec.Struct):
     changes_known_s: float = 0.0  # wall-clock time up to which `changed` is complete
 
 
-@dataclass(slots=True)
-class LifecycleStatus:
-    """Counters of the scans that this node coordinated since it started. `bucket` is "" when idle."""
+class LifecycleStatus(msgspec.Struct, array_like=True):
+    """Counters of the scans that this node coordinated since it started. It is sent to peers: only append fields."""
 
-    bucket: str = ""
+    bucket: str = ""  # "" when idle
     expired: int = 0
     protected: int = 0  # due, but locked or not yet replicated
     finished_s: float = 0.0

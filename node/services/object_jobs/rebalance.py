@@ -45,19 +45,12 @@ _PROVEN = "moved_{}"  # heartbeat field: the revision for which a set is confirm
 
 @dataclass(slots=True)
 class RebalanceStatus:
-    """This node's rebalancing progress since the placement changed. `keys_left` is an upper bound."""
+    """What this node has moved since the placement changed."""
 
     revision: int = 0  # 0: not rebalancing
     moved: int = 0
     moved_bytes: int = 0
-    keys_left: int = 0
-    began_s: float = 0.0  # wall clock
-    rate: float = 0.0  # keys scanned per second
     problem: str = ""
-
-    @property
-    def eta_s(self) -> float | None:
-        return self.keys_left / self.rate if self.rate > 0 else None
 
 
 class _ErasureSetScan(msgspec.Struct):
@@ -112,9 +105,6 @@ class _MoveRanges:
         self.status.moved += len(moved.moved)
         self.status.moved_bytes += moved.moved_bytes
         self.progress.add(moved.seen, moved.moved_bytes)
-        self.status.keys_left = max(self.progress.total - scan.seen, 0)
-        elapsed_s = self.cluster.clock.now() - scan.began_s
-        self.status.rate = scan.seen / elapsed_s if elapsed_s > 0 else 0.0
         if moved.rest_after is None:
             return None
         rest = msgspec.structs.replace(key_mover.decode_request(request), after=moved.rest_after)
@@ -189,7 +179,7 @@ class Rebalancer:
         if self.status.revision != revision:
             self._sets.clear()
             self._job.untrack_all()
-            self.status = RebalanceStatus(revision, began_s=self._clock.now() if revision else 0.0)
+            self.status = RebalanceStatus(revision)
         if not cluster.is_rebalancing:
             return
         if cluster.oldest_placement_revision_in_use() < revision:

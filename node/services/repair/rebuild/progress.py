@@ -19,13 +19,11 @@ class RebuildProgress:
         slot: int,
         stored: RebuildCheckpoint,
         tracker: Progress,
-        began: float,
     ) -> None:
         self.drive = drive.path
         self.drive_id = drive.drive_id
         self.slot = slot
         self.tracker = tracker
-        self.began = began  # monotonic
         self.after = stored.after
         self.ended = stored.ended
         self.floor = stored.floor
@@ -35,11 +33,6 @@ class RebuildProgress:
     @property
     def keys(self) -> int:
         return self.tracker.done
-
-    @property
-    def expected(self) -> int:
-        """An upper bound on the keys."""
-        return self.tracker.total
 
     @property
     def problem(self) -> str:

@@ -176,7 +176,6 @@ class DriveRebuilder:
                 view.drive_of.index(drive.drive_id),
                 stored,
                 self._job.track(drive.path, done=stored.keys),
-                self._clock.monotonic(),
             )
             self._log.info("drive rebuild started", drive=drive.path, keys=stored.keys)
         return self.rebuilds[drive.drive_id]
