@@ -14,16 +14,17 @@ from markdown_it.token import Token
 
 _DOCS = Path(__file__).parent / "docs"
 _ALERTS = "ALERTS"
-# The names that pages have in the URLs of 0.1.0 and 0.2.0.
+# The names that pages have in the URLs of 0.1.0 and 0.2.0. A page that was split shows all of its parts,
+# because browsers do not send the anchor that would select one.
 _RELEASED_NAMES = {
     "ARCHITECTURE": "design/architecture",
     "AUDIT": "operate/audit",
-    "BUCKETS": "operate/buckets",
+    "BUCKETS": "buckets/README buckets/lifecycle buckets/events buckets/replication",
     "CHAOS": "operate/chaos",
     "CLI": "start/cli",
     "CLIENTS": "start/clients",
     "CONSOLE": "start/console",
-    "DEPLOYMENT": "deploy/cluster",
+    "DEPLOYMENT": "deploy/cluster deploy/planning deploy/network operate/monitoring reference/settings",
     "DEVELOPMENT": "design/development",
     "FAILURE_MODEL": "design/failure-model",
     "GLOSSARY": "reference/glossary",
@@ -36,12 +37,13 @@ _RELEASED_NAMES = {
     "MINIO_CLIENT": "minio/client",
     "MINIO_COMPATIBILITY": "minio/compatibility",
     "MINIO_IDENTITIES": "minio/identities",
-    "OPERATIONS": "operate/operations",
+    "OPERATIONS": "operate/troubleshooting operate/repair operate/replace operate/restart operate/pools "
+    "operate/upgrade operate/backup deploy/network",
     "PERFORMANCE": "design/performance",
     "RECIPES": "deploy/recipes",
     "REPLACING_MINIO": "minio/README",
     "S3_COMPATIBILITY": "reference/s3",
-    "SECURITY": "operate/security",
+    "SECURITY": "operate/security deploy/openid",
     "SINGLE_NODE": "start/single-node",
     "VAULT": "deploy/vault",
 }
@@ -63,11 +65,11 @@ def find_runbook(alert: str) -> str:
 
 def render_manual_page(name: str) -> tuple[str, str] | None:
     """Returns the title and HTML of a page such as "start/cli", or of the index for ""."""
-    name = _RELEASED_NAMES.get(name, name) or "README"
-    text = _PAGES.get(name)
-    if text is None:
+    parts = _RELEASED_NAMES[name].split() if name in _RELEASED_NAMES else [name or "README"]
+    if parts[0] not in _PAGES:
         return None
-    return text.partition("\n")[0].removeprefix("# "), render_markdown(text, name)
+    title = _PAGES[parts[0]].partition("\n")[0].removeprefix("# ")
+    return title, "".join(render_markdown(_PAGES[part], part) for part in parts)
 
 
 def render_markdown(text: str, name: str = _ALERTS) -> str:
