@@ -232,6 +232,8 @@ class KeyRepairer:
         """Like `repair_all`, but looks each key up on all drives.
 
         Small, resolved versions are repaired in groups, with one message per node and step, and the rest singly.
+        Groups matter when a source is stale, as the other drives of a node are after it was off for a drive swap.
+        Pages then skip every key that it missed, and single repairs would sync the target once for each.
         """
         done: dict[bytes, RepairResult | HoldfastError] = {}
 

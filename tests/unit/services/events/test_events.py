@@ -150,6 +150,8 @@ def test_failing_webhook_is_retried_with_backoff() -> None:
         for n in range(3):
             await put(world, "k", b"%d" % n)
         await world.run_delivery(60)
+        (listed,) = world.node(1).engine.scheduler.job("events").build_reports()
+        assert listed.remaining == 3 and listed.blocked.startswith("the webhook")
         pauses = [after - before for before, after in pairwise(asked)]
         assert 3 <= len(asked) <= 6 and pauses == sorted(pauses)
         status = world.node(1).engine.delivery.status

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from unittest.mock import Mock
 
 import pytest
 
@@ -105,6 +106,19 @@ def test_keys_that_are_not_plain_are_looked_up_on_all_drives() -> None:
         await start_rebuild(world)
         assert_rebuilt(world, lost)
         assert counter.list_looked_up_keys() == set(keys[1:5])
+
+    simulate(scenario)
+
+
+def test_keys_that_a_source_missed_share_their_syncs(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario(world: InProcessCluster) -> None:
+        await fill(world, 128, missed=(12, 14, 15))
+        lost = await replace_drives(world, 1)
+        counter, engine = WorkCounter(world), world.node(NODE).drives[1].disk.engine
+        monkeypatch.setattr(engine, "sync_wal", sync := Mock(wraps=engine.sync_wal))
+        await start_rebuild(world)
+        assert_rebuilt(world, lost)
+        assert len(counter.list_looked_up_keys()) == 128 and 0 < sync.call_count < 128 / 4
 
     simulate(scenario)
 
