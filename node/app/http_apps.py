@@ -41,7 +41,7 @@ def build_console_app(node: HttpAppDependencies, s3: S3App) -> App:
     from node.api.console.app import create_console
     from node.api.status.cluster_view import ClusterAdminService
 
-    logins, request = node.settings.openid_logins, node.machine.request
+    logins, request = node.settings.openid_logins, node.machine.http.send
     login_flow = OpenIdLoginFlow(logins, node.issuers, request, node.guard, node.clock, node.rng)
     return create_console(
         lambda: node.require_engine().migration.store,

@@ -27,7 +27,7 @@ from node.runtime.interfaces import (
     PeerTransport,
     Rng,
 )
-from node.runtime.network.http_client import HttpClient, HttpResponse, http_get, post_json
+from node.runtime.network.http_client import HttpClient
 from node.runtime.network.tls import CertificateStore
 from node.runtime.system.arena import Arena
 from node.runtime.system.file_threads import FileThreads
@@ -103,11 +103,7 @@ class Machine:
     web_server: Callable[[App, str, int], AsgiServer]
     arena: Callable[[int], Arena] = Arena  # takes the size in bytes
     may_be_taken: Callable[[str], bool]  # whether an empty drive may be adopted automatically
-    fetch: Callable[..., Awaitable[bytes]] = http_get
-    post: Callable[..., Awaitable[int]] = post_json
-    request: Callable[..., Awaitable[HttpResponse]] = field(
-        default_factory=lambda: HttpClient().send
-    )
+    http: HttpClient = field(default_factory=HttpClient)
     certificates: CertificateStore | None = None
     smart: Callable[[str], Awaitable[bool | None]] = (
         read_smart_health_stub  # whether failure is predicted

@@ -241,7 +241,7 @@ class Node:
         self.trace: RingBuffer[TracedRequest] = RingBuffer(RECENT_REQUESTS)
         self.history = MetricsHistory(self.metrics, self.clock)
         self.alerts = AlertMonitor(settings.node, self.metrics, self.clock)
-        self.issuers = IdTokenVerifier(machine.fetch, self.guard, self.clock)
+        self.issuers = IdTokenVerifier(machine.http.get, self.guard, self.clock)
         self._madmin = LazyConsole(partial(build_minio_admin_app, self), self.cpu)
         self.s3 = self._build_s3_app()
         self.console = LazyConsole(self.build_console, self.cpu)
@@ -299,7 +299,7 @@ class Node:
         self.servers.append(server)
 
     def _build_audit_log(self) -> AuditSink | None:
-        return build_audit_log(self.settings, self.machine.post, self.clock, self.metrics)
+        return build_audit_log(self.settings, self.machine.http.post_json, self.clock, self.metrics)
 
     def _build_event_listeners(self) -> EventListeners:
         feed = self.event_feed

@@ -17,7 +17,7 @@ from node.api.s3.app import create_app
 from node.base import limits
 from node.base.errors import CodedError
 from node.runtime.guard.guard import Guard
-from node.runtime.network.http_client import http_get
+from node.runtime.network.http_client import HttpClient
 from node.services.identity.openid import IdTokenVerifier
 from tests.fakes.local_store import LocalStore
 from tests.fakes.s3_server import FakeHealth, FakeMetrics, recording_logger
@@ -385,7 +385,7 @@ class Console:
         self.logged: list[dict[str, Any]] = []
         self.guard = Guard(self.clock, SeededRng())
         identity, proxies = self.identities.identity(number), FakeSettings.trusted_proxies
-        issuers = IdTokenVerifier(http_get, self.guard, self.clock)
+        issuers = IdTokenVerifier(HttpClient().get, self.guard, self.clock)
         self.s3 = create_app(
             lambda: self.store,
             lambda: identity,

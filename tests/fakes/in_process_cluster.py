@@ -422,10 +422,11 @@ class FakeNode:
             vault=None,
             vault_token_file=None,
         )
-        self.machine: Any = SimpleNamespace(
-            post=lambda url, data, _authorization: world.post(name, url, data),
-            request=world.request,
+        http = SimpleNamespace(
+            post_json=lambda url, data, _authorization: world.post(name, url, data),
+            send=world.request,
         )
+        self.machine: Any = SimpleNamespace(http=http)
         self.measure_utilization = lambda: 1.0
         self.number, self.epochs = 0, EpochCache()
         self.notify_bucket_change = self.notify_identity_change = None

@@ -15,7 +15,7 @@ from node.api.minio.body_encryption import BodyCipher, decrypt_body, encrypt_bod
 from node.api.minio.dispatch import PREFIX, MinioAdminDispatcher
 from node.api.minio.types import HandlerDependencies
 from node.runtime.guard.guard import Guard
-from node.runtime.network.http_client import http_get
+from node.runtime.network.http_client import HttpClient
 from node.services.identity.openid import IdTokenVerifier
 from tests.fakes.console_server import Console, FakeSettings
 from tests.fakes.in_process_cluster import InlineCpu
@@ -46,7 +46,7 @@ class MinioAdminServer(Console):
         guard = Guard(self.clock, SeededRng())
         authorizer = LocalIamClient(
             lambda: identity,
-            IdTokenVerifier(http_get, guard, self.clock),
+            IdTokenVerifier(HttpClient().get, guard, self.clock),
             self.clock,
             FakeSettings.trusted_proxies,
         )

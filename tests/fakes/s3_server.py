@@ -26,7 +26,7 @@ from node.api.iam.api import IamApi
 from node.api.s3.app import S3App, create_app
 from node.api.s3.errors import bad_request_response
 from node.runtime.guard.guard import Guard
-from node.runtime.network.http_client import http_get
+from node.runtime.network.http_client import HttpClient
 from node.runtime.observe.ring_buffers import RingBuffer, TracedRequest
 from node.runtime.system.system_resources import SystemClock, SystemRng
 from node.services.identity.key_usage import KeyUsageTracker
@@ -165,7 +165,7 @@ class S3TestServer:
         )
         self.app.query = IamApi(
             lambda: self.identity,
-            IdTokenVerifier(http_get, guard, self.iam_clock),
+            IdTokenVerifier(HttpClient().get, guard, self.iam_clock),
             guard,
             self.metrics,
             self.iam_clock,

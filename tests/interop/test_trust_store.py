@@ -13,11 +13,11 @@ from tests.servers.vault import Vault
 
 
 async def discovery(url):
-    assert b"initialized" in await http_client.http_get(url, max_bytes=10_000)
+    assert b"initialized" in await http_client.HttpClient().get(url, max_bytes=10_000)
 
 
 async def webhook(url):
-    assert await http_client.post_json(url, b"{}") == 405
+    assert await http_client.HttpClient().post_json(url, b"{}") == 405
 
 
 async def remote_s3_and_vault(url):

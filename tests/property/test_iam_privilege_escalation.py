@@ -35,7 +35,7 @@ from iam.model import (
 from iam.signer import sign_headers
 from node.api.iam.api import IamApi
 from node.runtime.guard.guard import Guard
-from node.runtime.network.http_client import http_get
+from node.runtime.network.http_client import HttpClient
 from node.services.identity.openid import IdTokenVerifier
 from tests.fakes.s3_server import FakeMetrics
 from tests.fakes.virtual_time import SeededRng, run_virtual
@@ -256,7 +256,7 @@ async def scenario(having: tuple[set[int], ...], bounded: bool, steps: list[Step
     directory, shared = start(having, bounded)
     await world.node(1).replica.update(lambda _: directory, deadline=world.by(5))
     guard = Guard(world.clock, rng)
-    issuers = IdTokenVerifier(http_get, guard, world.clock)
+    issuers = IdTokenVerifier(HttpClient().get, guard, world.clock)
     face = IamApi(lambda: identity, issuers, guard, FakeMetrics(), world.clock, rng)
     for who, call in steps:
         before = await identity.get_directory(deadline=world.by(5))

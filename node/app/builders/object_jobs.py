@@ -72,7 +72,7 @@ def build_notification_job(
 ) -> DeliveryJob:
     addresses = {name: address.value for name, address in node.settings.webhooks.items()}
     tokens = {name: token.value for name, token in node.settings.webhook_tokens.items()}
-    sender = WebhookSender(addresses, node.machine.post, tokens)
+    sender = WebhookSender(addresses, node.machine.http.post_json, tokens)
     metrics, log = node.metrics.webhooks, get_logger("holdfast.events")
     job = scheduler.job("events")
     return DeliveryJob(

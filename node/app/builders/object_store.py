@@ -44,7 +44,7 @@ def build_remote_targets(node: NodeComponents) -> RemoteTargets:
     log = get_logger("holdfast.replication")
     reloader = CredentialReloader(file, node.clock, log) if file else None
     return RemoteTargets(
-        node.settings.replication_targets, node.machine.request, node.guard, node.clock, reloader
+        node.settings.replication_targets, node.machine.http.send, node.guard, node.clock, reloader
     )
 
 
@@ -55,7 +55,7 @@ def build_vault_key_ring(
     settings, clock, metrics = node.settings, node.clock, node.metrics
     if settings.vault is None or settings.vault_token_file is None:
         return None, None
-    request, files = node.machine.request, node.machine.files
+    request, files = node.machine.http.send, node.machine.files
     client = VaultTransitClient(
         settings.vault, settings.vault_token_file, request, files, clock, metrics.vault
     )

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import os
 import ssl
 from collections.abc import AsyncIterator, Mapping
@@ -20,55 +22,10 @@ _CONNECT_S, _WRITE_S, _ANSWER_S = 10.0, 30.0, 300.0  # completing a large upload
 _CONNECTIONS = 32  # to each server, so that one that hangs cannot take those of the others
 # Responses are never decompressed: httpx would do that without a limit, and an object may itself be compressed.
 _UNCOMPRESSED = {"accept-encoding": "identity"}
+_DRAIN_BYTES, _DRAIN_S = 64 * 1024, 0.1  # spent on an unwanted body, to keep its connection
 _PROXY_VARIABLES = ("http_proxy", "https_proxy", "all_proxy")
 
-
-async def http_get(url: str, *, max_bytes: int, headers: Mapping[str, str] | None = None) -> bytes:
-    """Returns the body of a 200 response. Raises Unavailable otherwise; redirects are not followed."""
-    import httpx  # imported lazily because it takes 0.1 s
-
-    body = bytearray()
-    try:
-        async with (
-            httpx.AsyncClient(
-                follow_redirects=False,
-                verify=client_tls_context(),
-                headers=_UNCOMPRESSED,
-                timeout=_ANSWER_S,
-            ) as client,
-            client.stream("GET", url, headers=headers) as response,
-        ):
-            if response.status_code != 200:
-                raise Unavailable(f"{url} returned status {response.status_code}")
-            async for chunk in response.aiter_raw():
-                body += chunk
-                if len(body) > max_bytes:
-                    raise Unavailable(f"{url} returned more than {max_bytes} bytes")
-    except (httpx.HTTPError, httpx.InvalidURL, OSError) as error:
-        raise Unavailable(f"{url} cannot be read ({_describe_failure(error)})") from None
-    return bytes(body)
-
-
-async def post_json(url: str, data: bytes, authorization: str = "") -> int:
-    """Posts JSON and returns the status without reading the body. Raises Unavailable if there is no response.
-
-    The error omits the URL, which may contain a password.
-    """
-    import httpx
-
-    headers = {b"Content-Type": b"application/json"}
-    if authorization:
-        headers[b"Authorization"] = authorization.encode()
-    try:
-        async with (
-            httpx.AsyncClient(
-                follow_redirects=False, verify=client_tls_context(), timeout=_ANSWER_S
-            ) as client,
-            client.stream("POST", url, content=data, headers=headers) as response,
-        ):
-            return response.status_code
-    except (httpx.HTTPError, httpx.InvalidURL, OSError) as error:
-        raise Unavailable(f"cannot be reached ({_describe_failure(error)})") from None
+_Body = bytes | AsyncIterator[bytes]
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,20 +41,14 @@ class HttpClient:
     """An HTTP client with keep-alive connections. Its timeouts apply to inactivity, not to the whole request."""
 
     def __init__(self) -> None:
-        # By server. Only the settings, and the servers that they name, supply addresses.
-        self._clients: dict[str, httpx.AsyncClient] = {}
+        # By server or webhook. Only the settings, and the servers that they name, supply these.
+        self._pools: dict[str | None, httpx.AsyncClient] = {}
         # Only httpx follows the proxy variables.
         uses_proxy = any(name.lower() in _PROXY_VARIABLES for name in os.environ)
         self._downloads = None if uses_proxy else KeepAliveHttpClient(client_tls_context)
 
     async def send(
-        self,
-        method: str,
-        url: str,
-        headers: Mapping[str, str],
-        body: bytes | AsyncIterator[bytes],
-        *,
-        max_bytes: int,
+        self, method: str, url: str, headers: Mapping[str, str], body: _Body, *, max_bytes: int
     ) -> HttpResponse:
         """Sends a request. Raises Unavailable if the response is missing or exceeds `max_bytes`.
 
@@ -109,32 +60,66 @@ class HttpClient:
                 return HttpResponse(*await self._downloads.send(method, url, headers, max_bytes))
             except OSError as error:
                 raise Unavailable(f"cannot be reached ({_describe_failure(error)})") from None
-
-        import httpx
-
         origin = "/".join(url.split("/", 3)[:3])
-        if (client := self._clients.get(origin)) is None:
-            client = self._clients[origin] = httpx.AsyncClient(
+        async with self._open(origin, method, url, headers, body) as response:
+            found = await _read_body(response, max_bytes)
+            response.headers.encoding = "latin-1"  # keeps the bytes, as the S3 API stores them
+            return HttpResponse(response.status_code, dict(response.headers), found)
+
+    async def get(self, url: str, *, max_bytes: int) -> bytes:
+        """Returns the body of a 200 response, or raises Unavailable. Users supply the URL, so it gets no pool."""
+        try:
+            async with self._open(None, "GET", url, {}, b"") as response:
+                if response.status_code != 200:
+                    raise Unavailable(f"returned status {response.status_code}")
+                return await _read_body(response, max_bytes)
+        except Unavailable as error:
+            raise Unavailable(f"{url} {error}") from None
+
+    async def post_json(self, url: str, data: bytes, authorization: str = "") -> int:
+        """Returns the status, regardless of the response's body. Raises Unavailable if there is no response."""
+        headers = {"Content-Type": "application/json"}
+        if authorization:
+            headers["Authorization"] = authorization
+        # Webhooks that share a server can still hang separately.
+        async with self._open(f"{url} {authorization}", "POST", url, headers, data) as response:
+            with contextlib.suppress(Exception):
+                async with asyncio.timeout(_DRAIN_S):
+                    await _read_body(response, _DRAIN_BYTES)
+            return response.status_code
+
+    @contextlib.asynccontextmanager
+    async def _open(
+        self, pool: str | None, method: str, url: str, headers: Mapping[str, str], body: _Body
+    ) -> AsyncIterator[httpx.Response]:
+        """Uses a connection of `pool`, or else a new one. Errors omit the URL, which may contain a password."""
+        import httpx  # imported lazily because it takes 0.1 s
+
+        if (client := self._pools.get(pool)) is None:
+            kept = _CONNECTIONS if pool else 0
+            client = self._pools[pool] = httpx.AsyncClient(
                 follow_redirects=False,
                 verify=client_tls_context(),
                 headers=_UNCOMPRESSED,
-                timeout=httpx.Timeout(
-                    connect=_CONNECT_S, write=_WRITE_S, read=_ANSWER_S, pool=None
-                ),
-                limits=httpx.Limits(max_connections=_CONNECTIONS),
+                timeout=httpx.Timeout(_ANSWER_S, connect=_CONNECT_S, write=_WRITE_S, pool=None),
+                limits=httpx.Limits(max_connections=kept or None, max_keepalive_connections=kept),
             )
+        client.cookies.clear()  # httpx would collect them without a limit
         encoded = [(name.encode(), value.encode()) for name, value in headers.items()]
-        found = bytearray()
         try:
             async with client.stream(method, url, headers=encoded, content=body) as response:
-                async for chunk in response.aiter_raw():
-                    found += chunk
-                    if len(found) > max_bytes:
-                        raise Unavailable(f"returned more than {max_bytes} bytes")
-                response.headers.encoding = "latin-1"  # keeps the bytes, as the S3 API stores them
-                return HttpResponse(response.status_code, dict(response.headers), bytes(found))
+                yield response
         except (httpx.HTTPError, httpx.InvalidURL, OSError) as error:
             raise Unavailable(f"cannot be reached ({_describe_failure(error)})") from None
+
+
+async def _read_body(response: httpx.Response, max_bytes: int) -> bytes:
+    body = bytearray()
+    async for chunk in response.aiter_raw():
+        body += chunk
+        if len(body) > max_bytes:
+            raise Unavailable(f"returned more than {max_bytes} bytes")
+    return bytes(body)
 
 
 @cache

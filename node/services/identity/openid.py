@@ -57,7 +57,7 @@ _SURROGATE = re.compile("[\ud800-\udfff]")  # JSON can carry one, UTF-8 cannot
 
 
 class UrlFetcher(Protocol):
-    """Downloads a URL; implemented by `node.runtime.network.http_client.http_get`."""
+    """Downloads a URL; implemented by `node.runtime.network.http_client.HttpClient.get`."""
 
     def __call__(self, url: str, *, max_bytes: int) -> Awaitable[bytes]: ...
 

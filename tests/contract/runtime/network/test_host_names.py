@@ -17,7 +17,7 @@ from node.cluster.rpc.transport.grpc_heartbeats import GrpcHeartbeatSender
 from node.cluster.rpc.transport.grpc_transport import GrpcServer, GrpcTransport
 from node.runtime.network import name_resolver
 from node.runtime.network.event_loop import run_event_loop
-from node.runtime.network.http_client import HttpClient, http_get, post_json
+from node.runtime.network.http_client import HttpClient
 from node.runtime.network.tls import CertificateStore
 from tests.contract.echo_streams import echo, exchange
 from tests.fakes.certificate_authority import CertAuthority
@@ -119,12 +119,16 @@ def test_http_clients_work_beside_hung_names_and_without_dns(zone: Zone) -> None
         async with await asyncio.start_server(respond, "127.0.0.1", 0) as server:
             port = server.sockets[0].getsockname()[1]
             url = f"http://{zone.add('127.0.0.2', '127.0.0.1')}:{port}/"
-            hung = [asyncio.create_task(post_json(f"http://{zone.add()}/", b"")) for _ in range(40)]
+            client = HttpClient()
+            hung = [
+                asyncio.create_task(client.post_json(f"http://{zone.add()}/", b""))
+                for _ in range(40)
+            ]
             for _ in range(2):
-                assert await http_get(url, max_bytes=2) == b"ok"
-                assert await post_json(url, b"") == 200
+                assert await client.get(url, max_bytes=2) == b"ok"
+                assert await client.post_json(url, b"") == 200
                 for headers in ({}, {"accept-encoding": "identity"}):
-                    response = await HttpClient().send("GET", url, headers, b"", max_bytes=2)
+                    response = await client.send("GET", url, headers, b"", max_bytes=2)
                     assert response.body == b"ok"
                 zone.clear()
             for task in hung:

@@ -13,7 +13,7 @@ from iam.model import Provider
 from node.base.config.options import BY_NAME
 from node.runtime.guard.guard import Guard
 from node.runtime.guard.policy import ADMIN, BACKGROUND_CALLS, RetryPolicy
-from node.runtime.network.http_client import HttpClient, http_get, post_json
+from node.runtime.network.http_client import HttpClient
 from node.runtime.observe.audit_log import create_syslog_sender
 from node.runtime.system.system_resources import SystemClock, SystemRng
 from node.services.identity.openid import IdTokenVerifier
@@ -44,12 +44,59 @@ async def cancel(tasks) -> None:
 
 
 async def test_a_slow_response_is_left_to_the_timeout_of_the_caller(hung, other) -> None:
-    both = asyncio.gather(post_json(hung.url, b"{}"), http_get(other.url, max_bytes=10))
+    both = asyncio.gather(
+        HttpClient().post_json(hung.url, b"{}"), HttpClient().get(other.url, max_bytes=10)
+    )
     await until(lambda: hung.connections and other.connections)
     await asyncio.wait([both], timeout=HTTPX_DEFAULT_TIMEOUT_S + 0.5)
     hung.respond()
     other.respond(b"late")
     assert await both == [200, b"late"]
+
+
+async def read_post(connection) -> bytes:
+    request = b""
+    while not request.endswith(b"{}"):
+        connection.settimeout(30)
+        chunk = await asyncio.to_thread(connection.recv, 4096)
+        assert chunk, "the client closed the connection"
+        request += chunk
+    return request
+
+
+async def test_posts_share_a_connection_and_no_cookies(hung, monkeypatch) -> None:
+    monkeypatch.setattr("node.runtime.network.http_client._DRAIN_S", 30)
+    client = HttpClient()
+    for last in (b"", b"", b"connection: close\r\n"):
+        posting = asyncio.ensure_future(client.post_json(hung.url, b"{}"))
+        await until(lambda: hung.connections)
+        assert b"a=b" not in await read_post(hung.connections[0])
+        head = b"HTTP/1.1 200 OK\r\nset-cookie: a=b\r\ncontent-length: 2\r\n"
+        hung.connections[0].sendall(head + last + b"\r\nok")
+        assert await posting == 200
+    assert len(hung.connections) == 1
+
+
+@pytest.mark.parametrize(
+    "body", [b"", b"no chunk\r\n", b"fffff\r\n" + bytes(70_000)], ids=["hung", "invalid", "large"]
+)
+async def test_a_post_succeeds_regardless_of_the_response_body(hung, body) -> None:
+    posting = asyncio.ensure_future(HttpClient().post_json(hung.url, b"{}"))
+    await until(lambda: hung.connections)
+    await read_post(hung.connections[0])
+    hung.connections[0].sendall(b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n" + body)
+    await until(posting.done)
+    assert posting.result() == 200
+
+
+async def test_a_hung_webhook_leaves_connections_to_another_on_its_server(hung) -> None:
+    post = HttpClient().post_json
+    posts = [asyncio.ensure_future(post(f"{hung.url}/hung", b"{}")) for _ in range(33)]
+    await until(lambda: len(hung.connections) == 32)
+    posts.append(asyncio.ensure_future(post(f"{hung.url}/other", b"{}")))
+    await until(lambda: len(hung.connections) == 33)
+    assert (await read_post(hung.connections[32])).startswith(b"POST /other ")
+    await cancel(posts)
 
 
 async def test_a_timeout_ends_a_send_to_a_syslog_server_that_does_not_read(hung) -> None:
@@ -87,7 +134,7 @@ async def test_tokens_of_a_hung_issuer_do_not_queue_or_block_another(
     hung, other, monkeypatch
 ) -> None:
     monkeypatch.setitem(ADMIN, "issuer_keys", RetryPolicy(120.0, 120.0, max_running=1))
-    verifier = IdTokenVerifier(http_get, Guard(CLOCK, SystemRng()), CLOCK)
+    verifier = IdTokenVerifier(HttpClient().get, Guard(CLOCK, SystemRng()), CLOCK)
 
     def verify(server):
         token = jwt.encode({"iss": server.url}, Ed25519PrivateKey.generate(), "EdDSA")

@@ -95,6 +95,19 @@ async def unreachable(_lines: bytes) -> None:
     raise Unavailable("connection refused")
 
 
+async def test_a_timeout_is_logged_with_a_reason(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("node.runtime.observe.audit_log.AUDIT_SEND_TIMEOUT_S", 0.0)
+    outbox, logged = AuditOutbox(tmp_path), []
+    outbox.append(b"1\n")
+    log, recorder = audit(outbox, lambda _lines: asyncio.Event().wait())
+    recorder.warning = lambda _event, **fields: logged.extend(fields.values())
+    running = asyncio.ensure_future(log.run())
+    await until(lambda: logged)
+    running.cancel()
+    await log.stop()
+    assert "cannot deliver lines: timed out" in logged
+
+
 def test_outbox_is_bounded_and_frees_space_after_delivery(tmp_path: Path) -> None:
     outbox = AuditOutbox(tmp_path, max_bytes=3 * AUDIT_BATCH_BYTES)
     piece = b"x" * (AUDIT_BATCH_BYTES - 1) + b"\n"

@@ -13,7 +13,7 @@ import pytest
 from node.api.console.app import create_console
 from node.api.iam.local_client import LocalIamClient
 from node.base.config.options import BY_NAME, OpenIdProviderConfig
-from node.runtime.network.http_client import HttpClient, http_get
+from node.runtime.network.http_client import HttpClient
 from node.services.identity.openid import IdTokenVerifier
 from node.services.identity.openid_login import OpenIdLoginFlow
 from tests.fakes.console_server import Console, FakeSettings
@@ -36,7 +36,7 @@ async def console(issuer: FakeIssuer) -> Console:
     issuer.broken = False
     proxies, settings = FakeSettings.trusted_proxies, FakeSettings()
     identity = found.identities.identity()
-    issuers = IdTokenVerifier(http_get, found.guard, found.clock)
+    issuers = IdTokenVerifier(HttpClient().get, found.guard, found.clock)
     name = issuer.url.partition("://")[2]
     logins = BY_NAME["openid_logins"].parse(f"work=http://ci@{name}?role=staff")
     flow = OpenIdLoginFlow(
