@@ -36,13 +36,16 @@ fi
 run_tests() { # STAGE
   local pytest=(pytest --durations=10) by_file=(-n 3 --dist loadfile --no-loadscope-reorder)
   case "$1" in
-    faults) "${pytest[@]}" -m "$cases and exclusive" tests/cluster tests/interop ;;
+    faults) "${pytest[@]}" -m "$cases and exclusive" tests/cluster ;;
     containers) scripts/test-engine.sh "${pytest[@]}" -m "$cases" tests/containers ;;
     operations) "${pytest[@]}" -m "$cases and light and not exclusive" tests/cluster ;;
     clusters) "${pytest[@]}" -m "$cases and not light and not exclusive" "${by_file[@]}" tests/cluster ;;
     interop)
+      "${pytest[@]}" -m "$cases and exclusive" tests/interop # needs an idle disk
+      local exclusive=$?
       "${pytest[@]}" -m "$cases and not exclusive" "${by_file[@]}" -o timeout=600 \
-        tests/{interop,browser,compat,contract}
+        tests/{compat,interop,browser,contract} &&
+        [[ $exclusive == [05] ]]
       ;;
     simulation)
       # Linux divides CPU time among sessions first, so the low priority must also apply to a session of its own.
@@ -61,6 +64,7 @@ run() { # STAGE
   local began=$SECONDS result=FAILED
   echo "== $1"
   run_tests "$1"
+  # pytest exits with 5 if it selected no test.
   case "$?,$CASES" in
     0,*) result=passed ;;
     5,full | 5,soak) result="has no such cases" ;;
