@@ -155,6 +155,38 @@ def test_reads_stay_correct_and_redundancy_is_restored(
                 world.run(*command.split())
         return world.scan_is_healthy()
 
-    world.until(is_healthy, "all objects to be healthy", 200)
+    world.until(is_healthy, "all objects to be healthy", 200, step_s=0.5)
     assert read(client, "large") == LARGE
     assert bool(commands_run) == (damage in NEEDS_COMMAND)
+
+
+@pytest.mark.light
+def test_too_many_drives_restored_from_snapshots_serve_once_they_are_accepted() -> None:
+    restored = (2, 3, 4)
+    with DevCluster(drives=1) as world:
+
+        def restart_after(change: Callable[[Path, Path], object]) -> None:
+            for node in restored:
+                world.stop(node)
+            for node in restored:
+                change(world.drive(node, 1), world.dir / f"snapshot{node}")
+                world.start(node)
+
+        client = world.client(1)
+        client.create_bucket(Bucket="bucket")
+        client.put_object(Bucket="bucket", Key="before", Body=LARGE)
+        restart_after(shutil.copytree)
+        world.wait_redundant()
+        for number in range(20):
+            client.put_object(Bucket="bucket", Key=f"after{number}", Body=b"may be lost")
+        restart_after(older_copy)
+
+        blocked = "rebuild of rolled-back drive blocked"
+        world.until(lambda: all(blocked in world.log(node) for node in restored), "the warning")
+        assert not world.ready(1)
+        for node in restored:
+            world.command("drive", "accept", f"{world.name(node)}{world.drive(node, 1)}")
+        world.wait_ready(*world.numbers)
+        assert read(world.client(4), "before") == LARGE
+        client.put_object(Bucket="bucket", Key="new", Body=b"new")
+        assert read(world.client(4), "new") == b"new"

@@ -1,4 +1,4 @@
-"""Checks that users stay known when a node starts without a quorum and when the cluster secret is rotated."""
+"""Checks that users stay known when a node starts without a quorum and when the secrets are changed."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from node.cli.dev import Credentials
 from .dev_cluster import DevCluster
 from .snapshots import make_client
 
-pytestmark = pytest.mark.timeout(400)
+pytestmark = [pytest.mark.light, pytest.mark.timeout(400)]
 # Unique to this module, because one test searches the command lines of all processes for them.
 CREDENTIALS = Credentials(
     user="identity-root",
@@ -144,14 +144,21 @@ def _restart_each(world: DevCluster, key: tuple[str, str], **settings: str) -> N
             assert listing(world, other, key) == "", f"node {other} after node {node}"
 
 
-def test_cluster_secret_is_rotated_in_two_rolling_restarts(
+def test_cluster_secret_and_root_password_are_changed_in_two_rolling_restarts(
     world: DevCluster, key: tuple[str, str]
 ) -> None:
     new = {"HOLDFAST_CLUSTER_SECRET": NEW}
     _restart_each(world, key, **new, HOLDFAST_CLUSTER_SECRET_PREVIOUS=OLD)
+    new["HOLDFAST_ROOT_PASSWORD"] = password = "another-root-password"
     _restart_each(world, key, **new)
+    for node in world.numbers:
+        assert listing(world, node, (CREDENTIALS.user, password)) == ""
+        assert (
+            listing(world, node, (CREDENTIALS.user, CREDENTIALS.password))
+            == "SignatureDoesNotMatch"
+        )
     world.stop(1)
-    world.settings = {"HOLDFAST_CLUSTER_SECRET": OLD}
+    world.settings = new | {"HOLDFAST_CLUSTER_SECRET": OLD}
     world.start(1)
     world.until(lambda: "HOLDFAST_CLUSTER_SECRET" in world.log(1), "node 1 to log the mismatch")
     world.until(lambda: health(world, 1)["nodes"]["alive"] == 1, "node 1 to be alone")

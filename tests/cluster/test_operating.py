@@ -1,4 +1,4 @@
-"""Tests support reports, declarative configuration and the audit log on a real cluster."""
+"""Tests support reports, declarative configuration, backups, websites and the logs on a real cluster."""
 
 from __future__ import annotations
 
@@ -18,11 +18,12 @@ import pytest
 from botocore.exceptions import ClientError
 
 from iam.model import BUILT_IN_POLICIES
+from tests.servers.process import find_program, request
 
 from .dev_cluster import CREDENTIALS, DevCluster
 from .snapshots import make_client
 
-pytestmark = pytest.mark.timeout(300)
+pytestmark = [pytest.mark.light, pytest.mark.timeout(300)]
 
 HOOK_PASSWORD, HOOK_PATH, REMOTE_SECRET = "hook/pass+word", "T0KEN-of-a-hook", "remote+secret/value"
 
@@ -44,6 +45,7 @@ def world(audit: Path) -> Iterator[DevCluster]:
             nodes=2,
             drives=2,
             HOLDFAST_WEBHOOKS=f"hook=http://me:{quote(HOOK_PASSWORD, safe='')}@{closed}/{HOOK_PATH}",
+            HOLDFAST_WEBSITE_DOMAIN="sites.test",
             HOLDFAST_AUDIT=str(audit),
             HOLDFAST_REPLICATION_TARGETS=f"backup=http://REMOTEKEY:{REMOTE_SECRET}@{closed}",
         ) as world,
@@ -243,6 +245,79 @@ def test_audit_log_records_s3_iam_and_admin_requests(world: DevCluster, audit: P
     assert not [each for each in lines if each[1].startswith(("/health", "/metrics"))]
     for hidden in (secret, signature, CREDENTIALS.password, CREDENTIALS.cluster_secret):
         assert hidden not in text
+
+
+def test_backup_is_restored_to_another_topology(world: DevCluster, tmp_path: Path) -> None:
+    def sync(cluster: DevCluster, source: object, target: object) -> None:
+        cluster.servers.run(
+            [
+                find_program("aws"),
+                "--endpoint-url",
+                cluster.s3_url(1),
+                "s3",
+                "sync",
+                source,
+                target,
+            ],
+            AWS_ACCESS_KEY_ID=CREDENTIALS.user,
+            AWS_SECRET_ACCESS_KEY=CREDENTIALS.password,
+        )
+
+    Path("family.toml").write_text(
+        f"[users.kim]\npolicies = ['readonly']\nkeys = [{{id = 'KIMSACCESSKEY', secret = '{SECRET}'}}]\n"
+        "[buckets.family]\nquota = '7GiB'"
+    )
+    world.command("config", "apply", "family.toml")
+    world.client().put_object(Bucket="family", Key="2024/a.jpg", Body=b"photo")
+    backup = world.command("config", "export", "--with-keys")
+    Path("backup.toml").write_text(backup)
+    sync(world, "s3://family", tmp_path / "objects")
+
+    settings = {"HOLDFAST_WEBHOOKS": world.settings["HOLDFAST_WEBHOOKS"]}
+    with DevCluster(nodes=1, drives=2, **settings) as restored:
+        restored.command("config", "apply", "backup.toml")
+        sync(restored, tmp_path / "objects", "s3://family")
+        assert tomllib.loads(restored.command("config", "export", "--with-keys")) == tomllib.loads(
+            backup
+        )
+        kim = make_client(restored.s3_url(1), ("KIMSACCESSKEY", SECRET))
+        assert kim.get_object(Bucket="family", Key="2024/a.jpg")["Body"].read() == b"photo"
+
+
+def test_another_node_serves_a_website_and_delivers_its_access_log_when_it_stops(
+    world: DevCluster,
+) -> None:
+    s3 = world.client(1)
+    for bucket in ("site", "logs"):
+        s3.create_bucket(Bucket=bucket)
+    logging = {"LoggingEnabled": {"TargetBucket": "logs", "TargetPrefix": "site/"}}
+    s3.put_bucket_logging(Bucket="site", BucketLoggingStatus=logging)
+    s3.put_object(Bucket="site", Key="index.html", Body=b"welcome")
+    s3.delete_public_access_block(Bucket="site")
+    public = {
+        "Effect": "Allow",
+        "Principal": "*",
+        "Action": "s3:GetObject",
+        "Resource": "arn:aws:s3:::site/*",
+    }
+    s3.put_bucket_policy(
+        Bucket="site", Policy=json.dumps({"Version": "2012-10-17", "Statement": [public]})
+    )
+    s3.put_bucket_website(
+        Bucket="site", WebsiteConfiguration={"IndexDocument": {"Suffix": "index.html"}}
+    )
+
+    host = {"Host": "site.sites.test"}
+    world.until(
+        lambda: request("GET", world.s3_url(2), headers=host).body == b"welcome", "the page"
+    )
+    read = world.client(2).head_object(Bucket="site", Key="index.html")
+    assert world.stop(2) == 0
+    world.start(2)
+    world.wait_ready(1, 2)
+    keys = [each["Key"] for each in s3.list_objects_v2(Bucket="logs")["Contents"]]
+    lines = b"".join(s3.get_object(Bucket="logs", Key=key)["Body"].read() for key in keys)
+    assert read["ResponseMetadata"]["RequestId"] in lines.decode()
 
 
 def test_support_report_names_an_offline_node(world: DevCluster, tmp_path: Path) -> None:

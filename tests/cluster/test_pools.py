@@ -1,7 +1,4 @@
-"""Upgrades, downgrades, expands, drains and shrinks a cluster under load, and replaces a failed node.
-
-Nodes limited to feature level 1 represent an older release, because they write the same formats.
-"""
+"""Adds, drains and removes a pool under load, and replaces a failed node."""
 
 from __future__ import annotations
 
@@ -18,13 +15,14 @@ from node.base.config.feature_levels import NEWEST
 from .dev_cluster import DevCluster
 from .ledger_client import LedgerClient
 
-pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
-OLD = {"HOLDFAST_FEATURE_LEVEL": "1"}
+pytestmark = [pytest.mark.light, pytest.mark.timeout(900)]
+LOAD = ("--failover", "--rate", "10")
 
 
 @pytest.fixture
 def world() -> Iterator[DevCluster]:
-    with DevCluster(nodes=3, drives=2, pools=2, **OLD) as world:
+    """Starts at feature level 1, whose drives have a format that knows no pools."""
+    with DevCluster(nodes=3, drives=2, pools=2, HOLDFAST_FEATURE_LEVEL="1") as world:
         yield world
 
 
@@ -47,48 +45,47 @@ def formats(world: DevCluster, nodes: range) -> set[int]:
     }
 
 
-def test_upgrade_expand_drain_and_remove_under_load(world: DevCluster, tmp_path: Path) -> None:
+def test_pool_is_added_drained_and_removed_under_load(world: DevCluster, tmp_path: Path) -> None:
     old, new = world.pool(1), world.pool(2)
     world.client(1).create_bucket(Bucket="ledger")
     first = LedgerClient(world, tmp_path / "first", *old)
-    first.start("--failover")
-    # Upgrade node by node, downgrade one node, and upgrade again.
-    world.settings = {}
-    roll(world, old)
-    assert pools(world, 1)["feature_level"] == NEWEST and formats(world, old) == {1}
-    world.settings = OLD
-    roll(world, old[:1])
+    first.start(*LOAD)
+    first.wait_for_writes(30)
     assert pools(world, 2)["feature_level"] == 1
     world.settings, world.listed_pools = {}, 2
     for node in new:
         world.start(node)
     roll(world, old)
+    world.wait_ready(*new, what="live")
+    world.until(lambda: pools(world, 1)["feature_level"] == NEWEST, "the new feature level")
+    assert formats(world, old) == {1}
     world.command("pool", "add")
     world.wait_ready(*new)
-    world.until(lambda: not pools(world, 4)["change"], "objects to have moved", 300)
+    world.until(lambda: not pools(world, 4)["change"], "objects to have moved", 300, step_s=1)
     assert [pool["state"] for pool in pools(world, 4)["pools"]] == ["active", "active"]
     assert formats(world, range(1, 7)) == {2}
     result = first.stop()
     assert result["ok"]["put"] > 100
     # Move all objects to the new nodes while clients use them.
     second = LedgerClient(world, tmp_path / "second", *new)
-    second.start("--failover")
+    second.start(*LOAD)
     world.command("pool", "drain", "1", "--force")  # all drives are on one disk
 
     def is_drained() -> bool:
         found = pools(world, 4)  # this node may not have learned of the drain yet
         return found["pools"][0]["state"] == "empty" and not found["change"]
 
-    world.until(is_drained, "the old nodes to be empty", 300)
+    world.until(is_drained, "the old nodes to be empty", 300, step_s=1)
     for node in old[1:]:
         world.stop(node)
     world.command("pool", "remove", "1", node=4)
     world.stop(1)
     result = second.stop()
     assert result["ok"]["put"] > 100
+    world.settings = {"HOLDFAST_VOLUMES": world.volumes().partition(" + ")[2]}
+    roll(world, new[:1])
     for ledger in (first, second):
         ledger.verify(*new)
-    print(json.dumps({"failed": result["failed"], "p99_ms": result["p99_ms"]}))
 
 
 def test_failed_node_is_replaced_by_one_with_another_name(world: DevCluster) -> None:

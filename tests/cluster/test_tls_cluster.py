@@ -14,7 +14,7 @@ from tests.fakes.certificate_authority import CertAuthority
 
 from .dev_cluster import DevCluster
 
-pytestmark = [pytest.mark.full, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.light, pytest.mark.timeout(300)]
 
 
 def test_all_ports_use_tls_and_load_renewed_certificates(tmp_path: Path) -> None:
@@ -22,7 +22,7 @@ def test_all_ports_use_tls_and_load_renewed_certificates(tmp_path: Path) -> None
     files = authority.files()
     with DevCluster(
         nodes=3,
-        drives=2,
+        drives=1,
         HOLDFAST_TLS_CERTIFICATE=files.certificate,
         HOLDFAST_TLS_KEY=files.key,
         HOLDFAST_TLS_CA=str(authority.ca),
