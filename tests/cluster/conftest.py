@@ -17,7 +17,7 @@ from .faulty_s3 import FaultyS3Server
 from .poweroff_report import REPORT
 
 # These files start first, so that parallel workers finish at about the same time.
-LONGEST = ("test_upgrade", "test_bad_drives", "test_damaged_drives", "test_identity_restarts")
+LONGEST = ("test_growing", "test_upgrade", "test_input_memory", "test_damaged_drives")
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

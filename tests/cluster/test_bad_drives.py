@@ -14,7 +14,7 @@ from botocore.exceptions import ClientError
 
 from .dev_cluster import DevCluster
 
-pytestmark = pytest.mark.timeout(240)
+pytestmark = [pytest.mark.light, pytest.mark.timeout(240)]
 KIB, MIB = 1024, 1024 * 1024
 
 

@@ -38,6 +38,7 @@ def world() -> Iterator[DevCluster]:
 
 
 @pytest.mark.timeout(300)
+@pytest.mark.light
 def test_full_cluster_frees_deleted_data_and_finishes_a_download(world: DevCluster) -> None:
     s3, content = world.client(), os.urandom(DOWNLOAD)
     body = content[:SIZE]

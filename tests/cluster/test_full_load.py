@@ -1,6 +1,6 @@
 """Checks that no node is declared offline on a fully loaded machine.
 
-Runs for an hour in `make test-full`, or for FULL_LOAD_S seconds.
+Runs for an hour in `make test-soak`, or for FULL_LOAD_S seconds.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ LOADS = (
     ["--size", "16M", "--conns", "4", "--keys", "16"],
 )
 
-pytestmark = [pytest.mark.full, pytest.mark.timeout(SECONDS + 600)]
+pytestmark = [pytest.mark.soak, pytest.mark.exclusive, pytest.mark.timeout(SECONDS + 600)]
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 
 from .dev_cluster import DevCluster
 
-pytestmark = pytest.mark.timeout(600)
+pytestmark = [pytest.mark.light, pytest.mark.timeout(600)]
 
 
 @pytest.fixture(scope="module")

@@ -12,7 +12,7 @@ from tests.servers.process import Servers, aws_client, until
 from .release import unpack_release
 from .snapshots import result_or_code
 
-pytestmark = pytest.mark.timeout(300)
+pytestmark = [pytest.mark.light, pytest.mark.timeout(300)]
 HOME = "000000000000"
 ANN, BOB = (f"arn:aws:iam::{HOME}:user/{name}" for name in ("ann", "bob"))
 # The statements about the key "k" in each bucket. Every policy also lets Ann read "public".

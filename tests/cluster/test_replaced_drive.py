@@ -12,7 +12,7 @@ import pytest
 from .dev_cluster import DevCluster
 from .ledger_client import LedgerClient
 
-pytestmark = pytest.mark.timeout(400)
+pytestmark = [pytest.mark.light, pytest.mark.timeout(400)]
 VICTIM, DISK = 4, 1
 
 

@@ -42,6 +42,7 @@ class NodeWithFullLogPipe(Holdfast):
         until("the node", lambda: request("GET", f"{self.url}/health/ready/write").status == 200)
 
 
+@pytest.mark.light
 def test_a_node_starts_serves_and_stops_while_its_log_is_not_read(servers) -> None:
     node = NodeWithFullLogPipe(servers, HOLDFAST_WORKERS="2")
     node.s3.create_bucket(Bucket="photos")
@@ -53,6 +54,7 @@ def test_a_node_starts_serves_and_stops_while_its_log_is_not_read(servers) -> No
     assert node.process.wait(60) == 0
 
 
+@pytest.mark.light
 def test_a_hung_vault_token_file_takes_no_coding_thread(servers) -> None:
     (token := servers.dir / "token").write_text("token")
     vault = f"http://127.0.0.1:{free_port()}/v1/transit"

@@ -35,6 +35,7 @@ def node(request: pytest.FixtureRequest) -> Iterator[Holdfast]:
         )
 
 
+@pytest.mark.light
 def test_acknowledged_data_and_identities_survive_sigkill(node: Holdfast) -> None:
     keys, _ = data.create_identities(node.client("iam"))
     app = aws_client("s3", node.url, keys)
@@ -65,6 +66,7 @@ def test_acknowledged_data_and_identities_survive_sigkill(node: Holdfast) -> Non
     assert data.describe_bucket(app, "archive") == archive
 
 
+@pytest.mark.light
 def test_lifecycle_expires_versions_and_uploads(node: Holdfast) -> None:
     s3, at = node.client("s3"), {"Bucket": "expiring"}
     s3.create_bucket(**at)
@@ -88,6 +90,7 @@ def test_lifecycle_expires_versions_and_uploads(node: Holdfast) -> None:
     until("the expiration", is_expired)
 
 
+@pytest.mark.light
 def test_status_is_healthy_and_states_the_tolerance(node: Holdfast) -> None:
     s3 = node.client("s3")
     s3.create_bucket(Bucket="healthy")
@@ -112,6 +115,7 @@ def test_status_is_healthy_and_states_the_tolerance(node: Holdfast) -> None:
     until("no alert", has_no_alert, 60)
 
 
+@pytest.mark.light
 def test_corruption_is_found_and_never_served(node: Holdfast) -> None:
     s3, body = node.client("s3"), os.urandom(3_000_000)
     s3.create_bucket(Bucket="rotten")

@@ -59,6 +59,7 @@ def paste_example(servers, banner):
     return aws_client("s3", url, keys), keys[1]
 
 
+@pytest.mark.light
 def test_the_banners_example_works_at_the_first_start_and_after_a_crash(servers):
     arguments = ["my data/disk{1...4}", "--s3-listen", f"127.0.0.1:{free_port(2)}"]
     process, output = start_on_a_terminal(servers, *arguments)
@@ -78,6 +79,7 @@ def test_the_banners_example_works_at_the_first_start_and_after_a_crash(servers)
     assert process.wait(60) == 0
 
 
+@pytest.mark.light
 def test_json_logs_show_the_credentials_once_and_the_password_can_be_changed(servers):
     port = free_port(2)
     url = f"http://127.0.0.1:{port}"
@@ -105,6 +107,7 @@ def test_json_logs_show_the_credentials_once_and_the_password_can_be_changed(ser
         iam.list_users()
 
 
+@pytest.mark.light
 def test_commands_find_generated_credentials_only_for_their_running_node(servers):
     port = free_port(3)
     url, elsewhere = f"http://127.0.0.1:{port}", f"http://127.0.0.1:{port + 2}"

@@ -12,7 +12,7 @@ from tests.servers.process import request, until
 
 from .dev_cluster import CREDENTIALS, DevCluster
 
-pytestmark = pytest.mark.timeout(400)
+pytestmark = [pytest.mark.light, pytest.mark.timeout(400)]
 
 
 @pytest.fixture(scope="module")

@@ -24,7 +24,7 @@ RENEW_EVERY_S = 10.0
 WRITE_EVERY_S = 0.05  # for each of four writers
 PAUSE_S = 0.02  # between aborted handshakes with one node
 
-pytestmark = [pytest.mark.full, pytest.mark.timeout(SECONDS + 900)]
+pytestmark = [pytest.mark.full, pytest.mark.exclusive, pytest.mark.timeout(SECONDS + 900)]
 
 
 class Writers:

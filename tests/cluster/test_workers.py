@@ -23,7 +23,7 @@ from .dev_cluster import CREDENTIALS, DevCluster
 from .ledger_client import LedgerClient
 from .snapshots import make_client, result_or_code
 
-pytestmark = pytest.mark.timeout(300)
+pytestmark = [pytest.mark.light, pytest.mark.timeout(300)]
 ROOT_KEY = (CREDENTIALS.user, CREDENTIALS.password)
 CONNECTIONS = 24  # connections; enough to reach every worker with near certainty
 
