@@ -11,8 +11,7 @@ from typing import Any
 
 from botocore.exceptions import ClientError
 
-from tests.compat.client_installer import unpack_debian
-from tests.servers.process import Servers, free_port, until
+from tests.servers.process import Servers, find_program, free_port, until
 
 PLAIN, VERSIONED = "busy-plain", "busy-versioned"
 
@@ -34,7 +33,7 @@ class SwitchingProxy:
             f"daemon off;\nmaster_process off;\npid {folder}/pid;\nevents {{}}\n"
             f"http {{\naccess_log off;\n{files}{example}}}\n"
         )
-        program = unpack_debian("nginx", "nginx") / "usr/sbin/nginx"
+        program = find_program("nginx")
         process = servers.start(
             "nginx", [program, "-p", folder, "-e", "stderr", "-c", folder / "nginx.conf"]
         )

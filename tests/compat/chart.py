@@ -9,14 +9,13 @@ from typing import Any
 
 import yaml
 
-from tests.compat.client_installer import TOOLS, install_npm
+from tests.compat.cli_client import find_node_modules
 from tests.servers.process import find_program
 from tests.unit.project.documents import ROOT
 
 CHART = ROOT / "deploy/helm/holdfast"
 NAMESPACE = "storage"
 KUBERNETES = "1.34"
-_MODELS = ("@kubernetes-models/prometheus-operator@6.0.0", "@kubernetes-models/cert-manager@4.4.4")
 
 Document = dict[str, Any]
 
@@ -67,7 +66,7 @@ def run_helm(*words: str, values: object = None) -> str:
         capture_output=True,
         text=True,
         timeout=60,
-        env={"PATH": os.environ["PATH"], "HOME": str(TOOLS)},
+        env={"PATH": os.environ["PATH"], "HOME": str(ROOT / "var/tools")},
     )
     if done.returncode:
         raise AssertionError(done.stdout + done.stderr)
@@ -77,7 +76,7 @@ def run_helm(*words: str, values: object = None) -> str:
 def render(values: object = None, release: str = "holdfast") -> list[Document]:
     given = ["template", release, str(CHART), "--namespace", NAMESPACE]
     text = run_helm(*given, "--kube-version", KUBERNETES, values=values or {})
-    return [each for each in yaml.safe_load_all(text) if each]
+    return [each for each in yaml.load_all(text, yaml.CSafeLoader) if each]
 
 
 def filter_by_kind(documents: list[Document], kind: str) -> list[Document]:
@@ -104,11 +103,9 @@ def validate_custom(documents: list[Document]) -> None:
     documents = [each for each in documents if is_custom(each)]
     if not documents:
         return
-    folder = install_npm("kubernetes-models", *_MODELS)
-    (folder / "validate.mjs").write_text(_VALIDATE)
     done = subprocess.run(
-        ["node", "validate.mjs"],
-        cwd=folder,
+        [find_program("node"), "--input-type=module", "--eval", _VALIDATE],
+        cwd=find_node_modules(),
         input=json.dumps(documents),
         capture_output=True,
         text=True,

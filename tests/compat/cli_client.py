@@ -7,9 +7,10 @@ import os
 import subprocess
 from pathlib import Path
 
-from tests.cluster.dev_cluster import ROOT
+from tests import ROOT
+from tests.cluster.dev_cluster import CREDENTIALS
+from tests.servers.process import find_program, report_missing
 
-CLIENTS = ROOT / "var/tools/clients/bin"
 MIB = 1024 * 1024
 
 
@@ -20,7 +21,7 @@ def make_data(size: int, seed: int) -> bytes:
 class CliClient:
     """A command line client with its settings."""
 
-    def __init__(self, argv: list[str], environ: dict[str, str], directory: Path) -> None:
+    def __init__(self, argv: list[str | Path], environ: dict[str, str], directory: Path) -> None:
         self.argv, self.environ, self.directory = argv, environ, directory
 
     def __call__(self, *arguments: str, fails: bool = False) -> str:
@@ -45,7 +46,31 @@ def assert_same_files(one: Path, two: Path) -> None:
 
 def base_environ(home: Path) -> dict[str, str]:
     return {
-        "PATH": f"{CLIENTS}:{os.environ['PATH']}",
+        "PATH": os.environ["PATH"],
         "HOME": str(home),
         "LC_ALL": "C.UTF-8",
+        "AWS_EC2_METADATA_DISABLED": "true",
     }
+
+
+def aws_environ(home: Path) -> dict[str, str]:
+    return {
+        **base_environ(home),
+        "AWS_ACCESS_KEY_ID": CREDENTIALS.user,
+        "AWS_SECRET_ACCESS_KEY": CREDENTIALS.password,
+        "AWS_DEFAULT_REGION": "us-east-1",
+    }
+
+
+def find_node_modules() -> Path:
+    """Returns the folder whose `node_modules` has the packages of javascript/package.json."""
+    folder = ROOT / "var/tools/javascript"
+    return folder if (folder / "installed-for").exists() else report_missing("node_modules")
+
+
+def load_scenario(name: str, home: Path) -> CliClient:
+    """Returns a Python or JavaScript program of this folder, with an interpreter that has its client library."""
+    script = Path(__file__).with_name(name)
+    if script.suffix == ".mjs":
+        return CliClient([find_program("node"), script], base_environ(home), find_node_modules())
+    return CliClient([find_program("aws").with_name("python"), script], base_environ(home), home)

@@ -9,19 +9,21 @@ import pytest
 
 from tests.cluster.dev_cluster import DevCluster
 from tests.compat.cli_client import MIB, make_data
-from tests.compat.cluster import HEALTHY, ONE_NODE, ONE_OFFLINE, run_cluster
 
 
 @pytest.fixture(
     scope="package",
     params=[
-        ONE_NODE,
-        pytest.param(HEALTHY, marks=pytest.mark.full),
-        pytest.param(ONE_OFFLINE, marks=pytest.mark.full),
+        "healthy",
+        pytest.param("one node offline", marks=pytest.mark.full),
+        pytest.param("one node", marks=pytest.mark.full),
     ],
 )
 def world(request: pytest.FixtureRequest) -> Iterator[DevCluster]:
-    with run_cluster(request.param) as world:
+    nodes, drives = (1, 4) if request.param == "one node" else (4, 1)
+    with DevCluster(nodes=nodes, drives=drives) as world:
+        if request.param == "one node offline":
+            world.kill(4)
         yield world
 
 

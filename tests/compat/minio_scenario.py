@@ -1,4 +1,4 @@
-"""Common operations with minio-py. Run by its own environment's Python: HOST ACCESS_KEY SECRET_KEY."""
+"""Common operations with minio-py. Run by its own environment's Python: URL ACCESS_KEY SECRET_KEY."""
 
 from __future__ import annotations
 
@@ -24,8 +24,10 @@ def read(client: Minio, key: str, **more: int) -> bytes:
         answer.close()
 
 
-def main(host: str, access_key: str, secret_key: str) -> None:
-    client = Minio(host, access_key=access_key, secret_key=secret_key, secure=False)
+def main(url: str, access_key: str, secret_key: str) -> None:
+    client = Minio(
+        url.removeprefix("http://"), access_key=access_key, secret_key=secret_key, secure=False
+    )
     data = hashlib.shake_128(b"minio").digest(12 * MIB + 1)
     assert not client.bucket_exists(BUCKET)
     client.make_bucket(BUCKET)

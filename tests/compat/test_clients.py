@@ -1,11 +1,9 @@
-"""Common operations with the AWS CLI, curl, s3cmd, minio-py and rclone."""
+"""Common operations with the AWS CLI, curl, s3cmd and rclone."""
 
 from __future__ import annotations
 
 import json
 import os
-import shutil
-import subprocess
 import urllib.error
 import urllib.request
 from pathlib import Path
@@ -14,34 +12,22 @@ import pytest
 
 from tests.cluster.dev_cluster import CREDENTIALS, DevCluster
 from tests.compat.cli_client import (
-    CLIENTS,
     MIB,
     CliClient,
     assert_same_files,
+    aws_environ,
     base_environ,
     make_data,
 )
+from tests.servers.process import find_program, find_system_program
 
 pytestmark = pytest.mark.timeout(240)
-SCENARIO = Path(__file__).with_name("minio_scenario.py")
-
-
-@pytest.fixture(scope="module", autouse=True)
-def clients() -> None:
-    if not (CLIENTS / "aws").exists() or not (CLIENTS / "s3cmd").exists():
-        pytest.skip("scripts/test-setup.sh could not install the AWS CLI and s3cmd")
 
 
 def aws_cli(world: DevCluster, files: Path) -> CliClient:
     return CliClient(
-        [str(CLIENTS / "aws"), "--endpoint-url", world.s3_url(1)],
-        {
-            **base_environ(files),
-            "AWS_ACCESS_KEY_ID": CREDENTIALS.user,
-            "AWS_SECRET_ACCESS_KEY": CREDENTIALS.password,
-            "AWS_DEFAULT_REGION": "us-east-1",
-            "AWS_MAX_ATTEMPTS": "1",
-        },
+        [find_program("aws"), "--endpoint-url", world.s3_url(1)],
+        {**aws_environ(files), "AWS_MAX_ATTEMPTS": "1"},
         files,
     )
 
@@ -106,7 +92,6 @@ def test_the_aws_cli(world: DevCluster, files: Path) -> None:
     assert "NoSuchBucket" in aws("s3", "ls", "s3://cli-bucket", fails=True)
 
 
-@pytest.mark.full
 def test_the_aws_cli_on_a_versioned_bucket(world: DevCluster, files: Path) -> None:
     """Objects that `sync --delete` removed can be restored from their versions."""
     aws = aws_cli(world, files)
@@ -133,11 +118,10 @@ def test_the_aws_cli_on_a_versioned_bucket(world: DevCluster, files: Path) -> No
 
 
 def test_curl(world: DevCluster, files: Path) -> None:
-    if shutil.which("curl") is None:
-        pytest.skip("curl is not installed")
     curl = CliClient(
         [
-            "curl", "--silent", "--show-error", "--fail", "--aws-sigv4", "aws:amz:us-east-1:s3",
+            find_system_program("curl"), "--silent", "--show-error", "--fail",
+            "--aws-sigv4", "aws:amz:us-east-1:s3",
             "--user", f"{CREDENTIALS.user}:{CREDENTIALS.password}",
             "--header", "x-amz-content-sha256: UNSIGNED-PAYLOAD",
         ],
@@ -158,7 +142,7 @@ def test_s3cmd(world: DevCluster, files: Path) -> None:
     host = world.s3_url(1).removeprefix("http://")
     s3cmd = CliClient(
         [
-            str(CLIENTS / "s3cmd"), "--no-ssl", f"--host={host}", f"--host-bucket={host}",
+            find_program("s3cmd"), "--no-ssl", f"--host={host}", f"--host-bucket={host}",
             f"--access_key={CREDENTIALS.user}", f"--secret_key={CREDENTIALS.password}",
             "--region=us-east-1", "--multipart-chunk-size-mb=5", "--no-progress",
             f"--config={files / 's3cfg'}",
@@ -194,21 +178,17 @@ def test_s3cmd(world: DevCluster, files: Path) -> None:
     s3cmd("rb", "s3://cmd-bucket")
 
 
-def test_minio_py(world: DevCluster, files: Path) -> None:
-    python = CLIENTS / "python"
-    if subprocess.run([python, "-c", "import minio"], capture_output=True).returncode:
-        pytest.skip("minio-py is not installed; run `make test-setup`")
-    host = world.s3_url(1).removeprefix("http://")
-    scenario = CliClient([str(python), str(SCENARIO), host], base_environ(files), files)
-    scenario(CREDENTIALS.user, CREDENTIALS.password)
-
-
 def test_rclone(world: DevCluster, files: Path) -> None:
-    program = shutil.which("rclone", path=f"{CLIENTS}:{os.environ['PATH']}")
-    if program is None:
-        pytest.skip("rclone is not installed; run `make test-setup`")
     rclone = CliClient(
-        [program, "--config", os.devnull, "--retries", "1", "--low-level-retries", "1"],
+        [
+            find_program("rclone"),
+            "--config",
+            os.devnull,
+            "--retries",
+            "1",
+            "--low-level-retries",
+            "1",
+        ],
         {
             **base_environ(files),
             "RCLONE_CONFIG_H_TYPE": "s3",

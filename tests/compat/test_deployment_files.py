@@ -13,24 +13,31 @@ from pathlib import Path
 import pytest
 import yaml
 
+from tests.servers.process import find_program
 from tests.unit.project.alert_rules import CASES, ROOT, read_cases
 from tests.unit.project.deployment_files import expressions, unit
 
 
 def promtool(*arguments: str | Path) -> subprocess.CompletedProcess[str]:
-    """Runs promtool. If it is missing, the test fails in CI and is skipped elsewhere."""
-    tools = ROOT / "var/tools/bin"
-    found = shutil.which("promtool", path=f"{os.environ.get('PATH', '')}{os.pathsep}{tools}")
-    if found is None:
-        reason = "promtool is missing: run scripts/test-setup.sh"
-        if os.environ.get("CI") or os.environ.get("REQUIRE_PROMTOOL"):
-            pytest.fail(reason)
-        pytest.skip(reason)
-    return subprocess.run([found, *arguments], capture_output=True, text=True, timeout=100)
+    environ = {**os.environ, "GOGC": "400"}  # trades memory for CPU time
+    return subprocess.run(
+        [find_program("promtool"), *arguments],
+        env=environ,
+        capture_output=True,
+        text=True,
+        timeout=300,
+    )
 
 
 def test_promtool_accepts_the_rules() -> None:
     done = promtool("check", "rules", ROOT / "alerts.yml")
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_promtool_accepts_the_scrape_configuration() -> None:
+    done = promtool(
+        "check", "config", "--syntax-only", ROOT / "monitoring/prometheus/prometheus.yml"
+    )
     assert done.returncode == 0, done.stdout + done.stderr
 
 

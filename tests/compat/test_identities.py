@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -11,17 +10,16 @@ from typing import Any
 
 import pytest
 
-from tests.compat.cli_client import CLIENTS
+from tests.compat.cli_client import base_environ
 from tests.contract.api.iam.documents import document, trust
 from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, serve_s3
+from tests.servers.process import find_program
 
 pytestmark = pytest.mark.timeout(240)
 
 
 @pytest.fixture(scope="module")
 def world() -> Iterator[S3TestServer]:
-    if not (CLIENTS / "aws").exists():
-        pytest.skip("scripts/test-setup.sh could not install the AWS CLI")
     with serve_s3(S3TestServer()) as found:
         yield found
 
@@ -36,13 +34,11 @@ def test_user_assumes_a_role(world: S3TestServer, tmp_path: Path) -> None:
     ) -> Any:
         done = subprocess.run(
             [
-                str(CLIENTS / "aws"), "--endpoint-url", f"http://127.0.0.1:{world.port}",
+                find_program("aws"), "--endpoint-url", f"http://127.0.0.1:{world.port}",
                 "--output", "json", *arguments,
             ],
             env={
-                "PATH": os.environ["PATH"],
-                "HOME": str(tmp_path),
-                "LC_ALL": "C.UTF-8",
+                **base_environ(tmp_path),
                 "AWS_ACCESS_KEY_ID": key,
                 "AWS_SECRET_ACCESS_KEY": secret,
                 **({"AWS_SESSION_TOKEN": token} if token else {}),

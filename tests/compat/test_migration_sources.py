@@ -17,10 +17,15 @@ from node.base.config.options import RemoteTargetConfig, Secret
 from node.base.errors import CodedError
 from node.migration.job import TaskKind
 from node.runtime.network.http_client import HttpResponse
-from tests.compat.cli_client import CLIENTS
 from tests.conformance.one_node import run_one_node
 from tests.contract.migration.harness import ClusterWithTargets, Operator, no_poll_delay  # noqa: F401
-from tests.servers.process import Servers, aws_client, free_port, request
+from tests.servers.process import (
+    Servers,
+    aws_client,
+    find_program,
+    free_port,
+    request,
+)
 
 pytestmark = pytest.mark.timeout(300)
 KEY, SECRET = "source-key", "source-secret"
@@ -31,12 +36,10 @@ DENIED = HttpResponse(403, {}, b"<Error><Code>AccessDenied</Code></Error>")
 @pytest.fixture(scope="module")
 def rclone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]:
     """Runs `rclone serve s3` and yields a client."""
-    if not (CLIENTS / "rclone").exists():
-        pytest.skip("scripts/test-setup.sh could not install rclone")
     address, files = f"127.0.0.1:{free_port()}", tmp_path_factory.mktemp("rclone")
     url, options = f"http://{address}", ("--addr", address, "--auth-key", f"{KEY},{SECRET}")
     with Servers() as servers:
-        process = servers.start("rclone", [CLIENTS / "rclone", "serve", "s3", *options, files])
+        process = servers.start("rclone", [find_program("rclone"), "serve", "s3", *options, files])
         servers.wait("rclone", process, lambda: request("GET", url))
         yield aws_client("s3", url, (KEY, SECRET))
 

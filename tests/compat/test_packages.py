@@ -1,30 +1,86 @@
-"""Builds the .deb and the .rpm and installs them in an overlay; also installs with uv and pipx."""
+"""Installs Holdfast in each documented way, and runs the installed program: .deb, .rpm, pip, uv and pipx."""
 
 from __future__ import annotations
 
 import json
 import os
+import shlex
 import shutil
 import subprocess
+import sys
 import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.compat.client_installer import install_pypi
+from tests.servers.holdfast import PASSWORD, ROOT_SETTINGS, USER
+from tests.servers.process import (
+    Servers,
+    aws_client,
+    find_program,
+    find_system_program,
+    free_port,
+    request,
+)
 from tests.unit.project import documents
 from tests.unit.project.documents import ROOT
 
-pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.timeout(900)
 VERSION = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
+MANUAL = "docs/deploy/cluster.md"
+# Compiling every dependency and compressing well would double the time of these tests.
+QUICKLY = {"PIP_COMPILE": "false", "DPKG_DEB_COMPRESSOR_LEVEL": "1"}
 
 
 @pytest.fixture(scope="module")
-def packages(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    folder = tmp_path_factory.mktemp("packages")
-    subprocess.run([ROOT / "scripts/packages.sh", folder], check=True, timeout=800)
+def checkout(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A copy of the repository, because a build writes into its source tree."""
+    folder = tmp_path_factory.mktemp("checkout") / "holdfast"
+    generated = ("var", "build", "dist", "data", "tests")
+
+    def ignore(parent: str, names: list[str]) -> set[str]:
+        patterns = (".*", "__pycache__", "*.egg-info", *(generated if parent == str(ROOT) else ()))
+        return shutil.ignore_patterns(*patterns)(parent, names)
+
+    shutil.copytree(ROOT, folder, symlinks=True, ignore=ignore)
+    (folder / ".venv").symlink_to(sys.prefix)
     return folder
+
+
+def build(checkout: Path, *command: str | Path, **variables: str) -> None:
+    environ = {**os.environ, **QUICKLY, **variables}
+    subprocess.run(command, cwd=checkout, env=environ, check=True, timeout=800)
+
+
+@pytest.fixture(scope="module")
+def packages(checkout: Path) -> Path:
+    build(checkout, "scripts/packages.sh")
+    return checkout / "dist"
+
+
+def start_and_use(servers: Servers, command: list[str | Path]) -> str:
+    """Starts a node, checks that it stores an object and serves its console, and returns its URL."""
+    port = free_port(3)
+    url = f"http://127.0.0.1:{port}"
+    process = servers.start(
+        "node",
+        command,
+        **ROOT_SETTINGS,
+        HOLDFAST_S3_LISTEN=f"127.0.0.1:{port}",
+        HOLDFAST_CONSOLE_LISTEN=f"127.0.0.1:{port + 1}",
+        HOLDFAST_WORKERS=1,
+        HOLDFAST_DRIVE_RESERVE="100MiB",
+    )
+    servers.callback(process.kill)  # unshare ignores SIGTERM
+    servers.wait("node", process, lambda: request("GET", f"{url}/health/ready/write").status == 200)
+    s3, data = aws_client("s3", url, (USER, PASSWORD)), b"installed" * 200_000
+    s3.create_bucket(Bucket="installed")
+    s3.put_object(Bucket="installed", Key="k", Body=data)
+    assert s3.get_object(Bucket="installed", Key="k")["Body"].read() == data
+    for page in ("login", "static/console.css"):
+        assert request("GET", f"http://127.0.0.1:{port + 1}/{page}").status == 200
+    return url
 
 
 class Overlay:
@@ -35,15 +91,28 @@ class Overlay:
         for name in ("upper", "work", "root"):
             (directory / name).mkdir()
 
-    def run(self, script: str) -> str:
+    def command(self, script: str) -> list[str | Path]:
         folder = self.directory
         mount = (
             f"mount -t overlay overlay -o lowerdir=/,upperdir={folder}/upper,workdir={folder}/work {folder}/root && "
             f"mount -t proc proc {folder}/root/proc && mount --rbind /dev {folder}/root/dev && "
             f"exec chroot {folder}/root sh -ec"
         )
+        return [
+            "unshare",
+            "--mount",
+            "--pid",
+            "--kill-child",
+            "sh",
+            "-c",
+            f'{mount} "$1"',
+            "-",
+            script,
+        ]
+
+    def run(self, script: str) -> str:
         done = subprocess.run(
-            ["unshare", "--mount", "--pid", "--fork", "sh", "-c", f'{mount} "$1"', "-", script],
+            self.command(script),
             capture_output=True,
             text=True,
             timeout=300,
@@ -81,6 +150,10 @@ def check_installation(overlay: Overlay, install: str) -> None:
     sbom = json.loads(output[output.index("{\n") :])
     assert {"holdfast", "rocksdict", "zfec"} <= {each["name"] for each in sbom["components"]}
     assert not Path("/opt/holdfast/share/sbom.cdx.json").exists()
+    as_its_user = "setpriv --reuid holdfast --regid holdfast --clear-groups"
+    serve = f"mount -t tmpfs data /mnt; {as_its_user} /usr/bin/holdfast serve /mnt/data & wait $!"
+    with Servers() as servers:
+        start_and_use(servers, overlay.command(serve))
 
 
 def test_deb_installs_program_unit_and_user(packages: Path, overlay: Overlay) -> None:
@@ -93,27 +166,49 @@ def test_deb_installs_program_unit_and_user(packages: Path, overlay: Overlay) ->
 
 
 def test_rpm_installs_program_unit_and_user(packages: Path, overlay: Overlay) -> None:
-    found = list(packages.glob("*.rpm"))
-    if not found:
-        pytest.skip("no rpmbuild here")
-    check_installation(overlay, f"rpm --install --nodeps {found[0]} >&2")
+    find_system_program("rpmbuild")
+    (package,) = packages.glob("*.rpm")
+    check_installation(overlay, f"rpm --install --nodeps {package} >&2")
     overlay.run("rpm --erase --nodeps holdfast && test ! -e /opt/holdfast/bin")
 
 
+def documented_arguments(program: str) -> list[str]:
+    """Returns the arguments of the manual's command that installs Holdfast with this program."""
+    lines = documents.read_document(MANUAL).splitlines()
+    (line,) = (each for each in lines if each.startswith(f"{program} ") and " install " in each)
+    return shlex.split(line, comments=True)[1:]
+
+
+@pytest.fixture(scope="module")
+def node_from_pip(checkout: Path) -> Iterator[str]:
+    with Servers() as servers:
+        home = servers.dir / "opt"
+        build(checkout, sys.executable, "-m", "venv", home)
+        build(checkout, home / "bin/pip", *documented_arguments("/opt/holdfast/bin/pip"))
+        yield start_and_use(servers, [home / "bin/holdfast", "serve", "disk{1...4}"])
+
+
 @pytest.mark.parametrize("tool", ["uv", "pipx"])
-def test_installs_with_uv_and_pipx(tool: str, tmp_path: Path) -> None:
-    program = install_pypi(tool, tool) / tool
-    words = {
-        "uv": ["tool", "install", "--constraints", "constraints.txt", "."],
-        "pipx": ["install", "--pip-args=--constraint constraints.txt", "."],
-    }
-    line = f"{tool} {' '.join(words[tool])}".replace(
-        "=--constraint constraints.txt", "='--constraint constraints.txt'"
-    )
-    assert line in documents.read_document("docs/deploy/cluster.md")
-    places = ("UV_TOOL_DIR", "UV_TOOL_BIN_DIR", "PIPX_HOME", "PIPX_BIN_DIR", "PIPX_MAN_DIR")
-    environ = {**os.environ, **{name: str(tmp_path / name) for name in places}}
-    subprocess.run([program, *words[tool]], cwd=ROOT, env=environ, check=True, timeout=600)
-    installed = tmp_path / ("UV_TOOL_BIN_DIR" if tool == "uv" else "PIPX_BIN_DIR") / "holdfast"
-    alerts = subprocess.run([installed, "export", "alerts"], capture_output=True, check=True)
-    assert alerts.stdout == (ROOT / "alerts.yml").read_bytes()
+def test_cli_from_a_tool_operates_a_node_from_pip(
+    tool: str, checkout: Path, node_from_pip: str
+) -> None:
+    with Servers() as servers:
+        places = dict.fromkeys(("UV_TOOL_BIN_DIR", "PIPX_BIN_DIR"), str(servers.dir / "bin"))
+        places |= {
+            name: str(servers.dir / name) for name in ("UV_TOOL_DIR", "PIPX_HOME", "PIPX_MAN_DIR")
+        }
+        build(
+            checkout,
+            find_program(tool),
+            *documented_arguments(tool),
+            UV_PYTHON=sys.executable,
+            **places,
+        )
+        program = servers.dir / "bin/holdfast"
+        assert (
+            servers.run([program, "export", "alerts"]).stdout == (ROOT / "alerts.yml").read_text()
+        )
+        listed = servers.run(
+            [program, "bucket", "list"], HOLDFAST_ENDPOINT=node_from_pip, **ROOT_SETTINGS
+        )
+        assert "installed" in listed.stdout

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from node.services.buckets import listing, paged_scan
-from tests.compat.cli_client import CLIENTS, CliClient, base_environ
+from tests.compat.cli_client import CliClient, base_environ
 from tests.conformance.one_node import OneNode, run_one_node
 from tests.servers.process import find_program
 
@@ -54,14 +54,6 @@ def test_empty_page_has_a_marker_without_a_delimiter(node: OneNode, sparse: str)
     assert page["IsTruncated"] and "Contents" not in page and page["NextMarker"] == "0/a"
 
 
-def find_client(name: str) -> str:
-    if name == "mc":
-        return str(find_program("mc"))
-    if not (CLIENTS / name).exists():
-        pytest.skip(f"{name} is not installed")
-    return str(CLIENTS / name)
-
-
 @pytest.mark.parametrize(
     "command",
     [
@@ -77,7 +69,6 @@ def test_command_line_clients(node: OneNode, sparse: str, command: str, tmp_path
         "AWS_ACCESS_KEY_ID": key,
         "AWS_SECRET_ACCESS_KEY": secret,
         "AWS_DEFAULT_REGION": "us-east-1",
-        "AWS_EC2_METADATA_DISABLED": "true",
         "AWS_ENDPOINT_URL": node.url,
         "MC_HOST_test": f"http://{key}:{secret}@{host}",
         "MC_UPDATE": "off",
@@ -87,6 +78,6 @@ def test_command_line_clients(node: OneNode, sparse: str, command: str, tmp_path
         "RCLONE_S3_PROVIDER": "Other",
     }
     name, *arguments = command.format(bucket=sparse).split()
-    output = CliClient([find_client(name)], environ, tmp_path)(*arguments)
+    output = CliClient([find_program(name)], environ, tmp_path)(*arguments)
     listed = [line.split()[-1] for line in output.splitlines()]
     assert sorted(listed) == LIVE

@@ -2,7 +2,7 @@
 
 import shutil
 
-import pytest
+from tests.servers.process import report_missing
 
 OPTIONS = ["--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage"]
 
@@ -10,6 +10,4 @@ OPTIONS = ["--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage"]
 def find_chromium() -> str:
     """Prefers the headless shell, which saves the CPU time of drawing a browser window around each page."""
     found = shutil.which("chromium-headless-shell") or shutil.which("chromium")
-    return found or pytest.skip(
-        "Chromium is not installed; `make test-setup` installs it on Debian"
-    )
+    return found or report_missing("Chromium")
