@@ -142,7 +142,7 @@ def test_every_runbook_command_runs(cluster: ClusterHarness, tmp_path, monkeypat
         "HOLDFAST_ROOT_PASSWORD": world.credentials.secret_key,
     }
     drive = f"{world.peer_name(2)}{world.drive_path(2, 3)}"
-    pages = ("troubleshooting", "repair", "replace", "restart", "pools")
+    pages = ("troubleshooting", "repair", "replace", "restart", "pools", "jobs")
     tasks = [
         documents.fenced_text(documents.read_document(f"docs/{name}.md"))
         for name in (*(f"operate/{p}" for p in pages), "buckets/README", "buckets/replication")

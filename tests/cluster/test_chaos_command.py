@@ -55,7 +55,6 @@ def test_run_ends_with_a_result_a_report_and_an_exit_code(tmp_path: Path) -> Non
     assert problem.startswith("requests: ")
 
 
-@pytest.mark.full
 def test_running_cluster_with_allow_chaos_is_tested_and_left_running(tmp_path: Path) -> None:
     (tmp_path / "fair.toml").write_text(SCENARIO + "failed = 0")
     environ = {k: v for k, v in os.environ.items() if not k.startswith("HOLDFAST_")}

@@ -174,29 +174,23 @@ def test_slow_link_fails_no_request_at_other_nodes(cluster: ClusterHarness, lab:
 # -- drives
 
 
-def test_stopped_drive_process_fails_no_request(cluster: ClusterHarness, lab: Lab) -> None:
+def test_stopped_drive_process_and_drive_hung_in_the_kernel_fail_no_request(
+    cluster: ClusterHarness, lab: Lab
+) -> None:
     pid = find_drive_process(lab.pids(2), lab.drives.mount_point(2, 1))
+
+    def hang() -> None:
+        os.kill(pid, signal.SIGSTOP)
+        lab.drives.hang(3, 2)
+
+    def release() -> None:
+        os.kill(pid, signal.SIGCONT)
+        lab.drives.clear_faults(3, 2)
+
     try:
-        run_with_fault(
-            cluster,
-            "drive-stopped",
-            list(NODES),
-            lambda: os.kill(pid, signal.SIGSTOP),
-            lambda: os.kill(pid, signal.SIGCONT),
-        )
+        run_with_fault(cluster, "drives-hung", list(NODES), hang, release)
     finally:
         os.kill(pid, signal.SIGCONT)
-    wait_for("every object has its 16 shards", cluster.is_fully_redundant, REPAIR_S, 0.5)
-
-
-def test_drive_hung_in_the_kernel_fails_no_request(cluster: ClusterHarness, lab: Lab) -> None:
-    run_with_fault(
-        cluster,
-        "drive-hung",
-        list(NODES),
-        lambda: lab.drives.hang(3, 2),
-        lambda: lab.drives.clear_faults(3, 2),
-    )
     wait_for("every object has its 16 shards", cluster.is_fully_redundant, REPAIR_S, 0.5)
 
 

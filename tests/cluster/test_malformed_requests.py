@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.exclusive, pytest.mark.timeout(600)]
 
 @pytest.fixture(scope="module")
 def world() -> Iterator[DevCluster]:
-    with DevCluster(nodes=1, drives=4) as world:
+    with DevCluster(nodes=1, drives=2) as world:
         yield world
 
 

@@ -24,7 +24,7 @@ SITES = {1: "bonn", 2: "bonn", 3: "kiel", 4: "ulm"}
 ONE_WAY_MS = 20.0  # on each remote node's link, so kiel and ulm are 80 ms apart
 LOAD = ["--seconds", "60", "--rate", "60", "--conns", "12"]
 
-pytestmark = [pytest.mark.lab, pytest.mark.exclusive, pytest.mark.full, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.lab, pytest.mark.exclusive, pytest.mark.timeout(600)]
 
 
 @pytest.fixture(scope="module")
@@ -39,6 +39,7 @@ def module_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster
         yield cluster
 
 
+@pytest.mark.full
 def test_loss_of_a_remote_site_fails_no_request(cluster: ClusterHarness) -> None:
     writer = cluster.start_verifying_client("write", [1, 2, 3], "far", *LOAD)
     cluster.wait_for_writes([1, 2, 3])
