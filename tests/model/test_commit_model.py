@@ -7,6 +7,7 @@ import pytest
 from tests.model.commit_model import FIXED, Model, list_runs, main, run_job
 
 QUICK_STATES = 3_000
+QUICK_STEPS = 600  # of random walks
 # These counterexamples need more states than a quick run allows, so only the full run finds them.
 SLOW = {
     "AS WRITTEN: 2 if-match both acknowledged",
@@ -25,7 +26,7 @@ BROKEN = [(name, kw, limit) for name, kw, bad, limit in list_runs() if bad and n
 @pytest.mark.parametrize(("name", "kw", "limit"), SAFE, ids=[s[0] for s in SAFE])
 def test_the_rules_hold(name: str, kw: dict, limit: int) -> None:
     _, _, states, _, why, trace, *_ = run_job(
-        (name, kw, False, QUICK_STATES if limit > 0 else -0.3)
+        (name, kw, False, QUICK_STATES if limit > 0 else -QUICK_STEPS)
     )
     assert why is None, "\n".join(map(str, [why, *trace]))
     assert states > 10

@@ -1,8 +1,6 @@
-"""Runs random seeds under all faults, and tests reproducibility and the `make sim` command."""
+"""Runs fixed seeds under all faults, and tests reproducibility and `make sim`, which explores new seeds."""
 
 from __future__ import annotations
-
-import os
 
 import pytest
 
@@ -13,41 +11,18 @@ from tests.sim.scenario import Plan, Result, run_seed
 pytestmark = pytest.mark.system
 
 SHORT = Plan(storm_s=12.0)
-BUDGET_S = float(os.environ.get("HOLDFAST_SIM_BUDGET_S", "75"))
+# Seed 2 saturates the cluster, and seed 3 has workers. The regression seed has neither.
+SEEDS = [2, 3, *(pytest.param(seed, marks=pytest.mark.full) for seed in range(4, 28))]
 
 
 @pytest.mark.timeout(900)
-def test_random_seeds_find_no_anomaly() -> None:
-    """Runs seeds until the budget is spent, and prints the replay command of each one that fails."""
-    report = run_budget(BUDGET_S, jobs=1)
-    print(f"\n{report}")
+@pytest.mark.parametrize("seed", SEEDS)
+def test_seed_finds_no_anomaly(seed: int) -> None:
+    report = run_budget(0.0, first=seed, jobs=1)
     for result in report.bad:
         print(format_log(result))
     assert not report.bad, f"{report}"
-    assert report.operations > 0 and report.histories > 0
-
-
-@pytest.mark.full
-@pytest.mark.timeout(3600)
-def test_many_random_seeds_find_no_anomaly() -> None:
-    report = run_budget(1800.0)
-    print(f"\n{report}")
-    assert not report.bad, f"{report}"
-
-
-def trace_under(hash_seed: str, seed: int) -> str:
-    return run_with_hash_seed(
-        hash_seed,
-        "from tests.sim.test_sim_seeds import SHORT\n"
-        "from tests.sim.scenario import run_seed\n"
-        f"print(run_seed({seed}, SHORT).trace)",
-    )
-
-
-@pytest.mark.timeout(600)
-def test_fault_run_is_independent_of_the_hash_seed() -> None:
-    first = trace_under("1", 11)
-    assert first and trace_under("2", 11) == first
+    assert report.seeds == [seed] and report.operations > 0 and report.histories > 0
 
 
 def test_failing_seed_is_reported_with_log_and_replay_command() -> None:
@@ -62,11 +37,16 @@ def test_budgets_have_units() -> None:
     assert [parse_duration(text) for text in ("90", "60s", "10m", "8h")] == [90, 60, 600, 28800]
 
 
-def test_one_seed_can_be_run_by_its_number(
+@pytest.mark.timeout(600)
+def test_seed_is_replayed_by_its_number_with_any_hash_seed(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("tests.sim.__main__.run_seed", lambda seed: run_seed(seed, SHORT))
-    status = main(["--seed", "12"])
+    status = main(["--seed", "11"])
     shown = capsys.readouterr().out
     assert status == 0, shown
     assert "node serving" in shown and "histories        10 checked" in shown
+    trace = run_with_hash_seed(
+        "1", f"from tests.sim.scenario import Plan, run_seed; print(run_seed(11, {SHORT!r}).trace)"
+    )
+    assert f"seed 11: trace {trace}\n" in shown
