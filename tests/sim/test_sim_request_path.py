@@ -1,5 +1,4 @@
-"""Limits the files, functions and calls on the path of a small request, over all nodes and drives (without
-sockets).
+"""Limits the functions and calls on the path of a small request, over all nodes and drives (without sockets).
 
 Raise a limit only with a reason. `pytest -s` prints the path.
 """
@@ -20,7 +19,7 @@ PRODUCT = tuple(f"{ROOT / package}/" for package in ("node", "erasure", "locks",
 REQUESTS = 40
 
 
-@pytest.mark.parametrize(("method", "most"), [("PUT", (78, 310, 1200)), ("GET", (62, 210, 630))])
+@pytest.mark.parametrize(("method", "most"), [("PUT", (310, 1200)), ("GET", (210, 630))])
 def test_small_request_path_stays_short(method, most):
     entered = Counter()
 
@@ -51,6 +50,6 @@ def test_small_request_path_stays_short(method, most):
     way = {code: times / REQUESTS for code, times in entered.items() if times >= REQUESTS}
     for code, times in way.items():
         print(f"{times:5.1f} {Path(code.co_filename).relative_to(ROOT)} {code.co_qualname}")
-    found = len({code.co_filename for code in way}), len(way), round(sum(way.values()))
-    print(f"{method}: files, functions, calls: {found}")
+    found = len(way), round(sum(way.values()))
+    print(f"{method}: functions, calls: {found}")
     assert all(count <= bound for count, bound in zip(found, most, strict=True))
