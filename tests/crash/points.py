@@ -12,6 +12,7 @@ are enumerated.
 from __future__ import annotations
 
 import enum
+import itertools
 import random
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
@@ -120,6 +121,20 @@ def thin_points(points: Iterable[CrashPoint]) -> Iterator[CrashPoint]:
         moment, late = divmod(index, 2)
         if late == (moment + 1) // 2 % 2:
             yield point
+
+
+def thin_drives(events: Iterable[Event]) -> list[Event]:
+    """Where a node's four drives take the same step, keeps the first and, in turn, one of the others."""
+    visible = [event for event in events if event.visible]
+    labels = [event.label for event in visible]
+    turns, omitted = itertools.cycle(((2, 3), (1, 3), (1, 2))), set[int]()
+    for at, label in enumerate(
+        labels[:-4]
+    ):  # the last event also gives the moment after the request
+        step = label.removesuffix(" on drive 1")
+        if labels[at : at + 4] == [f"{step} on drive {number}" for number in (1, 2, 3, 4)]:
+            omitted.update(at + offset for offset in next(turns))
+    return [event for at, event in enumerate(visible) if at not in omitted]
 
 
 def all_points(victim: Victim, events: Iterable[Event]) -> Iterator[CrashPoint]:

@@ -8,18 +8,22 @@ from __future__ import annotations
 import random
 from collections.abc import Iterable
 from dataclasses import replace
+from itertools import groupby
 
 import pytest
 
 from tests.crash.cluster import CrashCluster
 from tests.crash.points import (
     CrashPoint,
+    Event,
+    EventKind,
     RestartTiming,
     Unsynced,
     Victim,
     all_points,
     distinct_points,
     random_point_pairs,
+    thin_drives,
     thin_points,
 )
 from tests.crash.run import crash_once, crash_twice, record_events
@@ -28,7 +32,7 @@ from tests.crash.scenarios import SCENARIOS
 
 pytestmark = pytest.mark.timeout(600)
 
-MAIN_WRITES = {"put-inline", "put-large", "overwrite-inline", "delete", "complete"}
+MAIN_WRITES = {"put-inline", "put-large", "overwrite-inline", "delete"}
 VICTIMS = (Victim.COORDINATOR, Victim.OTHER)
 # Left to the full run: the other node only stores the same kinds of shards as in "identity".
 LONG_PAIRS = {("identity-conversion", Victim.OTHER), ("identity-compaction", Victim.OTHER)}
@@ -58,7 +62,12 @@ def crash_at_each(name: str, runs: Iterable[CrashPoint | tuple[CrashPoint, Crash
 
 @pytest.mark.parametrize(("name", "victim"), PAIRS)
 def test_power_off_at_every_moment(name: str, victim: Victim) -> None:
-    points = list(thin_points(distinct_points(victim, record_events(SCENARIOS[name], victim))))
+    events = record_events(SCENARIOS[name], victim)
+    if (
+        name not in MAIN_WRITES
+    ):  # those try every number of drives in the steps that all writes share
+        events = thin_drives(events)
+    points = list(thin_points(distinct_points(victim, events)))
     assert len(points) >= 4
     crash_at_each(name, points)
 
@@ -131,6 +140,17 @@ def test_thinning_keeps_every_moment_and_every_outcome_with_every_restart() -> N
     assert {(point.kind, point.k, point.when) for point in left} == moments
     lost = {(point.unsynced is Unsynced.LOST, point.restart) for point in left}
     assert len(lost) == 4
+
+
+@pytest.mark.system
+def test_thinning_drives_keeps_every_step_and_message() -> None:
+    def list_steps(events: list[Event]) -> list[str]:
+        return [step for step, _ in groupby(each.label.split(" on drive")[0] for each in events)]
+
+    events = [e for e in record_events(SCENARIOS["copy"], Victim.COORDINATOR) if e.visible]
+    left = thin_drives(events)
+    assert list_steps(left) == list_steps(events) and left[-1] == events[-1]
+    assert {event.kind for event in events if event not in left} == {EventKind.DRIVE}
 
 
 @pytest.mark.system

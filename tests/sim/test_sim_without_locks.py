@@ -202,7 +202,7 @@ def run_random_cases(shape, seeds):
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("count", [60, pytest.param(1500, marks=pytest.mark.full)])
+@pytest.mark.parametrize("count", [30, pytest.param(1500, marks=pytest.mark.full)])
 @pytest.mark.parametrize("shape", SHAPES)
 def test_concurrent_requests_are_linearizable(shape, count):
     run_random_cases(shape, range(count))

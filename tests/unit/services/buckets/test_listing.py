@@ -79,7 +79,9 @@ async def put_conditionally(world: InProcessCluster, key: str, there: bool) -> N
     )
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize(
+    "seed", [*range(6), *(pytest.param(n, marks=pytest.mark.full) for n in range(6, 12))]
+)
 def test_listings_match_the_model(seed: int) -> None:
     async def scenario(world: InProcessCluster) -> None:
         rng = random.Random(seed)
