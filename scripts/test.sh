@@ -12,14 +12,21 @@ if [ $# -gt 0 ]; then
   exec pytest -m "not full" "$@"
 fi
 
+log="$(mktemp)"
+trap 'rm -f "$log"' EXIT
 failed=0
 
-# Each of these two uses about one core.
-make --no-print-directory --old-file=setup lint &
+# Lint uses the CPU time that waiting tests leave. Its output follows theirs.
+nice -n 5 make --no-print-directory --old-file=setup lint >"$log" 2>&1 &
 lint=$!
-pytest tests/smoke || failed=$?
-wait "$lint" || failed=$?
 
-pytest -m "not full and not system" -n auto --dist loadfile --durations=10 \
-  tests/unit tests/conformance tests/authorization tests/model tests/sim tests/crash || failed=$?
+# Warnings are errors, except those from the garbage collector, which would fail whichever test happens to be running.
+warnings=(-W error -W ignore::ResourceWarning -W default::pytest.PytestUnraisableExceptionWarning)
+
+# The folders with the longest files come first, so that the workers finish together.
+pytest -m "not full and not system" "${warnings[@]}" -n auto --dist loadfile --no-loadscope-reorder --durations=10 \
+  tests/smoke tests/authorization tests/crash tests/sim tests/model tests/conformance tests/unit || failed=$?
+
+wait "$lint" || failed=$?
+cat "$log"
 exit "$failed"
