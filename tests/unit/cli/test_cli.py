@@ -138,7 +138,7 @@ def test_node_exits_when_shutdown_times_out() -> None:
 import asyncio, os, signal
 from types import SimpleNamespace
 from node.app import process
-from node.runtime import shutdown as ending
+from node.runtime.system import shutdown as ending
 
 async def run_node(node, ending, *_):
     os.kill(os.getpid(), signal.SIGTERM)

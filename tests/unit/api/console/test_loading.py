@@ -79,10 +79,11 @@ async def test_pages_need_no_disk_once_the_console_is_loaded(
         raise OSError("the disk is gone")
 
     async with Console().client() as client:
-        monkeypatch.setattr("io.open", gone)
-        monkeypatch.setattr("builtins.open", gone)
-        for path in ("/login", "/static/console.js"):
-            assert (await client.get(path)).status_code == 200
+        with monkeypatch.context() as patch:  # pytest needs files again to report the result
+            patch.setattr("io.open", gone)
+            patch.setattr("builtins.open", gone)
+            for path in ("/login", "/static/console.js"):
+                assert (await client.get(path)).status_code == 200
 
 
 async def test_a_first_request_builds_no_routes_and_compiles_no_templates(
