@@ -6,6 +6,10 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
+from node.runtime.system.system_resources import tune_malloc
+
+pytest_plugins = ["tests.framework_caches"]
+
 # A busy machine must not fail a property test, so neither profile has a time limit. The default profile repeats the
 # same examples in every run. `make test-full` selects "explore", which draws new ones.
 UNTIMED = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
@@ -40,7 +44,14 @@ def pytest_itemcollected(item):
         item.add_marker(pytest.mark.timeout(minimum_s), append=False)
 
 
+def pytest_configure():
+    """Sets up memory management as a node does."""
+    tune_malloc()
+    gc.set_threshold(50_000, 20, 50)
+
+
 def pytest_collection_finish():
     """Keeps the garbage collector from rescanning the imported modules and collected tests."""
     gc.collect()
     gc.freeze()
+    gc.set_threshold(50_000, 2, 2)  # frees the clusters of finished tests soon

@@ -32,6 +32,7 @@ from node.app.storage_node import Node
 from node.base.config.sources import resolve_settings
 from node.runtime.drive_client import DriveProcess
 from tests.cluster.dev_cluster import run_cli
+from tests.fakes.key_derivation import quick_key_derivation
 from tests.servers.process import free_port, until
 
 ROOT = Credentials("reference-root", "reference-root-secret")
@@ -200,6 +201,7 @@ def _logging_to_stderr():
 def run_server():
     with (
         _logging_to_stderr(),
+        quick_key_derivation(),
         tempfile.TemporaryDirectory(prefix="holdfast-authorization-") as folder,
         # The interval would delay every IAM change, and every request with a deleted key.
         mock.patch("node.base.limits.IDENTITY_READ_MIN_INTERVAL_S", 0.0),

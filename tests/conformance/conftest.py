@@ -4,19 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from typing import Any
-from unittest import mock
 
 import pytest
 
 from tests.conformance.one_node import OneNode, run_one_node
 from tests.fakes.s3_server import S3TestServer
-
-
-@pytest.fixture(scope="module", autouse=True)
-def unthrottled_iam() -> Iterator[None]:
-    """Removes the minimum interval between reads of the IAM directory, which delays every IAM change."""
-    with mock.patch("node.base.limits.IDENTITY_READ_MIN_INTERVAL_S", 0.0):
-        yield
+from tests.fakes.unthrottled_iam import unthrottled_iam  # noqa: F401
 
 
 @pytest.fixture(scope="module")

@@ -9,13 +9,14 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
-import hashlib
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from types import SimpleNamespace
 from typing import Any, TypeVar
+
+from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
 from erasure.geometry import Geometry, default_parity, group_drives
 from node.app.engine import NodeEngine
@@ -54,7 +55,7 @@ from node.services.identity.directory_encryption import KeyEncryptionKeys
 from node.services.objects.store import ObjectStore
 from node.services.repair.scan.report import RedundancyReport
 from tests.fakes.memory_drive import MemoryDisk, MemoryDrive
-from tests.fakes.virtual_time import LoopClock, SeededRng, run_virtual
+from tests.fakes.virtual_time import BoundLoopClock, SeededRng, run_virtual
 
 T = TypeVar("T")
 
@@ -68,7 +69,8 @@ _process: contextvars.ContextVar[NodeProcess | None] = contextvars.ContextVar(
 
 def make_data(size: int, seed: int = 0) -> bytes:
     """Returns reproducible data in which no two stripes are equal."""
-    return hashlib.shake_128(seed.to_bytes(8, "big")).digest(size)
+    cipher = Cipher(algorithms.AES(seed.to_bytes(16, "big")), modes.CTR(bytes(16)))
+    return cipher.encryptor().update(bytes(size))
 
 
 class NodePoweredOff(Exception):
@@ -511,7 +513,7 @@ class InProcessCluster:
         clock: Clock | None = None,
     ) -> None:
         self.seed = seed
-        self.clock: Clock = clock or LoopClock()
+        self.clock: Clock = clock or BoundLoopClock()
         self.arena_bytes = arena_bytes
         self.names = tuple(f"node{number}:9002" for number in range(1, nodes + 1))
         self.drives_per_node = drives

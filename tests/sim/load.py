@@ -203,7 +203,10 @@ class Load:
 
 
 def run_with_load(
-    scenario: Callable[[SimulatedCluster, Load], Awaitable[None]], workers: int = 1, seed: int = 1
+    scenario: Callable[[SimulatedCluster, Load], Awaitable[None]],
+    workers: int = 1,
+    seed: int = 1,
+    drives: int = 4,
 ) -> None:
     """Runs the scenario on a started cluster with a prepared `Load`, and requires that it has no anomaly."""
 
@@ -213,4 +216,4 @@ def run_with_load(
         await load.prepare()
         await scenario(world, load)
 
-    assert simulate(prepared, seed=seed, workers=workers).anomalies == []
+    assert simulate(prepared, seed=seed, workers=workers, drives=drives).anomalies == []

@@ -11,24 +11,20 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
-import heapq
 import itertools
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
+from tests.fakes.virtual_loop import Handle, VirtualLoop
+
 T = TypeVar("T")
 
-START_S = 1000.0
 # This many handles without time advancing indicate a busy loop.
 SPIN = 3_000_000
 
 _process: contextvars.ContextVar[SimProcess | None] = contextvars.ContextVar(
     "process", default=None
 )
-
-
-class Deadlock(RuntimeError):
-    """Nothing is scheduled, so all tasks would wait forever."""
 
 
 class Livelock(RuntimeError):
@@ -44,9 +40,9 @@ class SimProcess:
         self.frozen = False
         self.preempted = False  # waiting for a CPU
         self.running = True
-        self.held: list[asyncio.Handle] = []
+        self.held: list[Handle] = []
         # Kept until the simulation ends, so that no destructor runs at an arbitrary time.
-        self.dropped: list[asyncio.Handle] = []
+        self.dropped: list[Handle] = []
         self.tasks: dict[asyncio.Task[Any], None] = {}
         self.context = contextvars.copy_context()
         self.context.run(_process.set, self)
@@ -56,6 +52,11 @@ class SimProcess:
         self.alive = self.running = False
         self.dropped += self.held
         self.held = []
+
+    def revive_tasks(self) -> None:
+        """Lets the tasks of an ended process run again, so that they can be cancelled after the simulation."""
+        self.running = True
+        asyncio.get_running_loop().requeue(list(filter(_advances_a_task, self.dropped)))
 
     def freeze(self) -> None:
         self.frozen = True
@@ -96,6 +97,13 @@ class SimProcess:
         loop.call_later(delay_s, work, *arguments, context=self.context)
 
 
+def _advances_a_task(handle: Handle) -> bool:
+    """Returns whether the handle is a step of a task, or the callback of a finished future."""
+    if isinstance(getattr(handle.callback, "__self__", None), asyncio.Task):
+        return True
+    return any(asyncio.isfuture(each) and each.done() for each in handle.arguments)
+
+
 def current_process() -> SimProcess | None:
     """Returns the process whose code is running."""
     return _process.get()
@@ -119,24 +127,15 @@ class SimTask(asyncio.Task):  # type: ignore[type-arg]
         return self is other
 
 
-class SimLoop(asyncio.BaseEventLoop):
-    """The event loop. `steps` counts the handles run, and `problems` collects unhandled exceptions."""
-
-    _ready: Any
-    _scheduled: Any
+class SimLoop(VirtualLoop):
+    """Runs only the handles of running processes, and detects busy loops."""
 
     def __init__(self) -> None:
         super().__init__()
-        self._now = START_S
-        self.steps = 0
-        self.problems: list[dict[str, Any]] = []
-        self.set_exception_handler(lambda _, context: self.problems.append(context))
+        self._still_since_s, self._steps_then = self.time(), 0
         SimTask.numbers = itertools.count(1)
 
-    def time(self) -> float:
-        return self._now
-
-    def requeue(self, handles: list[asyncio.Handle]) -> None:
+    def requeue(self, handles: list[Handle]) -> None:
         """Queues the handles of a thawed process in their original order."""
         self._ready.extend(handles)
 
@@ -158,95 +157,16 @@ class SimLoop(asyncio.BaseEventLoop):
             task.add_done_callback(proc.tasks.pop)
         return task
 
-    def call_soon(  # type: ignore[override]
-        self,
-        callback: Callable[..., object],
-        *arguments: Any,
-        context: contextvars.Context | None = None,
-    ) -> asyncio.Handle:
-        handle = asyncio.Handle(callback, arguments, self, context)
-        self._ready.append(handle)
-        return handle
-
-    def call_at(  # type: ignore[override]
-        self,
-        when: float,
-        callback: Callable[..., object],
-        *arguments: Any,
-        context: contextvars.Context | None = None,
-    ) -> asyncio.TimerHandle:
-        timer = asyncio.TimerHandle(when, callback, arguments, self, context)
-        self._timers += 1
-        # Tuples compare in C, and the counter keeps timers with equal times in FIFO order.
-        heapq.heappush(self._scheduled, (when, self._timers, timer))
-        timer._scheduled = True  # type: ignore[attr-defined]
-        return timer
-
-    def _run_once(self) -> None:
-        ready, scheduled = self._ready, self._scheduled
-        if self._timer_cancelled_count:  # type: ignore[has-type]
-            self._drop_cancelled(scheduled)
-        if not ready:
-            if not scheduled:
-                raise Deadlock("nothing is scheduled")
-            self._now = max(self._now, scheduled[0][0])
-        while scheduled and scheduled[0][0] <= self._now:
-            handle = heapq.heappop(scheduled)[2]
-            handle._scheduled = False
-            ready.append(handle)
-        began, count = self._now, 0
-        for _ in range(len(ready)):
-            handle = ready.popleft()
-            if handle._cancelled:
-                continue
-            proc = handle._context.get(_process)
-            if proc is None or proc.running:
-                handle._run()
-                count += 1
-            elif proc.alive:
-                proc.held.append(handle)
-            else:
-                proc.dropped.append(handle)
-        self.steps += count
-        if self._now != began or count == 0:
-            return
-        if began == self._still_since:
-            self._still += count
-            if self._still > SPIN:
-                raise Livelock(f"{self._still} handles at {began:.6f} s")
-        else:
-            self._still_since, self._still = began, 0
-
-    _still_since = 0.0
-    _still = 0
-    _timers = 0
-
-    def _drop_cancelled(self, scheduled: list[Any]) -> None:
-        while scheduled and scheduled[0][2]._cancelled:
-            self._timer_cancelled_count -= 1  # type: ignore[has-type]
-            heapq.heappop(scheduled)[2]._scheduled = False
-        if self._timer_cancelled_count > 200 and 2 * self._timer_cancelled_count > len(scheduled):
-            kept = []
-            for entry in scheduled:
-                if entry[2]._cancelled:
-                    entry[2]._scheduled = False
-                else:
-                    kept.append(entry)
-            heapq.heapify(kept)
-            scheduled[:] = kept
-            self._timer_cancelled_count = 0
-
-    def call_soon_threadsafe(self, *_: Any, **__: Any) -> Any:
-        raise RuntimeError("no other thread in a simulation")
-
-    def run_in_executor(self, *_: Any) -> Any:
-        raise RuntimeError("no executor in a simulation: work goes through the Cpu port")
-
-    def _process_events(self, _events: Any) -> None:
-        raise RuntimeError("no descriptors in a simulation")
-
-    def _write_to_self(self) -> None:
-        raise RuntimeError("no other thread in a simulation")
+    def may_run(self, handle: Handle) -> bool:
+        if self._now != self._still_since_s:
+            self._still_since_s, self._steps_then = self._now, self.steps
+        elif self.steps - self._steps_then > SPIN:
+            raise Livelock(f"over {SPIN} handles at {self._now:.6f} s")
+        proc = handle.context.get(_process)
+        if proc is None or proc.running:
+            return True
+        (proc.held if proc.alive else proc.dropped).append(handle)
+        return False
 
 
 def run(main: Coroutine[Any, Any, T]) -> tuple[T, SimLoop]:

@@ -22,6 +22,7 @@ from unittest import mock
 from xml.etree import ElementTree
 
 from node.services.repair import completion_check
+from tests.fakes.virtual_loop import START_S
 from tests.sim.client import Response
 from tests.sim.faults import NEMESES, WORKER_NEMESES, FaultInjector
 from tests.sim.history import (
@@ -34,7 +35,6 @@ from tests.sim.history import (
     decode_body,
     encode_body,
 )
-from tests.sim.loop import START_S
 from tests.sim.monitors import LeaseMonitor, collect_tombstones
 from tests.sim.rule_switches import disable_rule
 from tests.sim.saturation_faults import saturate

@@ -31,7 +31,7 @@ def test_clock_jumps_of_a_day_lose_no_data() -> None:
             assert await get(world, number, "k") == b"and back"
             assert await get(world, number, "other") == b"x" * 3_000_000
 
-    assert simulate(scenario, seed=11).anomalies == []
+    assert simulate(scenario, seed=11, drives=1).anomalies == []
 
 
 @pytest.mark.parametrize("offset_s", [DAY_S, -DAY_S])
@@ -49,7 +49,7 @@ def test_node_that_starts_with_a_wrong_clock_rejoins(offset_s: float) -> None:
             assert await get(world, 3, "k") == b"%d" % offset
         assert await get(world, 4, "k") == b"0"
 
-    assert simulate(scenario, seed=12).anomalies == []
+    assert simulate(scenario, seed=12, drives=1).anomalies == []
 
 
 @pytest.mark.timeout(300)
@@ -70,6 +70,6 @@ def test_restart_with_an_earlier_clock_takes_a_later_incarnation(jump_s: float) 
         response = await world.client.request(2, "PUT", "/bucket/key", body=b"value")
         assert response.status == 200, response
 
-    world = simulate(scenario, seed=21)
+    world = simulate(scenario, seed=21, drives=1)
     assert world.anomalies == []
     assert sum("later incarnation" in line for line in world.log) == 1

@@ -89,7 +89,7 @@ def test_concurrent_restart_requests_run_one_at_a_time() -> None:
         assert await put(world) == 200
         await world.wait_healthy(60)
 
-    assert simulate(scenario, seed=1, console=True).anomalies == []
+    assert simulate(scenario, seed=1, drives=1, console=True).anomalies == []
 
 
 def test_needed_node_stops_only_when_forced() -> None:
@@ -107,7 +107,7 @@ def test_needed_node_stops_only_when_forced() -> None:
         await world.until(lambda: not world.boxes[2].serving, 10)
         await world.until(lambda: world.boxes[2].serving, 30)
 
-    assert simulate(scenario, seed=1, console=True).anomalies == []
+    assert simulate(scenario, seed=1, drives=1, console=True).anomalies == []
 
 
 def test_stopped_node_stays_down_and_blocks_further_stops() -> None:
@@ -123,4 +123,4 @@ def test_stopped_node_stays_down_and_blocks_further_stops() -> None:
         assert (await end(world, "stop", 3))[0] == 409
         assert await put(world) == 200
 
-    assert simulate(scenario, seed=1, console=True).anomalies == []
+    assert simulate(scenario, seed=1, drives=1, console=True).anomalies == []

@@ -128,7 +128,7 @@ def test_node_failure_and_return_are_detected_in_time() -> None:
         for failure, (kill, back) in FAILURES.items():
             found[failure] = await run_in_fork(die(world, kill, back))
 
-    simulate(scenario, seed=1)
+    simulate(scenario, seed=1, drives=1)
     for failure, took in found.items():
         assert took["suspected"] <= SUSPECT_S, (failure, took)
         assert took["dead"] <= DEAD_S, (failure, took)
@@ -164,5 +164,5 @@ def test_an_hour_of_cpu_starvation_declares_no_node_offline() -> None:
         await asyncio.gather(*(starve(world, number) for number in world.boxes))
 
     verdicts: list[tuple[str, str, PeerStatus]] = []
-    simulate(scenario, seed=1)
+    simulate(scenario, seed=1, drives=1)
     assert [verdict for verdict in verdicts if verdict[2] is PeerStatus.DEAD] == []

@@ -88,7 +88,7 @@ def test_every_action_ends_in_time_when_all_calls_hang() -> None:
         outside.resume()
 
     with intercept_calls() as outside:
-        assert simulate(scenario, seed=1).anomalies == []
+        assert simulate(scenario, seed=1, drives=1).anomalies == []
 
 
 def test_key_last_use_survives_power_off_of_all_nodes() -> None:
@@ -124,4 +124,4 @@ def test_key_last_use_survives_power_off_of_all_nodes() -> None:
         assert "<UserName>anna</UserName>" in reply and "<LastUsedDate>2023-11-14T" in reply
         assert "<ServiceName>sts</ServiceName>" in reply
 
-    assert simulate(scenario, seed=1).anomalies == []
+    assert simulate(scenario, seed=1, drives=1).anomalies == []

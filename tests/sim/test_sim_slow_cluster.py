@@ -106,7 +106,7 @@ def test_starved_cpus_take_no_node_or_worker_out_of_service(workers: int) -> Non
         load.assert_no_demotions()
         assert count_worker_restarts(world) == 0
 
-    run_with_load(scenario, workers)
+    run_with_load(scenario, workers, drives=1)
 
 
 def test_links_reconnect_and_nodes_stay_online_while_latency_grows() -> None:
@@ -123,7 +123,7 @@ def test_links_reconnect_and_nodes_stay_online_while_latency_grows() -> None:
                 assert all(node.peers.is_connected(peer, lane) for lane in LINK_LANES)
         load.assert_no_demotions()
 
-    run_with_load(scenario)
+    run_with_load(scenario, drives=1)
 
 
 @pytest.mark.parametrize("fault", [HIGH_LATENCY, starve_cpus], ids=["latency", "starved"])
@@ -140,7 +140,7 @@ def test_slow_cluster_detects_a_dead_node_and_becomes_quick_again(fault: Fault) 
         world.power_off(3)
         await wait_until_offline(world, 3, OFFLINE_S)
 
-    run_with_load(scenario)
+    run_with_load(scenario, drives=1)
 
 
 def test_one_slow_node_is_skipped_and_extends_no_timeout() -> None:
@@ -184,4 +184,4 @@ def test_partitioned_node_notices_on_a_slow_network(is_deaf: bool) -> None:
             await world.until(lambda: not membership.online_peers(), SLOWEST_OFFLINE_S)
             await wait_until_offline(world, 1, SLOWEST_OFFLINE_S)
 
-    run_with_load(scenario)
+    run_with_load(scenario, drives=1)

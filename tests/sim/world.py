@@ -28,9 +28,7 @@ from typing import Any, TypeVar
 from unittest import mock
 
 import structlog
-from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 
-import iam.secrets
 import node.app.storage_node
 from node.api.s3.pipeline import S3Pipeline
 from node.app.machine import Machine
@@ -43,7 +41,9 @@ from node.base.limits import MIB
 from node.cluster.drives.monitored_drive import DriveState
 from node.runtime.guard.breaker import BreakerState
 from node.runtime.system.shutdown import ShutdownSignal
+from tests.fakes.key_derivation import quick_key_derivation
 from tests.fakes.virtual_time import SeededRng
+from tests.framework_caches import release_applications
 from tests.sim.client import Client
 from tests.sim.drive import SimDrive, SimDriveProcess, SimDrives, patch_storage_engine
 from tests.sim.loop import SimLoop, SimProcess, current_process, run
@@ -476,21 +476,17 @@ class SimulatedCluster:
             for drive in box.drives:
                 if drive.process is not None:
                     drive.process.proc.end()
-        processes = [proc for proc in self.processes if proc.tasks]
-        for proc in processes:
+        for proc in self.processes:
             proc.end()
-        for proc in processes:
-            proc.running = True
-            for task in list(proc.tasks):
-                task.cancel()
+            proc.revive_tasks()
         for _ in range(50):
-            await asyncio.sleep(0)
-            left = [task for proc in processes for task in list(proc.tasks)]
+            left = [task for proc in (self.proc, *self.processes) for task in proc.tasks]
             if not left:
                 break
             for task in left:
                 task.cancel()
-        for proc in processes:
+            await asyncio.sleep(0)
+        for proc in self.processes:
             proc.running = False
 
 
@@ -498,9 +494,7 @@ class SimulatedCluster:
 def _cheap(console: bool) -> Iterator[None]:
     """Patches out two costly things that few scenarios need: the console and slow key derivation."""
     with contextlib.ExitStack() as stack:
-        stack.enter_context(
-            mock.patch.object(iam.secrets, "Scrypt", lambda **how: Scrypt(**how | {"n": 2}))
-        )
+        stack.enter_context(quick_key_derivation())
         if not console:
             none = mock.patch.object(node.app.storage_node.Node, "build_console", lambda _: None)
             stack.enter_context(none)
@@ -597,6 +591,7 @@ def simulate(
             error.add_note(line)
         raise
     finally:
+        release_applications()
         gc.collect()
         if collecting:
             gc.enable()

@@ -18,6 +18,7 @@ from node.services.identity.declarations import MAX_APPLY_BYTES, MAX_APPLY_STEPS
 from node.services.identity.declared_changes import list_steps
 from node.services.identity.portable_policies import drop_deleted_principals, find_restricted_id
 from tests.fakes.console_server import Console
+from tests.fakes.unthrottled_iam import unthrottled_iam  # noqa: F401
 from tests.unit.api.console.users import allow, directory_of, user
 from tests.unit.services.identity.identity_cluster import ROOT_USER
 

@@ -34,6 +34,7 @@ from tests.fakes.minio_archives import (
     to_rustfs_format,
     zip_files,
 )
+from tests.fakes.unthrottled_iam import unthrottled_iam  # noqa: F401
 
 READ = Request("s3:GetObject", "arn:aws:s3:::reports/may")
 LIST = Request("s3:ListBucket", "arn:aws:s3:::reports")

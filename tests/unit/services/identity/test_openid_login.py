@@ -18,6 +18,7 @@ from node.services.identity.openid import IdTokenVerifier
 from node.services.identity.openid_login import OpenIdLoginFlow
 from tests.fakes.console_server import Console, FakeSettings
 from tests.fakes.openid_issuer import FakeIssuer
+from tests.fakes.unthrottled_iam import unthrottled_iam  # noqa: F401
 from tests.fakes.virtual_time import SeededRng
 
 START = "/login/openid/work"

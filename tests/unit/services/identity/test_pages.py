@@ -9,6 +9,7 @@ import pytest
 
 from node.base import limits
 from tests.fakes.console_server import Console
+from tests.fakes.unthrottled_iam import unthrottled_iam  # noqa: F401
 from tests.unit.services.identity.identity_cluster import change
 from tests.unit.services.identity.scenarios import add_users, count_leaf_reads
 

@@ -1,11 +1,23 @@
-"""Caches the stateless parts of the CLI and the console that Typer and FastAPI would rebuild for every test."""
+"""Adapts the caches of FastAPI and Typer to a process that builds thousands of applications instead of one."""
 
 from functools import cache
 
 import pytest
 import typer.main
+from fastapi.dependencies import models
 from fastapi.utils import create_model_field
 from pydantic.fields import FieldInfo
+
+
+def release_applications():
+    """FastAPI caches facts about each route's function, and with it the whole node that the function refers to."""
+    for each in vars(models).values():
+        if hasattr(each, "cache_clear"):
+            each.cache_clear()
+
+
+def pytest_runtest_logfinish():
+    release_applications()
 
 
 @pytest.fixture(scope="session", autouse=True)
