@@ -11,6 +11,7 @@ from typing import Protocol
 from node.api.http.asgi import Receive, Scope, Send
 from node.api.http.proxies import resolve_client_origin
 from node.api.s3.errors import bad_request_response
+from node.app.core import ProcessCore
 from node.app.machine import App
 from node.base.config.settings import Settings
 from node.base.errors import ConfigError, Unavailable
@@ -70,9 +71,9 @@ class AuditSink(Protocol):
 
     def append(self, line: bytes) -> None: ...
 
-    async def run(self) -> None: ...
 
-    async def stop(self) -> None: ...
+def wrap_with_audit(app: App, log: AuditSink | None, core: ProcessCore) -> App:
+    return app if log is None else AuditMiddleware(app, log, core.clock, core.settings)
 
 
 class AuditMiddleware:

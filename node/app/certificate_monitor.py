@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import contextlib
 
+from node.app.core import ProcessCore
 from node.app.machine import PeerListener
-from node.app.node_components import NodeComponents
 from node.base.errors import ConfigError
 from node.base.limits import CERTIFICATE_CHECK_INTERVAL_S
 from node.cluster.rpc.transport.tls_diagnosis import (
@@ -22,10 +22,10 @@ class CertificateMonitor:
     """Reloads the TLS certificate and diagnoses TLS failures. `faults` has the problem of each affected node."""
 
     def __init__(
-        self, node: NodeComponents, certificates: CertificateStore, server: PeerListener
+        self, core: ProcessCore, certificates: CertificateStore, server: PeerListener
     ) -> None:
         self.faults: dict[str, str] = {}
-        self._node = node
+        self._core = core
         self._certificates = certificates
         self._server = server
         self._log = get_logger("holdfast.tls")
@@ -33,13 +33,13 @@ class CertificateMonitor:
     async def run(self) -> None:
         renew_at = 0.0
         while True:
-            if (now := self._node.clock.monotonic()) >= renew_at:
+            if (now := self._core.clock.monotonic()) >= renew_at:
                 renew_at = now + CERTIFICATE_CHECK_INTERVAL_S
                 await self._reload_certificate()
-            if self._certificates.has_peer_tls and self._node.peers.peers:
+            if self._certificates.has_peer_tls and self._core.peers.peers:
                 with contextlib.suppress(OSError):  # a TLS failure without a known cause
                     await self._diagnose_tls_failures()
-            await self._node.clock.sleep(CHECK_INTERVAL_S)
+            await self._core.clock.sleep(CHECK_INTERVAL_S)
 
     async def _reload_certificate(self) -> None:
         """Loads the certificate if its file has changed, and publishes its expiry as a metric."""
@@ -53,16 +53,16 @@ class CertificateMonitor:
             self._log.warning(
                 "renewed certificate not yet active on the peer port", reason=str(error)
             )
-        self._node.metrics.process.set_certificate_expiry(self._certificates.bundle.expires_s)
+        self._core.metrics.process.set_certificate_expiry(self._certificates.bundle.expires_s)
 
     async def _diagnose_tls_failures(self) -> None:
         """Checks this node's certificate, then the TLS connection to each unreachable peer."""
-        me, mine, found = self._node.settings.node, self._certificates, {}
+        me, mine, found = self._core.settings.node, self._certificates, {}
         host = me.rpartition(":")[0].strip("[]")
-        if own := await self._node.cpu.run(local_certificate_problem, mine, host):
+        if own := await self._core.cpu.run(local_certificate_problem, mine, host):
             found[me] = f"peers reject the certificate of {me} (HOLDFAST_TLS_CERTIFICATE): {own}"
         else:
-            for peer, failure in self._node.peers.link_failures().items():
+            for peer, failure in self._core.peers.link_failures().items():
                 if failure.reason == "unreachable" and (
                     why := await peer_certificate_problem(mine, peer)
                 ):

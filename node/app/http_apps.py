@@ -6,17 +6,21 @@ They listen before cluster bootstrap, so they get the store and the identities a
 
 from __future__ import annotations
 
-from functools import cache, partial
-from typing import TYPE_CHECKING, Protocol
+from collections.abc import Callable
+from functools import cache
+from typing import TYPE_CHECKING
 
+from node.api.console.lazy_loading import LazyConsole
 from node.api.iam.api import IamApi
 from node.api.iam.local_client import LocalIamClient
 from node.api.minio.dispatch import MinioAdminDispatcher
 from node.api.s3.app import S3App, SharedPortApi, create_app
+from node.app.core import ProcessCore
 from node.app.engine import NodeEngine
 from node.app.machine import App
-from node.app.node_components import NodeComponents
-from node.runtime.guard.memory_budget import MemoryBudget
+from node.app.status.interfaces import NodeStatusSource
+from node.app.status.reports import StatusExchange
+from node.runtime.observe.health import HealthChecks
 from node.runtime.observe.log import get_logger
 from node.services.identity.openid import IdTokenVerifier
 from node.services.identity.openid_login import OpenIdLoginFlow
@@ -24,134 +28,138 @@ from node.services.identity.openid_login import OpenIdLoginFlow
 if TYPE_CHECKING:
     from node.migration.admin import MigrationAdmin
 
-
-class HttpAppDependencies(NodeComponents, Protocol):
-    """The parts of a node that its HTTP applications use."""
-
-    issuers: IdTokenVerifier
-    s3: S3App
-
-    @property
-    def memory(self) -> MemoryBudget: ...
-    def require_engine(self, *, explain: bool = False) -> NodeEngine: ...
-
-
-def build_console_app(node: HttpAppDependencies, s3: S3App) -> App:
-    # Imported here to keep them out of the node's startup time.
-    from node.api.console.app import create_console
-    from node.api.status.cluster_view import ClusterAdminService
-
-    logins, request = node.settings.openid_logins, node.machine.http.send
-    login_flow = OpenIdLoginFlow(logins, node.issuers, request, node.guard, node.clock, node.rng)
-    return create_console(
-        lambda: node.require_engine().migration.store,
-        lambda: node.require_engine(explain=True).identity,
-        s3.local_client,
-        _build_iam_client(node, login_flow),
-        lambda: node.require_engine().data_path.documents,
-        ClusterAdminService(node, node.status_exchange),
-        cache(partial(_build_migration_admin_api, node, s3)),
-        node.metrics.requests,
-        node.clock,
-        node.rng,
-        node.settings,
-        node.guard,
-        log=get_logger("holdfast.console"),
-    )
-
-
-def _build_iam_client(
-    node: HttpAppDependencies, logins: OpenIdLoginFlow | None = None
-) -> LocalIamClient:
-    proxies = node.settings.trusted_proxies
-    return LocalIamClient(
-        lambda: node.require_engine().identity, node.issuers, node.clock, proxies, logins
-    )
-
-
-def build_minio_admin_app(node: HttpAppDependencies) -> App:
-    # Imported here because they load the admin API's models.
-    from node.api.minio.api import MinioAdminApi
-    from node.api.minio.body_encryption import BodyCipher
-    from node.api.minio.rolling_restart import RollingRestart
-    from node.api.minio.types import HandlerDependencies
-    from node.api.status.cluster_view import ClusterAdminService
-
-    view, log = ClusterAdminService(node, node.status_exchange), get_logger("holdfast.madmin")
-    services = HandlerDependencies(
-        get_store=lambda: node.require_engine().migration.store,
-        authorizer=_build_iam_client(node),
-        view=view,
-        restarts=RollingRestart(view, node.clock, log),
-        clock=node.clock,
-        region=node.settings.region,
-        s3=node.s3.local_client,
-        is_stopping=lambda: node.shutdown.is_requested,
-        minio_compatible=node.settings.minio_compatible,
-    )
-    return MinioAdminApi(
-        services,
-        lambda: node.require_engine().identity,
-        BodyCipher(node.cpu, node.rng),
-        node.guard,
-        node.metrics.requests,
-        node.clock,
-        node.rng,
-        log=log,
-    )
+CONSOLE_LOAD_S = 30.0  # delay before the console is loaded without a request
 
 
 def build_s3_app(
-    node: HttpAppDependencies,
+    core: ProcessCore,
+    get_engine: Callable[[], NodeEngine],
     iam: SharedPortApi,
     minio_admin: App,
-    relay: SharedPortApi | None = None,
+    health: HealthChecks | App,
 ) -> S3App:
     return create_app(
-        lambda: node.require_engine().migration.store,
-        lambda: node.require_engine().identity,
-        node.metrics.requests,
-        node.clock,
-        node.rng,
-        node.settings,
-        node.health,
-        node.guard,
+        lambda: get_engine().migration.store,
+        lambda: get_engine().identity,
+        core.metrics.requests,
+        core.clock,
+        core.rng,
+        core.settings,
+        health,
+        core.guard,
         log=get_logger("holdfast.s3"),
-        trace=node.trace,
-        request_bytes=node.memory.request_bytes,
+        trace=core.trace,
+        request_bytes=core.memory.request_bytes,
         query=iam,
         madmin=MinioAdminDispatcher(minio_admin),
-        relay=relay,
     )
 
 
-def build_iam_api(node: HttpAppDependencies) -> IamApi:
-    return IamApi(
-        lambda: node.require_engine().identity,
-        node.issuers,
-        node.guard,
-        node.metrics.requests,
-        node.clock,
-        node.rng,
-        trusted_proxies=node.settings.trusted_proxies,
-        minio_compatible=node.settings.minio_compatible,
-        cors_origins=node.settings.cors_origins,
-        log=get_logger("holdfast.query"),
-    )
+class HttpApps:
+    """The applications of the main process."""
 
+    def __init__(self, node: NodeStatusSource, exchange: StatusExchange) -> None:
+        self._node, self._exchange, core = node, exchange, node.core
+        self._get_identity = lambda: node.require_engine().identity
+        self._issuers = IdTokenVerifier(core.machine.http.get, core.guard, core.clock)
+        iam = IamApi(
+            self._get_identity,
+            self._issuers,
+            core.guard,
+            core.metrics.requests,
+            core.clock,
+            core.rng,
+            trusted_proxies=core.settings.trusted_proxies,
+            minio_compatible=core.settings.minio_compatible,
+            cors_origins=core.settings.cors_origins,
+            log=get_logger("holdfast.query"),
+        )
+        self._minio_admin = LazyConsole(self._build_minio_admin, core.cpu)
+        self.s3 = build_s3_app(core, node.require_engine, iam, self._minio_admin, node.health)
+        self.console = LazyConsole(self.build_console, core.cpu)
 
-def _build_migration_admin_api(node: HttpAppDependencies, s3: S3App) -> MigrationAdmin:
-    engine = node.require_engine()
-    from node.migration.admin import MigrationAdmin  # loads the admin API's models
+    async def preload_after_delay(self) -> None:
+        await self._node.core.clock.sleep(CONSOLE_LOAD_S)
+        try:
+            await self.console.load_app()
+            await self._minio_admin.load_app()
+        except (OSError, ImportError) as error:  # program files are unreadable; S3 keeps running
+            self._node.core.log.error("console failed to load", reason=str(error))
 
-    migration = engine.migration
-    return MigrationAdmin(
-        engine.objects,
-        migration.job_store,
-        migration.sources,
-        s3.services,
-        engine.pools.nodes_below_feature_level,
-        node.clock,
-        create_key=migration.create_key,
-        wake=migration.worker.wake,
-    )
+    def build_console(self) -> App:
+        # Imported here to keep them out of the node's startup time.
+        from node.api.console.app import create_console
+        from node.app.status.cluster_view import ClusterAdminService
+
+        node, core = self._node, self._node.core
+        logins, request = core.settings.openid_logins, core.machine.http.send
+        login_flow = OpenIdLoginFlow(
+            logins, self._issuers, request, core.guard, core.clock, core.rng
+        )
+        return create_console(
+            lambda: node.require_engine().migration.store,
+            lambda: node.require_engine(explain=True).identity,
+            self.s3.local_client,
+            self._build_iam_client(login_flow),
+            lambda: node.require_engine().data_path.documents,
+            ClusterAdminService(node, self._exchange),
+            cache(self._build_migration_admin_api),
+            core.metrics.requests,
+            core.clock,
+            core.rng,
+            core.settings,
+            core.guard,
+            log=get_logger("holdfast.console"),
+        )
+
+    def _build_iam_client(self, logins: OpenIdLoginFlow | None = None) -> LocalIamClient:
+        clock, proxies = self._node.core.clock, self._node.core.settings.trusted_proxies
+        return LocalIamClient(self._get_identity, self._issuers, clock, proxies, logins)
+
+    def _build_minio_admin(self) -> App:
+        # Imported here because they load the admin API's models.
+        from node.api.minio.api import MinioAdminApi
+        from node.api.minio.body_encryption import BodyCipher
+        from node.api.minio.rolling_restart import RollingRestart
+        from node.api.minio.types import HandlerDependencies
+        from node.app.status.cluster_view import ClusterAdminService
+
+        node, core = self._node, self._node.core
+        view, log = ClusterAdminService(node, self._exchange), get_logger("holdfast.madmin")
+        services = HandlerDependencies(
+            get_store=lambda: node.require_engine().migration.store,
+            authorizer=self._build_iam_client(),
+            view=view,
+            restarts=RollingRestart(view, core.clock, log),
+            clock=core.clock,
+            region=core.settings.region,
+            s3=self.s3.local_client,
+            is_stopping=lambda: node.shutdown.is_requested,
+            minio_compatible=core.settings.minio_compatible,
+        )
+        return MinioAdminApi(
+            services,
+            self._get_identity,
+            BodyCipher(core.cpu, core.rng),
+            core.guard,
+            core.metrics.requests,
+            core.clock,
+            core.rng,
+            log=log,
+        )
+
+    def _build_migration_admin_api(self) -> MigrationAdmin:
+        engine = self._node.require_engine()
+        from node.migration.admin import MigrationAdmin  # loads the admin API's models
+
+        migration = engine.migration
+        return MigrationAdmin(
+            engine.objects,
+            migration.job_store,
+            migration.sources,
+            self.s3.services,
+            engine.nodes_below_feature_level,
+            engine.cluster.clock,
+            create_key=migration.create_key,
+            wake=migration.worker.wake,
+        )

@@ -6,10 +6,12 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 from node.api.s3.authorization.principal_ids import PrincipalIdBackfill
-from node.api.status.drive_metrics import update_drive_metrics
 from node.app.engine import NodeEngine
 from node.app.job_runner import PeriodicJob
-from node.app.node_components import NodeComponents
+from node.app.maintenance import Maintenance
+from node.app.status.drive_metrics import update_drive_metrics
+from node.app.status.interfaces import NodeStatusSource
+from node.app.status.reports import StatusExchange
 from node.cluster.drives.monitored_drive import DriveState
 
 PAUSE_READ_S = 5.0
@@ -19,41 +21,44 @@ SMART_CONCURRENCY = 16  # a full node finishes within the job's timeout even if 
 JobRun = Callable[[], Awaitable[object]]
 
 
-def build_main_process_jobs(node: NodeComponents, engine: NodeEngine) -> tuple[PeriodicJob, ...]:
+def build_main_process_jobs(
+    node: NodeStatusSource, maintenance: Maintenance, exchange: StatusExchange
+) -> tuple[PeriodicJob, ...]:
+    core, engine = node.core, maintenance.engine
     backfill = PrincipalIdBackfill(engine.objects, engine.identity)
-    now, token = node.clock.monotonic, engine.vault_token
+    now, token = core.clock.monotonic, maintenance.vault_token
     controls = engine.scheduler.controls
-    exchange, pools = node.status_exchange, engine.pools
-    events, replication = engine.delivery, engine.replication
+    rollback_check, pools = maintenance.rollback_check, maintenance.pools
+    events, replication = maintenance.delivery, engine.replication
 
     async def repair() -> None:
         if not controls.known:
             await controls.refresh(deadline=now() + PAUSE_READ_S)
-        await engine.repairs.run_once()
+        await maintenance.repairs.run_once()
 
     async def usage(deadline: float) -> None:
         total = await engine.usages.refresh_cluster_total(deadline=deadline)
         if total is not None:
             objects = total.objects + total.older_versions
-            node.metrics.buckets.set_usage(objects, total.size_bytes + total.older_bytes)
+            core.metrics.buckets.set_usage(objects, total.size_bytes + total.older_bytes)
 
     async def smart() -> None:
         permits = asyncio.Semaphore(SMART_CONCURRENCY)
 
         async def query_drive(path: str) -> None:
             async with permits:
-                fails = await node.machine.smart(path)
+                fails = await core.machine.smart(path)
             if fails is not None:
-                node.metrics.condition.drives.set_smart_warning(path, fails)
+                core.metrics.condition.drives.set_smart_warning(path, fails)
 
-        drives = node.dispatcher.local_drives()
+        drives = core.dispatcher.local_drives()
         await asyncio.gather(*(query_drive(d.path) for d in drives if d.state is DriveState.ONLINE))
 
     async def review_drives() -> None:
-        await node.bootstrap.recheck_drives(
-            lambda index: node.dispatcher.local_drives()[index].saturated
+        await node.formation.bootstrap.recheck_drives(
+            lambda index: core.dispatcher.local_drives()[index].saturated
         )
-        node.upgrade.switch_local_drives()
+        node.formation.upgrade.switch_local_drives()
 
     def has_settings() -> bool:
         """Whether the node has read which jobs are paused."""
@@ -75,13 +80,14 @@ def build_main_process_jobs(node: NodeComponents, engine: NodeEngine) -> tuple[P
         return check
 
     async def gauges() -> None:
-        engine.publish_heartbeat_values()
-        update_drive_metrics(node)
+        maintenance.publish_heartbeat_values()
+        update_drive_metrics(core)
         node.history.close_finished_intervals()
         node.alerts.evaluate_if_due(exchange.median_peer_wall_clock)
 
     return (
         # cluster
+        make_periodic_job("rollback-check", rollback_check.run_once, rollback_check.is_due),
         make_periodic_job("gauges", gauges),
         PeriodicJob("status-reports", exchange.poll_peers, exchange.is_poll_due),
         make_periodic_job("drive-review", review_drives),
@@ -91,27 +97,27 @@ def build_main_process_jobs(node: NodeComponents, engine: NodeEngine) -> tuple[P
         # repair
         PeriodicJob("job-settings", lambda deadline: controls.refresh(deadline=deadline)),
         make_periodic_job("repair", repair),
-        make_periodic_job("in-doubt", engine.resolver.run_once),
-        make_periodic_job("tombstones", engine.collector.run_once, has_settings),
+        make_periodic_job("in-doubt", maintenance.resolver.run_once),
+        make_periodic_job("tombstones", maintenance.collector.run_once, has_settings),
         make_periodic_job(
             "rebuild",
-            engine.rebuilder.run_once,
-            lambda: has_settings() and engine.rebuilder.is_due(),
+            maintenance.rebuilder.run_once,
+            lambda: has_settings() and maintenance.rebuilder.is_due(),
         ),
-        make_periodic_job("rollback-recovery", engine.rollback_recovery.run_once),
+        make_periodic_job("rollback-recovery", maintenance.rollback_recovery.run_once),
         make_periodic_job(
-            "scan", lambda: engine.completion_check.run_once(now() + REDUNDANCY_SCAN_RUN_S)
+            "scan", lambda: maintenance.completion_check.run_once(now() + REDUNDANCY_SCAN_RUN_S)
         ),
-        make_periodic_job("scrub", engine.scrubber.run_once),
-        make_periodic_job("rebalance", engine.rebalancer.run_once, has_settings),
+        make_periodic_job("scrub", maintenance.scrubber.run_once),
+        make_periodic_job("rebalance", maintenance.rebalancer.run_once, has_settings),
         PeriodicJob(
             "upload-cleanup",
-            lambda deadline: engine.upload_sweep.run_once(deadline=deadline),
-            once_serving(engine.upload_sweep.is_due),
+            lambda deadline: maintenance.upload_sweep.run_once(deadline=deadline),
+            once_serving(maintenance.upload_sweep.is_due),
         ),
         # bucket features
         PeriodicJob("usage", usage),
-        make_periodic_job("recount", engine.recounter.run_once, has_settings),
+        make_periodic_job("recount", maintenance.recounter.run_once, has_settings),
         make_periodic_job("lifecycle", engine.lifecycle.run_once, once_serving()),
         make_periodic_job("cold-storage", engine.cold.run_once, once_serving()),
         make_periodic_job("inventory", engine.inventories.run_once, once_serving()),
@@ -122,11 +128,26 @@ def build_main_process_jobs(node: NodeComponents, engine: NodeEngine) -> tuple[P
         make_periodic_job("resync", engine.resync.run_once, once_serving()),
         make_periodic_job("migration", engine.migration.worker.run_once, has_settings),
         PeriodicJob("principal-ids", backfill.run_once, once_serving(backfill.is_due)),
-        *build_per_process_jobs(engine),
+        *_build_per_process_jobs(engine),
     )
 
 
-def build_per_process_jobs(engine: NodeEngine) -> tuple[PeriodicJob, ...]:
+def build_worker_jobs(engine: NodeEngine) -> tuple[PeriodicJob, ...]:
+    async def evaluate_peers() -> None:
+        engine.evaluate_peers()
+
+    return (
+        make_periodic_job("gauges", evaluate_peers),
+        make_periodic_job(
+            "outbox-overflow",
+            engine.resync.rescan_after_outbox_overflow,
+            lambda: bool(engine.objects.replication.buckets_to_rescan),
+        ),
+        *_build_per_process_jobs(engine),
+    )
+
+
+def _build_per_process_jobs(engine: NodeEngine) -> tuple[PeriodicJob, ...]:
     """Returns the jobs that every process runs for the requests that it has served."""
     reads = engine.data_path.sources.active_reads
     return (

@@ -96,7 +96,7 @@ class Machine:
     cpu: ClosableCpuPool
     file_threads: FileThreads | None = None
     wire: PeerTransport
-    heartbeats: HeartbeatSender
+    heartbeats: Callable[[], HeartbeatSender]
     drive: Callable[[str, Arena, DriveProcessOptions], DriveProcessClient]
     peer_server: Callable[[Accept, HeartbeatHandler], PeerListener]
     data_server: Callable[[Accept], DataListener]
@@ -135,7 +135,7 @@ def build_real_machine(
         cpu=CpuThreadPool(),
         file_threads=FileThreads(),
         wire=GrpcTransport(for_peers),
-        heartbeats=GrpcHeartbeatSender(for_peers),
+        heartbeats=partial(GrpcHeartbeatSender, for_peers),
         drive=DriveProcess,
         peer_server=partial(GrpcServer, certificates=for_peers),
         data_server=partial(TcpStreamListener, certificates=for_peers),

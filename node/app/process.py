@@ -78,7 +78,7 @@ def _build_worker_launcher(
 
 async def _run_node(node: Node, shutdown: ShutdownSignal, after_start: StartupTask | None) -> None:
     """Runs one incarnation of the node until shutdown is requested, or raises its fatal error."""
-    failed = asyncio.ensure_future(node.wait_for_failure())
+    failed = node.core.failure
     asked = asyncio.ensure_future(shutdown.wait())
     tasks: list[asyncio.Future[None]] = [failed, asked]
     try:

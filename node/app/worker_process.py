@@ -55,7 +55,7 @@ def run_worker(settings: Settings, message: bytes, descriptors: list[int]) -> No
             asyncio.ensure_future(each)
             for each in (
                 worker.wait_for_main_process_exit(),
-                worker.wait_for_failure(),
+                worker.core.failure,
                 worker.stopping.wait(),
             )
         ]
@@ -88,7 +88,7 @@ def _build_worker_machine(
     listener: socket.socket,
     arena: int,
 ) -> Machine:
-    """Uses the inherited sockets and memory. A worker never starts the heartbeat sender or the gRPC server."""
+    """Uses the inherited sockets and memory."""
     system = build_real_machine(
         settings.tls,
         settings.memory_limit_bytes // settings.workers,

@@ -218,16 +218,16 @@ class CrashCluster(InProcessCluster):
         """Runs resolution, repair and rebuild on every node until no work is left."""
         for _ in range(rounds):
             for node in self.up():
-                await self.spawn(node.process, node.engine.resolver.run_once())
-                await self.spawn(node.process, node.engine.repairs.run_once())
-                await self.spawn(node.process, node.engine.rebuilder.run_once())
+                await self.spawn(node.process, node.maintenance.resolver.run_once())
+                await self.spawn(node.process, node.maintenance.repairs.run_once())
+                await self.spawn(node.process, node.maintenance.rebuilder.run_once())
             if not any(self.pending()) and not self.rebuilding():
                 return
             await asyncio.sleep(2.0)
         errors = {
             node.name: (
-                node.engine.resolver.status.last_error,
-                node.engine.repairs.status.last_error,
+                node.maintenance.resolver.status.last_error,
+                node.maintenance.repairs.status.last_error,
             )
             for node in self.up()
         }
@@ -237,7 +237,9 @@ class CrashCluster(InProcessCluster):
         """Runs the upload sweep on every node, twice because it works in pages."""
         for node in self.up() * 2:
             deadline = self.clock.monotonic() + REQUEST_TIMEOUT_S
-            await self.spawn(node.process, node.engine.upload_sweep.run_once(deadline=deadline))
+            await self.spawn(
+                node.process, node.maintenance.upload_sweep.run_once(deadline=deadline)
+            )
         await self.repair_all()
 
     def rebuilding(self) -> bool:

@@ -119,7 +119,7 @@ async def _miss_two_pages(world: CrashCluster) -> None:
 
 async def _repair(world: CrashCluster) -> None:
     node = world.node(COORDINATOR)
-    await world.on(COORDINATOR, lambda o, d: node.engine.repairs.run_once())
+    await world.on(COORDINATOR, lambda o, d: node.maintenance.repairs.run_once())
 
 
 async def _repaired_seen(world: CrashCluster, at: int) -> Hashable:
@@ -162,7 +162,7 @@ async def _resolve(world: CrashCluster) -> str:
     """Runs the coordinator's resolver job until its drives have no in-doubt writes."""
     node = world.node(COORDINATOR)
     for _ in range(30):
-        await world.on(COORDINATOR, lambda o, d: node.engine.resolver.run_once())
+        await world.on(COORDINATOR, lambda o, d: node.maintenance.resolver.run_once())
         await asyncio.sleep(2.0)
         if not any(drive.catalog.in_doubt for drive in node.drives):
             break
@@ -188,11 +188,11 @@ async def _replace_two_drives(world: CrashCluster) -> None:
 async def _rebuild(world: CrashCluster) -> None:
     node = world.node(COORDINATOR)
     for _ in range(15):  # a failed run is retried
-        await world.on(COORDINATOR, lambda o, d: node.engine.rebuilder.run_once())
+        await world.on(COORDINATOR, lambda o, d: node.maintenance.rebuilder.run_once())
         if not world.rebuilding():
             return
         await asyncio.sleep(3.0)
-    raise AssertionError(f"the drive is not rebuilt: {node.engine.rebuilder.rebuilds}")
+    raise AssertionError(f"the drive is not rebuilt: {node.maintenance.rebuilder.rebuilds}")
 
 
 async def _rebuilt_seen(world: CrashCluster, at: int) -> Hashable:
@@ -212,13 +212,13 @@ async def _delete_and_wait(world: CrashCluster) -> None:
     await asyncio.sleep(COLLECT_AFTER_S + 10.0)
     await _collect(world)
     await asyncio.sleep(COLLECT_GRACE_S + 1.0)
-    engine = world.node(COORDINATOR).engine
-    assert engine.collector.is_coordinator(engine.cluster.views[0])
+    maintenance = world.node(COORDINATOR).maintenance
+    assert maintenance.collector.is_coordinator(maintenance.engine.cluster.views[0])
 
 
 async def _collect(world: CrashCluster, at: int = COORDINATOR) -> None:
     with contextlib.suppress(Unavailable):  # the job's next run resumes
-        await world.on(at, lambda o, d: world.node(at).engine.collector.run_once())
+        await world.on(at, lambda o, d: world.node(at).maintenance.collector.run_once())
 
 
 async def _collected(world: CrashCluster) -> None:

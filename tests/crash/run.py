@@ -201,8 +201,8 @@ def crash_twice(
             await _tolerant(_look_once(world, scenario, seen, number))
         await _tolerant(world.power_on_all())
         for node in world.up():
-            await _tolerant(world.spawn(node.process, node.engine.resolver.run_once()))
-            await _tolerant(world.spawn(node.process, node.engine.repairs.run_once()))
+            await _tolerant(world.spawn(node.process, node.maintenance.resolver.run_once()))
+            await _tolerant(world.spawn(node.process, node.maintenance.repairs.run_once()))
         other.counting = False
         await world.power_on_all()
         await recover_and_check(world, scenario, None, outcome, seen)

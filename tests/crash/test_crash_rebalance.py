@@ -95,8 +95,8 @@ def test_history_is_linearizable_during_rebalance(seed: int) -> None:
         victim = clients.rng.randrange(1, 5)
         for turn in range(12):
             for node in world.up():
-                world.spawn(node.process, node.engine.rebalancer.run_once())
-                world.run_in(node.process, node.engine.publish_heartbeat_values)
+                world.spawn(node.process, node.maintenance.rebalancer.run_once())
+                world.run_in(node.process, node.maintenance.publish_heartbeat_values)
             await asyncio.sleep(clients.rng.uniform(1.0, 12.0))
             if turn == 4:
                 world.power_off(victim)

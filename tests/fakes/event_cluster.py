@@ -7,20 +7,19 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any
 
-from node.app.engine import NodeEngine
 from node.base import limits
 from node.base.errors import HoldfastError
 from node.base.model.notifications import RequestOrigin, removal_event_name
 from node.base.model.objects import NewObjectMetadata
 from node.base.protocol.record import Record
 from node.cluster.shards.upload_bodies import BytesBody
-from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff
+from tests.fakes.in_process_cluster import FakeNode, InProcessCluster, NodePoweredOff
 
 
 class EventCluster(InProcessCluster):
     """A cluster whose writes queue events, as the S3 API's do. Subclasses name the delivery job in `run_once`."""
 
-    def run_once(self, engine: NodeEngine) -> Awaitable[None]:
+    def run_once(self, node: FakeNode) -> Awaitable[None]:
         raise NotImplementedError
 
     async def make(self, name: str, **settings: str) -> None:
@@ -51,7 +50,7 @@ class EventCluster(InProcessCluster):
     async def run_delivery(self, count: int = 3) -> None:
         for _ in range(count):
             for node in self.up():
-                await self.spawn(node.process, self.run_once(node.engine))
+                await self.spawn(node.process, self.run_once(node))
             await asyncio.sleep(limits.EVENTS_INTERVAL_S)
 
     async def lose_power_at(self, moment: int, work: Callable[[], Awaitable[None]]) -> None:
@@ -70,7 +69,7 @@ class EventCluster(InProcessCluster):
         async def deliver() -> None:
             for _ in range(4):
                 node = self.node(1)
-                await asyncio.wait({self.spawn(node.process, self.run_once(node.engine))})
+                await asyncio.wait({self.spawn(node.process, self.run_once(node))})
                 await asyncio.sleep(0.05)
 
         self.on_send = sent

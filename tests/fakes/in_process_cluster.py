@@ -20,6 +20,8 @@ from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
 from erasure.geometry import Geometry, default_parity, group_drives
 from node.app.engine import NodeEngine
+from node.app.maintenance import Maintenance
+from node.app.siblings import Siblings
 from node.base.config.feature_levels import NEWEST
 from node.base.config.options import RemoteTargetConfig, Secret
 from node.base.errors import HoldfastError, TargetDown, TargetFailed
@@ -38,7 +40,6 @@ from node.cluster.quorum.epoch_cache import EpochCache
 from node.cluster.rpc.methods import RpcMethod
 from node.cluster.rpc.server import CallContext
 from node.cluster.shards.upload_bodies import BytesBody
-from node.cluster.state.lock_server import LockServer
 from node.cluster.state.membership import PeerStatus
 from node.cluster.state.pools import LEVEL
 from node.cluster.state.topology import DriveSlot, ErasureSet, Topology
@@ -399,7 +400,7 @@ async def _allow_replication(*_: Any, **__: Any) -> bool:
 
 
 class FakeNode:
-    """Provides the `Host` that `NodeEngine` is built on, for one run of a node. The disks outlive it."""
+    """Provides the `ProcessCore` that `NodeEngine` is built on, for one run of a node. The disks outlive it."""
 
     def __init__(self, world: InProcessCluster, name: str, incarnation: int) -> None:
         self.name = name
@@ -428,17 +429,13 @@ class FakeNode:
             post_json=lambda url, data, _authorization: world.post(name, url, data),
             send=world.request,
         )
-        self.machine: Any = SimpleNamespace(http=http)
-        self.measure_utilization = lambda: 1.0
+        self.machine: Any = SimpleNamespace(http=http, utilization=lambda: 1.0)
         self.number, self.epochs = 0, EpochCache()
-        self.notify_bucket_change = self.notify_identity_change = None
-        self.oldest_worker_topology_revisions = lambda: (1 << 62, 1 << 62)
         self.bootstrap: Any = SimpleNamespace(
             finish_rebalance=world.finish_rebalance, is_format_stored=True
         )
         self.status_exchange: Any = NullMetrics()
         self.guard = Guard(self.clock, self.rng, self.metrics)
-        self.count_requests = self.guard.requests.get_counts
         self.arena = Arena(world.arena_bytes)
         self.membership: Any = FakeMembership(world, name)
         self.peers: Any = FakePeers(world, self)
@@ -455,10 +452,14 @@ class FakeNode:
         self.dispatcher = DriveDispatcher(
             list(zip(paths, self.drives, strict=True)), self.guard, self.clock, self.metrics
         )
-        self.build_lock_server = lambda topology: LockServer(
-            name, topology.lock_servers, incarnation, self.clock, self.membership, self.peers
+        core: Any = self
+        formation: Any = SimpleNamespace(
+            bootstrap=self.bootstrap, format_files=None, shake_hands=None
         )
-        self.engine = NodeEngine(self, world.topology(name), _KEKS)  # type: ignore[arg-type]
+        self.engine = NodeEngine(
+            core, Siblings(epochs=self.epochs), self.listeners, world.topology(name), _KEKS
+        )
+        self.maintenance = Maintenance(core, self.engine, formation, self.status_exchange)
         self.engine.replicator.may_copy = _allow_replication  # this cluster has no IAM roles
         self.handlers = self.engine.rpc_handlers
 
@@ -627,7 +628,7 @@ class InProcessCluster:
             self.run_in(
                 node.process, lambda n=node: n.engine.apply_topology(self.topology(n.name), ())
             )
-            self.run_in(node.process, node.engine.publish_heartbeat_values)
+            self.run_in(node.process, node.maintenance.publish_heartbeat_values)
 
     def up(self) -> list[FakeNode]:
         return [node for node in self.nodes.values() if node.process.alive]
@@ -790,7 +791,7 @@ class InProcessCluster:
             HEARTBEAT_S + 3.5
         )  # until all peers know and the drive has been checked
         for node in self.up():
-            self.run_in(node.process, node.engine.publish_heartbeat_values)
+            self.run_in(node.process, node.maintenance.publish_heartbeat_values)
         await asyncio.sleep(HEARTBEAT_S)
         return fresh
 
@@ -803,8 +804,8 @@ class InProcessCluster:
         """Runs the resolver and the repair job on every node until all queues are empty."""
         for _ in range(rounds):
             for node in self.up():
-                await self.spawn(node.process, node.engine.resolver.run_once())
-                await self.spawn(node.process, node.engine.repairs.run_once())
+                await self.spawn(node.process, node.maintenance.resolver.run_once())
+                await self.spawn(node.process, node.maintenance.repairs.run_once())
             await asyncio.sleep(2.0)
             if not any(self.pending()):
                 # Unreferenced shard files are unlinked.
@@ -812,7 +813,7 @@ class InProcessCluster:
                 return
         raise AssertionError(
             [
-                (n.engine.repairs.status.last_error, n.engine.resolver.status.last_error)
+                (n.maintenance.repairs.status.last_error, n.maintenance.resolver.status.last_error)
                 for n in self.up()
             ],
             [d.catalog.in_doubt for n in self.up() for d in n.drives],
@@ -830,7 +831,7 @@ class InProcessCluster:
         node = self.node(number)
         deadline = self.clock.monotonic() + REQUEST_TIMEOUT_S
         return await self.spawn(
-            node.process, node.engine.redundancy_scanner.scan_now(deadline=deadline)
+            node.process, node.maintenance.redundancy_scanner.scan_now(deadline=deadline)
         )
 
     # ---- requests ----

@@ -74,9 +74,11 @@ class CallInterceptor:
         """Wraps a node's RPC handlers. Must be repeated after each restart."""
         node = world.boxes[number].node
         assert node is not None
-        handlers = node.inbound.handlers
+        handlers = node.core.inbound.handlers
         for method, handler in list(handlers.items()):
-            handlers[method] = functools.partial(self._handled, node.settings.node, method, handler)
+            handlers[method] = functools.partial(
+                self._handled, node.core.settings.node, method, handler
+            )
 
     def _handled(
         self, place: str, method: RpcMethod, handler: Any, context: Any, payload: bytes

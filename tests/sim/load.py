@@ -63,8 +63,8 @@ class Load:
             if new is PeerStatus.DEAD:
                 record(f"{peer} is offline")
 
-        node.dispatcher.add_state_listener(on_drive)
-        node.membership.add_peer_status_listener(on_peer)
+        node.core.dispatcher.add_state_listener(on_drive)
+        node.core.membership.add_peer_status_listener(on_peer)
 
     async def prepare(self) -> None:
         """Creates the bucket and the objects that the read requests expect."""

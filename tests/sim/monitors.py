@@ -100,7 +100,7 @@ async def collect_tombstones(world: SimulatedCluster) -> None:
                 number = int(by_id[drive_id].split("/")[1].removeprefix("node"))
                 box = world.boxes[number]
                 if box.serving and box.proc is not None and box.node is not None:
-                    ask = box.node.dispatcher.request_decoded_reply(
+                    ask = box.node.core.dispatcher.request_decoded_reply(
                         drive_id, drive_ops.CollectTombstones(key, epoch), deadline=world.now + 2.0
                     )
                     box.proc.spawn(_quietly(ask))

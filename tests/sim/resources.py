@@ -25,17 +25,17 @@ def _of(box: SimMachine) -> Counter[str]:
     proc = box.proc
     assert proc is not None
     found: Counter[str] = Counter()
-    found["bytes of stripe buffers"] = running.arena.size_bytes - running.arena.free_bytes
-    found["waiting for stripe buffers"] = running.arena.waiter_count
-    for (path, name), row in running.guard.rows.items():
+    found["bytes of stripe buffers"] = running.core.arena.size_bytes - running.core.arena.free_bytes
+    found["waiting for stripe buffers"] = running.core.arena.waiter_count
+    for (path, name), row in running.core.guard.rows.items():
         if path not in _BACKGROUND:
             found[f"runs {path} {name}"] = row.bulkhead.running
             found[f"waiting {path} {name}"] = row.bulkhead.waiter_count
-    for (path, name), calls in running.guard.calls.items():
+    for (path, name), calls in running.core.guard.calls.items():
         if path not in _BACKGROUND:
             found[f"calls {path} {name}"] = calls.running
-    found["requests"] = running.guard.requests.running
-    for kind, count in running.peers.streams.running.items():
+    found["requests"] = running.core.guard.requests.running
+    for kind, count in running.core.peers.streams.running.items():
         found[f"{kind}s in flight"] = count
     if running.engine is not None:
         found["locks"] = running.engine.locks.table.size

@@ -451,8 +451,8 @@ async def _storm(world: SimulatedCluster, plan: Plan, work: Workload) -> None:
 
 async def check_redundancy(world: SimulatedCluster) -> None:
     """Checks with a redundancy scan of all drives that every object has all its shards."""
-    engine = world.engine(1)
-    taken = await world.on(1, engine.redundancy_scanner.scan_now(deadline=world.now + 60))
+    maintenance = world.maintenance(1)
+    taken = await world.on(1, maintenance.redundancy_scanner.scan_now(deadline=world.now + 60))
     if not taken.is_healthy:
         world.add_anomaly(
             f"redundancy scan after recovery: {dict(taken.objects_by_shard_count)} of {taken.object_count} objects, "

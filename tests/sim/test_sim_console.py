@@ -90,7 +90,7 @@ async def put(world: SimulatedCluster, number: int) -> Response:
 def test_held_lock_is_listed_and_released_by_force_or_shutdown() -> None:
     async def hold(world: SimulatedCluster) -> Any:
         running: Any = world.boxes[OTHER].node
-        deadline = running.clock.monotonic() + 5.0
+        deadline = running.core.clock.monotonic() + 5.0
         return await running.engine.lock_service.acquire(
             ("object:bucket/key",), LockMode.WRITE, deadline
         )
@@ -191,9 +191,9 @@ def test_alerts_name_a_node_from_the_moment_it_is_suspect() -> None:
         await world.until(lambda: len(node.status_exchange.reports_of_online_nodes()) == 4, 30)
         assert await not_reporting(world) == {}
         world.freeze(GONE)
-        await world.until(lambda: node.membership.is_suspect_or_offline(gone), 10)
+        await world.until(lambda: node.core.membership.is_suspect_or_offline(gone), 10)
         assert await not_reporting(world) == {gone: "not responding"}
-        await world.until(lambda: node.membership.is_offline(gone), 10)
+        await world.until(lambda: node.core.membership.is_offline(gone), 10)
         assert await not_reporting(world) == {gone: "offline"}
 
     assert simulate(scenario, seed=1, console=True).anomalies == []

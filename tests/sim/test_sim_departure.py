@@ -85,7 +85,11 @@ def test_concurrent_restart_requests_run_one_at_a_time() -> None:
             assert waited < 30
         assert tries > 1 and waited > 0.5
         box = world.boxes[2 if other == 3 else 3]
-        assert box.serving and box.node is not None and box.node.incarnation > going["incarnation"]
+        assert (
+            box.serving
+            and box.node is not None
+            and box.node.core.incarnation > going["incarnation"]
+        )
         assert await put(world) == 200
         await world.wait_healthy(60)
 

@@ -54,7 +54,7 @@ FAILURES: dict[str, tuple[Change, Change]] = {
 def seen_by(world: SimulatedCluster, number: int) -> PeerStatus:
     running = world.boxes[number].node
     assert running is not None
-    return running.membership.peer_state(world.boxes[GONE].name).status
+    return running.core.membership.peer_state(world.boxes[GONE].name).status
 
 
 async def when(world: SimulatedCluster, what: Callable[[], bool], timeout_s: float) -> float:
@@ -74,7 +74,7 @@ async def wait_for_it(world: SimulatedCluster, number: int) -> tuple[float, str]
     while True:
         began = world.now
         try:
-            await running.peers.call(name, RpcMethod.INFO, b"", deadline=world.now + 30.0)
+            await running.core.peers.call(name, RpcMethod.INFO, b"", deadline=world.now + 30.0)
         except HoldfastError as error:
             if seen_by(world, number) is PeerStatus.DEAD:
                 return world.now, f"{type(error).__name__} after {world.now - began:.2f} s"
@@ -107,7 +107,7 @@ def test_node_failure_and_return_are_detected_in_time() -> None:
                 deadline = world.now + 0.5
                 try:
                     name = world.boxes[GONE].name
-                    await running.peers.call(name, RpcMethod.FORMING, b"", deadline=deadline)
+                    await running.core.peers.call(name, RpcMethod.FORMING, b"", deadline=deadline)
                 except HoldfastError as error:
                     if getattr(error, "answered", False):  # an error response counts too
                         return
@@ -158,7 +158,7 @@ def test_an_hour_of_cpu_starvation_declares_no_node_offline() -> None:
         for number, box in world.boxes.items():
             await world.on(number, world.engine(number).runner.stop())
             assert box.node is not None
-            box.node.membership.add_peer_status_listener(
+            box.node.core.membership.add_peer_status_listener(
                 lambda peer, _old, new, by=box.name: verdicts.append((by, peer, new))  # type: ignore[misc]
             )
         await asyncio.gather(*(starve(world, number) for number in world.boxes))

@@ -30,8 +30,8 @@ def test_identity_majority_counts_nodes_added_during_startup(
         async def derive_and_expand(settings: Any, *arguments: Any) -> Any:
             keks = await derive(settings, *arguments)
             box: Any = next(box for box in world.boxes.values() if box.name == settings.node)
-            cluster = box.node.bootstrap.cluster
-            box.node.bootstrap.cluster = replace(cluster, revision=cluster.revision + 1)
+            cluster = box.node.formation.bootstrap.cluster
+            box.node.formation.bootstrap.cluster = replace(cluster, revision=cluster.revision + 1)
             expanded.add(cluster.revision + 1)
             return keks
 

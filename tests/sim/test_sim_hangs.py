@@ -91,7 +91,7 @@ class IdleCluster:
         running: Any = self.world.boxes[number].node
         await running.engine.runner.stop()
         await running.engine.identity.close()
-        for task in running.tasks:
+        for task in running.core.tasks:
             task.cancel()
 
     async def _request(self, method: str, path: str, **options: Any) -> Response:
@@ -281,7 +281,7 @@ async def make_work(stage: IdleCluster) -> None:
     for number, box in world.boxes.items():
         box.wall_offset_s = LATER_S
         await world.on(number, refresh_job_state(box.node))
-    world.engine(HERE).redundancy_scanner.request_scan()
+    world.maintenance(HERE).redundancy_scanner.request_scan()
     await asyncio.sleep(5.0)
     stage.baseline = count_held_resources(world)
 
@@ -289,9 +289,11 @@ async def make_work(stage: IdleCluster) -> None:
 async def refresh_job_state(running: Any) -> None:
     """Refreshes the state that jobs depend on: the peers' drives, and whether repair is paused."""
     runner = running.engine.runner
-    for peer in running.peers.peers:
-        deadline = running.clock.monotonic() + 5.0
-        await running.handshake.exchange_handshakes(peer, running.peers, deadline=deadline)
+    for peer in running.core.peers.peers:
+        deadline = running.core.clock.monotonic() + 5.0
+        await running.formation.handshake.exchange_handshakes(
+            peer, running.core.peers, deadline=deadline
+        )
     for job in runner.jobs:
         if job.name in ("job-settings", "drive-review", "gauges"):
             await runner.run_once(job)

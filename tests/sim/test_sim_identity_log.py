@@ -22,12 +22,12 @@ from tests.unit.services.identity.scenarios import SECRET, add_users
 async def _ask_drives(world: SimulatedCluster, number: int, op: drive_ops.DriveOp) -> list[Any]:
     node = world.boxes[number].node
     assert node is not None
-    deadline = node.clock.monotonic() + 3
+    deadline = node.core.clock.monotonic() + 3
     return [
         await world.on(
-            number, node.dispatcher.request_decoded_reply(d.drive_id, op, deadline=deadline)
+            number, node.core.dispatcher.request_decoded_reply(d.drive_id, op, deadline=deadline)
         )
-        for d in node.dispatcher.local_drives()
+        for d in node.core.dispatcher.local_drives()
     ]
 
 
@@ -36,7 +36,7 @@ def test_a_node_starts_alone_from_its_drives_copies(monkeypatch: pytest.MonkeyPa
     monkeypatch.setattr(directory_log, "MAX_COPY_BYTES", 6000)
 
     async def find_secret(world: SimulatedCluster, key: str) -> str:
-        deadline = world.boxes[2].node.clock.monotonic() + 5
+        deadline = world.boxes[2].node.core.clock.monotonic() + 5
         found = await world.on(2, world.engine(2).identity.get_credential(key, deadline=deadline))
         return str(found.secret)
 
@@ -44,7 +44,7 @@ def test_a_node_starts_alone_from_its_drives_copies(monkeypatch: pytest.MonkeyPa
         await world.start(30)
         for user in range(24):
             at = 1 + user % 4
-            deadline = world.boxes[at].node.clock.monotonic() + 10
+            deadline = world.boxes[at].node.core.clock.monotonic() + 10
             users = range(user, user + 1)
             await world.on(
                 at, change(world.engine(at).identity, add_users, users, deadline=deadline)
@@ -58,10 +58,13 @@ def test_a_node_starts_alone_from_its_drives_copies(monkeypatch: pytest.MonkeyPa
 
         # Each drive loses a different segment, so that no copy is complete by itself.
         node = world.boxes[2].node
-        for drive, name in zip(node.dispatcher.local_drives(), sorted(names), strict=False):
-            op, deadline = drive_ops.IdentityLogWrite(name, b"corrupt"), node.clock.monotonic() + 3
+        for drive, name in zip(node.core.dispatcher.local_drives(), sorted(names), strict=False):
+            op, deadline = (
+                drive_ops.IdentityLogWrite(name, b"corrupt"),
+                node.core.clock.monotonic() + 3,
+            )
             await world.on(
-                2, node.dispatcher.request_decoded_reply(drive.drive_id, op, deadline=deadline)
+                2, node.core.dispatcher.request_decoded_reply(drive.drive_id, op, deadline=deadline)
             )
         for number in (1, 2, 3, 4):
             world.power_off(number)
@@ -87,11 +90,11 @@ def test_a_node_at_an_older_level_prevents_the_conversion() -> None:
     async def scenario(world: SimulatedCluster) -> None:
         await world.start(30)
         for first, level in ((0, SCALE - 1), (60, SCALE)):
-            world.boxes[4].node.membership.set_heartbeat_value(LEVEL, level)
+            world.boxes[4].node.core.membership.set_heartbeat_value(LEVEL, level)
             await asyncio.sleep(2)
             identity, deadline = (
                 world.engine(1).identity,
-                world.boxes[1].node.clock.monotonic() + 10,
+                world.boxes[1].node.core.clock.monotonic() + 10,
             )
             await world.on(
                 1, change(identity, add_users, range(first, first + 60), deadline=deadline)

@@ -70,7 +70,7 @@ def test_a_drive_that_never_starts_is_declared_hung_and_the_others_serve() -> No
         await asyncio.sleep(20)
         node = world.boxes[1].node
         assert node is not None
-        states = [drive.state for drive in node.dispatcher.local_drives()]
+        states = [drive.state for drive in node.core.dispatcher.local_drives()]
         assert states == [DriveState.ONLINE] * 23 + [DriveState.HUNG]
         await check_objects(world, 1)
 
@@ -119,13 +119,17 @@ def test_identity_copies_reach_every_drive_and_are_loaded_once() -> None:
         await world.start(30)
         node = world.boxes[1].node
         assert node is not None
-        await world.on(1, LocalDirectoryCopies(node.dispatcher, node.clock).write(7, b"directory"))
-        for drive in node.dispatcher.local_drives():
-            read = node.dispatcher.request_decoded_reply(
-                drive.drive_id, IdentityRead(), deadline=node.clock.monotonic() + 3
+        await world.on(
+            1, LocalDirectoryCopies(node.core.dispatcher, node.core.clock).write(7, b"directory")
+        )
+        for drive in node.core.dispatcher.local_drives():
+            read = node.core.dispatcher.request_decoded_reply(
+                drive.drive_id, IdentityRead(), deadline=node.core.clock.monotonic() + 3
             )
             assert await world.on(1, read) == FileContents(b"directory")
-        copies = await world.on(1, LocalDirectoryCopies(node.dispatcher, node.clock).read())
+        copies = await world.on(
+            1, LocalDirectoryCopies(node.core.dispatcher, node.core.clock).read()
+        )
         assert copies == (b"directory",)
 
     assert simulate(scenario, seed=5, nodes=1, drives=24).anomalies == []

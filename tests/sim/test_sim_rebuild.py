@@ -105,7 +105,9 @@ def test_power_off_in_the_middle_of_a_rebuild(
         world.power_on(REPLACED)
         changing = asyncio.ensure_future(workload.change_keys())
         await asyncio.wait_for(halfway.wait(), 60)
-        assert not any(each.ended for each in world.engine(REPLACED).rebuilder.rebuilds.values())
+        assert not any(
+            each.ended for each in world.maintenance(REPLACED).rebuilder.rebuilds.values()
+        )
         world.power_off(victim)
         await asyncio.sleep(4)
         before = len(ops)
@@ -124,7 +126,7 @@ def test_power_off_in_the_middle_of_a_rebuild(
         assert ranges and min(op.after for op in ranges) > b"bucket\0key000", "it resumed"
         has_pages = any(isinstance(op, drive_ops.ReadRepairPage) for op in ops)
         assert has_pages is (executor_level >= SCALE) and workload.changes > 10
-        scan = world.engine(CLIENT).redundancy_scanner.scan_now(deadline=world.now + 60)
+        scan = world.maintenance(CLIENT).redundancy_scanner.scan_now(deadline=world.now + 60)
         assert (await world.on(CLIENT, scan)).is_healthy
         world.power_off(1)
         world.power_off(2)

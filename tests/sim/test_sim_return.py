@@ -21,7 +21,7 @@ SERVES_S = 6.0  # from the start of the last node's process; less than a lock le
 
 def repaired(world: SimulatedCluster) -> float:
     running: list[Any] = [box.node for box in world.boxes.values() if box.node is not None]
-    return sum(node.metrics.repair.repaired_shards.cell().value for node in running)
+    return sum(node.core.metrics.repair.repaired_shards.cell().value for node in running)
 
 
 def test_returning_node_is_repaired_and_cluster_serves_soon_after_blackout() -> None:
@@ -36,7 +36,7 @@ def test_returning_node_is_repaired_and_cluster_serves_soon_after_blackout() -> 
         world.power_on(GONE)
         running: Any = world.boxes[1].node
         name = world.boxes[GONE].name
-        await world.until(lambda: running.membership.peer_state(name).status == "up", 30)
+        await world.until(lambda: running.core.membership.peer_state(name).status == "up", 30)
         await world.until(lambda: repaired(world) > before, REPAIR_BEGINS_S)
         await world.wait_healthy(60)
         assert not (await world.on(1, census(world))).degraded_keys
@@ -63,7 +63,7 @@ def test_replaced_drive_is_rebuilt_and_repaired_without_idle_waits(seed: int) ->
         world.drive(GONE, 1).wipe()
         world.power_on(GONE)
         await world.until(lambda: world.boxes[GONE].serving, 30)
-        rebuilding = world.boxes[GONE].node.dispatcher.rebuilding_drives_bitmask
+        rebuilding = world.boxes[GONE].node.core.dispatcher.rebuilding_drives_bitmask
         await world.until(rebuilding, 30)
         await world.until(lambda: not rebuilding(), REBUILT_S)
         await world.wait_healthy(REPAIR_BEGINS_S)
@@ -90,7 +90,7 @@ def test_returning_node_does_not_keep_the_locks_of_an_offline_node() -> None:
 
 
 async def census(world: SimulatedCluster) -> Any:
-    taker = world.engine(1).redundancy_scanner
+    taker = world.maintenance(1).redundancy_scanner
     await taker.scan_now(deadline=world.now + 60)
     return taker.last
 

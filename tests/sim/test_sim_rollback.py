@@ -56,7 +56,7 @@ def test_rolled_back_drives_resurrect_nothing(drives: int, collected: bool) -> N
                 assert await get(world, number, "replaced5") == b"new"
         await world.wait_healthy(240)
         census = await world.on(
-            1, world.engine(1).redundancy_scanner.scan_now(deadline=world.now + 60)
+            1, world.maintenance(1).redundancy_scanner.scan_now(deadline=world.now + 60)
         )
         assert census.is_healthy and census.object_count >= len(left)
         world.power_off(3)
@@ -143,7 +143,7 @@ def test_rolled_back_drives_serve_when_the_operator_accepts_them() -> None:
     async def scenario(world: SimulatedCluster) -> None:
         await roll_back_without_quorum(world)
         node = world.boxes[2].node
-        for path in node.settings.local_drive_paths:
+        for path in node.core.settings.local_drive_paths:
             await world.on(2, node.status_exchange.put_drive_into_service(path, rebuild=False))
         await asyncio.sleep(2 * BOOTSTRAP_REPORT_S)
         assert await get(world, 1, "kept") == b"kept"

@@ -41,7 +41,7 @@ def test_idle_drives_that_stall_together_stay_online_whenever_they_are_checked(
         await asyncio.sleep(5 + delay_s)
         with freeze_file_systems(list_drives(world)):
             await asyncio.sleep(8)
-            dispatchers = [world.boxes[number].node.dispatcher for number in (1, 2, 3, 4)]
+            dispatchers = [world.boxes[number].node.core.dispatcher for number in (1, 2, 3, 4)]
             states = {
                 drive.state.name
                 for dispatcher in dispatchers
@@ -63,7 +63,7 @@ def test_drives_that_stall_together_are_saturated_and_a_sole_one_is_failing() ->
                 await asyncio.sleep(9)
                 status = await fetch_status(world)
                 ready = node1.health.check_write_ready()[0]
-                metrics = node1.metrics.render().decode()
+                metrics = node1.core.metrics.render().decode()
                 alerts |= await fetch_pending_alerts(world)
             await asyncio.sleep(1)
             drives = [drive for node in status.nodes for drive in node.drives]

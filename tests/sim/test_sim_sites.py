@@ -51,7 +51,7 @@ def metric(world: SimulatedCluster, number: int, name: str) -> float:
     """Returns the sum of a metric over all labels."""
     running = world.boxes[number].node
     assert running is not None
-    lines = running.metrics.render().decode().splitlines()
+    lines = running.core.metrics.render().decode().splitlines()
     return sum(float(line.split()[-1]) for line in lines if line.startswith(name))
 
 

@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 import pytest
 
-from node.api.status.cluster_view import ClusterAdminService
+from node.app.status.cluster_view import ClusterAdminService
 from tests.sim.branch import run_in_fork
 from tests.sim.world import SimulatedCluster, simulate
 

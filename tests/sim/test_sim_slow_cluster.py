@@ -30,7 +30,7 @@ HIGH_LATENCY: Fault = functools.partial(slow_network, delay_s=0.6)
 def get_membership(world: SimulatedCluster, number: int) -> Membership:
     node = world.boxes[number].node
     assert node is not None
-    return node.membership
+    return node.core.membership
 
 
 async def wait_until_offline(world: SimulatedCluster, gone: int, timeout_s: float) -> None:
@@ -120,7 +120,7 @@ def test_links_reconnect_and_nodes_stay_online_while_latency_grows() -> None:
             for number, peer in ((1, world.names[3]), (4, world.names[0])):
                 node = world.boxes[number].node
                 assert node is not None
-                assert all(node.peers.is_connected(peer, lane) for lane in LINK_LANES)
+                assert all(node.core.peers.is_connected(peer, lane) for lane in LINK_LANES)
         load.assert_no_demotions()
 
     run_with_load(scenario, drives=1)

@@ -224,7 +224,7 @@ class SimWorkerEnvironment:
         await worker.start()
         ends = [
             worker.wait_for_main_process_exit(),
-            worker.wait_for_failure(),
+            worker.core.failure,
             worker.stopping.wait(),
         ]
         tasks = [asyncio.ensure_future(each) for each in ends]

@@ -29,8 +29,8 @@ from unittest import mock
 
 import structlog
 
-import node.app.storage_node
 from node.api.s3.pipeline import S3Pipeline
+from node.app.http_apps import HttpApps
 from node.app.machine import Machine
 from node.app.storage_node import Node, StaleIncarnationError
 from node.base.config.options import Secret
@@ -346,7 +346,7 @@ class SimulatedCluster:
             )
             await made.start()
             try:
-                await made.wait_for_failure()
+                await made.core.failure
             except StaleIncarnationError as error:  # as node.app.process.run_until_shutdown does
                 above = error.current
                 self.note(box.name, "starts again under a later incarnation")
@@ -386,7 +386,7 @@ class SimulatedCluster:
             rng=SeededRng(f"{self.seed}/{box.name}/{box.starts}"),
             cpu=SimCpu(),
             wire=SimWire(self.network, proc, box.name),
-            heartbeats=SimHeartbeatSender(self.network, proc, box.name),
+            heartbeats=partial(SimHeartbeatSender, self.network, proc, box.name),
             drive=lambda path, arena, _settings: SimDriveProcess(
                 by_path[path], arena, proc, unlink_after_s=keep_s
             ),
@@ -412,6 +412,11 @@ class SimulatedCluster:
         assert running is not None and running.engine is not None
         return running.engine
 
+    def maintenance(self, number: int) -> Any:
+        running = self.boxes[number].node
+        assert running is not None and running.maintenance is not None
+        return running.maintenance
+
     async def on(self, number: int, work: Coroutine[Any, Any, T]) -> T:
         """Runs a coroutine in the node's process."""
         proc = self.boxes[number].proc
@@ -436,7 +441,7 @@ class SimulatedCluster:
         found: list[str] = []
         for box in self.boxes.values():
             if not box.serving:
-                waits = box.node.bootstrap.waiting_for if box.node is not None else ()
+                waits = box.node.formation.bootstrap.waiting_for if box.node is not None else ()
                 found.append(f"{box.name} does not serve {waits}")
                 continue
             running = box.node
@@ -444,10 +449,10 @@ class SimulatedCluster:
             fine, why = running.health.check_write_ready()
             if not fine:
                 found.append(f"{box.name} is not ready: {why}")
-            for target in running.guard.list_targets("peer"):
+            for target in running.core.guard.list_targets("peer"):
                 if target.breaker.state is not BreakerState.CLOSED:
                     found.append(f"{box.name}: breaker of {target.name} {target.klass}")
-            for drive in running.dispatcher.local_drives():
+            for drive in running.core.dispatcher.local_drives():
                 if drive.state is not DriveState.ONLINE:
                     found.append(f"{box.name}: {drive.path} {drive.state.name} {drive.detail}")
             for sim in box.drives:
@@ -496,7 +501,7 @@ def _cheap(console: bool) -> Iterator[None]:
     with contextlib.ExitStack() as stack:
         stack.enter_context(quick_key_derivation())
         if not console:
-            none = mock.patch.object(node.app.storage_node.Node, "build_console", lambda _: None)
+            none = mock.patch.object(HttpApps, "build_console", lambda _: None)
             stack.enter_context(none)
         yield
 

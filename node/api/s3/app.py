@@ -12,7 +12,6 @@ from typing import Any, Protocol
 
 from fastapi import FastAPI, Request, Response
 from fastapi.responses import JSONResponse
-from starlette.routing import Route
 
 from node.api.http.asgi import RELAYED, App, Receive, Scope, Send
 from node.api.http.middleware_adapter import ADAPTER, MiddlewareAdapter
@@ -45,6 +44,17 @@ _NO = frozenset({"", "0", "false", "no", "off"})
 
 HealthResult = tuple[bool, dict[str, Any]]
 
+# The /minio/ paths keep existing MinIO probes and scrape configurations working.
+_METRICS_PATHS = (
+    "/metrics",
+    *(f"/minio/v2/metrics/{kind}" for kind in ("cluster", "node", "bucket", "resource")),
+)
+_HEALTH_PATHS = {
+    prefix + check: check
+    for prefix in ("/health", "/minio/health")
+    for check in ("/live", "/ready", "/ready/write", "/cluster", "/cluster/read")
+}
+
 
 class SharedPortApi(Protocol):
     """An API that shares the S3 port: node.api.iam at the root path, or node.api.minio below /minio/."""
@@ -60,12 +70,11 @@ class S3App(FastAPI):
         self,
         services: S3Services,
         pipeline: S3Pipeline,
-        health: HealthChecks,
+        health: HealthChecks | App,
         metrics: RequestMetrics,
         domains: tuple[str, ...],
         query: SharedPortApi | None,
         madmin: SharedPortApi | None,
-        relay: SharedPortApi | None,
     ) -> None:
         super().__init__(title="Holdfast S3", docs_url=None, redoc_url=None, openapi_url=None)
         self.services = services
@@ -73,26 +82,15 @@ class S3App(FastAPI):
         self.local_client = LocalS3Client(services)  # for the console and the admin APIs
         self._domains = domains
         self.query, self.madmin = query, madmin
-        self.relay = relay  # forwards health and metrics requests to the main process
-        _add_health_routes(self, health)
-
         self._metrics = metrics
         self._rendering: asyncio.Future[bytes] | None = None
         self._next_rendering_at = 0.0
-
-        # The /minio/ paths keep existing MinIO scrape configurations working.
-        @self.get("/metrics")
-        @self.get("/minio/v2/metrics/cluster")
-        @self.get("/minio/v2/metrics/node")
-        @self.get("/minio/v2/metrics/bucket")
-        @self.get("/minio/v2/metrics/resource")
-        async def render_metrics() -> Response:
-            # Anyone can request them, so requests that arrive together share one rendering.
-            if self._rendering is None:
-                self._rendering = asyncio.ensure_future(self._render_metrics())
-            return Response(await asyncio.shield(self._rendering), media_type=METRICS_TYPE)
-
-        self.own_paths = frozenset(route.path for route in self.routes if isinstance(route, Route))
+        self.own_paths = frozenset((*_METRICS_PATHS, *_HEALTH_PATHS))
+        self._relay = health if callable(health) else None
+        if not callable(health):
+            _add_health_routes(self, health)
+            for path in _METRICS_PATHS:
+                self.add_api_route(path, self._serve_metrics)
         self.mount("/", pipeline)
         self._match_route = self.router.middleware_stack
         self.router.middleware_stack = self._dispatch_after_middleware
@@ -101,7 +99,7 @@ class S3App(FastAPI):
         if scope["type"] != "http" or (
             scope["path"] in self.own_paths and self._is_monitoring_request(scope)
         ):
-            await (self.relay or super().__call__)(scope, receive, send)
+            await (self._relay or super().__call__)(scope, receive, send)
         elif self.user_middleware and RELAYED not in scope.get("extensions", {}):
             await MiddlewareAdapter().call_middleware(super().__call__, scope, receive, send)
         else:  # there is no middleware, or the worker's has already seen the request
@@ -123,6 +121,12 @@ class S3App(FastAPI):
                 if api and api.handles(scope) and not self._is_virtual_hosted(scope):
                     return api
         return self.pipeline
+
+    async def _serve_metrics(self) -> Response:
+        # Anyone can request them, so requests that arrive together share one rendering.
+        if self._rendering is None:
+            self._rendering = asyncio.ensure_future(self._render_metrics())
+        return Response(await asyncio.shield(self._rendering), media_type=METRICS_TYPE)
 
     async def _render_metrics(self) -> bytes:
         """Spends at most a quarter of the time on metrics. It delays a rendering, so the values are never stale."""
@@ -166,7 +170,7 @@ def create_app(
     clock: Clock,
     rng: Rng,
     settings: Settings,
-    health: HealthChecks,
+    health: HealthChecks | App,
     guard: Guard,
     *,
     log: Log | None = None,
@@ -174,11 +178,11 @@ def create_app(
     request_bytes: int | None = None,
     query: SharedPortApi | None = None,
     madmin: SharedPortApi | None = None,
-    relay: SharedPortApi | None = None,
 ) -> S3App:
     """Creates the application for a node's S3 port. Each finished request is added to `trace`.
 
-    `request_bytes` is this process's share of the request memory, if the node has several processes.
+    `request_bytes` is this process's share of the request memory, if the node has several processes. In a worker,
+    `health` is an application that relays health and metrics requests to the main process.
     """
     missing = timeout_policy_names() - S3_OPERATIONS.keys()
     unknown = S3_OPERATIONS.keys() - timeout_policy_names()
@@ -209,7 +213,7 @@ def create_app(
         services, router, guard, S3_OPERATIONS, metrics, request_bytes, log, trace
     )
     domains = (*settings.domains, website_domain)
-    return S3App(services, pipeline, health, metrics, domains, query, madmin, relay)
+    return S3App(services, pipeline, health, metrics, domains, query, madmin)
 
 
 def _add_health_routes(app: FastAPI, health: HealthChecks) -> None:
@@ -234,13 +238,12 @@ def _add_health_routes(app: FastAPI, health: HealthChecks) -> None:
     async def cluster_read() -> JSONResponse:
         return respond(health.check_cluster_read_quorum())
 
-    paths: dict[str, Callable[..., Any]] = {
+    endpoints: dict[str, Callable[..., Any]] = {
         "/live": live,
         "/ready": ready,
         "/ready/write": ready_write,
         "/cluster": cluster,
         "/cluster/read": cluster_read,
     }
-    for prefix in ("/health", "/minio/health"):
-        for path, endpoint in paths.items():
-            app.add_api_route(prefix + path, endpoint, methods=["GET", "HEAD"])
+    for path, check in _HEALTH_PATHS.items():
+        app.add_api_route(path, endpoints[check], methods=["GET", "HEAD"])

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import itertools
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 
 from locks.driver import LockService
 from locks.messages import Owner
 from locks.policy import LockPolicy
-from node.app.node_components import NodeComponents
+from node.app.core import ProcessCore
+from node.app.siblings import Siblings
 from node.app.workers.lock_owners import LOCK_SERVICE_OWNERS, first_lock_owner_id
 from node.base.limits import LOCK_ATTEMPT_S, LOCK_LATE_S, LOCK_LEASE_S, LOCK_REFRESH_S
 from node.base.protocol.epoch import AttemptIdGenerator
@@ -29,6 +31,8 @@ from node.services.buckets.bucket_cache import BucketCache
 from node.services.buckets.listing import KeyLister
 from node.services.buckets.registry import BucketRegistry
 from node.services.documents.store import DocumentStore
+from node.services.identity.account_shares import get_owner_share
+from node.services.identity.service import IdentityService
 from node.services.repair.key_repair import KeyRepairer
 from node.services.repair.relocate import KeyRelocator
 
@@ -50,72 +54,88 @@ class DataPath:
     buckets: BucketRegistry
 
 
-def build_lock_service(node: NodeComponents, topology: Topology, locks: LockServer) -> LockService:
-    owners = itertools.count(LOCK_SERVICE_OWNERS + first_lock_owner_id(node.number) + 1)
+def build_lock_service(core: ProcessCore, topology: Topology, locks: LockServer) -> LockService:
+    owners = itertools.count(LOCK_SERVICE_OWNERS + first_lock_owner_id(core.number) + 1)
     policy = LockPolicy(
         lease_s=LOCK_LEASE_S, refresh_s=LOCK_REFRESH_S, attempt_s=LOCK_ATTEMPT_S, late_s=LOCK_LATE_S
     )
     return LockService(
         locks.transport,
-        node.clock,
-        node.rng,
+        core.clock,
+        core.rng,
         topology.lock_servers,
-        lambda: Owner(topology.me, node.incarnation, next(owners)),
-        node.metrics.locks,
+        lambda: Owner(topology.me, core.incarnation, next(owners)),
+        core.metrics.locks,
         policy,
         # Traffic does not count: all nodes must agree on the server order, and a busy node looks quiet to only some.
         doubtful=lambda server: (
-            server != topology.me and node.membership.is_suspect_or_offline(server)
+            server != topology.me and core.membership.is_suspect_or_offline(server)
         ),
     )
 
 
-def build_quorum_cluster(node: NodeComponents, topology: Topology, locks: LockServer) -> Cluster:
-    condition = node.metrics.condition
+def build_quorum_cluster(
+    core: ProcessCore, siblings: Siblings, topology: Topology, locks: LockServer
+) -> Cluster:
+    condition = core.metrics.condition
 
     def avoided_drives() -> int:
-        step, drives = condition.drive_avoidance_level, node.dispatcher.local_drives()
+        step, drives = condition.drive_avoidance_level, core.dispatcher.local_drives()
         return sum(1 << d.index for d in drives if step(d.path) >= AvoidanceLevel.AVOIDED_FOR_READS)
 
     avoided_peers = condition.peers_with_avoidance_at_least
     local = LocalState(
-        online_drives=node.dispatcher.online_drives_bitmask,
-        rebuilding_drives=node.dispatcher.rebuilding_drives_bitmask,
+        online_drives=core.dispatcher.online_drives_bitmask,
+        rebuilding_drives=core.dispatcher.rebuilding_drives_bitmask,
         avoided_drives=avoided_drives,
         avoided_for_reads=partial(avoided_peers, AvoidanceLevel.AVOIDED_FOR_READS),
         avoided_for_writes=partial(avoided_peers, AvoidanceLevel.AVOIDED_FOR_WRITES),
-        worker_revisions=node.oldest_worker_topology_revisions,
+        worker_revisions=lambda: siblings.oldest_topology_revisions()[1:],
     )
-    member = LocalSetMember(node.dispatcher, locks, node.epochs)
-    backpressure = node.guard.backpressure
+    member = LocalSetMember(core.dispatcher, locks, siblings.epochs)
+    backpressure = core.guard.backpressure
     cluster = Cluster(
-        topology, member, node.peers, node.membership, node.clock, local, backpressure
+        topology, member, core.peers, core.membership, core.clock, local, backpressure
     )
-    backpressure.measure = QuorumDelayMeter(cluster, node.dispatcher, node.guard).measure
+    backpressure.measure = QuorumDelayMeter(cluster, core.dispatcher, core.guard).measure
     return cluster
 
 
-def build_data_path(node: NodeComponents, cluster: Cluster, lock_service: LockService) -> DataPath:
-    dispatcher, arena, epochs = node.dispatcher, node.arena, node.epochs
+def build_data_path(
+    core: ProcessCore,
+    siblings: Siblings,
+    cluster: Cluster,
+    lock_service: LockService,
+    get_identity: Callable[[], IdentityService],
+) -> DataPath:
+    dispatcher, arena, epochs = core.dispatcher, core.arena, siblings.epochs
     # A lookup completes interrupted writes through the repairer, which in turn needs lookups.
     lookup: QuorumLookup = QuorumLookup(
-        cluster, lambda: repairer, node.metrics.quorum.count_hedged_request
+        cluster, lambda: repairer, core.metrics.quorum.count_hedged_request
     )
     sources = ShardStreamFactory(cluster, dispatcher, arena)
     repairer = KeyRepairer(cluster, lookup, sources, dispatcher, arena)
-    first_owner = first_lock_owner_id(node.number)
+    first_owner = first_lock_owner_id(core.number)
     key_locks = KeyLocks(
-        cluster, lookup, lock_service, epochs, node.incarnation, node.metrics.locks, first_owner
+        cluster, lookup, lock_service, epochs, core.incarnation, core.metrics.locks, first_owner
     )
     # Random, because an incarnation can repeat after the clock is set back.
-    attempts = AttemptIdGenerator(cluster.me, int.from_bytes(node.rng.bytes(6), "big"))
-    writer = WriteCoordinator(cluster, lookup, key_locks, epochs, attempts, node.metrics.quorum)
-    body_writer = BodyWriter(cluster, dispatcher, arena, node.cpu, node.rng)
-    documents = DocumentStore(cluster, lookup, writer, node.rng)
-    region, notify = node.settings.region, node.notify_bucket_change
+    attempts = AttemptIdGenerator(cluster.me, int.from_bytes(core.rng.bytes(6), "big"))
+    writer = WriteCoordinator(cluster, lookup, key_locks, epochs, attempts, core.metrics.quorum)
+    body_writer = BodyWriter(cluster, dispatcher, arena, core.cpu, core.rng)
+    documents = DocumentStore(cluster, lookup, writer, core.rng)
+    region, notify = core.settings.region, siblings.notify_bucket_change
     lister = KeyLister(cluster, lookup)
-    bucket_cache = BucketCache(cluster, documents, node.guard, node.metrics.identity, notify)
-    buckets = BucketRegistry(cluster, documents, lister, region, bucket_cache)
+    bucket_cache = BucketCache(cluster, documents, core.guard, core.metrics.identity, notify)
+    buckets = BucketRegistry(
+        cluster,
+        documents,
+        lister,
+        region,
+        bucket_cache,
+        is_account=lambda owner: get_identity().is_account(owner),
+        get_share=lambda owner: get_owner_share(get_identity(), owner),
+    )
     return DataPath(
         cluster=cluster,
         lookup=lookup,

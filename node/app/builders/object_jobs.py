@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from node.app.builders.data_path import DataPath
-from node.app.node_components import NodeComponents
+from node.app.core import ProcessCore
 from node.runtime.observe.log import get_logger
 from node.services.events import event_outbox
 from node.services.events.event_delivery import DeliveryJob
@@ -20,22 +20,22 @@ from node.services.replication.resync_progress import ResyncScanStore
 
 
 def build_lifecycle_jobs(
-    node: NodeComponents,
+    core: ProcessCore,
     path: DataPath,
     objects: ObjectStore,
     endpoints: RemoteTargets,
     scheduler: JobScheduler,
 ) -> tuple[ColdStorageJob, LifecycleJob]:
-    log, day_s = get_logger("holdfast.lifecycle"), node.settings.lifecycle_day_s
+    log, day_s = get_logger("holdfast.lifecycle"), core.settings.lifecycle_day_s
     cold = ColdStorageJob(
         path.cluster,
         objects,
         path.documents,
         path.lister,
         endpoints,
-        node.settings.storage_classes,
+        core.settings.storage_classes,
         scheduler.job("cold-storage"),
-        node.rng,
+        core.rng,
         log,
         day_s,
     )
@@ -44,14 +44,14 @@ def build_lifecycle_jobs(
         cold,
         path.documents,
         scheduler.job("lifecycle"),
-        node.metrics.buckets,
+        core.metrics.buckets,
         log,
         day_s,
     )
 
 
 def build_inventory_job(
-    node: NodeComponents, path: DataPath, objects: ObjectStore, scheduler: JobScheduler
+    core: ProcessCore, path: DataPath, objects: ObjectStore, scheduler: JobScheduler
 ) -> InventoryJob:
     return InventoryJob(
         path.cluster,
@@ -59,21 +59,21 @@ def build_inventory_job(
         path.documents,
         path.lister,
         scheduler.job("inventory"),
-        node.cpu,
-        node.rng,
-        node.metrics.buckets,
+        core.cpu,
+        core.rng,
+        core.metrics.buckets,
         get_logger("holdfast.inventory"),
-        node.settings.lifecycle_day_s,
+        core.settings.lifecycle_day_s,
     )
 
 
 def build_notification_job(
-    node: NodeComponents, path: DataPath, scheduler: JobScheduler
+    core: ProcessCore, path: DataPath, scheduler: JobScheduler
 ) -> DeliveryJob:
-    addresses = {name: address.value for name, address in node.settings.webhooks.items()}
-    tokens = {name: token.value for name, token in node.settings.webhook_tokens.items()}
-    sender = WebhookSender(addresses, node.machine.http.post_json, tokens)
-    metrics, log = node.metrics.webhooks, get_logger("holdfast.events")
+    addresses = {name: address.value for name, address in core.settings.webhooks.items()}
+    tokens = {name: token.value for name, token in core.settings.webhook_tokens.items()}
+    sender = WebhookSender(addresses, core.machine.http.post_json, tokens)
+    metrics, log = core.metrics.webhooks, get_logger("holdfast.events")
     job = scheduler.job("events")
     return DeliveryJob(
         path.cluster, path.documents, path.lister, event_outbox.EVENTS, sender, metrics, log, job
@@ -81,14 +81,14 @@ def build_notification_job(
 
 
 def build_replication_jobs(
-    node: NodeComponents,
+    core: ProcessCore,
     path: DataPath,
     objects: ObjectStore,
     replicator: Replicator,
     scheduler: JobScheduler,
 ) -> tuple[DeliveryJob, ResyncJob]:
-    log, scans = get_logger("holdfast.replication"), ResyncScanStore(path.documents, node.clock)
-    cluster, metrics = path.cluster, node.metrics.replication
+    log, scans = get_logger("holdfast.replication"), ResyncScanStore(path.documents, core.clock)
+    cluster, metrics = path.cluster, core.metrics.replication
     delivery = DeliveryJob(
         cluster,
         path.documents,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from node.app.builders.data_path import DataPath
-from node.app.node_components import NodeComponents
+from node.app.core import ProcessCore
 from node.base.model.minio_events import MinioEventFormat
 from node.cluster.quorum.cluster import Cluster
 from node.runtime.observe.log import get_logger
@@ -14,10 +14,10 @@ from node.services.buckets.usage import UsageReader
 from node.services.buckets.version_listing import VersionLister
 from node.services.encryption import DataKeyManager, KeyRing
 from node.services.events.access_events import AccessEventQueue
+from node.services.events.event_listeners import EventListeners
 from node.services.events.notification_outbox import NotificationOutbox
 from node.services.identity.kms.client import VaultTransitClient
 from node.services.identity.kms.keys import VaultKeyRing
-from node.services.identity.kms.token_renewer import TokenRenewer
 from node.services.object_jobs.cold_transfer import ColdRangeReader
 from node.services.objects.batch_delete import BatchDeleter
 from node.services.objects.batch_delete_versions import VersionBatchDeleter
@@ -39,41 +39,45 @@ from node.services.replication.queue import ReplicationQueue
 from node.services.replication.resync_progress import ResyncScanStore
 
 
-def build_remote_targets(node: NodeComponents) -> RemoteTargets:
-    file = node.settings.replication_targets_file
+def build_remote_targets(core: ProcessCore) -> RemoteTargets:
+    file = core.settings.replication_targets_file
     log = get_logger("holdfast.replication")
-    reloader = CredentialReloader(file, node.clock, log) if file else None
+    reloader = CredentialReloader(file, core.clock, log) if file else None
     return RemoteTargets(
-        node.settings.replication_targets, node.machine.http.send, node.guard, node.clock, reloader
+        core.settings.replication_targets, core.machine.http.send, core.guard, core.clock, reloader
     )
 
 
 def build_vault_key_ring(
-    node: NodeComponents, cluster: Cluster, own_keys: KeyRing
-) -> tuple[VaultKeyRing, TokenRenewer] | tuple[None, None]:
-    """Returns a key ring that adds Vault's keys to the cluster's own, and its token renewer, if Vault is configured."""
-    settings, clock, metrics = node.settings, node.clock, node.metrics
+    core: ProcessCore, cluster: Cluster, own_keys: KeyRing
+) -> tuple[VaultKeyRing, VaultTransitClient] | tuple[None, None]:
+    """Returns a key ring that adds Vault's keys to the cluster's own, and its client, if Vault is configured."""
+    settings, clock, metrics = core.settings, core.clock, core.metrics
     if settings.vault is None or settings.vault_token_file is None:
         return None, None
-    request, files = node.machine.http.send, node.machine.files
+    request, files = core.machine.http.send, core.machine.files
     client = VaultTransitClient(
         settings.vault, settings.vault_token_file, request, files, clock, metrics.vault
     )
-    token = TokenRenewer(client, clock, metrics.vault, get_logger("holdfast.vault"))
-    return VaultKeyRing(own_keys, client, cluster.supports_feature_level, clock, node.rng), token
+    return VaultKeyRing(own_keys, client, cluster.supports_feature_level, clock, core.rng), client
 
 
 def build_object_store(
-    node: NodeComponents, path: DataPath, keys: KeyRing, endpoints: RemoteTargets, cluster_id: bytes
+    core: ProcessCore,
+    path: DataPath,
+    keys: KeyRing,
+    endpoints: RemoteTargets,
+    listeners: EventListeners,
+    cluster_id: bytes,
 ) -> ObjectStore:
     cluster, buckets, lookup, lister = path.cluster, path.buckets, path.lookup, path.lister
     writer, body_writer, relocator = path.writer, path.body_writer, path.relocator
-    encrypter = DataKeyManager(keys, node.rng)
+    encrypter = DataKeyManager(keys, core.rng)
     repairer = PartRepairer(cluster, lookup, path.repairer)
     shared_data = MetadataCommitter(lookup, repairer)
     uploads = UploadRecords(cluster, lookup, writer, lister, path.group_committer)
     multipart = MultipartUploader(
-        cluster, lookup, writer, body_writer, uploads, node.rng, repairer, relocator, encrypter
+        cluster, lookup, writer, body_writer, uploads, core.rng, repairer, relocator, encrypter
     )
     version_finder = VersionFinder(lookup, lister)
     versions = VersionStore(cluster, lookup, writer, version_finder, shared_data, relocator)
@@ -89,11 +93,11 @@ def build_object_store(
         encrypter,
         path.sources,
         ColdRangeReader(endpoints),
-        node.metrics.integrity,
+        core.metrics.integrity,
     )
-    object_lock = ObjectLockManager(node.clock, path.documents)
+    object_lock = ObjectLockManager(core.clock, path.documents)
     usages = UsageReader(cluster)
-    quotas, commits = QuotaEnforcer(usages, node.clock), ObjectCommitter(buckets, writer, versions)
+    quotas, commits = QuotaEnforcer(usages, core.clock), ObjectCommitter(buckets, writer, versions)
     log_writer = WriteOperations(
         cluster=cluster,
         body_writer=body_writer,
@@ -104,7 +108,7 @@ def build_object_store(
         commits=commits,
     )
     deliver, log = log_writer.put_log_or_inventory_file, get_logger("holdfast.access_log")
-    settings = node.settings
+    settings = core.settings
     minio_format = MinioEventFormat(
         "" if settings.any_region else settings.region, cluster_id.hex()
     )
@@ -130,17 +134,17 @@ def build_object_store(
         object_lock=object_lock,
         multipart=multipart,
         uploads=uploads,
-        outbox=NotificationOutbox(cluster, path.documents, node.rng),
-        access_events=AccessEventQueue(cluster, path.documents, node.rng, node.metrics.webhooks),
-        listeners=node.listeners,
+        outbox=NotificationOutbox(cluster, path.documents, core.rng),
+        access_events=AccessEventQueue(cluster, path.documents, core.rng, core.metrics.webhooks),
+        listeners=listeners,
         listener_format=minio_format,
         webhook_format=minio_format if settings.minio_compatible else None,
         replication=ReplicationQueue(
             cluster,
-            ReplicationOutbox(cluster, path.documents, node.rng),
-            ResyncScanStore(path.documents, node.clock),
+            ReplicationOutbox(cluster, path.documents, core.rng),
+            ResyncScanStore(path.documents, core.clock),
         ),
         access_log=AccessLog(
-            deliver, node.clock, node.rng, node.metrics.buckets, log, buckets.get_share
+            deliver, core.clock, core.rng, core.metrics.buckets, log, buckets.get_share
         ),
     )

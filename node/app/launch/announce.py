@@ -27,38 +27,38 @@ _CREATE_BUCKET_S = 20.0
 
 async def announce(launch: Launch, node: Node) -> None:
     """Runs beside the node, which cancels it at shutdown. A failure here must not stop the node."""
-    settings = node.settings
+    settings = node.core.settings
     s3_url = build_local_url(settings.s3_listen, tls=settings.tls is not None)
     console_url = build_local_url(settings.console_listen, tls=settings.tls is not None)
     if settings.url_file:
         try:
-            await node.machine.files.run(
+            await node.core.machine.files.run(
                 _write_url_file, Path(settings.url_file), f"{s3_url}\n{console_url}\n"
             )
         except OSError as error:
-            node.log.warning("URL file cannot be written", reason=str(error))
+            node.core.log.warning("URL file cannot be written", reason=str(error))
     with contextlib.ExitStack() as cleanup:
         try:
             if server := await serve_credential_location(launch, s3_url, console_url):
                 cleanup.callback(server.close)
         except OSError as error:
-            node.log.warning("local commands cannot find the credentials", reason=str(error))
+            node.core.log.warning("local commands cannot find the credentials", reason=str(error))
         if len(settings.node_names) == 1:
             await _announce_single_node(launch, node, s3_url, console_url)
         await asyncio.Event().wait()  # keeps the server open until shutdown
 
 
 async def _announce_single_node(launch: Launch, node: Node, s3_url: str, console_url: str) -> None:
-    settings = node.settings
+    settings = node.core.settings
     await _wait_until_ready(node)
     if launch.is_minio_start:
         await _create_buckets_from_folders(node)
     parity = node.require_engine().topology.parity
-    is_one_device = await node.machine.files.run(_is_one_device, settings.local_drive_paths)
+    is_one_device = await node.core.machine.files.run(_is_one_device, settings.local_drive_paths)
     if is_text_format(settings.log_format, sys.stderr):
         _print(format_banner(launch, version("holdfast"), parity, is_one_device=is_one_device))
         return
-    node.log.info(
+    node.core.log.info(
         "node ready",
         s3=s3_url,
         console=console_url,
@@ -85,25 +85,27 @@ def _write_url_file(path: Path, text: str) -> None:
 
 async def _wait_until_ready(node: Node) -> None:
     """Waits without a limit, as the node does for its drives. The node logs what it is waiting for."""
-    started = node.clock.monotonic()
+    started = node.core.clock.monotonic()
     while not node.health.check_write_ready()[0]:
-        waited = node.clock.monotonic() - started
-        await node.clock.sleep(min(max(_FIRST_POLL_S, waited / 50), _LONGEST_POLL_S))
+        waited = node.core.clock.monotonic() - started
+        await node.core.clock.sleep(min(max(_FIRST_POLL_S, waited / 50), _LONGEST_POLL_S))
 
 
 async def _create_buckets_from_folders(node: Node) -> None:
     """Replaces each empty folder in a drive with a bucket. Compose files for MinIO create buckets with mkdir."""
     store = node.require_engine().objects
-    for path in node.settings.local_drive_paths:
+    for path in node.core.settings.local_drive_paths:
         try:
-            for name in await node.machine.files.run(list_bucket_folders, path):
-                deadline = node.clock.monotonic() + _CREATE_BUCKET_S
+            for name in await node.core.machine.files.run(list_bucket_folders, path):
+                deadline = node.core.clock.monotonic() + _CREATE_BUCKET_S
                 with contextlib.suppress(BucketAlreadyExists):
                     await store.create_bucket(name, ROOT.owner, deadline=deadline)
-                    node.log.info("bucket created from an empty folder", bucket=name)
-                await node.machine.files.run(os.rmdir, os.path.join(path, name))
+                    node.core.log.info("bucket created from an empty folder", bucket=name)
+                await node.core.machine.files.run(os.rmdir, os.path.join(path, name))
         except (OSError, HoldfastError) as error:
-            node.log.warning("folders were not turned into buckets", drive=path, reason=str(error))
+            node.core.log.warning(
+                "folders were not turned into buckets", drive=path, reason=str(error)
+            )
 
 
 def _is_one_device(paths: Sequence[str]) -> bool:

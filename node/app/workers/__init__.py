@@ -1,1 +1,1 @@
-"""Manages the worker processes that serve S3 clients: forking, supervision and inter-process messages."""
+"""Connects the main process and its workers: forking, messages and shared memory."""

@@ -11,7 +11,6 @@ import asyncio
 import contextlib
 import math
 from collections.abc import Iterable
-from typing import Protocol
 
 from locks.messages import (
     Acquire,
@@ -26,16 +25,14 @@ from locks.messages import (
     encode,
 )
 from locks.table import LockTable
+from node.app.core import ProcessCore
 from node.app.workers.ipc_channel import MessageChannel
 from node.app.workers.lock_slots import LockSlots, SlotBusy
 from node.app.workers.messages import MessageType
 from node.base.errors import TargetFailed
 from node.base.limits import LOCK_LEASE_S
-from node.cluster.rpc.client import PeerClient
 from node.cluster.state.lock_server import LockServer, decode_lock_request
-from node.cluster.state.membership import Membership
 from node.cluster.state.topology import Topology
-from node.runtime.interfaces import Clock
 from node.runtime.system.scheduling import align_delay_to_tick
 
 SWEEP_INTERVAL_S = 0.5
@@ -43,19 +40,10 @@ ADOPT_AFTER_S = 1.0  # an older grant moves to the table, where its lease starts
 _GRANTED = Granted(LOCK_LEASE_S)
 
 
-class LockServerHost(Protocol):
-    """The parts of node.app.storage_node.Node that a lock server uses."""
-
-    incarnation: int
-    clock: Clock
-    membership: Membership
-    peers: PeerClient
-
-
 class _SharedLockServer(LockServer):
-    def __init__(self, node: LockServerHost, topology: Topology, slots: LockSlots) -> None:
+    def __init__(self, core: ProcessCore, topology: Topology, slots: LockSlots) -> None:
         me, servers = topology.me, topology.lock_servers
-        super().__init__(me, servers, node.incarnation, node.clock, node.membership, node.peers)
+        super().__init__(me, servers, core.incarnation, core.clock, core.membership, core.peers)
         self._slots = slots
 
 
@@ -63,9 +51,9 @@ class WorkerLockServer(_SharedLockServer):
     """Serves what the slots can, and sends other requests to the main process. Its own table stays empty."""
 
     def __init__(
-        self, node: LockServerHost, topology: Topology, slots: LockSlots, main: MessageChannel
+        self, core: ProcessCore, topology: Topology, slots: LockSlots, main: MessageChannel
     ) -> None:
-        super().__init__(node, topology, slots)
+        super().__init__(core, topology, slots)
         self._main = main
 
     def handle_encoded_request(self, data: bytes) -> Reply | asyncio.Future[Reply]:
@@ -105,8 +93,8 @@ def _decode_reply_into(reply: asyncio.Future[Reply], response: asyncio.Future[by
 class MainLockServer(_SharedLockServer):
     """Runs the lock table, and keeps the slots of its resources reserved."""
 
-    def __init__(self, node: LockServerHost, topology: Topology, slots: LockSlots) -> None:
-        super().__init__(node, topology, slots)
+    def __init__(self, core: ProcessCore, topology: Topology, slots: LockSlots) -> None:
+        super().__init__(core, topology, slots)
         self._reserved: dict[int, set[str]] = {}  # by slot: the resources that may be in the table
 
     def start(self) -> None:

@@ -118,7 +118,6 @@ class Membership:
         *,
         me: NodeCredentials,
         peers: Sequence[str],
-        heartbeats: HeartbeatSender,
         links: PeerClient,
         clock: Clock,
         observer: CallMetrics,
@@ -127,7 +126,7 @@ class Membership:
     ) -> None:
         now = clock.monotonic()
         self._me = me
-        self._heartbeats = heartbeats
+        self._heartbeats: HeartbeatSender | None = None
         self._links = links
         self._clock = clock
         self._observer = observer
@@ -154,18 +153,20 @@ class Membership:
         links.set_peer_activity_callback(self.record_peer_activity)
 
     # ---- lifecycle -------------------------------------------------------------------------------
-    def start(self) -> None:
+    def start(
+        self, sender: HeartbeatSender, on_response: Callable[[str, bytes, float], None]
+    ) -> None:
+        """Starts sending heartbeats. `on_response` must call `on_heartbeat_response`."""
+        self._heartbeats = sender
         self._tick_at = self._clock.monotonic()
-        self._heartbeats.start(
-            tuple(self._peers),
-            self._rules.interval_s,
-            self.make_heartbeat_if_due,
-            self.on_heartbeat_response,
+        sender.start(
+            tuple(self._peers), self._rules.interval_s, self.make_heartbeat_if_due, on_response
         )
         self._schedule_next_peer_check()
 
     def stop(self) -> None:
-        self._heartbeats.stop()
+        if self._heartbeats is not None:
+            self._heartbeats.stop()
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

@@ -219,26 +219,16 @@ class PoolManager:
         return self._require_cluster_format()
 
     def _require_feature_level(self, members: Collection[str]) -> None:
-        _refuse_older_nodes(POOLS, self.nodes_below_feature_level(POOLS, members))
+        _refuse_older_nodes(
+            POOLS, nodes_below_feature_level(self._settings.node, self._members, POOLS, members)
+        )
 
     def _require_support_for_drive_format(
         self, cluster: DriveFormat, joining: Collection[str]
     ) -> None:
         if cluster.uses_segments:
-            old = self.nodes_below_feature_level(SEGMENTS)
+            old = nodes_below_feature_level(self._settings.node, self._members, SEGMENTS)
             _refuse_older_nodes(SEGMENTS, [node for node in old if node in joining])
-
-    def nodes_below_feature_level(
-        self, required_level: int, members: Collection[str] = ()
-    ) -> tuple[str, ...]:
-        """Returns the nodes below a feature level, among `members` and all listed nodes that were ever seen."""
-        me = (self._settings.node, self._members.local_heartbeat_value(LEVEL))
-        peers = [
-            (state.name, state.versions.get(LEVEL, OLDEST))
-            for state in self._members.peer_states()
-            if state.versions or state.name in members
-        ]
-        return tuple(name for name, level in (me, *peers) if level < required_level)
 
     async def _handshake_with_nodes(self, nodes: Iterable[str], deadline: float) -> None:
         targets = [node for node in nodes if node != self._settings.node]
@@ -454,3 +444,16 @@ def _parse_format_of_interrupted_add(data: bytes, cluster: DriveFormat) -> Drive
         return None
     mine = found.cluster_id == cluster.cluster_id and found.state is BootstrapState.FORMING
     return found if mine else None
+
+
+def nodes_below_feature_level(
+    node: str, membership: Membership, required_level: int, members: Collection[str] = ()
+) -> tuple[str, ...]:
+    """Returns the nodes below a feature level, among `members` and all listed nodes that were ever seen."""
+    me = (node, membership.local_heartbeat_value(LEVEL))
+    peers = [
+        (state.name, state.versions.get(LEVEL, OLDEST))
+        for state in membership.peer_states()
+        if state.versions or state.name in members
+    ]
+    return tuple(name for name, level in (me, *peers) if level < required_level)

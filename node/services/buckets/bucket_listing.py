@@ -43,12 +43,17 @@ class _Candidates:
 class BucketLister:
     """Lists and counts buckets."""
 
-    def __init__(self, cluster: Cluster, documents: DocumentStore, keys: KeyLister) -> None:
+    def __init__(
+        self,
+        cluster: Cluster,
+        documents: DocumentStore,
+        keys: KeyLister,
+        is_account: Callable[[str], bool],
+    ) -> None:
         self._cluster = cluster
         self._documents = documents
         self._keys = keys
-        # Whether an owner name is that of an account. The identity service is built later, and replaces this.
-        self.is_account: Callable[[str], bool] = lambda owner: False
+        self.is_account = is_account  # whether an owner name is that of an account
 
     async def list_summaries(
         self,

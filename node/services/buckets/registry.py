@@ -57,14 +57,15 @@ class BucketRegistry:
         keys: KeyLister,
         region: str,
         cache: BucketCache,
+        is_account: Callable[[str], bool],
+        get_share: Callable[[str], Share | None],
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
         self._documents = documents
-        self.lister = BucketLister(cluster, documents, keys)
+        self.lister = BucketLister(cluster, documents, keys, is_account)
         self._limit = BucketLimit(self.lister, cluster.clock)
-        # A bucket owner's share of limits. The identity service is built later, and replaces this.
-        self.get_share: Callable[[str], Share | None] = lambda owner: None
+        self.get_share = get_share  # a bucket owner's share of limits
         self._region = region
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self.cache = cache

@@ -26,17 +26,26 @@ from node.services.identity.directory_store import UNLIMITED_GROWTH_BYTES
 from node.services.identity.replica import DirectoryReplica
 from node.services.identity.steps import run_in_steps
 
+# Called with an account's name and a deadline, so that the default account can list the buckets it leaves.
+RelabelBuckets = Callable[[str, float], Awaitable[None]]
+
 
 class DirectoryWriter:
     """Changes the IAM directory, returning once a quorum has applied the change. See `DirectoryReplica.update`."""
 
-    def __init__(self, root_key: str, replica: DirectoryReplica, clock: Clock, rng: Rng) -> None:
+    def __init__(
+        self,
+        root_key: str,
+        replica: DirectoryReplica,
+        clock: Clock,
+        rng: Rng,
+        relabel_buckets: RelabelBuckets | None,
+    ) -> None:
         self.root_key = root_key
         self._replica = replica
         self._clock = clock
         self._rng = rng
-        # Called with an account's name and a deadline, so that the default account can list the buckets it leaves.
-        self.relabel_buckets: Callable[[str, float], Awaitable[None]] | None = None
+        self.relabel_buckets = relabel_buckets
 
     def new_access_key(self, access_key: str = "", secret: str = "") -> AccessKey:
         if access_key == self.root_key:

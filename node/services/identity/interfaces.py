@@ -1,4 +1,4 @@
-"""Interfaces that the IAM directory replica depends on. `node.app.storage_node` supplies the implementations."""
+"""Interfaces that the IAM directory replica depends on. `node.app.engine` supplies the implementations."""
 
 from __future__ import annotations
 

@@ -41,7 +41,7 @@ from node.services.identity.directory_encryption import (
     derive_keks,
 )
 from node.services.identity.directory_store import DirectorySnapshot
-from node.services.identity.directory_writer import DirectoryWriter
+from node.services.identity.directory_writer import DirectoryWriter, RelabelBuckets
 from node.services.identity.interfaces import DirectoryCopyStore, VersionBroadcaster
 from node.services.identity.key_usage import KeyUsageTracker
 from node.services.identity.mfa_verifier import MfaVerifier
@@ -68,6 +68,7 @@ class IdentityService:
         uses: KeyUsageTracker,
         *,
         any_region: bool = False,
+        relabel_buckets: RelabelBuckets | None = None,
     ) -> None:
         """With `any_region`, a client may sign for any region. Policies and records still see only `region`."""
         caller = Caller(access_key=root_user, name=root_user, is_root=True, principal=ROOT)
@@ -80,7 +81,7 @@ class IdentityService:
         self.key_usage = uses
         self._callers: dict[str, Credential] = {}
         self._callers_of: DirectorySnapshot | None = None
-        self.directory_writer = DirectoryWriter(root_user, replica, clock, rng)
+        self.directory_writer = DirectoryWriter(root_user, replica, clock, rng, relabel_buckets)
         self.mfa_verifier = MfaVerifier(replica, clock)
         self.service_roles = ServiceRoleProvider(replica)
         # Console logins of an adopted cluster are not accepted, because its list of revoked ones is not copied.
@@ -367,6 +368,7 @@ def create_identity_service(
     below: Callable[[int], tuple[str, ...]],
     can_use_log: Callable[[], bool],
     keks: KeyEncryptionKeys,
+    relabel_buckets: RelabelBuckets,
 ) -> IdentityService:
     """Builds a node's identity service. The caller must `start` it.
 
@@ -400,4 +402,5 @@ def create_identity_service(
         rng,
         uses,
         any_region=settings.any_region,
+        relabel_buckets=relabel_buckets,
     )

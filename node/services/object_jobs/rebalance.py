@@ -147,7 +147,6 @@ class Rebalancer:
         self,
         cluster: Cluster,
         documents: DocumentStore,
-        mover: key_mover.KeyMover,
         job: JobHandle,
         log: Log,
         expected: Callable[[SetView], int],
@@ -167,7 +166,6 @@ class Rebalancer:
         self._is_stored = is_stored
         self._sets: dict[int, _ErasureSetProgress] = {}
         self.status = RebalanceStatus()
-        job.handle_ranges(mover.run_range)
 
     def _new_deadline(self) -> float:
         return self._clock.monotonic() + CURSOR_DEADLINE_S

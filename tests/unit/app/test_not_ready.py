@@ -30,7 +30,7 @@ async def test_every_api_responds_with_503_before_bootstrap(tmp_path: Path) -> N
         headers = {"host": "node1"} | ({"content-type": kind} if kind else {})
         if signing:
             region, digest = signing.pop("region"), hashlib.sha256(body).hexdigest()
-            now = node.clock.now()
+            now = node.core.clock.now()
             headers |= sign_headers(
                 method, path, (), headers, USER, PASSWORD, region, now, digest, **signing
             )
@@ -39,23 +39,25 @@ async def test_every_api_responds_with_503_before_bootstrap(tmp_path: Path) -> N
                 method, f"http://node1{path}", headers=headers, content=body
             )
 
-    region, form = node.settings.region, "application/x-www-form-urlencoded"
+    region, form = node.core.settings.region, "application/x-www-form-urlencoded"
     list_users = b"Action=ListUsers&Version=2010-05-08"
     keys = f'{{"access_key": "{USER}", "secret_key": "{PASSWORD}"}}'.encode()
     try:
         responses = {
-            "S3 list": await send(node.s3, "GET", "/", region=region),
-            "S3 put": await send(node.s3, "PUT", "/bucket/key", b"data", region=region),
-            "IAM": await send(node.s3, "POST", "/", list_users, form, region=region, service="iam"),
-            "MinIO admin": await send(node.s3, "GET", "/minio/admin/v3/info", region=""),
-            "admin": await send(node.console, "GET", "/admin/v1/users", region=region),
-            "login": await send(node.console, "POST", "/api/login", keys, "application/json"),
+            "S3 list": await send(node.apps.s3, "GET", "/", region=region),
+            "S3 put": await send(node.apps.s3, "PUT", "/bucket/key", b"data", region=region),
+            "IAM": await send(
+                node.apps.s3, "POST", "/", list_users, form, region=region, service="iam"
+            ),
+            "MinIO admin": await send(node.apps.s3, "GET", "/minio/admin/v3/info", region=""),
+            "admin": await send(node.apps.console, "GET", "/admin/v1/users", region=region),
+            "login": await send(node.apps.console, "POST", "/api/login", keys, "application/json"),
         }
         for name, response in responses.items():
             assert response.status_code == 503, (name, response.text)
             assert "ServiceUnavailable" in response.text, name
         assert "<ErrorResponse" in responses["IAM"].text
-        assert (await send(node.s3, "GET", "/health/ready")).status_code == 503
-        assert (await send(node.s3, "GET", "/health/live")).status_code == 200
+        assert (await send(node.apps.s3, "GET", "/health/ready")).status_code == 503
+        assert (await send(node.apps.s3, "GET", "/health/live")).status_code == 200
     finally:
         await node.stop()

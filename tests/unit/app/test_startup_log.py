@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-from typing import Any, cast
-
 import pytest
 from structlog.testing import capture_logs
 
-from node.app.storage_node import Node
+from node.app.state_log import log_drive_state_change, log_peer_status_change
 from node.cluster.drives.monitored_drive import DriveState, LocalDriveStatus
 from node.cluster.state.membership import PeerStatus
 from node.runtime.observe.log import get_logger
@@ -20,21 +17,17 @@ def drive(state: DriveState) -> LocalDriveStatus:
     )  # fmt: skip
 
 
-def node(**parts: Any) -> Node:
-    return cast(Node, SimpleNamespace(log=get_logger("test"), **parts))
-
-
 def test_unformatted_drives_are_not_logged_before_bootstrap() -> None:
     with capture_logs() as logs:
-        Node.on_drive_state_change(node(engine=None), drive(DriveState.UNFORMATTED))
+        log_drive_state_change(get_logger("test"), lambda: False, drive(DriveState.UNFORMATTED))
         assert not logs
-        Node.on_drive_state_change(node(engine=object()), drive(DriveState.UNFORMATTED))
-        Node.on_drive_state_change(node(engine=None), drive(DriveState.CORRUPT))
+        log_drive_state_change(get_logger("test"), lambda: True, drive(DriveState.UNFORMATTED))
+        log_drive_state_change(get_logger("test"), lambda: False, drive(DriveState.CORRUPT))
     assert [line["now"] for line in logs] == ["unformatted", "corrupt"]
 
 
 @pytest.mark.parametrize(("new", "level"), [(PeerStatus.UP, "info"), (PeerStatus.DEAD, "warning")])
 def test_peer_coming_online_is_not_a_warning(new: PeerStatus, level: str) -> None:
     with capture_logs() as logs:
-        Node.on_peer_status_change(node(), "n2:9002", PeerStatus.UNKNOWN, new)
+        log_peer_status_change(get_logger("test"), "n2:9002", PeerStatus.UNKNOWN, new)
     assert [line["log_level"] for line in logs] == [level]

@@ -446,7 +446,7 @@ def test_source_buckets_are_listed_in_pages(monkeypatch: pytest.MonkeyPatch) -> 
             engine.migration.job_store,
             engine.migration.sources,
             None,
-            engine.pools.nodes_below_feature_level,
+            engine.nodes_below_feature_level,
             world.clock,
             create_key=engine.migration.create_key,
             wake=engine.migration.worker.wake,

@@ -25,7 +25,12 @@ USERS = {
         "node.app.machine",
     },
     "Drive": set(),
-    "DriveProcessClient": {"node.app.machine", "node.app.storage_node", "node.app.process"},
+    "DriveProcessClient": {
+        "node.app.machine",
+        "node.app.core",
+        "node.app.storage_node",
+        "node.app.process",
+    },
 }
 
 

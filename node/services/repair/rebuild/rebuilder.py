@@ -37,7 +37,7 @@ from node.services.repair import quorum_loss_recovery
 from node.services.repair.key_repair import KeyRepairer, RepairTask
 from node.services.repair.rebuild.fences import adopt_view, copy_bucket_fences
 from node.services.repair.rebuild.progress import RebuildProgress
-from node.services.repair.rebuild.ranges import RangeRebuilder, describe_failure
+from node.services.repair.rebuild.ranges import describe_failure
 from node.services.repair.rebuild.scan import RebuildScan
 
 REBUILD_RUN_S = 20 * 3600.0  # a run starts no round after this, so that it ends before its timeout
@@ -67,7 +67,6 @@ class DriveRebuilder:
         self.rebuilds: dict[bytes, RebuildProgress] = {}
         self._finished: set[bytes] = set()  # finished, possibly before a drive check reports it
         self._retry_at = 0.0
-        job.handle_ranges(RangeRebuilder(cluster, repairer, job).rebuild_range)
 
     def is_due(self) -> bool:
         has_work = self._drives.rebuilding_drives_bitmask() or self.rebuilds

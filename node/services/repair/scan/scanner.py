@@ -65,7 +65,6 @@ class RedundancyScanner:
         self._drives = dispatcher
         self._job = job
         self._ranges = RangeScanner(cluster, job)
-        job.handle_ranges(self._ranges.scan_and_enqueue)
         self._wanted: set[int] = set()
         self._checkpoint_number: int | None = None  # until the drives have been read
         self._finished_ranges: list[RangeCounts] = []  # after the cursor

@@ -38,7 +38,7 @@ from node.services.repair.tombstones.passes import (
     TombstonePass,
     list_tombstones,
 )
-from node.services.repair.tombstones.ranges import RangeOutcome, TombstoneRangeHandler
+from node.services.repair.tombstones.ranges import RangeOutcome
 
 COLLECT_RUN_S = 40.0
 COLLECT_MAX_DEFER_S = 3600.0  # how long the repair queue may defer collection
@@ -82,7 +82,6 @@ class TombstoneCollector:
         self._created_at = cluster.clock.monotonic()
         self._schedules: dict[int, _SetSchedule] = {}
         self.collected = 0
-        job.handle_ranges(TombstoneRangeHandler(cluster, job).collect_range)
 
     async def run_once(self) -> None:
         """Starts or continues the passes that are due, for at most COLLECT_RUN_S."""

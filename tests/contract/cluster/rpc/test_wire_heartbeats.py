@@ -73,14 +73,13 @@ class Node:
         self.membership = Membership(
             me=NodeCredentials(node=self.name, incarnation=incarnation, keys=ClusterKeys(secret)),
             peers=peers,
-            heartbeats=GrpcHeartbeatSender(),
             links=self.links,
             clock=CLOCK,
             observer=Metrics().guard,
             incarnations=IncarnationTable(),
             rules=RULES,
         )
-        self.membership.start()
+        self.membership.start(GrpcHeartbeatSender(), self.membership.on_heartbeat_response)
 
     def status(self, peer: str) -> PeerStatus:
         assert self.membership is not None

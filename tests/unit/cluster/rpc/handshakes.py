@@ -13,7 +13,7 @@ from node.cluster.rpc.link import NodeCredentials
 from node.cluster.rpc.server import PeerServer
 from node.cluster.rpc.wire.holdfast import peer_pb2 as pb
 from node.cluster.state.membership import Membership
-from tests.unit.cluster.state.idle_peers import Links, NoHeartbeats
+from tests.unit.cluster.state.idle_peers import Links
 from tests.unit.runtime.guard.guard_harness import RecordingObserver
 
 ME, PEER, OTHER = "n1:9002", "n2:9002", "n3:9002"
@@ -46,9 +46,7 @@ class Callee:
         }
         rng = types.SimpleNamespace(bytes=bytes)
         self.server = PeerServer(handlers={}, upload=None, download=None, rng=rng, **shared)
-        self.membership = Membership(
-            heartbeats=NoHeartbeats(), links=Links(), observer=RecordingObserver(), **shared
-        )
+        self.membership = Membership(links=Links(), observer=RecordingObserver(), **shared)
 
     async def gives_proofs(self, message):
         stream = ScriptedStream(message.SerializeToString())

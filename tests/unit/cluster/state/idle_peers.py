@@ -2,19 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-
-
-class NoHeartbeats:
-    def start(
-        self,
-        peers: Sequence[str],
-        interval_s: float,
-        make: Callable[[str], bytes],
-        answered: Callable[[str, bytes, float], None],
-    ) -> None: ...
-
-    def stop(self) -> None: ...
+from collections.abc import Callable
 
 
 class Links:

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable
 
-from node.api.status.pools import current_rebalance_phase as change_of
+from node.app.status.pools import current_rebalance_phase as change_of
 from node.base.config.feature_levels import NEWEST
 from node.base.config.volumes import volume_list_hash
 from node.base.errors import Unavailable

@@ -23,7 +23,7 @@ from node.cluster.state.failure_detector import DetectorTimeouts, FailureDetecto
 from node.cluster.state.membership import TICK_S, Membership
 from node.runtime.guard.breaker import BreakerState
 from node.runtime.guard.guard import Guard
-from tests.unit.cluster.state.idle_peers import Links, NoHeartbeats
+from tests.unit.cluster.state.idle_peers import Links
 from tests.unit.runtime.guard.guard_harness import NoJitterRng, RecordingObserver
 
 RULES = DetectorTimeouts()
@@ -172,7 +172,6 @@ class Node:
                 node=name, incarnation=incarnation, keys=ClusterKeys(secret, **former)
             ),
             peers=tuple(each for each in NAMES if each != name),
-            heartbeats=NoHeartbeats(),
             links=self.links,
             clock=clock,
             observer=self.notes,

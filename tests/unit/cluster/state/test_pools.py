@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from node.api.status import pools as pool_facts
+from node.app.status import pools as pool_facts
 from node.base.errors import ClientError, Unavailable
 from node.cluster.drives.format_file import BootstrapState, FormatError
 from node.cluster.drives.startup_classification import check_settings_match_format

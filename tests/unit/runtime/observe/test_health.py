@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from node.api.status.health import build_health_snapshot
+from node.app.status.health import build_health_snapshot
 from node.runtime.observe.health import ClusterSnapshot, HealthChecks, SetLayout, evaluate_sets
 
 NODES = ("n1:9002", "n2:9002", "n3:9002", "n4:9002")
@@ -210,6 +210,7 @@ def test_peer_with_heartbeats_but_no_link_does_not_count_for_reads() -> None:
             identity=SimpleNamespace(ready=True),
         ),
     )
+    node.core = node.formation = node
     answers = HealthChecks(lambda: build_health_snapshot(node))
     assert not answers.check_read_ready()[0] and not answers.check_write_ready()[0]
     linked["b"] = True

@@ -141,7 +141,7 @@ def test_drives_without_counters_are_ignored_and_recounted() -> None:
         failing = drives[0].disk
         failing.refuse = lambda op: DriveFault.IO if isinstance(op, drive_ops.Recount) else None
         for node in world.up():
-            await world.spawn(node.process, node.engine.recounter.run_once())
+            await world.spawn(node.process, node.maintenance.recounter.run_once())
         assert await usage(world) == BucketUsage(objects=1, size_bytes=5)
         assert [bool(drive.catalog.usage.counted_s) for drive in drives] == [False] + [True] * 15
 
@@ -159,12 +159,12 @@ def test_recount_corrects_and_reports_wrong_counter() -> None:
         corrected: list[int] = []
         node.metrics.count_usage_corrections = corrected.append
         await asyncio.sleep(DRIVE_STATE_CHECK_S + 1)
-        await world.spawn(node.process, node.engine.recounter.run_once())
+        await world.spawn(node.process, node.maintenance.recounter.run_once())
         assert not corrected  # no recount is due
         for drive in node.drives:
             drive.catalog.usage.counted_s -= RECOUNT_EVERY_S
         await asyncio.sleep(DRIVE_STATE_CHECK_S + 1)
-        await world.spawn(node.process, node.engine.recounter.run_once())
+        await world.spawn(node.process, node.maintenance.recounter.run_once())
         assert sorted(corrected) == [0, 0, 0, 1]
         assert tallies.read_usage(drive_ops.ReadUsage(("bucket",)))[0] == drive_ops.BucketUsages(
             (drive_ops.UsageCounts(1, 5),)

@@ -11,7 +11,7 @@ from itertools import cycle
 import msgspec
 import pytest
 
-from node.api.status.replication import fetch_replication_status
+from node.app.status.replication import fetch_replication_status
 from node.base.errors import Unavailable
 from node.base.limits import EVENTS_CONCURRENCY
 from node.base.model.notifications import NOTIFICATION, NotificationEvent
@@ -81,7 +81,7 @@ def test_waiting_for_a_target_costs_little_at_any_backlog() -> None:
             await queue_events(world, size)
             await world.run_delivery(40)
             costs.append(await count_calls(world.run_delivery(40)))
-            assert world.node(1).engine.delivery.status.waiting.total() == size
+            assert world.node(1).maintenance.delivery.status.waiting.total() == size
 
         simulate_with(WebhookCluster, scenario, drives=1)
     assert costs[1] <= 1.5 * costs[0]
@@ -106,16 +106,16 @@ def test_delivered_events_leave_one_tombstone_for_each_outbox() -> None:
 def test_counting_a_bucket_s_backlog_again_reads_only_changed_documents() -> None:
     async def scenario(world: WebhookCluster) -> None:
         await queue_events(world, 500, REPLICATION)
-        engine, names = world.node(3).engine, []
-        read = engine.data_path.documents.read
-        engine.data_path.documents.read = lambda name, **how: (
+        maintenance, names = world.node(3).maintenance, []
+        read = maintenance.engine.data_path.documents.read
+        maintenance.engine.data_path.documents.read = lambda name, **how: (
             names.append(name) or read(name, **how)
         )
 
         async def count() -> tuple[int, int]:
             names.clear()
             queued = await world.on(
-                3, lambda _, d: engine.replication_backlog.count_queued("bucket", deadline=d)
+                3, lambda _, d: maintenance.replication_backlog.count_queued("bucket", deadline=d)
             )
             return len(queued["hook"].versions), len(names)
 
@@ -160,9 +160,9 @@ def test_paused_replication_sends_nothing_and_reports_its_backlog() -> None:
         await world.run_delivery()
         (report,) = scheduler.build_reports()
         assert (report.done, report.total) == (0, 2) and await world.keys(bucket="there") == []
-        engine = world.node(3).engine
+        maintenance = world.node(3).maintenance
         status = await world.on(
-            3, lambda _, d: fetch_replication_status(engine, "here", "", deadline=d)
+            3, lambda _, d: fetch_replication_status(maintenance, "here", "", deadline=d)
         )
         (destination,) = status.destinations
         assert destination.waiting == 2 and destination.oldest_s > 1

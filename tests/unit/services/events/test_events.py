@@ -89,7 +89,7 @@ def test_sequential_writes_on_different_nodes_keep_their_order(
 
     async def scenario(world: WebhookCluster) -> None:
         await world.make("bucket", **{NOTIFICATION: RULE})
-        delivery = world.node(1).engine.delivery
+        delivery = world.node(1).maintenance.delivery
         monkeypatch.setattr("node.services.events.event_delivery.EVENTS_CONCURRENCY", 1)
         documents = world.node(1).engine.data_path.documents
         monkeypatch.setattr(documents, "read", slowly(documents.read))
@@ -154,7 +154,7 @@ def test_failing_webhook_is_retried_with_backoff() -> None:
         assert listed.remaining == 3 and listed.blocked.startswith("the webhook")
         pauses = [after - before for before, after in pairwise(asked)]
         assert 3 <= len(asked) <= 6 and pauses == sorted(pauses)
-        status = world.node(1).engine.delivery.status
+        status = world.node(1).maintenance.delivery.status
         assert status.waiting.total() == 3 and status.problem.startswith("the webhook hook ")
         world.answer = lambda event: 200
         await asyncio.sleep(limits.MAX_EVENTS_BACKOFF_S)
@@ -178,7 +178,7 @@ def test_rejected_event_blocks_only_its_key_and_expires(
             await put(world, key)
         await world.run_delivery(4)
         assert sorted(world.delivered_keys) == ["fine", "good"]
-        assert world.node(1).engine.delivery.status.waiting.total() == 2
+        assert world.node(1).maintenance.delivery.status.waiting.total() == 2
         await asyncio.sleep(30)
         await world.run_delivery()
         assert await left(world) == 0 and len(world.delivered) == 2
@@ -194,7 +194,7 @@ def test_unreadable_outbox_is_retried(monkeypatch: pytest.MonkeyPatch) -> None:
         async def lost(*_: Any, **__: Any) -> None:
             raise QuorumLost("two nodes are offline")
 
-        delivery = world.node(1).engine.delivery
+        delivery = world.node(1).maintenance.delivery
         with monkeypatch.context() as patched:
             patched.setattr(world.node(1).engine.data_path.documents, "read", lost)
             await world.run_delivery()
@@ -207,7 +207,7 @@ def test_unreadable_outbox_is_retried(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_outboxes_are_rarely_scanned_without_webhooks() -> None:
     async def scenario(world: InProcessCluster) -> None:
-        delivery = world.node(1).engine.delivery
+        delivery = world.node(1).maintenance.delivery
         looks = []
 
         async def look(*_: Any, **__: Any) -> Any:

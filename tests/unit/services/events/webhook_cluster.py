@@ -7,10 +7,10 @@ import json
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from node.app.engine import NodeEngine
 from node.base.config.options import Secret
 from node.cluster.quorum.cluster import SYSTEM_BUCKET
 from tests.fakes.event_cluster import EventCluster
+from tests.fakes.in_process_cluster import FakeNode
 
 RULE = (
     "<NotificationConfiguration><QueueConfiguration><Id>r</Id><Queue>arn:aws:sqs:::hook</Queue>"
@@ -29,8 +29,8 @@ class WebhookCluster(EventCluster):
         self.delivered: list[dict[str, Any]] = []
         self.answer: Callable[[dict[str, Any]], int] = lambda event: 200
 
-    def run_once(self, engine: NodeEngine) -> Awaitable[None]:
-        return engine.delivery.run_once()
+    def run_once(self, node: FakeNode) -> Awaitable[None]:
+        return node.maintenance.delivery.run_once()
 
     async def post(self, sender: str, url: str, data: bytes) -> int:
         assert url == "http://hook/"

@@ -18,9 +18,9 @@ async def move(world: InProcessCluster, timeout_s: float = 900.0) -> None:
     async with asyncio.timeout(timeout_s):
         while world.former_weights is not None:
             for node in world.up():
-                await world.spawn(node.process, node.engine.resolver.run_once())
-                await world.spawn(node.process, node.engine.rebalancer.run_once())
-                world.run_in(node.process, node.engine.publish_heartbeat_values)
+                await world.spawn(node.process, node.maintenance.resolver.run_once())
+                await world.spawn(node.process, node.maintenance.rebalancer.run_once())
+                world.run_in(node.process, node.maintenance.publish_heartbeat_values)
             await asyncio.sleep(MOVE_GRACE_S / 4)
 
 

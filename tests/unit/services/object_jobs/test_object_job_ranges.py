@@ -90,7 +90,7 @@ async def watch_ranges(
             return await inner(request)
 
         handlers[job] = handle
-        world.run_in(node.process, node.engine.publish_heartbeat_values)
+        world.run_in(node.process, node.maintenance.publish_heartbeat_values)
     await asyncio.sleep(1)
     return started
 
@@ -165,7 +165,7 @@ def test_rebalance_survives_a_power_off(role: str) -> None:
         async def run_every_node() -> None:
             await asyncio.wait(
                 [
-                    world.spawn(node.process, node.engine.rebalancer.run_once())
+                    world.spawn(node.process, node.maintenance.rebalancer.run_once())
                     for node in world.up()
                 ]
             )

@@ -328,7 +328,7 @@ def test_power_off_during_rebalance_loses_nothing() -> None:
         data = await fill(world)
         world.set_weights(1, 3)
         rebalancer = world.node(1)
-        turn = world.spawn(rebalancer.process, rebalancer.engine.rebalancer.run_once())
+        turn = world.spawn(rebalancer.process, rebalancer.maintenance.rebalancer.run_once())
         await asyncio.sleep(0.05)
         world.power_off(1)
         await asyncio.gather(turn, return_exceptions=True)
@@ -349,7 +349,7 @@ def test_previous_copy_does_not_undo_a_delete() -> None:
         await world.delete("k1")
         for _ in range(8):  # the collector must keep this tombstone
             for node in world.up():
-                await world.spawn(node.process, node.engine.collector.run_once())
+                await world.spawn(node.process, node.maintenance.collector.run_once())
             await asyncio.sleep(40.0)
         assert "k1" not in await world.keys()
         with pytest.raises(NoSuchKey):
@@ -396,7 +396,7 @@ def test_published_revisions_are_valid_before_placement_is_stored() -> None:
     """A pool has joined, but the drives have not stored it and the placement has never changed."""
 
     async def scenario(world: InProcessCluster) -> None:
-        rebalancer = world.node(1).engine.rebalancer
+        rebalancer = world.node(1).maintenance.rebalancer
         world.node(1).bootstrap.is_format_stored = False
         assert min(rebalancer.heartbeat_fields().values()) == 0
 
@@ -450,7 +450,7 @@ def test_previous_copy_is_kept_while_the_new_one_is_corrupt(size: int, overwritt
         with pytest.raises(TimeoutError):
             await move(world, 10 * MOVE_GRACE_S)
         assert live_keys(world, 0) == {"k"}
-        problems = [node.engine.rebalancer.status.problem for node in world.up()]
+        problems = [node.maintenance.rebalancer.status.problem for node in world.up()]
         assert any("bucket/k: 0 new shards" in text for text in problems)
 
     simulate(scenario, **TWO_POOLS)

@@ -279,7 +279,7 @@ def test_corruption_beyond_parity_raises_data_corrupt() -> None:
         world.disk(3).refuse = lambda op: None
         for _ in range(5):
             for node in world.up():
-                await world.spawn(node.process, node.engine.repairs.run_once())
+                await world.spawn(node.process, node.maintenance.repairs.run_once())
             await asyncio.sleep(2)
         assert all(disk.engine.get(b"rbucket\0third") for disk in world.all_disks())
 
@@ -624,7 +624,7 @@ def test_reads_skip_an_avoided_drive() -> None:
         sick = world.names[1]
         world.disks[sick][2].delay_s = 0.2
         world.nodes[sick].metrics.avoided[f"/{sick}/disk3"] = AvoidanceLevel.AVOIDED_FOR_READS
-        world.nodes[sick].engine.publish_heartbeat_values()  # normally runs twice a second
+        world.nodes[sick].maintenance.publish_heartbeat_values()  # normally runs twice a second
         await asyncio.sleep(2.0)
         for number in (1, 2):
             began = world.clock.monotonic()

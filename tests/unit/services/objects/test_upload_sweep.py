@@ -52,7 +52,7 @@ async def sweep(world: InProcessCluster) -> list[int]:
     """Runs the sweep on every node. Returns how many uploads each removed."""
     deadline = world.clock.monotonic() + REQUEST_TIMEOUT_S
     return [
-        await world.spawn(node.process, node.engine.upload_sweep.run_once(deadline=deadline))
+        await world.spawn(node.process, node.maintenance.upload_sweep.run_once(deadline=deadline))
         for node in world.up()
     ]
 
@@ -189,10 +189,10 @@ def test_unreadable_key_blocks_no_other_upload(monkeypatch: pytest.MonkeyPatch) 
         assert await uploads(world) == ["a"]
         job = world.node(1).engine.scheduler.job("upload-cleanup")
         assert [each.blocked for each in job.build_reports()] == ["its outcome is unknown"]
-        assert world.node(1).engine.upload_sweep.is_due()
+        assert world.node(1).maintenance.upload_sweep.is_due()
         monkeypatch.undo()
         assert sum(await sweep(world)) == 1
-        assert not job.build_reports() and not world.node(1).engine.upload_sweep.is_due()
+        assert not job.build_reports() and not world.node(1).maintenance.upload_sweep.is_due()
 
     simulate(scenario)
 
@@ -214,7 +214,9 @@ def test_sweep_resumes_across_rounds(monkeypatch: pytest.MonkeyPatch) -> None:
         for _ in range(4):
             with contextlib.suppress(Unavailable):
                 until = world.clock.monotonic() + 3.5
-                await world.spawn(node.process, node.engine.upload_sweep.run_once(deadline=until))
+                await world.spawn(
+                    node.process, node.maintenance.upload_sweep.run_once(deadline=until)
+                )
         assert await uploads(world) == []
 
     simulate(scenario)

@@ -61,7 +61,7 @@ def refuse_bad_keys(op: drive_ops.DriveOp) -> DriveFault | None:
 
 async def run_repair(world: InProcessCluster, *numbers: int) -> int:
     """Runs the repair job once on these nodes at the same time. Returns the repairs since their start."""
-    queues = {number: world.node(number).engine.repairs for number in numbers}
+    queues = {number: world.node(number).maintenance.repairs for number in numbers}
     await asyncio.gather(*(at(world, number, each.run_once()) for number, each in queues.items()))
     return sum(each.status.repaired for each in queues.values())
 

@@ -79,7 +79,7 @@ async def replace_drives(world: InProcessCluster, *indexes: int) -> dict[int, Co
 
 def start_rebuild(world: InProcessCluster) -> asyncio.Task[None]:
     node = world.node(NODE)
-    return world.spawn(node.process, node.engine.rebuilder.run_once())
+    return world.spawn(node.process, node.maintenance.rebuilder.run_once())
 
 
 def assert_rebuilt(world: InProcessCluster, lost: dict[int, Contents]) -> None:

@@ -26,8 +26,8 @@ async def repair_and_check(world: InProcessCluster, turns: int) -> RedundancyRep
     """Runs repair and the completion check on every node. Returns node 1's last redundancy report."""
     for _ in range(turns):
         for node in world.up():
-            await world.spawn(node.process, node.engine.repairs.run_once())
+            await world.spawn(node.process, node.maintenance.repairs.run_once())
             until = world.clock.monotonic() + 30
-            await world.spawn(node.process, node.engine.completion_check.run_once(until))
+            await world.spawn(node.process, node.maintenance.completion_check.run_once(until))
         await asyncio.sleep(5.0)
-    return world.node(1).engine.redundancy_scanner.last
+    return world.node(1).maintenance.redundancy_scanner.last

@@ -54,7 +54,7 @@ def test_entries_of_an_offline_node_cost_nothing_and_hide_no_others() -> None:
         work = DriveWork(world)
         await run_repair(world, 1, 2, 3)
         assert (work.rows, work.ops) == (0, {"ReadBacklog": 12})
-        assert world.node(2).engine.repairs.status.queue == backlog
+        assert world.node(2).maintenance.repairs.status.queue == backlog
         (report,) = [r for n in world.up() for r in n.engine.scheduler.build_reports()]
         assert report.total - report.done == backlog and world.names[3] in report.blocked
 
@@ -76,7 +76,7 @@ def test_first_pages_cost_the_same_with_ten_times_the_queue(
         await world.repair()
         queue_entries(world, backlog, NODE_4)
         work, until = DriveWork(world), world.clock.monotonic() + 0.02
-        await at(world, 1, world.node(1).engine.repairs.run_once(until))
+        await at(world, 1, world.node(1).maintenance.repairs.run_once(until))
         costs.append((backlog - world.pending()[0], work.rows, work.ops))
 
     for backlog in (200, 2000):
@@ -133,7 +133,7 @@ def test_failing_entries_back_off_and_block_no_later_one() -> None:
         await put_missing(world, [f"bad{number}" for number in range(40)] + ["good"], 15)
         world.disk(15).refuse = refuse_bad_keys
         assert await run_repair(world, 1) == 1 and holds(world, 15, "good")
-        status = world.node(1).engine.repairs.status
+        status = world.node(1).maintenance.repairs.status
         await asyncio.sleep(1000)
         await run_repair(world, 1)
         before = status.failed
@@ -218,7 +218,7 @@ def test_resolver_lists_nothing_without_a_quorum() -> None:
         for number in (2, 3, 4):
             world.power_off(number)
         await world.detect_failures()
-        work, resolver = DriveWork(world), world.node(1).engine.resolver
+        work, resolver = DriveWork(world), world.node(1).maintenance.resolver
         await at(world, 1, resolver.run_once())
         assert work.ops == {"ReadBacklog": 4} and resolver.status.undecided == 3
         (run,) = world.node(1).engine.scheduler.job("in-doubt").build_reports()
@@ -232,7 +232,7 @@ def test_nodes_share_a_long_list_of_in_doubt_writes(monkeypatch: pytest.MonkeyPa
 
     async def scenario(world: InProcessCluster) -> None:
         await leave_in_doubt(world, 40)
-        resolvers = [node.engine.resolver for node in world.up()]
+        resolvers = [node.maintenance.resolver for node in world.up()]
         await asyncio.gather(*(at(world, n, r.run_once()) for n, r in enumerate(resolvers, 1)))
         await asyncio.sleep(1)
         settled = [resolver.status.settled for resolver in resolvers]
@@ -284,7 +284,7 @@ def test_degraded_result_is_corrected_by_counting_only_its_keys() -> None:
         work = DriveWork(world)
         await repair_and_check(world, 8)
         assert not work.ops["ListEntries"]
-        corrected = world.node(3).engine.redundancy_scanner.last
+        corrected = world.node(3).maintenance.redundancy_scanner.last
         assert corrected.is_healthy and corrected.sets == (await world.census()).sets
 
     simulate(scenario)
@@ -299,7 +299,7 @@ def test_rebuild_is_followed_by_a_scan_of_its_set_only() -> None:
         rebuilt = await rebuild_drive(world)
         assert len(world.node(4).engine.cluster.views) > 1
         assert await repair_and_check(world, 4) is None, "no claim about the other sets"
-        results = world.node(1).engine.redundancy_scanner.results
+        results = world.node(1).maintenance.redundancy_scanner.results
         assert list(results) == [rebuilt] and results[rebuilt].is_healthy
 
     simulate(scenario, drives=8)
@@ -310,11 +310,11 @@ async def rebuild_drive(world: InProcessCluster) -> int:
     world.power_off(4)
     await world.detect_failures()
     fresh = await world.replace(4, 0)
-    engine = world.node(4).engine
-    await at(world, 4, engine.rebuilder.run_once())
+    maintenance = world.node(4).maintenance
+    await at(world, 4, maintenance.rebuilder.run_once())
     await asyncio.sleep(4)
     await share_ranges(world)
-    return engine.cluster.set_for_drive(fresh.drive_id).index
+    return maintenance.engine.cluster.set_for_drive(fresh.drive_id).index
 
 
 async def restart_leader(world: InProcessCluster) -> None:
@@ -336,13 +336,15 @@ def test_rebuild_is_scanned_once_whenever_the_leader_loses_power(
         await put_missing(world, [f"k{number:02}" for number in range(40)])
         rebuilt = await rebuild_drive(world)
         if is_scanning:
-            engine = world.node(1).engine
-            await at(world, 1, engine.completion_check.run_once(world.clock.monotonic() + 0.008))
-            assert engine.redundancy_scanner.is_running
+            maintenance = world.node(1).maintenance
+            await at(
+                world, 1, maintenance.completion_check.run_once(world.clock.monotonic() + 0.008)
+            )
+            assert maintenance.redundancy_scanner.is_running
             await asyncio.sleep(1)
         await restart_leader(world)
         await repair_and_check(world, 1)
-        assert world.node(1).engine.redundancy_scanner.results[rebuilt].is_healthy
+        assert world.node(1).maintenance.redundancy_scanner.results[rebuilt].is_healthy
         work = DriveWork(world)
         await repair_and_check(world, 5)
         await restart_leader(world)
@@ -358,13 +360,17 @@ def test_next_leader_scans_a_rebuilt_set(monkeypatch: pytest.MonkeyPatch) -> Non
         await world.bucket()
         await put_missing(world, ["k"])
         rebuilt = await rebuild_drive(world)
-        engine = world.node(2).engine
-        await at(world, 2, engine.completion_check.run_once(world.clock.monotonic() + 30))
-        assert not engine.redundancy_scanner.results
+        maintenance = world.node(2).maintenance
+        await at(world, 2, maintenance.completion_check.run_once(world.clock.monotonic() + 30))
+        assert not maintenance.redundancy_scanner.results
         # In a cluster with several pools, the first node may leave without affecting this set.
-        monkeypatch.setattr(type(engine.cluster), "is_leader", lambda each: each is engine.cluster)
+        monkeypatch.setattr(
+            type(maintenance.engine.cluster),
+            "is_leader",
+            lambda each: each is maintenance.engine.cluster,
+        )
         await repair_and_check(world, 1)
-        assert engine.redundancy_scanner.results[rebuilt].is_healthy
+        assert maintenance.redundancy_scanner.results[rebuilt].is_healthy
 
     simulate(scenario)
 
@@ -378,15 +384,15 @@ def test_scan_that_began_during_a_rebuild_does_not_verify_it() -> None:
         await world.detect_failures()
         await world.replace(4, 0)
         await share_ranges(world)
-        scanner = world.node(1).engine.redundancy_scanner
+        scanner = world.node(1).maintenance.redundancy_scanner
         scanner.request_scan()
         assert await at(world, 1, scanner.run_once(world.clock.monotonic() + 30))
-        await at(world, 4, world.node(4).engine.rebuilder.run_once())
+        await at(world, 4, world.node(4).maintenance.rebuilder.run_once())
         await asyncio.sleep(4)
         await share_ranges(world)
         await restart_leader(world)
         await repair_and_check(world, 4)
-        assert world.node(1).engine.redundancy_scanner.results[0].is_healthy
+        assert world.node(1).maintenance.redundancy_scanner.results[0].is_healthy
 
     simulate(scenario)
 
@@ -406,7 +412,7 @@ def test_leader_scans_after_its_own_power_off_with_relaxed_durability(
         await world.bucket()
         await put_missing(world, [f"k{number:02}" for number in range(40)])
         if is_scanning:
-            scanner = world.node(1).engine.redundancy_scanner
+            scanner = world.node(1).maintenance.redundancy_scanner
             scanner.request_scan()
             await at(world, 1, scanner.run_once(world.clock.monotonic() + 0.008))
             assert scanner.progress.cursor[1] > b"bucket\0k00"
@@ -434,7 +440,7 @@ def test_scan_is_shared_and_resumes_after_a_power_off(monkeypatch: pytest.Monkey
         await share_ranges(world)
         senders: set[str] = set()
         world.on_send = lambda sender, _, what: senders.update([sender] * (what == "DRIVE_OPS"))
-        scanner = world.node(1).engine.redundancy_scanner
+        scanner = world.node(1).maintenance.redundancy_scanner
         scanner.request_scan()
         assert await at(world, 1, scanner.run_once(world.clock.monotonic() + 0.008)) is None
         cursor = scanner.progress.cursor[1]
@@ -445,7 +451,7 @@ def test_scan_is_shared_and_resumes_after_a_power_off(monkeypatch: pytest.Monkey
         await asyncio.sleep(4)
         starts: list[bytes] = []
         world.disk(7).seen = lambda op: starts.append(getattr(op, "after", cursor))
-        scanner = world.node(1).engine.redundancy_scanner
+        scanner = world.node(1).maintenance.redundancy_scanner
         report = await at(world, 1, scanner.run_once(world.clock.monotonic() + 60))
         assert min(starts) == cursor
         assert report.sets[0].by_shards == expected.by_shards and not report.is_healthy
@@ -453,7 +459,7 @@ def test_scan_is_shared_and_resumes_after_a_power_off(monkeypatch: pytest.Monkey
         await asyncio.sleep(1)
         world.power_off(1)
         await world.power_on(1)
-        scanner = world.node(1).engine.redundancy_scanner
+        scanner = world.node(1).maintenance.redundancy_scanner
         assert await at(world, 1, scanner.run_once(world.clock.monotonic() + 60)) is None
 
     simulate(scenario)
@@ -473,7 +479,7 @@ def test_failed_range_is_not_counted_twice(monkeypatch: pytest.MonkeyPatch) -> N
                 if b"bucket\0k10" < getattr(op, "after", b"") < b"bucket\0k15"
                 else None
             )
-        scanner = world.node(1).engine.redundancy_scanner
+        scanner = world.node(1).maintenance.redundancy_scanner
         scanner.request_scan()
         with pytest.raises(QuorumLost):
             await at(world, 1, scanner.run_once(world.clock.monotonic() + 60))

@@ -31,9 +31,9 @@ async def replace(world: InProcessCluster) -> MemoryDisk:
 async def rebuild(world: InProcessCluster, turns: int = 1) -> None:
     node = world.node(NODE)
     for _ in range(turns):
-        await world.spawn(node.process, node.engine.rebuilder.run_once())
+        await world.spawn(node.process, node.maintenance.rebuilder.run_once())
         await asyncio.sleep(3.0)
-        world.run_in(node.process, node.engine.publish_heartbeat_values)
+        world.run_in(node.process, node.maintenance.publish_heartbeat_values)
 
 
 def is_rebuilding(world: InProcessCluster) -> bool:
@@ -169,13 +169,13 @@ def test_rebuild_waits_for_write_quorum_and_for_the_new_view() -> None:
         published = dict(world.node(2).membership.propagated)
         world.node(2).membership.propagated["view"] = 0
         await rebuild(world)
-        assert "does not know" in next(iter(node.engine.rebuilder.rebuilds.values())).problem
+        assert "does not know" in next(iter(node.maintenance.rebuilder.rebuilds.values())).problem
         world.node(2).membership.propagated.update(published)
         world.power_off(1)
         world.power_off(2)
         await world.detect_failures()
         await rebuild(world)
-        assert "no quorum" in next(iter(node.engine.rebuilder.rebuilds.values())).problem
+        assert "no quorum" in next(iter(node.maintenance.rebuilder.rebuilds.values())).problem
         assert is_rebuilding(world)
         await world.power_on(1)
         await world.power_on(2)
@@ -183,7 +183,7 @@ def test_rebuild_waits_for_write_quorum_and_for_the_new_view() -> None:
             world.run_in(
                 each.process, lambda e=each: e.engine.apply_topology(world.topology(e.name), ())
             )
-            world.run_in(each.process, each.engine.publish_heartbeat_values)
+            world.run_in(each.process, each.maintenance.publish_heartbeat_values)
         await asyncio.sleep(1.0)
         await rebuild(world, 2)
         assert not is_rebuilding(world)
@@ -203,7 +203,7 @@ def test_failing_key_blocks_no_other_and_is_retried() -> None:
             DriveFault.IO if isinstance(op, drive_ops.Repair) and op.key == bad else None
         )
         await rebuild(world, 2)
-        (walk,) = world.node(NODE).engine.rebuilder.rebuilds.values()
+        (walk,) = world.node(NODE).maintenance.rebuilder.rebuilds.values()
         assert is_rebuilding(world) and walk.ended and list(walk.failed_keys) == [bad]
         assert "bucket/k2" in walk.problem
         assert len(registers(fresh)) >= 5, "all others are there"

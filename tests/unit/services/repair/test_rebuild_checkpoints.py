@@ -165,7 +165,7 @@ def test_range_is_refused_once_another_drive_of_the_set_was_replaced() -> None:
             asyncio.get_running_loop().call_soon(world.publish_topology)
 
         await interrupt_rebuild(world, keys[20], replace_source)
-        (progress,) = world.node(NODE).engine.rebuilder.rebuilds.values()
+        (progress,) = world.node(NODE).maintenance.rebuilder.rebuilds.values()
         assert "was replaced" in progress.problem and not progress.ended
         await asyncio.sleep(1)
         await start_rebuild(world)

@@ -169,7 +169,9 @@ def test_other_replacement_drives_do_not_count_towards_the_quorum() -> None:
                 else None
             )
         await start_rebuild(world)
-        problems = {each.problem for each in world.node(NODE).engine.rebuilder.rebuilds.values()}
+        problems = {
+            each.problem for each in world.node(NODE).maintenance.rebuilder.rebuilds.values()
+        }
         assert problems == {"no quorum for the rebuild: 6 drives responded, 9 needed"}
         assert len(lost) == sum(drive.catalog.rebuilding for drive in list_drives(world))
 

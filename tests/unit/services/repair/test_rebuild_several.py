@@ -33,10 +33,10 @@ async def replace(world: InProcessCluster, count: int) -> None:
 async def rebuild(world: InProcessCluster, turns: int = 2) -> None:
     for _ in range(turns):
         for node in world.up():
-            await world.spawn(node.process, node.engine.rebuilder.run_once())
+            await world.spawn(node.process, node.maintenance.rebuilder.run_once())
         await asyncio.sleep(3.5)  # until the next drive check
         for node in world.up():
-            world.run_in(node.process, node.engine.publish_heartbeat_values)
+            world.run_in(node.process, node.maintenance.publish_heartbeat_values)
 
 
 def count_rebuilding(world: InProcessCluster) -> int:
@@ -154,7 +154,7 @@ def test_reads_do_not_ask_a_node_that_is_rebuilding() -> None:
         await world.replace(2, 0)
         for _ in range(2):  # the second round acts on the heartbeats of the first
             for node in world.up():
-                world.run_in(node.process, node.engine.publish_heartbeat_values)
+                world.run_in(node.process, node.maintenance.publish_heartbeat_values)
             await asyncio.sleep(1)
         assert count_rebuilding(world) == 1
         assert await world.get("small") == make_data(SMALL)

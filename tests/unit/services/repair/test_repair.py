@@ -21,7 +21,7 @@ SMALL, LARGE = 3_000, 2 * MIB + 77
 
 
 async def background_scan(world: InProcessCluster, number: int = 1) -> RedundancyReport:
-    scanner = world.node(number).engine.redundancy_scanner
+    scanner = world.node(number).maintenance.redundancy_scanner
     scanner.request_scan()
     done = await at(world, number, scanner.run_once(world.clock.monotonic() + 60))
     assert isinstance(done, RedundancyReport)
@@ -39,7 +39,7 @@ def test_each_missed_write_is_repaired_by_one_node() -> None:
         await asyncio.sleep(120)  # every node's grace period has passed
         await world.power_on(4)
         await asyncio.sleep(3)
-        repairs = [world.node(number).engine.repairs for number in (1, 2, 3)]
+        repairs = [world.node(number).maintenance.repairs for number in (1, 2, 3)]
         await asyncio.gather(*(at(world, n, r.run_once()) for n, r in enumerate(repairs, 1)))
         assert sum(each.status.repaired for each in repairs) == 12
         await world.repair()
@@ -88,7 +88,7 @@ def test_offline_node_is_never_reported_healthy() -> None:
         world.power_off(3)
         world.power_off(2)
         await world.detect_failures()
-        scanner = world.node(1).engine.redundancy_scanner
+        scanner = world.node(1).maintenance.redundancy_scanner
         scanner.request_scan()
         with pytest.raises(HoldfastError):
             await at(world, 1, scanner.run_once(world.clock.monotonic() + 60))
@@ -130,7 +130,7 @@ def test_leader_runs_redundancy_scan_after_repair() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await repair_and_check(world, 2)
-        assert world.node(1).engine.redundancy_scanner.last is None, "no repair, so no scan"
+        assert world.node(1).maintenance.redundancy_scanner.last is None, "no repair, so no scan"
         world.power_off(4)
         await world.detect_failures()
         await world.put("k", make_data(SMALL))
@@ -138,7 +138,9 @@ def test_leader_runs_redundancy_scan_after_repair() -> None:
         await world.power_on(4)
         census = await repair_and_check(world, 8)
         assert census is not None and census.is_healthy and census.object_count >= 1
-        assert all(world.node(other).engine.redundancy_scanner.last is None for other in (2, 3, 4))
+        assert all(
+            world.node(other).maintenance.redundancy_scanner.last is None for other in (2, 3, 4)
+        )
 
     simulate(scenario)
 
@@ -154,7 +156,7 @@ def test_degraded_objects_found_by_scan_are_repaired_and_rescanned() -> None:
         lose_row(world, 2, b"bucket\0large")
         lose_row(world, 9, b"bucket\0small")
         world.disk(5).files.clear()
-        world.node(1).engine.repairs.status.repaired += 1  # triggers the completion check
+        world.node(1).maintenance.repairs.status.repaired += 1  # triggers the completion check
         census = await repair_and_check(world, 14)
         assert census is not None and census.is_healthy, census
         assert (await world.census()).is_healthy
@@ -175,13 +177,15 @@ def test_queue_check_does_not_query_membership_per_entry(
         for number in range(60):
             await world.put(f"k{number}", make_data(SMALL))
         await asyncio.sleep(5)  # hints reach the drives after a delay
-        engine = world.node(1).engine
-        looks, before = [], engine.cluster.online_members
+        maintenance = world.node(1).maintenance
+        looks, before = [], maintenance.engine.cluster.online_members
         monkeypatch.setattr(
-            engine.cluster, "online_members", lambda view: looks.append(view) or before(view)
+            maintenance.engine.cluster,
+            "online_members",
+            lambda view: looks.append(view) or before(view),
         )
-        assert await at(world, 1, engine.repairs.find_due_groups()) == []
-        assert engine.repairs.status.queue == 60
+        assert await at(world, 1, maintenance.repairs.find_due_groups()) == []
+        assert maintenance.repairs.status.queue == 60
         assert len(looks) < 30
 
     simulate(scenario)
@@ -204,16 +208,16 @@ def test_small_objects_are_repaired_in_batches(monkeypatch: pytest.MonkeyPatch) 
         await world.delete("gone")
         await world.power_on(4)
         await asyncio.sleep(60.0)  # every node's grace period has passed
-        engine = world.node(1).engine
-        sent, before = [], engine.cluster.run_drive_ops
+        maintenance = world.node(1).maintenance
+        sent, before = [], maintenance.engine.cluster.run_drive_ops
 
         def counted(member: Any, items: Any, *, deadline: float) -> Any:
             sent.append(member)
             return before(member, items, deadline=deadline)
 
-        monkeypatch.setattr(engine.cluster, "run_drive_ops", counted)
-        await at(world, 1, engine.repairs.run_once())
-        assert engine.repairs.status.repaired == len(keys) + 3
+        monkeypatch.setattr(maintenance.engine.cluster, "run_drive_ops", counted)
+        await at(world, 1, maintenance.repairs.run_once())
+        assert maintenance.repairs.status.repaired == len(keys) + 3
         assert len(sent) < 3 * len(keys)
         assert (await world.census()).is_healthy
         for node in (1, 2):  # reads now depend on the repaired node
@@ -255,7 +259,7 @@ def test_unrepairable_objects_block_no_other_repair(monkeypatch: pytest.MonkeyPa
             await enqueue(world, key, (0, 1, 2))
         await enqueue(world, "k", (15,))
         await asyncio.sleep(60.0)  # every node's grace period has passed
-        repairs = world.node(1).engine.repairs
+        repairs = world.node(1).maintenance.repairs
         for _ in range(4):
             await at(world, 1, repairs.run_once())
             await asyncio.sleep(limits.REPAIR_INTERVAL_S)
@@ -274,7 +278,7 @@ def test_fewest_spare_shards_are_repaired_first() -> None:
         for key, count in lost.items():
             await enqueue(world, key, tuple(range(15, 15 - count, -1)))
         await asyncio.sleep(60.0)  # every node's grace period has passed
-        repairs = world.node(1).engine.repairs
+        repairs = world.node(1).maintenance.repairs
         work = await at(world, 1, repairs.find_due_groups())
         assert [len(each.missed) for each in work] == [6, 3, 2, 1]
         assert [each.spare_shards for each in work] == [2, 5, 6, 7]
@@ -297,7 +301,7 @@ def test_pause_stops_a_running_round() -> None:
             await world.put(f"k{number}", make_data(LARGE))
         await world.power_on(4)
         await asyncio.sleep(60.0)  # every node's grace period has passed
-        repairs = world.node(1).engine.repairs
+        repairs = world.node(1).maintenance.repairs
         brought, before = [], world.node(1).engine.data_path.repairer.repair
 
         async def first_ones(*args: Any, **named: Any) -> RepairResult:
@@ -332,8 +336,8 @@ def test_pause_is_persistent_and_does_not_stop_the_resolver() -> None:
             )
             assert node.engine.pause.paused
             for _ in range(3):
-                await world.spawn(node.process, node.engine.resolver.run_once())
-                await world.spawn(node.process, node.engine.repairs.run_once())
+                await world.spawn(node.process, node.maintenance.resolver.run_once())
+                await world.spawn(node.process, node.maintenance.repairs.run_once())
         assert any(world.pending()), "paused: the entry stays"
         assert not any(d.catalog.in_doubt for n in world.up() for d in n.drives)
         await at(

@@ -40,7 +40,7 @@ class Counts:
 async def run_resolver(world: InProcessCluster) -> None:
     """Runs only the resolver, on every node."""
     for node in world.up():
-        await world.spawn(node.process, node.engine.resolver.run_once())
+        await world.spawn(node.process, node.maintenance.resolver.run_once())
 
 
 def undecided(world: InProcessCluster) -> int:
@@ -147,7 +147,7 @@ def test_restarted_coordinator_resolves_its_writes(step: int) -> None:
         await world.power_on(2)
         await asyncio.sleep(60)
         node = world.node(2)
-        await world.spawn(node.process, node.engine.resolver.run_once())
+        await world.spawn(node.process, node.maintenance.resolver.run_once())
         await asyncio.sleep(2)
         # Writes that are in doubt only on other nodes are left to those nodes.
         assert not any(drive.catalog.in_doubt for drive in node.drives)
@@ -180,7 +180,7 @@ def test_unresolvable_write_stays_counted_and_ages() -> None:
             await run_resolver(world)
         assert not counts.settled and max(counts.depths) == 1
         assert max(counts.ages) > 180
-        assert any(node.engine.resolver.status.failed for node in world.up())
+        assert any(node.maintenance.resolver.status.failed for node in world.up())
         await world.power_on(1)
         for disk in disks:
             disk.refuse = lambda op: None

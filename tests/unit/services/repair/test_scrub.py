@@ -25,7 +25,7 @@ async def make_due(world: InProcessCluster) -> None:
     """Backdates the last pass so that the next is due."""
     for node in world.up():
         for drive in node.drives:
-            scrubber = node.engine.scrubber
+            scrubber = node.maintenance.scrubber
             state = drive.catalog.scrub
             past = drive_ops.ScrubState(finished_s=state.finished_s - SCRUB_EVERY_S - 1)
             drive.catalog.scrub = past
@@ -35,7 +35,7 @@ async def make_due(world: InProcessCluster) -> None:
 async def scrub(world: InProcessCluster, *numbers: int) -> None:
     nodes = [world.node(number) for number in numbers] or world.up()
     for node in nodes:
-        await world.spawn(node.process, node.engine.scrubber.run_once())
+        await world.spawn(node.process, node.maintenance.scrubber.run_once())
 
 
 def record_faults(world: InProcessCluster) -> Counter[str]:
@@ -155,7 +155,7 @@ def test_every_drive_gets_the_share_of_the_job_under_load() -> None:
             disk.delay_s = 0.05
         world.node(1).engine.scheduler.clients.load = 1.0
         began = world.clock.monotonic()
-        running = world.spawn(world.node(1).process, world.node(1).engine.scrubber.run_once())
+        running = world.spawn(world.node(1).process, world.node(1).maintenance.scrubber.run_once())
         await asyncio.sleep(1.0)
         reports = world.node(1).engine.scheduler.job("scrub").build_reports()
         assert len(reports) == world.drives_per_node and all(each.size_bytes for each in reports)

@@ -49,7 +49,7 @@ def test_tombstones_are_collected_in_one_pass(slow: tuple[int, ...]) -> None:
         slow_down(world, slow)
         await run_collector(world)
         assert tombstones(world) == [0] * 16
-        assert sum(node.engine.collector.collected for node in world.up()) == len(KEYS)
+        assert sum(node.maintenance.collector.collected for node in world.up()) == len(KEYS)
 
     simulate(scenario)
 

@@ -140,7 +140,7 @@ def small_pages(monkeypatch: pytest.MonkeyPatch) -> None:
 async def begin_sweep(world: InProcessCluster) -> None:
     await world.bucket()
     await put_missing(world, shuffled(NAMES), 15)
-    repairs = world.node(1).engine.repairs
+    repairs = world.node(1).maintenance.repairs
     await at(world, 1, repairs.run_once(world.clock.monotonic() + 0.01))
     assert 0 < repairs.status.repaired < 80
 
@@ -193,7 +193,7 @@ def test_next_node_takes_over_a_sweep_and_repeats_no_entry() -> None:
         assert await run_repair(world, 2) == 0
         await asyncio.sleep(TAKEOVER_DELAY_S + 1)
         work = DriveWork(world)
-        assert await run_repair(world, 2) + world.node(1).engine.repairs.status.repaired == 130
+        assert await run_repair(world, 2) + world.node(1).maintenance.repairs.status.repaired == 130
         assert work.ops["SweepRepairs"]
         assert_repaired(world)
 
@@ -257,7 +257,7 @@ def test_run_ends_on_time_while_a_sweep_passes_other_entries(
         world.power_off(4)
         await world.detect_failures()
         queue_entries(world, 300, NODE_4)
-        work, repairs = DriveWork(world), world.node(1).engine.repairs
+        work, repairs = DriveWork(world), world.node(1).maintenance.repairs
         await at(world, 1, repairs.run_once(world.clock.monotonic() + 0.01))
         assert 0 < work.ops["SweepRepairs"] < 300
         assert await run_repair(world, 1) == 50

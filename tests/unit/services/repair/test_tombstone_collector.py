@@ -50,7 +50,7 @@ def test_old_tombstone_on_every_drive_is_collected() -> None:
         await run_collector(world)
         assert tombstones(world) == [0] * 16
         assert hints(world) == 0
-        assert sum(node.engine.collector.collected for node in world.up()) == 12
+        assert sum(node.maintenance.collector.collected for node in world.up()) == 12
         await absent(world, *KEYS)
         await world.put("k1", b"again", at=3)
         assert await world.get("k1", at=2) == b"again"
@@ -159,7 +159,7 @@ def test_tombstone_below_floor_of_stale_drive_is_rewritten() -> None:
             await world.put("other", b"%d" % number)
         await deleted(world, "other")
         for node in world.up():
-            node.engine.repairs.status.queue = 0
+            node.maintenance.repairs.status.queue = 0
         await collect(world)
         for node in world.up():
             node.engine.pause.set_cached_value(False)
@@ -181,7 +181,7 @@ def test_pending_repairs_postpone_collection() -> None:
         await world.put("k", b"1")
         await asyncio.sleep(3)
         for node in world.up():
-            await world.spawn(node.process, node.engine.repairs.run_once())
+            await world.spawn(node.process, node.maintenance.repairs.run_once())
         await collect(world)
         assert sum(tombstones(world)) == 16
         world.disk(5).refuse = lambda op: None

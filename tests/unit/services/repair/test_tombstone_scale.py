@@ -54,7 +54,7 @@ def add_tombstones(world: InProcessCluster, numbers: Iterable[int]) -> None:
 
 def publish_range_slots(world: InProcessCluster) -> None:
     for node in world.up():
-        world.run_in(node.process, node.engine.publish_heartbeat_values)
+        world.run_in(node.process, node.maintenance.publish_heartbeat_values)
 
 
 def record_ops(world: InProcessCluster) -> list[drive_ops.DriveOp]:
@@ -152,14 +152,14 @@ def test_grace_period_starts_when_the_last_drive_gets_the_tombstone(
         assert "1 tombstones" in get_blocker(world)
         late.refuse = lambda op: None
         for node in world.up():
-            await world.spawn(node.process, node.engine.repairs.run_once())
+            await world.spawn(node.process, node.maintenance.repairs.run_once())
         await world.until(lambda: tombstones(world) == [1] * 4)
         catalog = world.node(4).drives[0].catalog
         monkeypatch.setattr(catalog, "wall", lambda: world.clock.now() + clock_step_s)
         repaired_at = world.clock.monotonic()
         for _ in range(40):
             for node in world.up():
-                await world.spawn(node.process, node.engine.repairs.run_once())
+                await world.spawn(node.process, node.maintenance.repairs.run_once())
             await run_collector(world)
             if not any(tombstones(world)):
                 break

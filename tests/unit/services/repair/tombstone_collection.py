@@ -21,7 +21,7 @@ async def run_collector(world: InProcessCluster, *numbers: int) -> None:
 
     async def one(node: FakeNode) -> None:
         with contextlib.suppress(QuorumLost):
-            await node.engine.collector.run_once()
+            await node.maintenance.collector.run_once()
 
     tasks = [world.spawn(node.process, one(node)) for node in nodes]
     for outcome in await asyncio.gather(*tasks, return_exceptions=True):
@@ -65,7 +65,7 @@ async def repaired(world: InProcessCluster) -> None:
     """Repairs until every node has seen empty queues."""
     await world.repair()
     for node in world.up():
-        await world.spawn(node.process, node.engine.repairs.run_once())
+        await world.spawn(node.process, node.maintenance.repairs.run_once())
 
 
 async def deleted(world: InProcessCluster, *keys: str) -> None:

@@ -10,7 +10,6 @@ from typing import Any
 import httpx
 
 from node.api.s3.app import create_app
-from node.app.engine import NodeEngine
 from node.base import limits
 from node.base.config.options import RemoteTargetConfig, Secret
 from node.base.model.object_lock_rules import ObjectLockState
@@ -20,7 +19,7 @@ from node.base.protocol import record as records
 from node.base.protocol.record import Record
 from node.runtime.network.http_client import HttpResponse
 from tests.fakes.event_cluster import EventCluster
-from tests.fakes.in_process_cluster import simulate_with
+from tests.fakes.in_process_cluster import FakeNode, simulate_with
 from tests.fakes.s3_server import (
     ROOT,
     ROOT_SECRET,
@@ -57,8 +56,8 @@ class ReplicatingCluster(EventCluster):
         self.apps: dict[Any, Any] = {}  # by serving node
         self.fault: Callable[[str, str], HttpResponse | None] = lambda method, url: None
 
-    def run_once(self, engine: NodeEngine) -> Awaitable[None]:
-        return engine.replication.run_once()
+    def run_once(self, node: FakeNode) -> Awaitable[None]:
+        return node.engine.replication.run_once()
 
     async def request(
         self,
@@ -153,7 +152,7 @@ async def run_resync(world: ReplicatingCluster, name: str = "here") -> ResyncPro
         await world.run_delivery()
         await asyncio.sleep(limits.RESYNC_POLL_INTERVAL_S)
     node = world.up()[-1]
-    return await node.engine.replication_scans.read(name, deadline=world.clock.monotonic() + 5)
+    return await node.maintenance.replication_scans.read(name, deadline=world.clock.monotonic() + 5)
 
 
 async def rules(world: ReplicatingCluster, to: str) -> None:

@@ -11,7 +11,7 @@ from typing import Any
 import httpx
 import pytest
 
-from node.api.status.replication import fetch_replication_status
+from node.app.status.replication import fetch_replication_status
 from node.base import limits
 from node.base.errors import LatestIsDeleteMarker, Unavailable, Undecided
 from node.base.model.listings import CompletedPart
@@ -183,7 +183,9 @@ def test_target_catches_up_after_outage() -> None:
         assert len(world.requests) < 40
         report = await world.on(
             2,
-            lambda _, d: fetch_replication_status(world.node(2).engine, "here", "why", deadline=d),
+            lambda _, d: fetch_replication_status(
+                world.node(2).maintenance, "here", "why", deadline=d
+            ),
         )
         (there,) = report.destinations
         assert (there.name, there.waiting, report.problem) == ("default/there", 5, "why")
@@ -371,7 +373,10 @@ def test_a_version_that_is_queued_twice_counts_once() -> None:
             await put(world, "k", data)
         assert (await run_resync(world)).lined_up == 2
         report = await world.on(
-            2, lambda _, d: fetch_replication_status(world.node(2).engine, "here", "", deadline=d)
+            2,
+            lambda _, d: fetch_replication_status(
+                world.node(2).maintenance, "here", "", deadline=d
+            ),
         )
         assert [one.waiting for one in report.destinations] == [2]
         assert world.node(1).engine.replication.status.waiting.total() == 2

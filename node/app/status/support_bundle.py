@@ -17,7 +17,7 @@ from urllib.parse import quote, urlsplit
 
 import msgspec
 
-from node.api.status.interfaces import NodeStatusSource
+from node.app.status.interfaces import NodeStatusSource
 from node.base.config.options import Secret
 from node.base.config.settings import Settings
 from node.base.limits import RECENT_LOG_LINES
@@ -39,7 +39,7 @@ class SupportBundle(msgspec.Struct, array_like=True, frozen=True):
 def build_support_bundle(node: NodeStatusSource) -> SupportBundle:
     """Returns this node's support bundle. It is also available during cluster bootstrap."""
     lines, _ = recent.read_page(None, lambda _line: True, RECENT_LOG_LINES)
-    requests, _ = node.trace.read_page(None, lambda _request: True, RECENT_LOG_LINES)
+    requests, _ = node.core.trace.read_page(None, lambda _request: True, RECENT_LOG_LINES)
     health = {
         "live": node.health.check_live(),
         "ready": node.health.check_read_ready(),
@@ -49,21 +49,21 @@ def build_support_bundle(node: NodeStatusSource) -> SupportBundle:
     }
     config = [
         {"name": name, "value": value, "origin": origin}
-        for name, value, origin in node.settings.shown
+        for name, value, origin in node.core.settings.shown
     ]
     checks = {name: {"ok": ok, **details} for name, (ok, details) in health.items()}
     files = {
         "config.json": _format_json(config),
         "health.json": _format_json(checks),
-        "metrics.txt": node.metrics.render().decode(),
+        "metrics.txt": node.core.metrics.render().decode(),
         "log.jsonl": "".join(f"{line.decode(errors='replace')}\n" for line in lines),
         # The details that `mc admin trace` records name objects, which a bundle does not reveal.
         "trace.jsonl": "".join(
             f"{json.dumps(msgspec.structs.asdict(each) | {'details': None})}\n" for each in requests
         ),
-        "machine.json": _format_json(_collect_system_info(node.settings.local_drive_paths)),
+        "machine.json": _format_json(_collect_system_info(node.core.settings.local_drive_paths)),
     }
-    secrets = sorted(_secrets_in_all_encodings(node.settings), key=len, reverse=True)
+    secrets = sorted(_secrets_in_all_encodings(node.core.settings), key=len, reverse=True)
     return SupportBundle({name: _redact_secrets(secrets, text) for name, text in files.items()})
 
 

@@ -7,15 +7,15 @@ from typing import Any
 
 from node.api.admin import models
 from node.api.admin.models.jobs import JobState
-from node.api.status.interfaces import EngineStatusSource
-from node.api.status.reports import NodeReport
+from node.app.engine import NodeEngine
+from node.app.status.reports import NodeReport
 from node.base.errors import ClientError
 from node.services.jobs.catalog import JOB_SPECS, JobSpec
 from node.services.jobs.progress import ProgressReport
 from node.services.jobs.scheduler import JobScheduler
 
 
-def describe_jobs(engine: EngineStatusSource, reports: Mapping[str, NodeReport]) -> models.Jobs:
+def describe_jobs(engine: NodeEngine, reports: Mapping[str, NodeReport]) -> models.Jobs:
     runs: dict[str, list[models.JobRun]] = {}
     for node, report in sorted(reports.items()):
         for run in report.jobs or ():
@@ -73,7 +73,7 @@ def _describe_run(node: str, run: ProgressReport) -> models.JobRun:
 
 
 async def store_job_settings(
-    engine: EngineStatusSource, name: str, wanted: models.UpdateJobRequest, *, deadline: float
+    engine: NodeEngine, name: str, wanted: models.UpdateJobRequest, *, deadline: float
 ) -> None:
     if not JOB_SPECS[name].adjustable:
         raise ClientError(f"the job {name} cannot be paused or slowed, because clients wait for it")

@@ -18,22 +18,24 @@ from typing import Protocol
 
 from locks.messages import Owner, Release
 from locks.messages import encode as encode_lock
-from node.api.s3.app import S3App
-from node.api.status import interfaces
-from node.app.audit import AuditSink
+from node.app.engine import NodeEngine
 from node.app.machine import App
+from node.app.siblings import Siblings
+from node.app.status.interfaces import NodeStatusSource
 from node.app.workers import messages as ipc
 from node.app.workers.ipc_channel import MessageChannel, Response
 from node.app.workers.launcher import WorkerLauncher
 from node.app.workers.lock_owners import process_number_of_lock_owner
+from node.app.workers.lock_servers import MainLockServer
 from node.app.workers.messages import MessageType
 from node.app.workers.relayed_streams import RelayedStreams
 from node.app.workers.request_relay import handle_relayed_request
 from node.app.workers.shared_tables import SharedTables
 from node.app.workers.worker_slot import NO_REVISION, WorkerSlot
-from node.base.errors import HoldfastError, TargetDown
+from node.base.errors import TargetDown, TargetFailed
 from node.base.limits import (
     BUCKET_NOTIFY_TIMEOUT_S,
+    IDENTITY_CATCH_UP_TIMEOUT_S,
     LOCK_ATTEMPT_S,
     LOCK_TABLE_ENTRIES,
     SUSPECT_AFTER_S,
@@ -44,15 +46,18 @@ from node.cluster.drives.format_file import DriveFormat, encode_format
 from node.cluster.drives.startup_classification import DriveClassification
 from node.cluster.quorum import messages
 from node.cluster.quorum.cluster import SetMember
+from node.cluster.quorum.epoch_cache import EpochCache
+from node.cluster.rpc.methods import RpcMethod
+from node.cluster.rpc.server import CallContext
 from node.cluster.rpc.wire.holdfast import peer_pb2 as pb
 from node.cluster.state.delay_history import compute_timeout_extension_s
 from node.runtime.guard.targets import RequestCounts
 from node.runtime.network.name_resolver import RESOLVER, AddressTable
+from node.runtime.observe.audit_log import AuditLog
 from node.runtime.observe.log import get_logger, recent
 from node.runtime.observe.worker_metrics import MetricsMerger
 from node.runtime.system.memory_usage import proportional_set_size_bytes
 from node.runtime.system.scheduling import align_delay_to_tick
-from node.services.buckets.registry import BucketRegistry
 from node.services.events.event_feed import EventFeed, decode_event
 from node.services.identity.replica import VERSION_NAME
 from node.services.objects import capacity
@@ -65,41 +70,36 @@ _REPORTS_WITHOUT_DRIVE = 6  # more than can be in flight while a drive's process
 _STALL_S = 1.0  # a tick this late means that this process was stalled
 _LONG_BACKOFF_S = 1.0  # longer than clients should wait for a replacement
 _NOTIFY_TIMEOUT_S = BUCKET_NOTIFY_TIMEOUT_S - 1.0
+_RESPONSE_MARGIN_S = 0.1  # time for the response to reach the peer
 
 
-class EngineForSupervisor(interfaces.EngineStatusSource, Protocol):
-    """The parts of node.app.engine.NodeEngine that the supervisor uses."""
+class SupervisingNode(NodeStatusSource, Protocol):
+    """A main process, which also receives its workers' audit records and events."""
 
-    buckets: BucketRegistry
-
-
-class NodeForSupervisor(interfaces.NodeStatusSource, Protocol):
-    """The parts of node.app.storage_node.Node that the supervisor uses."""
-
-    s3: S3App
-    audit: AuditSink | None
+    audit: AuditLog | None
     event_feed: EventFeed
-
-    def wrap_with_audit(self, app: App) -> App: ...
-
-    @property
-    def engine(self) -> EngineForSupervisor | None: ...
 
 
 class WorkerSupervisor:
-    """Manages the workers from the main process. `arena_bytes` is the size of each worker's shared I/O memory."""
+    """Manages the workers from the main process. `s3` serves the requests that they relay."""
 
-    def __init__(
-        self, node: NodeForSupervisor, environment: WorkerLauncher, arena_bytes: int
-    ) -> None:
-        self._node = node
-        self.tables = SharedTables.create(node.settings.workers)
+    def __init__(self, node: SupervisingNode, s3: App, environment: WorkerLauncher) -> None:
+        self._node, self._core, self._s3 = node, node.core, s3
+        self.tables = SharedTables.create(node.core.settings.workers)
+        self.siblings = Siblings(
+            epochs=EpochCache(self.tables.writes),
+            build_lock_server=partial(MainLockServer, slots=self.tables.locks),
+            notify_bucket_change=self.notify_bucket_change,
+            notify_identity_change=self.notify_identity_change,
+            count_requests=self.count_requests,
+            highest_utilization=self.highest_utilization,
+            oldest_topology_revisions=self.oldest_topology_revisions,
+        )
         self._drive_load: DriveLoad | None = None
         self._environment = environment
-        self._arena_bytes = arena_bytes
-        self._clock = node.clock
+        self._clock = node.core.clock
         self._log = get_logger("holdfast.workers")
-        self._slots = [WorkerSlot(index) for index in range(1, node.settings.workers + 1)]
+        self._slots = [WorkerSlot(index) for index in range(1, node.core.settings.workers + 1)]
         self._tasks: list[asyncio.Task[None]] = []
         self._number = 0
         self._stopping = False
@@ -108,6 +108,7 @@ class WorkerSupervisor:
         self._heartbeats: list[tuple[str, bytes, float]] = []
         self._newest: dict[str, tuple[str, bytes, float]] = {}  # the last heartbeat of each peer
         self._exited = RequestCounts()  # of workers that have exited
+        self._update_worker_count_metric()
 
     # ---- starting and stopping workers ----------------------------------------------------------
     async def listen(self, host: str, port: int) -> None:
@@ -151,7 +152,7 @@ class WorkerSupervisor:
                 return
             lived_s = self._clock.monotonic() - began
             pause_s = RESTART_BACKOFF_S if lived_s > MAX_RESTART_BACKOFF_S else pause_s
-            self._node.metrics.process.count_worker_exit()
+            self._core.metrics.process.count_worker_exit()
             self._log.warning(
                 "worker exited; restarting it", worker=slot.index, seconds=round(lived_s, 3)
             )
@@ -164,7 +165,7 @@ class WorkerSupervisor:
         self._number += 1
         assert self._number < MAX_CALLERS, "worker numbers are exhausted"
         slot.reset_for_new_worker(self._number, is_early=not self._format)
-        metric_receiver = MetricsMerger(self._node.metrics)
+        metric_receiver = MetricsMerger(self._core.metrics)
         try:
             handlers = self._build_message_handlers(slot, metric_receiver)
             slot.process = await self._environment.spawn(
@@ -193,14 +194,14 @@ class WorkerSupervisor:
         return ipc.WorkerStartMessage(
             number=slot.number,
             index=slot.index,
-            incarnation=self._node.incarnation,
-            arena_bytes=self._arena_bytes,
+            incarnation=self._core.incarnation,
+            arena_bytes=self._core.memory.arena_bytes,
             listen_early=slot.is_early,
         )
 
     def _send_initial_state(self, line: MessageChannel) -> None:
         """Sends the current state, so that a new worker need not wait for the next updates."""
-        alive = self._node.membership.online_peers()
+        alive = self._core.membership.online_peers()
         heartbeats = tuple(beat for peer, beat in self._newest.items() if peer in alive)
         addresses, _ = RESOLVER.export()
         line.notify(MessageType.STATE, self._encode_state(heartbeats, addresses))
@@ -231,6 +232,26 @@ class WorkerSupervisor:
             )
 
     # ---- messages to workers --------------------------------------------------------------------
+    def attach(self, engine: NodeEngine) -> None:
+        """Starts passing key ranges, the cluster's format and the peers' changes on to the workers."""
+
+        async def on_identity_change(_context: CallContext, payload: bytes) -> bytes:
+            response = await engine.identity.handle_version_announcement(payload)
+            deadline = self._clock.monotonic() + IDENTITY_CATCH_UP_TIMEOUT_S
+            await self.notify_identity_change(payload, deadline)
+            return response
+
+        async def on_bucket_change(context: CallContext, notice: bytes) -> bytes:
+            response = engine.buckets.cache.handle_invalidation(context, notice)
+            if not await self.notify_bucket_change(notice, context.deadline - _RESPONSE_MARGIN_S):
+                raise TargetFailed("some workers of this node have not confirmed the change yet")
+            return response
+
+        self._core.inbound.handlers[RpcMethod.IDENTITY] = on_identity_change
+        self._core.inbound.handlers[RpcMethod.BUCKET] = on_bucket_change
+        engine.scheduler.dispatcher.use_workers(len(self._slots), self.run_range_call)
+        self._node.formation.bootstrap.add_format_listener(self.forward_cluster_format)
+
     def forward_heartbeat(self, peer: str, beat: bytes, rtt_s: float) -> None:
         """Queues a heartbeat for the workers. `peer` is "" unless it is a response."""
         self._heartbeats.append((peer, beat, rtt_s))
@@ -240,7 +261,7 @@ class WorkerSupervisor:
         self, cluster: DriveFormat, drives: Sequence[DriveClassification]
     ) -> None:
         left_out = tuple(each.drive for each in drives if each.is_wrong_drive)
-        keks = self._require_engine().identity.keks
+        keks = self._node.require_engine().identity.keks
         self._format = ipc.encode(ipc.ClusterFormatUpdate(encode_format(cluster), left_out, keks))
         for line in self._worker_channels():
             line.notify(MessageType.FORMAT, self._format)
@@ -251,21 +272,21 @@ class WorkerSupervisor:
     def _encode_state(
         self, heartbeats: tuple[tuple[str, bytes, float], ...], addresses: AddressTable
     ) -> bytes:
-        node, read_value = self._node, self._node.membership.local_heartbeat_value
+        node, read_value = self._node, self._core.membership.local_heartbeat_value
         update = ipc.NodeStateUpdate(
             heartbeats=heartbeats,
             identity=read_value(VERSION_NAME),
             drive_load=self._drive_load,
             audit_full=node.audit is not None and node.audit.is_full,
             jobs=None if node.engine is None else node.engine.scheduler.build_state(),
-            trace_details_until=node.trace.detailed_until,
+            trace_details_until=node.core.trace.detailed_until,
             capacity={name: read_value(name) for name in capacity.FIELDS},
             addresses=addresses,
         )
         return ipc.encode(update)
 
     def _share_drive_load(self) -> None:
-        drives = self._node.dispatcher
+        drives = self._core.dispatcher
         of_workers = merge_drive_loads(s.drive_load for s in self._slots if s.process is not None)
         drives.set_shared_load(of_workers)
         self._drive_load = merge_drive_loads((of_workers, drives.measure_own_load()))
@@ -300,7 +321,7 @@ class WorkerSupervisor:
                 ):
                     self._log.warning("worker unresponsive; killing it", worker=slot.index)
                     slot.kill()
-            self._node.membership.data_ports = tuple(map(self._find_data_port, self._slots))
+            self._core.membership.data_ports = tuple(map(self._find_data_port, self._slots))
 
     def _find_data_port(self, slot: WorkerSlot) -> int:
         """Returns the port that peers may use, or 0. They leave a hung worker well before it is killed."""
@@ -313,13 +334,13 @@ class WorkerSupervisor:
 
     def _compute_extension_s(self, slot: WorkerSlot) -> float:
         delay_s = slot.delays.estimate_delay_s(self._clock.monotonic())
-        return max(compute_timeout_extension_s(delay_s), self._node.membership.timeout_extension_s)
+        return max(compute_timeout_extension_s(delay_s), self._core.membership.timeout_extension_s)
 
     async def notify_bucket_change(self, notice: bytes, deadline: float) -> bool:
         """Returns whether all workers dropped the cached bucket by the deadline. A worker that is late is killed."""
         requests = self._call_all_workers(MessageType.BUCKET, notice)
         for response, slot in requests.items():
-            timeout_s = _NOTIFY_TIMEOUT_S + self._node.membership.timeout_extension_s
+            timeout_s = _NOTIFY_TIMEOUT_S + self._core.membership.timeout_extension_s
             asyncio.get_running_loop().call_later(
                 timeout_s, self._kill_worker_if_no_response, slot, slot.number, response
             )
@@ -376,9 +397,7 @@ class WorkerSupervisor:
         streams = RelayedStreams()
         return {
             MessageType.LOCK: self._on_lock_request,
-            MessageType.RELAY: lambda payload: handle_relayed_request(
-                self._node.wrap_with_audit(self._node.s3), payload, streams
-            ),
+            MessageType.RELAY: lambda payload: handle_relayed_request(self._s3, payload, streams),
             MessageType.RELAY_READ: streams.read,
             MessageType.RELAY_CLOSE: streams.close,
             MessageType.REPORT: partial(self._on_worker_report, slot, metric_receiver),
@@ -390,14 +409,8 @@ class WorkerSupervisor:
             MessageType.EVENT_FEED: self._node.event_feed.handle_call,
         }
 
-    def _require_engine(self) -> EngineForSupervisor:
-        engine = self._node.engine
-        if engine is None:
-            raise HoldfastError("the node is waiting for its cluster")
-        return engine
-
     def _on_lock_request(self, payload: bytes) -> Response:
-        locks = self._require_engine().locks
+        locks = self._node.require_engine().locks
         response = locks.handle_encoded_request(payload)
         if not isinstance(response, asyncio.Future):
             return encode_lock(response)
@@ -408,7 +421,7 @@ class WorkerSupervisor:
         return later()
 
     def _on_drive_failure(self, drive_id: bytes) -> bytes:
-        self._node.dispatcher.check_health_now(drive_id)
+        self._core.dispatcher.check_health_now(drive_id)
         return b""
 
     def _on_live_event(self, payload: bytes) -> bytes:
@@ -422,9 +435,9 @@ class WorkerSupervisor:
 
     async def _on_bucket_change(self, notice: bytes) -> bytes:
         """Passes a worker's bucket change to this node's processes. The worker notifies the peers."""
-        engine = self._require_engine()
+        engine = self._node.require_engine()
         engine.buckets.cache.handle_invalidation(None, notice)
-        timeout_s = _NOTIFY_TIMEOUT_S + self._node.membership.timeout_extension_s
+        timeout_s = _NOTIFY_TIMEOUT_S + self._core.membership.timeout_extension_s
         await self.notify_bucket_change(notice, self._clock.monotonic() + timeout_s)
         return b""
 
@@ -437,21 +450,21 @@ class WorkerSupervisor:
             slot.delays.record_delay(now, now - slot.last_seen_at - ipc.REPORT_INTERVAL_S)
         slot.last_seen_at, slot.report = now, report
         slot.is_early &= not report.serving
-        self._node.membership.record_worker_traffic(report.traffic_at)
+        self._core.membership.record_worker_traffic(report.traffic_at)
         RESOLVER.merge(report.addresses)
         metric_receiver.merge_report(report.share)
         for line in report.lines:
             recent.add(line)
         for request in report.requests:
-            self._node.trace.add(request)
-        self._node.trace.dropped += report.dropped_requests
+            self._core.trace.add(request)
+        self._core.trace.dropped += report.dropped_requests
         self._update_worker_count_metric()
         self._kill_worker_if_drive_is_lost(slot, report)
         return b""
 
     def _kill_worker_if_drive_is_lost(self, slot: WorkerSlot, report: ipc.WorkerReport) -> None:
         """A drive disconnects a stalled worker for good, because it may still be using that worker's buffers."""
-        is_lost = self._node.dispatcher.online_drives_bitmask() & ~report.connected_drives
+        is_lost = self._core.dispatcher.online_drives_bitmask() & ~report.connected_drives
         slot.reports_without_drive = slot.reports_without_drive + 1 if is_lost else 0
         if slot.reports_without_drive == _REPORTS_WITHOUT_DRIVE:
             self._log.warning(
@@ -460,7 +473,7 @@ class WorkerSupervisor:
             slot.kill()
 
     def _update_worker_count_metric(self) -> None:
-        self._node.metrics.process.set_worker_count(sum(slot.is_serving for slot in self._slots))
+        self._core.metrics.process.set_worker_count(sum(slot.is_serving for slot in self._slots))
 
     # ---- totals over all workers ----------------------------------------------------------------
     @property
@@ -480,7 +493,7 @@ class WorkerSupervisor:
         return [slot.report for slot in self._slots if slot.process is not None and slot.report]
 
     def _main_process_topology_revisions(self) -> tuple[int, int, int]:
-        engine, cluster = self._node.engine, self._node.bootstrap.cluster
+        engine, cluster = self._node.engine, self._node.formation.bootstrap.cluster
         if engine is None or cluster is None:
             return NO_REVISION, NO_REVISION, NO_REVISION
         return (

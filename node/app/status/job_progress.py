@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from node.api.admin import models
-from node.api.status.reports import NodeReport
+from node.app.status.reports import NodeReport
 from node.services.jobs.progress import ProgressReport
 
 

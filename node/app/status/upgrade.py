@@ -5,18 +5,20 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from node.api.admin import models
-from node.api.status.interfaces import NodeStatusSource
-from node.api.status.reports import NodeReport
+from node.app.status.interfaces import NodeStatusSource
+from node.app.status.reports import NodeReport
 
 
 def describe_upgrade(node: NodeStatusSource, reports: Mapping[str, NodeReport]) -> models.Upgrade:
     """`reports` has the last status report of each node. A drive without a report counts as not converted."""
-    cluster = node.bootstrap.cluster
+    cluster = node.formation.bootstrap.cluster
     if cluster is None:
         return models.Upgrade()
     total = sum(len(p.nodes) * p.drives_per_node for p in cluster.pools if not p.removed)
     if not cluster.uses_segments:
-        return models.Upgrade(finalized=False, blockers=node.upgrade.list_blockers(), drives=total)
+        return models.Upgrade(
+            finalized=False, blockers=node.formation.upgrade.list_blockers(), drives=total
+        )
     known = [drive for name in cluster.nodes if name in reports for drive in reports[name].drives]
     return models.Upgrade(
         finalized=True,

@@ -2,28 +2,30 @@
 
 from __future__ import annotations
 
-from node.api.status.interfaces import NodeStatusSource
+from node.app.status.interfaces import NodeStatusSource
 from node.cluster.rpc.errors import TOO_OLD
 from node.runtime.observe.health import ClusterSnapshot, SetLayout
 
 
 def build_health_snapshot(node: NodeStatusSource) -> ClusterSnapshot:
-    engine, me = node.engine, node.settings.node
-    members = node.settings.node_names if engine is None else engine.cluster.nodes
+    engine, me = node.engine, node.core.settings.node
+    members = node.core.settings.node_names if engine is None else engine.cluster.nodes
     names = members if me in members else (*members, me)
     # Heartbeats use a separate channel: a peer that sends them but is not yet connected cannot serve reads.
-    online_peers = node.membership.online_peers()
-    linked = (peer for peer in online_peers if peer in names and node.peers.is_connected(peer))
+    online_peers = node.core.membership.online_peers()
+    linked = (peer for peer in online_peers if peer in names and node.core.peers.is_connected(peer))
     alive = frozenset((me, *linked))
-    differences = node.handshake.incompatible_peers()
-    too_old = tuple(f.message for f in node.peers.link_failures().values() if f.reason == TOO_OLD)
+    differences = node.formation.handshake.incompatible_peers()
+    too_old = tuple(
+        f.message for f in node.core.peers.link_failures().values() if f.reason == TOO_OLD
+    )
     not_ready = ""
     if differences:
         peer, why = next(iter(differences.items()))
         not_ready = f"configuration mismatch with {peer}: {'; '.join(why)}"
     if engine is None:
         faults = node.certificate_monitor.faults.values() if node.certificate_monitor else ()
-        awaited = (*too_old, *faults, *node.bootstrap.waiting_for)
+        awaited = (*too_old, *faults, *node.formation.bootstrap.waiting_for)
         not_ready = f"waiting for the cluster: {awaited[0]}" if awaited else "starting"
         return ClusterSnapshot(me=me, nodes=names, alive=alive, sets=(), not_ready_reason=not_ready)
     if me not in members:

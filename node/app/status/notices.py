@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from node.api.status.interfaces import NodeStatusSource
+from node.app.status.interfaces import NodeStatusSource
 from node.cluster.drives.startup_classification import find_node_replacements
 from node.cluster.state.membership import PeerStatus
 from node.cluster.state.pools import LISTED
@@ -21,16 +21,18 @@ def collect_operator_notices(
         *_describe_peer_connection_failures(node, faults),
         *_describe_volume_list_mismatches(node),
     ]
-    found += node.bootstrap.waiting_for
-    if node.bootstrap.cluster is not None:
+    found += node.formation.bootstrap.waiting_for
+    if node.formation.bootstrap.cluster is not None:
         found += [
             f"{new} is configured instead of {old}: start it, set the same HOLDFAST_VOLUMES "
             f"on every node, and run `holdfast node replace {old} {new}`"
-            for old, new in find_node_replacements(node.settings, node.bootstrap.cluster)
+            for old, new in find_node_replacements(
+                node.core.settings, node.formation.bootstrap.cluster
+            )
         ]
-    found += node.upgrade.list_warnings()
-    found += node.metrics.list_warnings()
-    token = None if node.engine is None else node.engine.vault_token
+    found += node.formation.upgrade.list_warnings()
+    found += node.core.metrics.list_warnings()
+    token = None if node.maintenance is None else node.maintenance.vault_token
     if token is not None and token.notice:
         found.append(token.notice)
     if node.engine is not None and (paused := node.engine.scheduler.controls.settings.paused):
@@ -46,20 +48,20 @@ def _describe_peer_connection_failures(
     node: NodeStatusSource, faults: Mapping[str, str]
 ) -> list[str]:
     """Describes peer connection failures, except those that an offline node or a TLS fault already explains."""
-    explained = node.peers.peers if node.settings.node in faults else faults
+    explained = node.core.peers.peers if node.core.settings.node in faults else faults
     return [
         failure.message if failure.message.startswith(peer) else f"{peer}: {failure.message}"
-        for peer, failure in node.peers.link_failures().items()
+        for peer, failure in node.core.peers.link_failures().items()
         if failure.reason != "unreachable"
-        or (node.membership.peer_state(peer).status is PeerStatus.UP and peer not in explained)
+        or (node.core.membership.peer_state(peer).status is PeerStatus.UP and peer not in explained)
     ]
 
 
 def _describe_volume_list_mismatches(node: NodeStatusSource) -> list[str]:
-    mine = node.membership.local_heartbeat_value(LISTED)
+    mine = node.core.membership.local_heartbeat_value(LISTED)
     return [
         f"{state.name} has different drives or sites in HOLDFAST_VOLUMES than this node: set "
         "the same value on every node, and restart them one at a time"
-        for state in node.membership.peer_states()
+        for state in node.core.membership.peer_states()
         if state.status is PeerStatus.UP and state.versions.get(LISTED, mine) != mine
     ]

@@ -11,19 +11,21 @@ import msgspec
 
 from locks.messages import ForceRelease, Reply
 from node.api.admin import models
-from node.api.status import alerts as alert_status
-from node.api.status import job_progress as repair_status
-from node.api.status import jobs as job_status
-from node.api.status import metrics_history as history_status
-from node.api.status import node_logs, safe_shutdown
-from node.api.status import nodes as member_status
-from node.api.status import pools as pool_status
-from node.api.status import replication as replication_status
-from node.api.status import upgrade as upgrade_status
-from node.api.status import vault_keys as encryption_status
-from node.api.status.interfaces import EngineStatusSource, NodeStatusSource
-from node.api.status.notices import collect_operator_notices
-from node.api.status.reports import (
+from node.app.engine import NodeEngine
+from node.app.maintenance import Maintenance
+from node.app.status import alerts as alert_status
+from node.app.status import job_progress as repair_status
+from node.app.status import jobs as job_status
+from node.app.status import metrics_history as history_status
+from node.app.status import node_logs, safe_shutdown
+from node.app.status import nodes as member_status
+from node.app.status import pools as pool_status
+from node.app.status import replication as replication_status
+from node.app.status import upgrade as upgrade_status
+from node.app.status import vault_keys as encryption_status
+from node.app.status.interfaces import NodeStatusSource
+from node.app.status.notices import collect_operator_notices
+from node.app.status.reports import (
     ActivateDriveRequest,
     NodeReport,
     PauseRepairRequest,
@@ -33,7 +35,7 @@ from node.api.status.reports import (
     StartScrubRequest,
     StatusExchange,
 )
-from node.api.status.safe_shutdown import NodeReadiness, ReadinessRequest, StopNodeRequest
+from node.app.status.safe_shutdown import NodeReadiness, ReadinessRequest, StopNodeRequest
 from node.base.config.feature_levels import OLDEST
 from node.base.errors import Unavailable
 from node.base.limits import ADMIN_PAGE, LOCK_ATTEMPT_S
@@ -49,14 +51,17 @@ class ClusterAdminService:
     """Reports cluster status and runs administrative actions. It is loaded lazily, with the console."""
 
     def __init__(self, node: NodeStatusSource, exchange: StatusExchange) -> None:
-        self._node = node
+        self._node, self._core = node, node.core
         self._exchange = exchange
 
-    def _require_engine(self) -> EngineStatusSource:
-        engine = self._node.engine
-        if engine is None:
+    def _require_maintenance(self) -> Maintenance:
+        maintenance = self._node.maintenance
+        if maintenance is None:
             raise Unavailable("the node is waiting for its cluster")
-        return engine
+        return maintenance
+
+    def _require_engine(self) -> NodeEngine:
+        return self._require_maintenance().engine
 
     # ---- status ---------------------------------------------------------------------------------
     def cluster_status(self) -> models.ClusterStatus:
@@ -65,14 +70,16 @@ class ClusterAdminService:
         engine = node.engine
         topology = engine.topology if engine is not None else None
         ready, details = self._node.health.check_read_ready()
-        now = node.clock.monotonic()
+        now = node.core.clock.monotonic()
         reports = {name: (now - at, report) for name, (at, report) in self._exchange.cached.items()}
-        reports[node.settings.node] = (0.0, self._exchange.build_local_report())
+        reports[node.core.settings.node] = (0.0, self._exchange.build_local_report())
         online = self._exchange.reports_of_online_nodes().values()
-        durability: Any = topology.durability if topology else node.settings.durability or "strict"
+        durability: Any = (
+            topology.durability if topology else node.core.settings.durability or "strict"
+        )
         return models.ClusterStatus(
             cluster_id=topology.cluster_id.hex() if topology else "",
-            node=node.settings.node,
+            node=node.core.settings.node,
             version=version("holdfast"),
             parity=topology.parity if topology else 0,
             durability=durability,
@@ -141,24 +148,27 @@ class ClusterAdminService:
 
     async def replication_status(self, bucket: str, *, deadline: float) -> models.ReplicationStatus:
         return await replication_status.fetch_replication_status(
-            self._require_engine(), bucket, self._replication_blocked_reason(), deadline=deadline
+            self._require_maintenance(),
+            bucket,
+            self._replication_blocked_reason(),
+            deadline=deadline,
         )
 
     async def run_redundancy_scan_and_wait(self, *, deadline: float) -> models.RedundancyScan:
-        await self._require_engine().redundancy_scanner.scan_now(deadline=deadline)
+        await self._require_maintenance().redundancy_scanner.scan_now(deadline=deadline)
         return self.get_redundancy_scan_progress()
 
     def start_redundancy_scan(self) -> models.RedundancyScan:
-        self._require_engine().redundancy_scanner.request_scan()
+        self._require_maintenance().redundancy_scanner.request_scan()
         return self.get_redundancy_scan_progress()
 
     def get_redundancy_scan_progress(self) -> models.RedundancyScan:
         self._require_engine()
         report = self._exchange.build_local_report()
-        return repair_status.describe_redundancy_scan(self._node.settings.node, report)
+        return repair_status.describe_redundancy_scan(self._core.settings.node, report)
 
     async def start_scrub(self, *, deadline: float) -> models.ScrubStatus:
-        self._require_engine().scrubber.request_scrub()
+        self._require_maintenance().scrubber.request_scrub()
         await self._exchange.broadcast_admin_request(StartScrubRequest(), deadline=deadline)
         return self.scrub_status()
 
@@ -177,7 +187,7 @@ class ClusterAdminService:
         )
 
     def list_locks(self, after: str | None = None) -> tuple[models.Lock, ...]:
-        table, now = self._require_engine().locks.collect_table(), self._node.clock.monotonic()
+        table, now = self._require_engine().locks.collect_table(), self._core.clock.monotonic()
         found = (
             table.snapshot(now, limit=ADMIN_PAGE)
             if after is None
@@ -195,8 +205,8 @@ class ClusterAdminService:
         )
 
     async def force_release_lock(self, resource: str, *, deadline: float) -> bool:
-        locks, membership = self._require_engine().locks, self._node.membership
-        held = locks.collect_table().list_by_name(self._node.clock.monotonic(), resource, limit=1)
+        locks, membership = self._require_engine().locks, self._core.membership
+        held = locks.collect_table().list_by_name(self._core.clock.monotonic(), resource, limit=1)
         if not held or held[0].resource != resource:
             return False
         await locks.handle_request(ForceRelease(resource))
@@ -211,7 +221,7 @@ class ClusterAdminService:
     async def put_drive_into_service(
         self, node: str, path: str, *, rebuild: bool = False, deadline: float
     ) -> None:
-        if node == self._node.settings.node:
+        if node == self._core.settings.node:
             await self._exchange.put_drive_into_service(path, rebuild=rebuild)
             return
         node_logs.require_configured_node(self._node, node)
@@ -221,49 +231,49 @@ class ClusterAdminService:
 
     # ---- pools ----------------------------------------------------------------------------------
     def list_pools(self) -> models.Pools:
-        node, engine = self._node, self._node.engine
-        cluster = node.bootstrap.cluster
-        peers = node.membership.peer_states()
+        node, maintenance = self._node, self._node.maintenance
+        cluster = node.formation.bootstrap.cluster
+        peers = node.core.membership.peer_states()
         drives = {name: reports.drives for name, (_, reports) in self._exchange.cached.items()}
-        drives[node.settings.node] = self._exchange.build_local_report().drives
+        drives[node.core.settings.node] = self._exchange.build_local_report().drives
         levels = [peer.versions.get(LEVEL, OLDEST) for peer in peers]
         move = None
         if cluster and cluster.former_weights:
             move = pool_status.describe_rebalance_progress(self._exchange.reports_of_online_nodes())
         return models.Pools(
-            pools=pool_status.describe_pools(cluster, node.settings.pools, drives),
+            pools=pool_status.describe_pools(cluster, node.core.settings.pools, drives),
             revision=cluster.revision if cluster else 0,
-            feature_level=min([node.settings.feature_level, *levels]),
+            feature_level=min([node.core.settings.feature_level, *levels]),
             change=pool_status.current_rebalance_phase(cluster),
-            awaited=engine.pools.awaited if engine else (),
+            awaited=maintenance.pools.awaited if maintenance else (),
             move=move,
         )
 
     async def add_pool(self, parity: int | None, *, deadline: float) -> models.Pools:
-        await self._require_engine().pools.add(parity, deadline=deadline)
+        await self._require_maintenance().pools.add(parity, deadline=deadline)
         return self.list_pools()
 
     async def drain_pool(self, number: int, *, force: bool, deadline: float) -> models.Pools:
-        await self._require_engine().pools.drain(number - 1, force=force, deadline=deadline)
+        await self._require_maintenance().pools.drain(number - 1, force=force, deadline=deadline)
         return self.list_pools()
 
     async def remove_pool(self, number: int, *, deadline: float) -> models.Pools:
-        await self._require_engine().pools.remove(number - 1, deadline=deadline)
+        await self._require_maintenance().pools.remove(number - 1, deadline=deadline)
         return self.list_pools()
 
     async def replace_node(self, old: str, new: str, *, deadline: float) -> models.Pools:
-        await self._require_engine().pools.replace_node(old, new, deadline=deadline)
+        await self._require_maintenance().pools.replace_node(old, new, deadline=deadline)
         return self.list_pools()
 
     # ---- upgrades -------------------------------------------------------------------------------
     def upgrade_status(self) -> models.Upgrade:
         self._exchange.record_status_viewed()
         reports = {name: report for name, (_, report) in self._exchange.cached.items()}
-        reports[self._node.settings.node] = self._exchange.build_local_report()
+        reports[self._core.settings.node] = self._exchange.build_local_report()
         return upgrade_status.describe_upgrade(self._node, reports)
 
     async def finalize_upgrade(self, *, deadline: float) -> models.Upgrade:
-        await self._node.upgrade.finalize(deadline=deadline)
+        await self._node.formation.upgrade.finalize(deadline=deadline)
         return self.upgrade_status()
 
     # ---- nodes ------------------------------------------------------------------------------------
@@ -281,7 +291,7 @@ class ClusterAdminService:
         self, name: str, request: ReadinessRequest | StopNodeRequest, deadline: float
     ) -> models.NodeReadiness:
         node = self._node
-        if name == node.settings.node:
+        if name == node.core.settings.node:
             report = await safe_shutdown.handle_readiness_or_stop_request(
                 node, request, deadline=deadline
             )
@@ -314,7 +324,7 @@ class ClusterAdminService:
         )
 
     def list_node_names(self) -> tuple[str, ...]:
-        return tuple(self._node.settings.node_names)
+        return tuple(self._core.settings.node_names)
 
     async def follow_log(
         self, node: str, after: int | None, *, deadline: float
@@ -347,15 +357,15 @@ class ClusterAdminService:
         online = self._exchange.reports_of_online_nodes()
         silent = tuple(
             models.UnreportedNode(node=name, reason=reason)
-            for name in self._node.settings.node_names
+            for name in self._core.settings.node_names
             if (reason := self._reason_alerts_are_unknown(name, online))
         )
         return alert_status.merge_alerts(online, silent)
 
     def _reason_alerts_are_unknown(self, name: str, reports: Mapping[str, NodeReport]) -> str:
         """Returns why a node's current alerts are unknown, or "" if they are known."""
-        membership = self._node.membership
-        if name == self._node.settings.node:
+        membership = self._core.membership
+        if name == self._core.settings.node:
             return ""
         if name not in membership.online_peers():
             return "offline"
@@ -366,7 +376,7 @@ class ClusterAdminService:
     def list_settings(self) -> tuple[models.ConfigValue, ...]:
         return tuple(
             models.ConfigValue(name=name, value=value, origin=origin)
-            for name, value, origin in self._node.settings.shown
+            for name, value, origin in self._core.settings.shown
         )
 
 

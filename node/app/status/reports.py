@@ -12,10 +12,10 @@ from collections.abc import Callable
 
 import msgspec
 
-from node.api.status import safe_shutdown, support_bundle
-from node.api.status.interfaces import NodeStatusSource
-from node.api.status.safe_shutdown import ReadinessRequest, StopNodeRequest
-from node.api.status.support_bundle import SupportBundleRequest
+from node.app.status import safe_shutdown, support_bundle
+from node.app.status.interfaces import NodeStatusSource
+from node.app.status.safe_shutdown import ReadinessRequest, StopNodeRequest
+from node.app.status.support_bundle import SupportBundleRequest
 from node.base.errors import ClientError, DriveFailed, Unavailable
 from node.base.limits import (
     ADMIN_PAGE,
@@ -221,7 +221,7 @@ class StatusExchange:
     """Builds this node's status report and caches those of its peers, with their monotonic arrival times."""
 
     def __init__(self, node: NodeStatusSource) -> None:
-        self._node = node
+        self._node, self._core = node, node.core
         self.cached: dict[str, tuple[float, NodeReport]] = {}
         self._repaired: list[tuple[float, int]] = []  # samples for the rate
         self._polled_at = self._viewed_at = -STATUS_REPORT_IDLE_INTERVAL_S
@@ -232,9 +232,9 @@ class StatusExchange:
         node = self._node
         if not self.is_poll_due():
             return
-        self._polled_at = node.clock.monotonic()
+        self._polled_at = node.core.clock.monotonic()
         await self._collect_reports(RpcMethod.INFO, b"", deadline)
-        now = node.clock.monotonic()
+        now = node.core.clock.monotonic()
         self._repaired.append(
             (now, sum(f.repaired for f in self.reports_of_online_nodes().values()))
         )
@@ -243,15 +243,15 @@ class StatusExchange:
     async def refresh_stale_reports(self, deadline: float) -> None:
         """Polls now if polling had slowed down, so that a single command shows the present state."""
         self.record_status_viewed()
-        membership = self._node.membership
-        fresh_at = self._node.clock.monotonic() - STATUS_REPORT_INTERVAL_S
+        membership = self._core.membership
+        fresh_at = self._core.clock.monotonic() - STATUS_REPORT_INTERVAL_S
         fresh = {peer for peer, (at, _) in self.cached.items() if at >= fresh_at}
         if not fresh.issuperset(membership.online_peers()):
             silent = membership.has_no_recent_traffic
             await self._collect_reports(RpcMethod.INFO, b"", deadline, silent)
 
     def is_poll_due(self) -> bool:
-        now = self._node.clock.monotonic()
+        now = self._core.clock.monotonic()
         if (
             now - self._viewed_at < STATUS_REPORT_IDLE_INTERVAL_S
             or now - self._polled_at >= STATUS_REPORT_IDLE_INTERVAL_S
@@ -259,7 +259,7 @@ class StatusExchange:
             return True
         reported = self.reports_of_online_nodes()
         # Under load, some writes are always in doubt for a moment.
-        return len(reported) <= len(self._node.membership.online_peers()) or any(
+        return len(reported) <= len(self._core.membership.online_peers()) or any(
             f.queue
             or f.list_runs("rebuild")
             or f.move.moved
@@ -289,18 +289,21 @@ class StatusExchange:
                     self._node, admin_request, deadline=context.deadline
                 )
             )
-        engine = self._node.engine
+        maintenance = self._node.maintenance
         # An empty drive is reported as soon as the cluster is known, which is before the engine exists.
-        if isinstance(admin_request, ActivateDriveRequest) and self._node.bootstrap.cluster:
+        if (
+            isinstance(admin_request, ActivateDriveRequest)
+            and self._node.formation.bootstrap.cluster
+        ):
             await self.put_drive_into_service(admin_request.path, rebuild=admin_request.rebuild)
-        elif engine is None:
+        elif maintenance is None:
             raise Unavailable("the node is waiting for its cluster")
         elif isinstance(admin_request, PauseRepairRequest):
-            engine.scheduler.controls.apply_repair_pause(admin_request.paused)
+            maintenance.engine.scheduler.controls.apply_repair_pause(admin_request.paused)
         elif isinstance(admin_request, ReloadJobSettingsRequest):
-            await engine.scheduler.controls.refresh(deadline=context.deadline)
+            await maintenance.engine.scheduler.controls.refresh(deadline=context.deadline)
         else:
-            engine.scrubber.request_scrub()
+            maintenance.scrubber.request_scrub()
         return _encode(self.build_local_report())
 
     # ---- recent log lines and requests ------------------------------------------------------------
@@ -328,9 +331,9 @@ class StatusExchange:
             )
 
         after = None if admin_request.after is None else admin_request.after - first
-        trace = self._node.trace
+        trace = self._core.trace
         if admin_request.details:
-            trace.detailed_until = self._node.clock.monotonic() + TRACE_DETAILS_S
+            trace.detailed_until = self._core.clock.monotonic() + TRACE_DETAILS_S
             requests, at = trace.read_page(after, wanted, TRACE_DETAILS_PAGE)
         else:
             requests, at = trace.read_page(after, wanted, ADMIN_PAGE)
@@ -342,22 +345,29 @@ class StatusExchange:
 
     def _initial_page_cursor(self) -> int:
         """Returns the first cursor value. It grows with each start, so that a reader can follow across restarts."""
-        return self._node.incarnation * 1000
+        return self._core.incarnation * 1000
 
     # ---- this node's report -------------------------------------------------------------------------
     def _build_drive_report(self, drive: LocalDriveStatus) -> DriveReport:
         usage = drive.usage
-        engine = self._node.engine
-        stuck = engine.rollback_recovery.stuck.get(drive.path, "") if engine else ""
+        maintenance = self._node.maintenance
+        stuck = maintenance.rollback_recovery.stuck.get(drive.path, "") if maintenance else ""
         problem = ". ".join(filter(None, (drive.detail, stuck)))
         state = drive.state
-        if state is DriveState.UNFORMATTED and drive.index not in self._node.bootstrap.left_empty:
+        if (
+            state is DriveState.UNFORMATTED
+            and drive.index not in self._node.formation.bootstrap.left_empty
+        ):
             state = DriveState.STARTING  # it is being formatted
         known = drive.index, drive.path, drive.drive_id.hex(), state.name.lower()
         if usage is None:
             return DriveReport(*known, problem=problem)
         # The scrubber's own state is newer than the last drive check.
-        scrub = engine.scrubber.states.get(drive.drive_id, usage.scrub) if engine else usage.scrub
+        scrub = (
+            maintenance.scrubber.states.get(drive.drive_id, usage.scrub)
+            if maintenance
+            else usage.scrub
+        )
         return DriveReport(
             *known,
             usage.total_bytes,
@@ -380,18 +390,20 @@ class StatusExchange:
 
     def build_local_report(self) -> NodeReport:
         node = self._node
-        drives = tuple(self._build_drive_report(drive) for drive in node.dispatcher.local_drives())
-        engine = node.engine
-        if engine is None:
+        drives = tuple(
+            self._build_drive_report(drive) for drive in node.core.dispatcher.local_drives()
+        )
+        maintenance = node.maintenance
+        if maintenance is None:
             return NodeReport(drives)
-        status, resolver = engine.repairs.status, engine.resolver.status
-        moving = engine.rebalancer.status
-        now = node.clock.monotonic()
+        status, resolver = maintenance.repairs.status, maintenance.resolver.status
+        moving = maintenance.rebalancer.status
+        now = node.core.clock.monotonic()
         # Drive checks are seconds old, while the repair job's count may be almost a minute old.
         depths = [
-            d.usage.repair_queue for d in node.dispatcher.local_drives() if d.usage is not None
+            d.usage.repair_queue for d in node.core.dispatcher.local_drives() if d.usage is not None
         ]
-        runs = tuple(engine.scheduler.build_reports())
+        runs = tuple(maintenance.engine.scheduler.build_reports())
         rebuilds = tuple(
             (r.subject, r.done, r.total, r.done / r.rate_per_s if r.rate_per_s else 0.0, r.blocked)
             for r in runs
@@ -405,31 +417,31 @@ class StatusExchange:
             status.oldest_s,
             resolver.undecided,
             status.repaired,
-            engine.scheduler.is_paused("repair"),
+            maintenance.engine.scheduler.is_paused("repair"),
             rebuilds,
-            _build_redundancy_scan_report(engine.redundancy_scanner, now),
+            _build_redundancy_scan_report(maintenance.redundancy_scanner, now),
             resolver.oldest_s,
             RebalanceReport(moving.moved, moving.moved_bytes, left, rate, moving.problem),
-            engine.lifecycle.status,
-            engine.replication.status.problem,
-            engine.inventories.problem,
+            maintenance.engine.lifecycle.status,
+            maintenance.engine.replication.status.problem,
+            maintenance.engine.inventories.problem,
             node.alerts.active,
-            node.clock.now(),
+            node.core.clock.now(),
             node.alerts.pending,
             jobs=runs,
         )
 
     def is_any_drive_rebuilding(self) -> bool:
-        if self._node.dispatcher.rebuilding_drives_bitmask():
+        if self._core.dispatcher.rebuilding_drives_bitmask():
             return True
-        alive = self._node.membership.online_peers()
+        alive = self._core.membership.online_peers()
         return any(r.list_runs("rebuild") for peer, (_, r) in self.cached.items() if peer in alive)
 
     async def send_admin_request(
         self, peer: str, admin_request: AdminRequest, *, deadline: float
     ) -> bytes:
         """Sends a request to one peer and returns the encoded response, or raises the peer's error."""
-        return await self._node.peers.call(
+        return await self._core.peers.call(
             peer, RpcMethod.ADMIN, _encode(admin_request), deadline=deadline
         )
 
@@ -437,7 +449,7 @@ class StatusExchange:
         self, admin_request: AdminRequest, *, deadline: float
     ) -> None:
         """Sends a request to every online peer and caches their reports, without waiting for unresponsive peers."""
-        silent = self._node.membership.has_no_recent_traffic
+        silent = self._core.membership.has_no_recent_traffic
         await self._collect_reports(RpcMethod.ADMIN, _encode(admin_request), deadline, silent)
 
     async def _collect_reports(
@@ -450,74 +462,74 @@ class StatusExchange:
         """Calls every online peer and caches the responses. Does not wait for peers that `silent` selects."""
         node = self._node
         fan_out: FanOut[str, bytes] = FanOut()
-        for peer in node.membership.online_peers():
-            fan_out.add(peer, node.peers.call(peer, method, payload, deadline=deadline))
+        for peer in node.core.membership.online_peers():
+            fan_out.add(peer, node.core.peers.call(peer, method, payload, deadline=deadline))
         await fan_out.wait_for_responsive_nodes(silent)
-        now = node.clock.monotonic()
+        now = node.core.clock.monotonic()
         for peer, answer in fan_out.results.items():
             self.cached[peer] = (now, _report_decoder.decode(answer))
 
     def record_status_viewed(self) -> None:
         """Records that a user is viewing the status, which makes polling more frequent for a while."""
-        self._viewed_at = self._node.clock.monotonic()
+        self._viewed_at = self._core.clock.monotonic()
 
     def reports_of_online_nodes(self) -> dict[str, NodeReport]:
-        alive = self._node.membership.online_peers()
+        alive = self._core.membership.online_peers()
         cached = {peer: reported for peer, (_, reported) in self.cached.items() if peer in alive}
-        return {self._node.settings.node: self.build_local_report(), **cached}
+        return {self._core.settings.node: self.build_local_report(), **cached}
 
     def median_peer_wall_clock(self) -> float:
         """Returns the median wall-clock time of the peers, or this node's time if none has reported one."""
-        now, alive = self._node.clock.monotonic(), self._node.membership.online_peers()
+        now, alive = self._core.clock.monotonic(), self._core.membership.online_peers()
         clocks = [
             reported.clock_s + now - at
             for peer, (at, reported) in self.cached.items()
             if peer in alive and reported.clock_s
         ]
-        return statistics.median(clocks) if clocks else self._node.clock.now()
+        return statistics.median(clocks) if clocks else self._core.clock.now()
 
     def repairs_per_second(self, repaired: int) -> float:
         if not self._repaired:
             return 0.0
         began, before = self._repaired[0]
-        seconds = self._node.clock.monotonic() - began
+        seconds = self._core.clock.monotonic() - began
         return max(repaired - before, 0) / seconds if seconds > 0 else 0.0
 
     async def put_drive_into_service(self, path: str, *, rebuild: bool) -> None:
-        paths = self._node.settings.local_drive_paths
+        paths = self._core.settings.local_drive_paths
         if path not in paths:
             raise ClientError(f"this node has no drive {path}; its drives are {', '.join(paths)}")
         index = paths.index(path)
         if rebuild:
             node = self._node
-            deadline = node.clock.monotonic() + BOOTSTRAP_TIMEOUT_S
+            deadline = node.core.clock.monotonic() + BOOTSTRAP_TIMEOUT_S
             try:
-                await node.dispatcher.request_by_drive_index(
+                await node.core.dispatcher.request_by_drive_index(
                     index, drive_ops.RetireContents(), deadline=deadline
                 )
             except DriveFailed as error:
                 raise ClientError(f"{path} cannot be rebuilt: {error}") from error
         elif await self._accept_rolled_back_drive(index):
             return
-        await self._node.bootstrap.accept_empty_drive(index)
+        await self._node.formation.bootstrap.accept_empty_drive(index)
 
     async def _accept_rolled_back_drive(self, index: int) -> bool:
         """Accepts a rolled-back drive with its current contents. Returns False if the drive is not rolled back."""
         node = self._node
-        drive = node.dispatcher.local_drives()[index]
-        if drive.fault != DriveFault.ROLLED_BACK or node.engine is None:
+        drive = node.core.dispatcher.local_drives()[index]
+        if drive.fault != DriveFault.ROLLED_BACK or node.maintenance is None:
             return False
-        known = node.engine.rollback_check.drive_watermarks(drive.drive_id)
-        deadline = node.clock.monotonic() + BOOTSTRAP_TIMEOUT_S
+        known = node.maintenance.rollback_check.drive_watermarks(drive.drive_id)
+        deadline = node.core.clock.monotonic() + BOOTSTRAP_TIMEOUT_S
         try:
-            await node.dispatcher.request_by_drive_index(
+            await node.core.dispatcher.request_by_drive_index(
                 index, drive_ops.AcceptRollback(known), deadline=deadline
             )
         except DriveFailed as error:
             raise ClientError(
                 f"{drive.path} cannot be accepted with its current contents: {error}"
             ) from error
-        node.dispatcher.check_health_now(drive.drive_id)
+        node.core.dispatcher.check_health_now(drive.drive_id)
         return True
 
 

@@ -9,8 +9,8 @@ from typing import Literal
 import msgspec
 
 from node.api.admin import models
-from node.api.status.interfaces import NodeStatusSource
-from node.api.status.reports import DriveReport, NodeReport
+from node.app.status.interfaces import NodeStatusSource
+from node.app.status.reports import DriveReport, NodeReport
 from node.base.config.volumes import sites_by_node
 from node.cluster.quorum.cluster import DRIVES_ONLINE, Cluster
 from node.cluster.state.membership import PeerStatus
@@ -30,10 +30,10 @@ def describe_nodes(
 
     `reports` maps each node, including this one, to the age of its status report in seconds and the report.
     """
-    cluster = node.bootstrap.cluster
+    cluster = node.formation.bootstrap.cluster
     members = () if cluster is None else cluster.nodes
-    sites = sites_by_node(node.settings.volumes)
-    names = dict.fromkeys((*node.settings.node_names, *members))
+    sites = sites_by_node(node.core.settings.volumes)
+    names = dict.fromkeys((*node.core.settings.node_names, *members))
     return tuple(
         _describe_node(node, name, sites.get(name, ""), reports.get(name)) for name in names
     )
@@ -44,20 +44,20 @@ def _describe_node(
 ) -> models.Node:
     node_report = reports[1] if reports else None
     slow = node.engine is not None and node.engine.cluster.latencies.is_slow(name)
-    if name == node.settings.node:
+    if name == node.core.settings.node:
         return models.Node(
             name=name,
             site=site,
             state="up",
             slow=slow,
             self=True,
-            incarnation=node.incarnation,
+            incarnation=node.core.incarnation,
             rtt_ms=0.0,
-            lag_ms=node.membership.event_loop_lag_s * 1000,
+            lag_ms=node.core.membership.event_loop_lag_s * 1000,
             facts_age_s=0.0,
             drives=_describe_drives(node, name, node_report, alive=True),
         )
-    state = node.membership.peer_state(name)
+    state = node.core.membership.peer_state(name)
     alive = state.status in (PeerStatus.UP, PeerStatus.SUSPECT)
     return models.Node(
         name=name,
@@ -71,7 +71,7 @@ def _describe_node(
         facts_age_s=reports[0] if reports else None,
         breakers={
             target.klass: _BREAKERS[target.breaker.state]
-            for target in node.guard.list_targets("peer")
+            for target in node.core.guard.list_targets("peer")
             if target.name == name
         },
         drives=_describe_drives(node, name, node_report, alive=alive),
@@ -85,8 +85,8 @@ def _describe_drives(
     sets = _set_index_by_drive(node, name)
     drives = node_report.drives if node_report else ()
     report = {each.index: _update_drive_state_from_heartbeat(node, name, each) for each in drives}
-    paths = [v.path for v in node.settings.volumes if v.node == name]
-    now = node.clock.now()
+    paths = [v.path for v in node.core.settings.volumes if v.node == name]
+    now = node.core.clock.now()
     return tuple(
         _describe_drive(name, index, path, sets.get(index), report.get(index), alive=alive, now=now)
         for index, path in enumerate(paths)
@@ -97,9 +97,9 @@ def _update_drive_state_from_heartbeat(
     node: NodeStatusSource, name: str, drive: DriveReport
 ) -> DriveReport:
     """Updates a peer's drive report, which may be seconds old, if heartbeats show that the drive has started."""
-    if name == node.settings.node or drive.state != "starting":
+    if name == node.core.settings.node or drive.state != "starting":
         return drive
-    if node.membership.peer_heartbeat_value(name, DRIVES_ONLINE) >> drive.index & 1:
+    if node.core.membership.peer_heartbeat_value(name, DRIVES_ONLINE) >> drive.index & 1:
         return msgspec.structs.replace(drive, state="online", problem="")
     return drive
 

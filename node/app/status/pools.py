@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from node.api.admin import models
-from node.api.status.reports import DriveReport, NodeReport
+from node.app.status.reports import DriveReport, NodeReport
 from node.base.config.settings import ConfiguredPool
 from node.cluster.drives.format_file import DriveFormat, Pool
 from node.cluster.state.topology import choose_parity

@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.api.status.metrics_history import collect_metrics_history
+from node.app.status.metrics_history import collect_metrics_history
 from node.base.errors import TargetDown
 from node.base.limits import HISTORY_COARSE_S, HISTORY_FINE_S, HISTORY_HOURS, HISTORY_MINUTES
 from node.runtime.observe.metrics import Metrics
@@ -104,7 +104,9 @@ def node_with(pages: dict[str, Any], alive: tuple[str, ...]) -> tuple[Any, Any]:
         ),
         peers=SimpleNamespace(call=call),
     )
-    return node, SimpleNamespace(read_metrics_history=lambda order: pages["a:1"])
+    return SimpleNamespace(core=node), SimpleNamespace(
+        read_metrics_history=lambda order: pages["a:1"]
+    )
 
 
 async def test_missing_nodes_are_named_and_gaps_stay_empty() -> None:

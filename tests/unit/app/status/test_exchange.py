@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.api.status.reports import ActivateDriveRequest, NodeReport, StatusExchange
+from node.app.status.reports import ActivateDriveRequest, NodeReport, StatusExchange
 from node.base.errors import Unavailable
 from node.base.limits import STATUS_REPORT_IDLE_INTERVAL_S, STATUS_REPORT_INTERVAL_S
 from node.cluster.drives.monitored_drive import DriveState, LocalDriveStatus
@@ -24,7 +24,8 @@ class Node:
         self.now = 1000.0
         self.asked = 0
         self.facts = NodeReport(())
-        self.engine = None
+        self.core = self.formation = self
+        self.maintenance = None
         self.health = None
         self.settings = SimpleNamespace(node="a:1", volumes=())
         self.membership = SimpleNamespace(online_peers=lambda: PEERS)

@@ -8,9 +8,9 @@ from itertools import accumulate
 import msgspec
 
 from node.api.admin import models
-from node.api.status.interfaces import NodeStatusSource
-from node.api.status.node_logs import require_configured_node
-from node.api.status.reports import MetricsHistoryRequest, StatusExchange
+from node.app.status.interfaces import NodeStatusSource
+from node.app.status.node_logs import require_configured_node
+from node.app.status.reports import MetricsHistoryRequest, StatusExchange
 from node.cluster.quorum.fan_out import FanOut
 from node.cluster.rpc.methods import RpcMethod
 from node.runtime.observe.metric_types import CALL_BOUNDS_S, REQUEST_BOUNDS_S
@@ -31,19 +31,19 @@ async def collect_metrics_history(
     deadline: float,
 ) -> models.MetricsHistory:
     """Returns the metrics of one node, or of all nodes. Does not wait for offline or unresponsive nodes."""
-    me, request = node.settings.node, MetricsHistoryRequest(coarse)
-    queried_nodes = tuple(dict.fromkeys((me, *node.settings.node_names)))
+    me, request = node.core.settings.node, MetricsHistoryRequest(coarse)
+    queried_nodes = tuple(dict.fromkeys((me, *node.core.settings.node_names)))
     if only_node:
         require_configured_node(node, only_node)
         queried_nodes = (only_node,)
-    alive = node.membership.online_peers()
+    alive = node.core.membership.online_peers()
     payload = msgspec.msgpack.encode(request)
-    until = min(deadline, node.clock.monotonic() + HISTORY_ASK_S)
+    until = min(deadline, node.core.clock.monotonic() + HISTORY_ASK_S)
     fan_out: FanOut[str, bytes] = FanOut()
     for peer in queried_nodes:
         if peer in alive:
-            fan_out.add(peer, node.peers.call(peer, RpcMethod.ADMIN, payload, deadline=until))
-    await fan_out.wait_for_responsive_nodes(node.membership.has_no_recent_traffic)
+            fan_out.add(peer, node.core.peers.call(peer, RpcMethod.ADMIN, payload, deadline=until))
+    await fan_out.wait_for_responsive_nodes(node.core.membership.has_no_recent_traffic)
     pages = {peer: _page_decoder.decode(answer) for peer, answer in fan_out.results.items()}
     if me in queried_nodes:
         pages[me] = exchange.read_metrics_history(request)
@@ -54,7 +54,7 @@ async def collect_metrics_history(
         for name in queried_nodes
         if name not in pages
     )
-    return merge_histories(queried_nodes, pages, missing_nodes, now_s=node.clock.now())
+    return merge_histories(queried_nodes, pages, missing_nodes, now_s=node.core.clock.now())
 
 
 def _describe_why_node_is_missing(alive: bool, error: BaseException | None) -> str:

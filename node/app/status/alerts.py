@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from node.api.admin import models
-from node.api.status.reports import NodeReport
+from node.app.status.reports import NodeReport
 from node.runtime.observe.alerts import Alert
 
 _SEVERITIES: tuple[models.Severity, ...] = ("critical", "warning", "info")

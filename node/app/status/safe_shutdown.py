@@ -11,7 +11,8 @@ import msgspec
 
 from locks.errors import LockError
 from locks.messages import LockMode
-from node.api.status.interfaces import EngineStatusSource, NodeStatusSource
+from node.app.engine import NodeEngine
+from node.app.status.interfaces import NodeStatusSource
 from node.base.errors import CodedError
 from node.base.limits import HANDSHAKE_REQUEST_TIMEOUT_S
 from node.cluster.quorum.fan_out import FanOut
@@ -55,18 +56,20 @@ async def handle_readiness_or_stop_request(
         else:
             _shut_down(node, request)
     _, details = node.health.check_write_ready()
-    return NodeReadiness(node.incarnation, tuple(details["reasons"]), node.shutdown.is_requested)
+    return NodeReadiness(
+        node.core.incarnation, tuple(details["reasons"]), node.shutdown.is_requested
+    )
 
 
 def _shut_down(node: NodeStatusSource, request: StopNodeRequest) -> None:
     node.shutdown.request(restart=request.restart)
-    node.log.warning(
+    node.core.log.warning(
         "node shutdown requested by operator", restart=node.shutdown.restart, force=request.force
     )
 
 
 async def _shut_down_if_safe(
-    node: NodeStatusSource, engine: EngineStatusSource, request: StopNodeRequest, deadline: float
+    node: NodeStatusSource, engine: NodeEngine, request: StopNodeRequest, deadline: float
 ) -> None:
     try:
         async with await engine.lock_service.acquire(
@@ -75,7 +78,7 @@ async def _shut_down_if_safe(
             reasons = await _describe_unavailable_peers(node, deadline)
             reasons += node.health.check_cluster_write_quorum(maintenance=True)[1]["reasons"]
             if reasons:
-                me = node.settings.node
+                me = node.core.settings.node
                 raise CodedError(NEEDED, f"{me} cannot be stopped safely: {'; '.join(reasons)}")
             held.check()
             _shut_down(node, request)
@@ -85,13 +88,13 @@ async def _shut_down_if_safe(
 
 async def _describe_unavailable_peers(node: NodeStatusSource, deadline: float) -> list[str]:
     """Describes the peers that look online but are stopping, unresponsive or newly restarted."""
-    membership = node.membership
+    membership = node.core.membership
     alive = membership.online_peers()
-    until = min(deadline, node.clock.monotonic() + HANDSHAKE_REQUEST_TIMEOUT_S)
+    until = min(deadline, node.core.clock.monotonic() + HANDSHAKE_REQUEST_TIMEOUT_S)
     fan_out: FanOut[str, bytes] = FanOut()
     for peer in alive:
         fan_out.add(
-            peer, node.peers.call(peer, RpcMethod.ADMIN, _READINESS_REQUEST, deadline=until)
+            peer, node.core.peers.call(peer, RpcMethod.ADMIN, _READINESS_REQUEST, deadline=until)
         )
     await fan_out.wait_for_responsive_nodes(membership.has_no_recent_traffic)
     found = []

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from node.api.status.interfaces import NodeStatusSource
+from node.app.core import ProcessCore
 
 
-def update_drive_metrics(node: NodeStatusSource) -> None:
-    metrics = node.metrics
-    for drive in node.dispatcher.local_drives():
+def update_drive_metrics(core: ProcessCore) -> None:
+    metrics = core.metrics
+    for drive in core.dispatcher.local_drives():
         metrics.drives.set_drive_load(drive.path, drive.delay_s, saturated=drive.saturated)
         if (usage := drive.usage) is not None:
             metrics.drives.set_drive_contents(
@@ -16,7 +16,7 @@ def update_drive_metrics(node: NodeStatusSource) -> None:
                 reclaimable=usage.reclaimable_bytes,
                 unconverted=usage.unconverted_bytes,
             )
-    delays = node.guard.backpressure.latest  # of a whole quorum, so never of one drive or peer
+    delays = core.guard.backpressure.latest  # of a whole quorum, so never of one drive or peer
     if delays.drives_s:
         metrics.condition.drives.record_shared_slowdown()
     if delays.calls_s > delays.drives_s:

@@ -3,23 +3,23 @@
 from __future__ import annotations
 
 from node.api.admin import models
-from node.api.status.interfaces import EngineStatusSource
+from node.app.maintenance import Maintenance
 from node.base.errors import CodedError
 from node.base.model.replication import REPLICATION, parse_stored_rules
 
 
 async def fetch_replication_status(
-    engine: EngineStatusSource, bucket: str, problem: str, *, deadline: float
+    maintenance: Maintenance, bucket: str, problem: str, *, deadline: float
 ) -> models.ReplicationStatus:
     """Returns the bucket's status. `problem` comes from the sending node. Raises if the bucket has no rules."""
-    info = await engine.objects.head_bucket(bucket, deadline=deadline)
+    info = await maintenance.engine.objects.head_bucket(bucket, deadline=deadline)
     if REPLICATION not in info.settings:
         raise CodedError(
             "ReplicationConfigurationNotFoundError", f"{bucket} has no replication configuration"
         )
-    queued = await engine.replication_backlog.count_queued(bucket, deadline=deadline)
+    queued = await maintenance.replication_backlog.count_queued(bucket, deadline=deadline)
     names = {rule.destination for rule in parse_stored_rules(info.settings[REPLICATION])}
-    now_s = engine.cluster.clock.now()
+    now_s = maintenance.engine.cluster.clock.now()
     destinations = []
     for name in sorted(names | queued.keys()):
         waiting, oldest_s = 0, None
@@ -28,7 +28,7 @@ async def fetch_replication_status(
         destinations.append(
             models.DestinationBacklog(name=name, waiting=waiting, oldest_s=oldest_s)
         )
-    scan = await engine.replication_scans.read(bucket, deadline=deadline)
+    scan = await maintenance.replication_scans.read(bucket, deadline=deadline)
     return models.ReplicationStatus(
         bucket=bucket,
         destinations=tuple(destinations),

@@ -5,9 +5,9 @@ from __future__ import annotations
 import msgspec
 
 from node.api.admin import models
-from node.api.status import support_bundle
-from node.api.status.interfaces import NodeStatusSource
-from node.api.status.reports import (
+from node.app.status import support_bundle
+from node.app.status.interfaces import NodeStatusSource
+from node.app.status.reports import (
     AdminRequest,
     LogPage,
     ReadLogRequest,
@@ -15,7 +15,7 @@ from node.api.status.reports import (
     StatusExchange,
     TracePage,
 )
-from node.api.status.support_bundle import SupportBundle, SupportBundleRequest
+from node.app.status.support_bundle import SupportBundle, SupportBundleRequest
 from node.base.errors import ClientError, Unavailable
 
 _log_decoder = msgspec.msgpack.Decoder(LogPage)
@@ -32,7 +32,7 @@ async def fetch_log(
     deadline: float,
 ) -> models.RecentLogLines:
     """Returns recent log lines of the node `name` (default: this one)."""
-    name = name or node.settings.node
+    name = name or node.core.settings.node
     page = await fetch_log_page(node, exchange, name, request, deadline)
     lines = tuple(map(models.LogLine.model_validate_json, page.lines))
     return models.RecentLogLines(node=name, lines=lines, next_after=page.next_after)
@@ -47,7 +47,7 @@ async def fetch_request_trace(
     deadline: float,
 ) -> models.RecentRequests:
     """Returns recent S3 requests of the node `name` (default: this one)."""
-    name = name or node.settings.node
+    name = name or node.core.settings.node
     page = await fetch_trace_page(node, exchange, name, request, deadline)
     requests = tuple(
         models.TracedRequest.model_validate(each, from_attributes=True) for each in page.requests
@@ -62,7 +62,7 @@ async def fetch_log_page(
     request: ReadLogRequest,
     deadline: float,
 ) -> LogPage:
-    if name == node.settings.node:
+    if name == node.core.settings.node:
         return exchange.read_log(request)
     return _log_decoder.decode(await send_admin_request(node, exchange, name, request, deadline))
 
@@ -74,7 +74,7 @@ async def fetch_trace_page(
     request: ReadTraceRequest,
     deadline: float,
 ) -> TracePage:
-    if name == node.settings.node:
+    if name == node.core.settings.node:
         return exchange.read_request_trace(request)
     return _trace_decoder.decode(await send_admin_request(node, exchange, name, request, deadline))
 
@@ -82,7 +82,7 @@ async def fetch_trace_page(
 async def fetch_support_bundle(
     node: NodeStatusSource, exchange: StatusExchange, name: str, *, deadline: float
 ) -> models.SupportBundle:
-    if name == node.settings.node:
+    if name == node.core.settings.node:
         found = support_bundle.build_support_bundle(node)
     else:
         response = await send_admin_request(node, exchange, name, SupportBundleRequest(), deadline)
@@ -106,6 +106,6 @@ async def send_admin_request(
 
 
 def require_configured_node(node: NodeStatusSource, name: str) -> None:
-    names = node.settings.node_names
+    names = node.core.settings.node_names
     if name not in names:
         raise ClientError(f"there is no node {name}; the nodes are {', '.join(names)}")

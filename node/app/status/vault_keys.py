@@ -5,14 +5,14 @@ from __future__ import annotations
 from dataclasses import asdict
 
 from node.api.admin import models
-from node.api.status.interfaces import EngineStatusSource
+from node.app.engine import NodeEngine
 from node.base.config import feature_levels
 from node.base.errors import ClientError, VaultUnavailable
 from node.base.model.encryption import VAULT_PREFIX
 from node.services.object_jobs.rewrap import DataKeyRewrapper, RewrapCursor
 
 
-async def list_vault_keys(engine: EngineStatusSource) -> models.VaultKeys:
+async def list_vault_keys(engine: NodeEngine) -> models.VaultKeys:
     if engine.vault_keys is None:
         return models.VaultKeys()
     try:
@@ -22,7 +22,7 @@ async def list_vault_keys(engine: EngineStatusSource) -> models.VaultKeys:
 
 
 async def scan_master_key_usage(
-    engine: EngineStatusSource,
+    engine: NodeEngine,
     scan_request: models.KeyScanRequest,
     *,
     rewrap: bool,

@@ -1,0 +1,173 @@
+"""Groups the background work that only the main process has: repair, rebuild, rebalancing and pool changes."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import AsyncIterator, Callable
+from functools import partial
+from typing import Protocol
+
+from locks.driver import LockService
+from locks.errors import LockError
+from locks.messages import LockMode
+from node.app.builders.data_path import DataPath
+from node.app.builders.object_jobs import build_notification_job
+from node.app.core import ProcessCore
+from node.app.engine import NodeEngine
+from node.app.formation import ClusterFormation
+from node.base.errors import ClientError
+from node.cluster.quorum.cluster import (
+    DRIVES_AVOIDED,
+    DRIVES_ONLINE,
+    DRIVES_REBUILDING,
+    VIEW,
+    SetView,
+)
+from node.cluster.state.bootstrap import ClusterBootstrap
+from node.cluster.state.pools import PoolManager
+from node.cluster.state.rollback_check import RollbackCheck
+from node.runtime.observe.log import get_logger
+from node.services.identity.kms.token_renewer import TokenRenewer
+from node.services.jobs.job import JobHandle
+from node.services.object_jobs.rebalance import Rebalancer
+from node.services.objects.upload_cleanup import UploadCleanupJob
+from node.services.repair.completion_check import RepairCompletionCheck
+from node.services.repair.in_doubt_resolver import InDoubtResolver
+from node.services.repair.queue.drain import RepairQueue
+from node.services.repair.rebuild.rebuilder import DriveRebuilder
+from node.services.repair.rollback_recovery import RollbackRecovery
+from node.services.repair.scan.scanner import RedundancyScanner
+from node.services.repair.scrub import Scrubber
+from node.services.repair.tombstones.collector import TombstoneCollector
+from node.services.repair.usage_recount import UsageRecounter
+from node.services.replication.backlog import ReplicationBacklogCounter
+from node.services.replication.resync_progress import ResyncScanStore
+
+_TOPOLOGY_LOCK = "cluster/shape"
+
+
+class DriveAdmin(Protocol):
+    """Implemented by the StatusExchange, which in turn reports on the maintenance."""
+
+    def is_any_drive_rebuilding(self) -> bool: ...
+    async def put_drive_into_service(self, path: str, *, rebuild: bool) -> None: ...
+
+
+class Maintenance:
+    """Holds the coordinators of the jobs. node.app.jobs runs them, and any process runs their key ranges."""
+
+    def __init__(
+        self, core: ProcessCore, engine: NodeEngine, formation: ClusterFormation, admin: DriveAdmin
+    ) -> None:
+        self._core, self.engine = core, engine
+        cluster, path, job = engine.cluster, engine.data_path, engine.scheduler.job
+        drives, clock, metrics = core.dispatcher, core.clock, core.metrics
+        documents, lister, uploads = path.documents, path.lister, engine.objects.uploads
+        self.pools = _build_pool_manager(core, formation, engine.lock_service)
+        self.rebalancer = _build_rebalancer(core, formation.bootstrap, path, job("rebalance"))
+
+        log = get_logger("holdfast.repair")
+        self.repairs = repairs = RepairQueue(cluster, drives, job("repair"), metrics.repair)
+        self.redundancy_scanner = scanner = RedundancyScanner(cluster, drives, job("scan"))
+        self.completion_check = RepairCompletionCheck(
+            cluster, scanner, repairs, admin.is_any_drive_rebuilding, metrics.repair, log
+        )
+        self.resolver = InDoubtResolver(
+            cluster, drives, path.repairer, job("in-doubt"), metrics.repair
+        )
+        self.scrubber = Scrubber(
+            cluster, drives, job("scrub"), metrics.integrity, get_logger("holdfast.scrub")
+        )
+
+        log = get_logger("holdfast.rebuild")
+        rebuild = partial(admin.put_drive_into_service, rebuild=True)
+        self.rebuilder = DriveRebuilder(cluster, drives, path.repairer, log, job("rebuild"))
+        self.rollback_check = RollbackCheck(cluster.me, drives, core.peers, core.membership, clock)
+        self.rollback_recovery = RollbackRecovery(cluster, drives, rebuild, clock, log)
+
+        self.collector = TombstoneCollector(
+            cluster, documents, job("tombstones"), metrics.repair, lambda: repairs.status.queue > 0
+        )
+        self.recounter = UsageRecounter(
+            clock, drives, job("recount"), metrics.buckets, get_logger("holdfast.recount")
+        )
+        self.upload_sweep = UploadCleanupJob(
+            cluster, path.lookup, lister, documents, path.buckets, uploads, job("upload-cleanup")
+        )
+        self.delivery = build_notification_job(core, path, engine.scheduler)
+        self.replication_backlog = ReplicationBacklogCounter(documents, lister)
+        self.replication_scans = ResyncScanStore(documents, clock)
+        vault, log = engine.vault_client, get_logger("holdfast.vault")
+        self.vault_token = TokenRenewer(vault, clock, metrics.vault, log) if vault else None
+
+    async def stop(self) -> None:
+        await self.engine.runner.stop()  # first, or a job could start new deliveries
+        self.delivery.stop()
+        self.engine.replication.stop()
+
+    def publish_heartbeat_values(self) -> None:
+        metrics, publish = self._core.metrics, self._core.membership.set_heartbeat_value
+        cluster = self.engine.cluster
+        publish(DRIVES_REBUILDING, self._core.dispatcher.rebuilding_drives_bitmask())
+        publish(VIEW, cluster.replacements_known_to_node)
+        for name, revision in self.rebalancer.heartbeat_fields().items():
+            publish(name, revision)
+        publish(DRIVES_ONLINE, self._core.dispatcher.online_drives_bitmask())
+        publish(DRIVES_AVOIDED, cluster.own_avoided())
+        self.engine.scheduler.sample()
+        self.engine.scheduler.update_metrics(metrics.jobs)
+        metrics.locks.set_locks_held(self.engine.locks.count_locks())
+        metrics.locks.set_locks_revoked(self.engine.locks.table.broken)
+        self.engine.evaluate_peers()
+        for view in cluster.views:
+            online = cluster.online_slots(view)
+            rebuilt = len(online - cluster.rebuilding_slots(view))
+            geometry = view.geometry
+            metrics.quorum.record_set_health(
+                view.index, len(online), rebuilt - geometry.k, rebuilt - geometry.write_quorum
+            )
+
+
+def _build_rebalancer(
+    core: ProcessCore, bootstrap: ClusterBootstrap, path: DataPath, job: JobHandle
+) -> Rebalancer:
+    def expected_keys(view: SetView) -> int:
+        drives = (d for d in core.dispatcher.local_drives() if d.drive_id in view.drive_of)
+        return max((d.usage.keys_estimate for d in drives if d.usage is not None), default=0)
+
+    return Rebalancer(
+        path.cluster,
+        path.documents,
+        job,
+        get_logger("holdfast.rebalance"),
+        expected_keys,
+        lambda revision: bootstrap.finish_rebalance(revision),
+        lambda: bootstrap.is_format_stored,
+    )
+
+
+def _build_pool_manager(
+    core: ProcessCore, formation: ClusterFormation, lock_service: LockService
+) -> PoolManager:
+    @contextlib.asynccontextmanager
+    async def topology_lock(deadline: float) -> AsyncIterator[Callable[[], None]]:
+        try:
+            held = await lock_service.acquire(
+                (_TOPOLOGY_LOCK,), LockMode.WRITE, deadline, lock_class="config"
+            )
+            async with held:
+                yield held.check
+        except LockError as error:
+            raise ClientError(f"another change of the cluster is in progress ({error})") from error
+
+    return PoolManager(
+        settings=core.settings,
+        bootstrap=formation.bootstrap,
+        access=formation.format_files,
+        members=core.membership,
+        shake_hands=formation.shake_hands,
+        topology_lock=topology_lock,
+        clock=core.clock,
+        rng=core.rng,
+        log=get_logger("holdfast.pools"),
+    )

@@ -1,0 +1,31 @@
+"""Declares the main process to the components that it builds and that report on it."""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from node.app.certificate_monitor import CertificateMonitor
+from node.app.core import ProcessCore
+from node.app.engine import NodeEngine
+from node.app.formation import ClusterFormation
+from node.app.maintenance import Maintenance
+from node.runtime.observe.alerts import AlertMonitor
+from node.runtime.observe.health import HealthChecks
+from node.runtime.observe.metrics_history import MetricsHistory
+from node.runtime.system.shutdown import ShutdownSignal
+
+
+class NodeStatusSource(Protocol):
+    """Implemented by node.app.storage_node.Node. `engine` and `maintenance` are None until cluster bootstrap."""
+
+    core: ProcessCore
+    formation: ClusterFormation
+    engine: NodeEngine | None
+    maintenance: Maintenance | None
+    shutdown: ShutdownSignal
+    health: HealthChecks
+    history: MetricsHistory
+    alerts: AlertMonitor
+    certificate_monitor: CertificateMonitor | None
+
+    def require_engine(self, *, explain: bool = False) -> NodeEngine: ...
