@@ -12,14 +12,16 @@ import ssl
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-
-from cryptography import x509
+from typing import TYPE_CHECKING
 
 from node.base.config import text_files
 from node.base.config.tls import TlsFiles
 from node.base.errors import ConfigError
 from node.runtime.system.file_reader import AsyncFileReader
 from node.runtime.system.shared_memory import create_memory_file
+
+if TYPE_CHECKING:
+    from cryptography import x509
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,6 +105,8 @@ class CertificateStore:
 
 
 def _parse_certificates(path: str, text: bytes) -> list[x509.Certificate]:
+    from cryptography import x509  # imported late: commands and nodes without TLS start faster
+
     try:
         return x509.load_pem_x509_certificates(text)
     except ValueError as error:
