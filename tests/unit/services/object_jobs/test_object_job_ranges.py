@@ -8,16 +8,13 @@ from collections.abc import Callable
 
 import pytest
 
-from node.base.config.feature_levels import SCALE
 from node.base.errors import QuorumLost
 from node.base.model.inventory_rules import write_inventory_documents
 from node.base.model.lifecycle_rules import merge_prefixes
 from node.base.model.objects import NewObjectMetadata
 from node.base.protocol import drive_ops
-from node.cluster.state.pools import LEVEL
 from node.services.jobs import ranges
 from node.services.jobs.controls import JobSettings
-from node.services.jobs.dispatcher import RANGE_SLOTS
 from node.services.object_jobs import (
     bucket_ranges,
     inventory_rows,
@@ -360,8 +357,6 @@ def test_lifecycle_progress_is_shared_with_an_older_release() -> None:
         released = {"done": {"a": "1.1"}, "place": place, "finished_s": 1.0, "failed": {}}
         data = json.dumps({**released, "failure": ""}).encode()
         await world.on(1, lambda _, d: documents.write(name, data, expected=None, deadline=d))
-        world.node(4).membership.set_heartbeat_value(LEVEL, SCALE - 1)
-        world.node(4).membership.set_heartbeat_value(RANGE_SLOTS, 0)
         started = await watch_ranges(world, "lifecycle")
         stored, write = [], documents.write
 
@@ -376,7 +371,7 @@ def test_lifecycle_progress_is_shared_with_an_older_release() -> None:
         assert len(cursors) > 2 and cursors == sorted(cursors), "which an older node can take back"
         await work(world, 1)
         assert await world.keys() == []
-        assert {number for number, _ in started} == {1, 2, 3}
+        assert {number for number, _ in started} == {1, 2, 3, 4}
 
     run(scenario)
 
