@@ -22,7 +22,7 @@ from tests.fakes.memory_segments import find_accounting_errors
 SYNC_S = 0.0003
 _READING = frozenset(
     {
-        *("Read", "Scan", "Entries", "Pending", "Tombstones", "Standing"),
+        *("Read", "Scan", "Entries", "Pending", "Tombstones"),
         *("ShardRead", "ShardCheck", "IdentityRead", "IdentityLogList", "IdentityLogRead"),
     }
 )

@@ -30,6 +30,7 @@ from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.wal_flusher import EncodedReply, WalFlusher
 from node.storage_engine.errors import DriveError
 from tests.fakes.memory_segments import find_accounting_errors
+from tests.fakes.repair_entries import read_repair_queue
 from tests.sim.device import SimThreads
 from tests.sim.drive import SimDriveProcess, SimDrives, patch_storage_engine
 from tests.sim.filesystem import Inode
@@ -282,8 +283,7 @@ class SegmentDrive:
         return next((entry for entry in state.entries if entry.epoch == version.epoch), None)
 
     async def list_repairs(self) -> dict[bytes, tuple[int, ...]]:
-        page = await self.ask(drive_ops.ListPending(writes=False))
-        return {entry.key: entry.missed for entry in page.entries}
+        return await read_repair_queue(self.ask)
 
     async def scrub(self) -> list[bytes]:
         """Runs a pass, and returns the keys of its faults."""

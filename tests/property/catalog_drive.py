@@ -58,6 +58,7 @@ class Drive:
         self.catalog = Catalog(self.engine, DRIVE, lambda: 1000.0, SegmentDirectory(str(self.path)))
         space = FreeSpace(str(self.path), NO_RESERVE)
         self.handlers = build_catalog_handlers(self.catalog, space, time.monotonic)
+        self.purge = self.handlers[drive_ops.Commit].__self__.purge_tombstones
         self.synced = self.log_sizes()
 
     def run(self, op: drive_ops.DriveOp) -> tuple[drive_ops.Reply, bool]:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
@@ -17,6 +19,13 @@ LARGE = b"L" * 3000  # has a row of its own
 
 
 EPOCHS = [epoch(number, writer) for number in range(1, 6) for writer in (1, 2)]
+
+
+class Purge(NamedTuple):
+    """A PurgeTombstones that does not round the floor up, which would refuse all later epochs of a script."""
+
+    key: bytes
+    epoch: bytes
 
 
 class Oracle:
@@ -42,7 +51,8 @@ class Oracle:
         before = {e.epoch for e in self.keys.get(op.key, KeyRegister()).entries}  # type: ignore[union-attr]
         answer = self._apply(op)
         after = {e.epoch for e in self.keys.get(op.key, KeyRegister()).entries}  # type: ignore[union-attr]
-        self.superseded |= before - after
+        if not isinstance(op, Purge):
+            self.superseded |= before - after
         return answer
 
     def _apply(self, op: drive_ops.DriveOp) -> object:
@@ -68,7 +78,7 @@ class Oracle:
                 got = rec.decode(op.record)
                 entry = RegisterEntry(got.epoch, True, (op.record, op.shard))
                 state, _, answer = reg.apply_repair(state, self.floor, entry)
-            case drive_ops.CollectTombstones():
+            case Purge():
                 found = state.find_entry(op.epoch)
                 if found and rec.decode(found.payload[0]).kind == rec.RecordKind.TOMBSTONE:
                     after, self.floor = reg.purge_tombstone(state, self.floor, op.epoch)
@@ -114,7 +124,7 @@ def messages(draw: st.DrawFn) -> drive_ops.DriveOp:
         return drive_ops.Discard(key, of)
     if kind == 9:
         return drive_ops.Repair(key, record(of, base, tombstone=tombstone, shard=shard), shard)
-    return drive_ops.CollectTombstones(key, of)
+    return Purge(key, of)
 
 
 def states(one: Drive) -> dict[bytes, drive_ops.Reply]:
@@ -134,9 +144,9 @@ QUIET = settings(max_examples=60, deadline=None, database=None)
 def step(one: Drive, oracle: Oracle, op: drive_ops.DriveOp) -> None:
     expected = oracle.apply(op)
     try:
-        reply, _ = one.run(op)
+        reply, _ = one.purge([op]) if isinstance(op, Purge) else one.run(op)
     except DriveError:
-        assert isinstance(op, drive_ops.Discard | drive_ops.CollectTombstones)
+        assert isinstance(op, drive_ops.Discard | Purge)
         return
     if isinstance(op, drive_ops.Commit):
         assert isinstance(reply, drive_ops.CommitVote)
@@ -167,12 +177,10 @@ def test_catalog_behaves_like_the_pure_register(
 
 
 def _twice_around_a_collection() -> list[list[drive_ops.DriveOp]]:
-    """Repeats a delete after its tombstone was collected. It is accepted, and the highest epoch is the floor."""
+    """Repeats a delete after its tombstone was collected. It is refused, and the highest epoch is the floor."""
     key, of = KEYS[0], epoch(2, 2)
     commit = drive_ops.Commit(key, record(of, epoch(1, 1), tombstone=True, shard=b""))
-    return [
-        [commit, drive_ops.MarkCommitted(key, of), drive_ops.CollectTombstones(key, of), commit]
-    ]
+    return [[commit, drive_ops.MarkCommitted(key, of), Purge(key, of), commit]]
 
 
 @QUIET

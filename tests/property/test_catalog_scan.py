@@ -162,20 +162,23 @@ def test_raw_entries_and_pending_work_are_paginated(listing: Listing) -> None:
     pending: list[drive_ops.PendingEntry] = []
     after = start
     while True:
-        one, _ = repair_ops.list_in_doubt_and_repairs(drive_ops.ListPending(after, 3))
+        one, _ = repair_ops.list_in_doubt(drive_ops.ListPending(after, 3))
         assert isinstance(one, drive_ops.PendingPage)
         pending.extend(one.entries)
         if not one.more:
             break
         after = one.entries[-1].key
     ours = [e for e in pending if e.key.startswith(start)]
-    assert {e.key for e in ours if not e.decided} == {
-        rec.catalog_key(bucket, f"k{i}") for i in range(20) if i % 3
-    }
-    assert [(e.key, e.missed) for e in ours if e.decided] == [(queued, (2, 3, 4))]
+    assert {e.key for e in ours} == {rec.catalog_key(bucket, f"k{i}") for i in range(20) if i % 3}
+    while not listing.catalog.backlog.is_counted:
+        listing.catalog.backlog.count_next_page()
+    repairs, _ = listing.catalog.backlog.list_repairs(
+        drive_ops.ListRepairs((2, 3, 4), 0, 2**62, 10)
+    )
+    assert [e.key for e in repairs.entries] == [queued]
     depth = one.depth_repair
     listing.keys.mark_repaired(drive_ops.MarkRepaired(queued, mine["k0"].newest))
     listing.keys.mark_repaired(drive_ops.MarkRepaired(queued, mine["k0"].newest))
-    after_repair, _ = repair_ops.list_in_doubt_and_repairs(drive_ops.ListPending(start, 100))
+    after_repair, _ = repair_ops.list_in_doubt(drive_ops.ListPending(start, 100))
     assert isinstance(after_repair, drive_ops.PendingPage)
     assert after_repair.depth_repair == depth - 1

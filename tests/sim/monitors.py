@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from locks.errors import LockError
@@ -89,19 +90,28 @@ class LeaseMonitor:
             )
 
 
-async def collect_tombstones(world: SimulatedCluster) -> None:
-    """Collects tombstones as soon as the protocol allows: when committed, synced and alone on every drive."""
+async def collect_tombstones(
+    world: SimulatedCluster, is_deleting: Callable[[bytes], bool] = lambda _: False
+) -> None:
+    """Collects tombstones as soon as the protocol allows: when committed, synced and alone on every drive.
+
+    `is_deleting(key)` replaces the grace period, within which a coordinator may repeat the tombstone's commit.
+    """
     view: SetView = world.engine(1).cluster.views[0]
     by_id = {read_drive_id(world, path): path for path in world.room.drives}
     while True:
         await asyncio.sleep(0.05)
         for key, epoch in _collectable(world):
+            if is_deleting(key):
+                continue
             for drive_id in view.drive_of:
                 number = int(by_id[drive_id].split("/")[1].removeprefix("node"))
                 box = world.boxes[number]
                 if box.serving and box.proc is not None and box.node is not None:
                     ask = box.node.core.dispatcher.request_decoded_reply(
-                        drive_id, drive_ops.CollectTombstones(key, epoch), deadline=world.now + 2.0
+                        drive_id,
+                        drive_ops.PurgeTombstones(((key, epoch),)),
+                        deadline=world.now + 2.0,
                     )
                     box.proc.spawn(_quietly(ask))
             world.faults["tombstone collected"] += 1

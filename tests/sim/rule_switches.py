@@ -14,6 +14,7 @@ from node.base.protocol import register as registers
 from node.base.protocol.read_rules import DriveResponse, ReadOutcome, ReadResult
 from node.base.protocol.register import KeyRegister, RegisterEntry
 from node.cluster.quorum import lookup
+from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.superseded_commits import SupersededEpochs
 from node.storage_engine.catalog.wal_flusher import EncodedReply
 from node.storage_engine.store import DriveStore
@@ -55,14 +56,8 @@ def _fence_not_stored(self: DriveStore, op: object) -> tuple[drive_ops.Reply, bo
 _real_run_catalog_op = DriveStore.run_catalog_op
 
 
-def _collect_without_floor(
-    register: KeyRegister, floor: bytes, epoch: bytes
-) -> tuple[KeyRegister | None, bytes]:
-    after, _ = _real_collect(register, floor, epoch)
-    return after, floor
-
-
-_real_collect = registers.purge_tombstone
+def _keep_floor(self: Catalog, floor: bytes) -> None:
+    """Collects tombstones without raising the floor."""
 
 
 def _answer_unsynced(self: SimSyncer, answers: Sequence[EncodedReply]) -> None:
@@ -113,7 +108,7 @@ _TARGETS: dict[str, tuple[Any, str, Any]] = {
     "decided check": (lookup, "determine_current_version", _newest_is_the_version),
     "refusal": (lookup, "determine_current_version", _older_will_do),
     "predecessors": (registers, "apply_commit", _commit_alone),
-    "tombstone floor": (registers, "purge_tombstone", _collect_without_floor),
+    "tombstone floor": (Catalog, "advance_epoch_floor", _keep_floor),
     "taken once": (SupersededEpochs, "add", _forget_at_once),
     "forgotten": (SupersededEpochs, "complete_history_ms", _recalls_everything),
     "lease check": (HeldLock, "valid", _valid_for_ever),

@@ -21,6 +21,7 @@ from random import Random
 from unittest import mock
 from xml.etree import ElementTree
 
+from node.base.limits import COLLECT_GRACE_S
 from node.services.repair import completion_check
 from tests.fakes.virtual_loop import START_S
 from tests.sim.client import Response
@@ -150,6 +151,14 @@ class Workload:
         operation = Operation(key=key, kind=kind, client=client, start=self.world.now, value=value)
         self.history[key].append(operation)
         return operation
+
+    def is_deleting(self, catalog_key: bytes) -> bool:
+        """Returns whether a coordinator may still be working on a delete of the key."""
+        return any(
+            each.kind is Kind.DELETE
+            and self.world.now < min(each.end, each.start + COLLECT_GRACE_S)
+            for each in self.history.get(catalog_key.partition(b"\0")[2].decode("latin-1"), ())
+        )
 
     def new_value(self) -> int:
         self.values += 1
@@ -439,7 +448,7 @@ async def _storm_and_calm(world: SimulatedCluster, plan: Plan, work: Workload) -
 async def _storm(world: SimulatedCluster, plan: Plan, work: Workload) -> None:
     watches = [asyncio.ensure_future(LeaseMonitor(world).run())]
     if plan.collect:
-        watches.append(asyncio.ensure_future(collect_tombstones(world)))
+        watches.append(asyncio.ensure_future(collect_tombstones(world, work.is_deleting)))
     clients = [asyncio.ensure_future(work.client(f"client{n}")) for n in range(plan.clients)]
     await inject_faults(world, plan)
     work.storming = False

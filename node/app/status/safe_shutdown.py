@@ -106,6 +106,6 @@ async def _describe_unavailable_peers(node: NodeStatusSource, deadline: float) -
                 or readiness.incarnation != membership.peer_state(peer).incarnation
             ):
                 found.append(f"{peer} is being restarted or stopped")
-        elif not getattr(fan_out.errors.get(peer), "answered", False):  # older nodes reject it
+        else:
             found.append(f"{peer} is not responding")
     return found

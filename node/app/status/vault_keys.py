@@ -6,7 +6,6 @@ from dataclasses import asdict
 
 from node.api.admin import models
 from node.app.engine import NodeEngine
-from node.base.config import feature_levels
 from node.base.errors import ClientError, VaultUnavailable
 from node.base.model.encryption import VAULT_PREFIX
 from node.services.object_jobs.rewrap import DataKeyRewrapper, RewrapCursor
@@ -40,7 +39,6 @@ async def scan_master_key_usage(
     return models.KeyScanResult(
         newest_version=step.newest_version,
         in_use=step.in_use,
-        older_nodes=not engine.cluster.supports_feature_level(feature_levels.VAULT_CONFIRMS),
         rewrapped=step.rewrapped,
         failures=tuple(
             models.KeyScanFailure(**asdict(at), reason=why) for at, why in step.failures

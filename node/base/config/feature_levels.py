@@ -4,6 +4,8 @@ Each node reports its level in heartbeats, and the cluster uses the lowest level
 upgrade can therefore stop halfway and be rolled back. HOLDFAST_FEATURE_LEVEL holds a node at an older level while a
 downgrade must remain possible: the node writes nothing that a version of that level cannot read.
 
+Levels limit what is stored. Every admitted peer (node.cluster.rpc.legacy_peers) understands the messages of level 6.
+
 SEGMENTS changes every drive, so an existing cluster uses it only after `holdfast upgrade finalize`
 (node.cluster.state.upgrade).
 """
@@ -18,11 +20,9 @@ CHECKSUMS = 3  # MD5, SHA512 and XXHASH checksums in object and upload records
 MIGRATIONS = 3  # buckets that are being migrated from a remote source
 COLD = 3  # objects in cold storage
 RECHECKS = 4  # repairing a migration, and verifying a bucket whose migration has ended
-COPIES = 3  # drives copy inline shards between records locally
 VAULT = 3  # objects and default encryption with master keys in Vault
-VAULT_CONFIRMS = 4  # no node writes under a key version that Vault has replaced
 SOURCE_NAMES = 4  # migrated versions that keep the source's version id or an ETag that is no MD5
 MINIO_POLICIES = 4  # MinIO's policy syntax: format 4 of the stored directory, and bucket policies
 SEGMENTS = 5  # small shards in segment files: format.json version 3
-SCALE = 6  # key ranges run on other nodes; paged drive operations; indexes for large clusters
+SCALE = 6  # the identity log, read events, lifecycle rules without days; 0.2.0 verifies repairs
 NEWEST = 6

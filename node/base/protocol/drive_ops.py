@@ -124,17 +124,6 @@ class Repair(msgspec.Struct, array_like=True, frozen=True, tag=6):
     bare: bool = False
 
 
-class CollectTombstones(msgspec.Struct, array_like=True, frozen=True, tag=7):
-    """Removes committed tombstones that are their key's only entry. Synced. Returns Done.
-
-    A failure does not stop the tombstones in `also`.
-    """
-
-    key: bytes
-    epoch: bytes
-    also: tuple[tuple[bytes, bytes], ...] = ()
-
-
 class ListTombstones(msgspec.Struct, array_like=True, frozen=True, tag=9):
     """Lists collectable tombstones older than `before_s` on this drive's wall clock. Returns TombstonePage."""
 
@@ -143,23 +132,21 @@ class ListTombstones(msgspec.Struct, array_like=True, frozen=True, tag=9):
     before_s: float = 0.0
 
 
-class CheckTombstones(msgspec.Struct, array_like=True, frozen=True, tag=17):
+class CheckTombstoneAges(msgspec.Struct, array_like=True, frozen=True, tag=60):
     """Reports the state of each (key, epoch) tombstone. Returns TombstoneStates, or REBUILDING.
 
-    The reply follows a flush, because commit flags are not synced on their own and a power failure could undo them.
+    A tombstone is YOUNG instead of ALONE until the drive has held it for the grace period. The reply follows a flush,
+    because commit flags are not synced on their own and a power failure could undo them.
     """
 
     tombstones: tuple[tuple[bytes, bytes], ...]
 
 
-class CheckTombstoneAges(msgspec.Struct, array_like=True, frozen=True, tag=60):
-    """Like CheckTombstones, but reports YOUNG instead of ALONE until the drive has held one for the grace period."""
-
-    tombstones: tuple[tuple[bytes, bytes], ...]
-
-
 class PurgeTombstones(msgspec.Struct, array_like=True, frozen=True, tag=61):
-    """Like CollectTombstones, for tombstones past their grace period. Rounds the floor up. Synced. Returns Done."""
+    """Removes committed tombstones that are their key's only entry, and rounds the floor up. Synced. Returns Done.
+
+    They must be past their grace period. A failure does not stop the others.
+    """
 
     tombstones: tuple[tuple[bytes, bytes], ...]
 
@@ -204,12 +191,12 @@ class BucketFence(msgspec.Struct, array_like=True, frozen=True, tag=8):
 class AdoptView(msgspec.Struct, array_like=True, frozen=True, tag=15):
     """Rejects future commits sent before the set's latest drive replacement (`view`). Synced. Returns FenceState.
 
-    The reply lists up to `limit` bucket fences after the bucket `after`. Older releases ignore both and list all.
+    The reply lists up to `limit` bucket fences after the bucket `after`.
     """
 
     view: int
     after: str = ""
-    limit: int | None = None
+    limit: int = 1000
 
 
 class RestoreFence(msgspec.Struct, array_like=True, frozen=True, tag=16):
@@ -224,7 +211,7 @@ class Scan(msgspec.Struct, array_like=True, frozen=True, tag=10):
     """Lists the keys of `bucket` with `prefix` after `after`, in byte order. Returns ListingPage.
 
     With a `delimiter`, keys with a common prefix become one entry of kind 0. Tombstones (kind 2) are included,
-    unless they are hidden. Released drives ignore the last three fields, and their replies remain valid.
+    unless they are hidden.
     """
 
     bucket: str
@@ -278,12 +265,13 @@ class ReadRepairPage(msgspec.Struct, array_like=True, frozen=True, tag=50):
 
 
 class ListPending(msgspec.Struct, array_like=True, frozen=True, tag=12):
-    """Lists in-doubt writes, queued repairs or both. Returns PendingPage."""
+    """Lists in-doubt writes. Returns PendingPage."""
 
     after: bytes = b""
     limit: int = 1000
+    # Constants for a drive process of 0.2.0, which a running node may start during a downgrade.
     writes: bool = True
-    repairs: bool = True
+    repairs: bool = False
 
 
 class MarkRepaired(msgspec.Struct, array_like=True, frozen=True, tag=13):
@@ -570,11 +558,12 @@ class Batch(msgspec.Struct, array_like=True, frozen=True, tag=43):
     ops: tuple[bytes, ...]
 
 
+# Tags 7 and 17 belonged to operations of 0.1.0 and must not be reused.
 DriveOp = (
-    Read | Fence | Commit | MarkCommitted | Discard | Repair | CollectTombstones | BucketFence
+    Read | Fence | Commit | MarkCommitted | Discard | Repair | BucketFence
     | ScanBuckets
     | ReadKeyChecksum
-    | AdoptView | RestoreFence | ListTombstones | CheckTombstones | Scan | ListEntries | ListPending
+    | AdoptView | RestoreFence | ListTombstones | Scan | ListEntries | ListPending
     | CheckTombstoneAges | PurgeTombstones
     | MarkRepaired | EnqueueRepair | StageOpen | StageWrite | StageSync | StageDrop | ShardRead
     | ShardCheck | ShardScan | ShardPin | Scrub | SaveScrubState | HealthCheck | FormatRead
@@ -587,8 +576,8 @@ DriveOp = (
 
 # Metric labels and policy rows use the names under which these operations were released.
 _LABELS = {
-    "MarkCommitted": "Decided", "CollectTombstones": "Collect", "ListTombstones": "Tombstones",
-    "CheckTombstones": "Standing", "AdoptView": "Adopt", "RestoreFence": "Promise",
+    "MarkCommitted": "Decided", "ListTombstones": "Tombstones",
+    "AdoptView": "Adopt", "RestoreFence": "Promise",
     "ListEntries": "Entries", "ListPending": "Pending", "MarkRepaired": "Repaired",
     "EnqueueRepair": "Enqueue", "ShardPin": "ShardKeep", "HealthCheck": "Check",
     "FinishRebuild": "Filled", "ReadUsage": "Tallies", "StoreWatermarks": "Remember",
@@ -695,9 +684,8 @@ class CatalogPage(msgspec.Struct, array_like=True, frozen=True, tag=106):
 class PendingEntry(msgspec.Struct, array_like=True, frozen=True):
     key: bytes
     epoch: bytes
-    decided: bool  # False: an in-doubt write; True: a committed write that some slots missed
-    since_s: float  # wall clock when it was queued
-    missed: tuple[int, ...] = ()
+    decided: bool  # always False; 0.2.0 expects the field
+    since_s: float  # wall clock when it was accepted
 
 
 class PendingPage(msgspec.Struct, array_like=True, frozen=True, tag=107):
@@ -940,7 +928,7 @@ def listing_page_digest(page: ListingPage) -> bytes:
 
 
 def hash_listing(names: list[bytes], *, more: bool, end: bytes, hidden: int) -> bytes:
-    """Returns the digest of a listing page. It equals a released drive's unless the page has skipped rows."""
+    """Returns the digest of a listing page."""
     skipped = [b"\xff%d\xff%b" % (hidden > 0, end)] if end or hidden else []
     return hash_page_keys(names + skipped, more=more)
 

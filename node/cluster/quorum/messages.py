@@ -83,7 +83,7 @@ class ShardWriteHeader(msgspec.Struct, array_like=True, frozen=True):
     k: int
     stripe_bytes: int
     rows: tuple[tuple[bytes, bytes], ...]
-    bulk: bool = False  # a hint to use large writes, which older nodes ignore
+    bulk: bool = False  # a hint to use large writes
 
 
 class ShardReadHeader(msgspec.Struct, array_like=True, frozen=True):
@@ -96,7 +96,7 @@ class ShardReadHeader(msgspec.Struct, array_like=True, frozen=True):
     first: int
     last: int
     drives: tuple[bytes, ...]
-    bulk: bool = False  # a hint to use large reads, which older nodes ignore
+    bulk: bool = False  # a hint to use large reads
 
 
 _encoder = msgspec.msgpack.Encoder()

@@ -22,7 +22,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from node.base.errors import ClientError, HoldfastError
+from node.base.errors import HoldfastError
 from node.base.limits import (
     BACKGROUND_TICK_S,
     OFFLINE_AFTER_S,
@@ -203,8 +203,6 @@ class RollbackCheck:
         try:
             answer = await self._peers.call(peer, RpcMethod.FORMING, payload, deadline=deadline)
             received = _decoder.decode(answer)
-        except ClientError:  # an older version that does not support the request
-            received = WatermarkMessage((), ready=True)
         except (HoldfastError, msgspec.MsgspecError):
             if late:
                 self._responded.add(peer)

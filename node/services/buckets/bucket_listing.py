@@ -4,8 +4,8 @@ Each erasure set contributes the index pages (node.storage_engine.catalog.bucket
 drives include one with a bucket's current version, so no bucket is missed. A version that R drives report as their only
 one is current, and its summary is used as it is. The documents of the other candidates are read, in batches.
 
-While a node runs an older release, or too few drives have a complete index, the candidates come from an ordinary
-listing of the documents, which also has to pass deleted buckets and those with other labels.
+While too few drives have a complete index, the candidates come from an ordinary listing of the documents, which also
+has to pass deleted buckets and those with other labels.
 """
 
 from __future__ import annotations
@@ -15,7 +15,6 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from node.base.config.feature_levels import SCALE
 from node.base.errors import QuorumLost
 from node.base.limits import MAX_LIST_KEYS
 from node.base.model.buckets import BucketInfo, BucketPage, BucketSummary
@@ -159,8 +158,6 @@ class BucketLister:
         self, views: Sequence[SetView], op: drive_ops.ScanBuckets, deadline: float
     ) -> list[list[BucketIndexPage]] | None:
         """Returns the pages of at least R drives of each set, or None if the index cannot be used."""
-        if not self._cluster.supports_feature_level(SCALE):
-            return None
         by_set = await asyncio.gather(*(self._scan_set(view, op, deadline) for view in views))
         complete = [pages for pages in by_set if pages is not None]
         return complete if len(complete) == len(views) else None

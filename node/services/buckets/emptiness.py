@@ -18,7 +18,6 @@ from collections import Counter
 from collections.abc import Collection
 from dataclasses import dataclass
 
-from node.base.config.feature_levels import SCALE
 from node.base.errors import DeadlineExceeded
 from node.base.protocol import drive_ops
 from node.cluster.quorum.cluster import Cluster, SetView
@@ -110,8 +109,6 @@ class EmptinessChecker:
         self, op: drive_ops.ReadKeyChecksum, only: Slots | None, deadline: float
     ) -> list[tuple[SetView, list[drive_ops.KeyChecksum]]]:
         cluster = self._cluster
-        if not cluster.supports_feature_level(SCALE):
-            return [(view, []) for view in cluster.views]
         until = min(deadline, cluster.clock.monotonic() + _CHECKSUM_TIMEOUT_S)
 
         async def fetch(view: SetView) -> tuple[SetView, list[drive_ops.KeyChecksum]]:

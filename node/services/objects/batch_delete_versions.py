@@ -13,7 +13,6 @@ from functools import partial
 from os.path import commonprefix
 from typing import Any
 
-from node.base.config import feature_levels
 from node.base.errors import HoldfastError
 from node.base.limits import MIB
 from node.base.model.buckets import BucketInfo
@@ -190,8 +189,6 @@ class VersionBatchDeleter:
         self, existing: Mapping[bytes, LookupResult]
     ) -> dict[bytes, LookupResult]:
         """Returns as many entries as fit the limit on inline shards that a drive copies in one step."""
-        if not self._cluster.supports_feature_level(feature_levels.COPIES):
-            return {}
         left_bytes = MAX_GROUP_COPY_BYTES
         chosen: dict[bytes, LookupResult] = {}
         for key, found in existing.items():

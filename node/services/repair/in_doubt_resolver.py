@@ -116,7 +116,7 @@ class InDoubtResolver:
         """Resolves a drive's writes up to the end of the pass, `until`, or a page that mostly fails."""
         state = self._passes[drive_id]
         while state.retry_at <= (began := self._clock.monotonic()) < until:
-            op = drive_ops.ListPending(state.after, RESOLVE_PAGE_KEYS, repairs=False)
+            op = drive_ops.ListPending(state.after, RESOLVE_PAGE_KEYS)
             try:
                 page = await self._drives.request_decoded_reply(
                     drive_id, op, deadline=began + REPAIR_DEADLINE_S

@@ -17,7 +17,6 @@ from itertools import islice
 
 import msgspec
 
-from node.base.config.feature_levels import SCALE
 from node.base.errors import HoldfastError, NoSuchBucket, QuorumLost, Shed, Undecided
 from node.base.limits import REPLICATION_OPEN_S, RESYNC_POLL_INTERVAL_S
 from node.base.model.buckets import BucketInfo
@@ -201,8 +200,7 @@ class ResyncJob:
     async def _find_running_scans(self) -> None:
         """Lists the scans if one was started or is due, and reads those that changed."""
         count = await self._scans.read_request_count(deadline=self._new_deadline())
-        is_known = count == self._request_count and self._cluster.supports_feature_level(SCALE)
-        if is_known and self._clock.now() < self._next_due_s:
+        if count == self._request_count and self._clock.now() < self._next_due_s:
             return
         finished = {}
         async for entry in self._lister.scan_system_bucket(PREFIX, self._new_deadline):

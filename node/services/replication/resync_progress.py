@@ -35,7 +35,7 @@ class ResyncScanStore:
         return scan
 
     async def read_request_count(self, *, deadline: float) -> int:
-        """Returns a number that grows when a scan is started, except by a node below feature level SCALE."""
+        """Returns a number that grows when a scan is started."""
         document = await self._documents.read(_REQUESTS, deadline=deadline)
         return 0 if document is None else document.version
 

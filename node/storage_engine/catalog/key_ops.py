@@ -344,23 +344,20 @@ class KeyOps:
         catalog.apply_refcount_changes(plan)
         return drive_ops.Done(), False
 
-    def purge_tombstones(self, op: drive_ops.CollectTombstones) -> OpResult:
-        return self.purge_all(((op.key, op.epoch), *op.also), are_old=False)
-
-    def purge_all(self, tombstones: Iterable[tuple[bytes, bytes]], *, are_old: bool) -> OpResult:
-        """`are_old`: no duplicate of their commits can still arrive, so they need not be remembered."""
+    def purge_tombstones(self, tombstones: Iterable[tuple[bytes, bytes]]) -> OpResult:
+        """Removes tombstones without remembering them, because no duplicate of their commits can still arrive."""
         failed: DriveError | None = None
         wait = False
         for key, epoch in tombstones:
             try:
-                wait |= self._purge_tombstone(_validate_key(key), epoch, is_old=are_old)
+                wait |= self._purge_tombstone(_validate_key(key), epoch)
             except DriveError as error:
                 failed = failed or error
         if failed is not None:
             raise failed
         return drive_ops.Done(), wait
 
-    def _purge_tombstone(self, key: bytes, epoch: bytes, *, is_old: bool) -> bool:
+    def _purge_tombstone(self, key: bytes, epoch: bytes) -> bool:
         """Collects one tombstone and returns whether the reply must wait for a flush."""
         catalog = self._catalog
         register = catalog.load_key_state(key)
@@ -374,11 +371,9 @@ class KeyOps:
             catalog.garbage.record_dropped_entries(key, register.entries)
             catalog.unindex_tombstone(key)
             catalog.advance_epoch_floor(floor)
-            if not is_old:
-                self._superseded.add(epoch)
         return self._must_flush_before_reply(key, KeyRegister())
 
-    def report_tombstone_states(self, op: drive_ops.CheckTombstones) -> OpResult:
+    def report_tombstone_states(self, op: drive_ops.CheckTombstoneAges) -> OpResult:
         catalog = self._catalog
         if catalog.rebuilding:
             raise _rebuilding_error()

@@ -31,10 +31,10 @@ class RebuildOps:
         rows = catalog.scan_rows(row_format.BUCKET, op.after.encode())
         fences = tuple(
             (row[1:].decode(), row_format.decode_bucket_generation(row, value))
-            for row, value in islice(rows, None if op.limit is None else max(op.limit, 0))
+            for row, value in islice(rows, max(op.limit, 0))
         )
         more = next(rows, None) is not None
-        keys = 0 if op.limit is None else catalog.engine.estimate_key_count()
+        keys = catalog.engine.estimate_key_count()
         return drive_ops.FenceState(catalog.floor, fences, more, keys), catalog.has_unsynced_rows()
 
     def load_checkpoint(self, _op: drive_ops.LoadRebuildCheckpoint) -> OpResult:

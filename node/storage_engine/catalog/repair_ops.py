@@ -24,49 +24,27 @@ class RepairOps:
 
     def list_handlers(self) -> dict[type, Callable[..., OpResult]]:
         return {
-            drive_ops.ListPending: self.list_in_doubt_and_repairs,
+            drive_ops.ListPending: self.list_in_doubt,
             drive_ops.ReadBacklog: self._catalog.backlog.read_summary,
             drive_ops.ListRepairs: self._catalog.backlog.list_repairs,
             drive_ops.SweepRepairs: functools.partial(sweep_repairs, self._catalog),
             drive_ops.ScanCheckpoint: self.exchange_scan_checkpoint,
         }
 
-    def list_in_doubt_and_repairs(self, op: drive_ops.ListPending) -> OpResult:
-        """Lists in-doubt writes and repair entries by key. A key's entries are never split across pages."""
+    def list_in_doubt(self, op: drive_ops.ListPending) -> OpResult:
+        """Lists in-doubt writes by key. A key's entries are never split across pages."""
         catalog = self._catalog
         limit = min(max(op.limit, 1), MAX_PAGE)
-        queued = self._read_repair_entries(op.after, limit + 1) if op.repairs else {}
-        writes = self._list_in_doubt_keys(op.after, limit) if op.writes else []
-        keys = sorted({*queued, *writes})
-        found: list[drive_ops.PendingEntry] = []
-        for key in keys[:limit]:
-            for epoch, since_s in sorted(
-                catalog.in_doubt.get(key, {}).items() if op.writes else ()
-            ):
-                found.append(drive_ops.PendingEntry(key, epoch, False, since_s))
-            if (repair := queued.get(key)) is not None:
-                found.append(
-                    drive_ops.PendingEntry(key, repair.epoch, True, repair.since_s, repair.missed)
-                )
+        keys = self._list_in_doubt_keys(op.after, limit)
+        found = [
+            drive_ops.PendingEntry(key, epoch, False, since_s)
+            for key in keys[:limit]
+            for epoch, since_s in sorted(catalog.in_doubt[key].items())
+        ]
         page = drive_ops.PendingPage(
             tuple(found), len(keys) > limit, len(catalog.in_doubt), catalog.queue_depth
         )
         return page, catalog.has_unsynced_rows()
-
-    def _read_repair_entries(
-        self, after: bytes, limit: int
-    ) -> dict[bytes, row_format.RepairQueueRow]:
-        """Reads the queue in key order. Only the node of an older release that has started this drive does so."""
-        catalog = self._catalog
-        catalog.write_pending_batch()
-        queued: dict[bytes, row_format.RepairQueueRow] = {}
-        for row, value in catalog.scan_rows(row_format.QUEUE, after) if catalog.queue_depth else ():
-            if (entry := catalog.decode_repair_entry(row, value)) is not None:
-                queued[row[1:]] = entry
-            if len(queued) >= limit:
-                break
-        catalog.backlog.count_next_page()
-        return queued
 
     def _list_in_doubt_keys(self, after: bytes, limit: int) -> list[bytes]:
         """Returns up to `limit` keys and the first of the next page. Keys added during a pass wait for the next."""

@@ -33,7 +33,7 @@ class TombstoneOps:
         catalog.read_tombstone_clock = self._read_wall_clock
 
     def check_ages(self, op: drive_ops.CheckTombstoneAges) -> OpResult:
-        reply, wait = self._keys.report_tombstone_states(drive_ops.CheckTombstones(op.tombstones))
+        reply, wait = self._keys.report_tombstone_states(op)
         assert isinstance(reply, drive_ops.TombstoneStates)
         old_before_s = self._read_wall_clock() - COLLECT_GRACE_S - 2 * CLOCK_STEP_S
         is_steady = self._monotonic() - self._steady_since >= COLLECT_GRACE_S
@@ -51,7 +51,7 @@ class TombstoneOps:
         highest = max((epoch for _, epoch in op.tombstones), default=ep.ZERO)
         if highest > catalog.floor:
             catalog.advance_epoch_floor(ep.round_up_floor(highest))
-        return self._keys.purge_all(op.tombstones, are_old=True)
+        return self._keys.purge_tombstones(op.tombstones)
 
     def _is_older(self, key: bytes, before_s: float) -> bool:
         row = row_format.TOMBSTONE + key

@@ -45,8 +45,7 @@ class Bucket:
     def collect(self, keys: list[bytes]) -> None:
         self.drive.catalog.write_pending_batch()  # so that RocksDB has rows to delete
         for key in keys:
-            op = drive_ops.CollectTombstones(b"b\0" + key, self.tombstones.pop(key))
-            self.drive.keys.purge_tombstones(op)
+            self.drive.keys.purge_tombstones([(b"b\0" + key, self.tombstones.pop(key))])
 
     def scan(
         self, prefix: bytes = b"", after: bytes = b"", hide_below: bytes = HORIZON

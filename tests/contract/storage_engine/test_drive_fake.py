@@ -23,6 +23,7 @@ from tests.contract.drive_harness import (
     tombstone,
 )
 from tests.fakes.memory_drive import MemoryDisk, MemoryDrive, MemoryEngine
+from tests.fakes.repair_entries import read_repair_queue
 
 _name = st.binary(min_size=1, max_size=3).map(lambda tail: b"r" + tail)
 _batch = st.dictionaries(_name, st.none() | st.binary(max_size=4), max_size=5)
@@ -174,11 +175,13 @@ async def test_real_and_fake_drive_respond_alike(kind: str, tmp_path: Path) -> N
         await ask(drive_ops.MarkRepaired(key, first, (5, 7)))
         page = await ask(drive_ops.ListPending())
         assert isinstance(page, drive_ops.PendingPage)
-        assert [(e.decided, e.missed) for e in page.entries] == [(False, ()), (True, (1,))]
+        assert [(e.key, e.epoch) for e in page.entries] == [(key, first)]
+        assert await read_repair_queue(ask) == {key: (1,)}
         await ask(drive_ops.MarkCommitted(key, first))
         await ask(drive_ops.MarkRepaired(key, first, (1,)))
         page = await ask(drive_ops.ListPending())
         assert isinstance(page, drive_ops.PendingPage) and page.entries == ()
+        assert await read_repair_queue(ask) == {}
         assert isinstance(await ask(drive_ops.HealthCheck()), drive_ops.DriveHealthReport)
 
 

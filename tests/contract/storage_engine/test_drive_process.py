@@ -173,9 +173,9 @@ async def test_full_drive_rejects_writes_but_allows_deletes(tmp_path: Path) -> N
             drive_ops.Commit(KEY, tombstone(gone, epoch))
         ) == drive_ops.CommitVote(True, gone)
         assert await world.ask(drive_ops.MarkCommitted(KEY, gone)) == drive_ops.Done()
-        assert await world.ask(drive_ops.CollectTombstones(KEY, gone)) == drive_ops.Done()
+        assert await world.ask(drive_ops.PurgeTombstones(((KEY, gone),))) == drive_ops.Done()
         state = await world.ask(drive_ops.Read(KEY))
-        assert state == drive_ops.KeyState(gone, gone, ())
+        assert state == drive_ops.KeyState(ep.round_up_floor(gone), ep.round_up_floor(gone), ())
         usage = await world.ask(drive_ops.HealthCheck())
         assert isinstance(usage, drive_ops.DriveHealthReport) and usage.full
         assert usage.reserve_bytes == usage.total_bytes

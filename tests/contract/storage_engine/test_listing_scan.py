@@ -52,7 +52,7 @@ def test_collected_keys_are_crossed_in_steps(
     for key in deleted:
         name = rec.catalog_key(bucket, key)
         epoch = drive.catalog.load_key_state(name).highest
-        drive.keys.purge_tombstones(drive_ops.CollectTombstones(name, epoch))
+        drive.keys.purge_tombstones([(name, epoch)])
     drive.catalog.write_pending_batch()
     if is_flushed:
         drive.engine.row_files.flush()
@@ -60,7 +60,7 @@ def test_collected_keys_are_crossed_in_steps(
     assert [entry.key for page in pages for entry in page.entries] == [b"a", b"z"]
     ends = [int(page.end.removeprefix(b"d/")) for page in pages[:-1]]
     assert max(b - a for a, b in zip([0, *ends], [*ends, 3000], strict=True)) < 500
-    # A released coordinator sets no limit, and cannot continue after an empty page.
+    # A caller that sets no limit cannot continue after an empty page.
     [whole] = scan_all(drive, drive_ops.Scan(bucket, delimiter=delimiter))
     assert [entry.key for entry in whole.entries] == [b"a", b"z"]
 

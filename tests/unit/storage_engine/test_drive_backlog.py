@@ -203,7 +203,7 @@ def test_pass_over_in_doubt_writes_visits_each_key_once() -> None:
     drive.catalog.in_doubt = in_doubt = CountingKeys({key: {EPOCH: 1.0} for key in keys[::-1]})
     ops, listed = RepairOps(drive.catalog), [b""]
     for _ in range(100):
-        page, _ = ops.list_in_doubt_and_repairs(drive_ops.ListPending(listed[-1], 10))
+        page, _ = ops.list_in_doubt(drive_ops.ListPending(listed[-1], 10))
         assert isinstance(page, drive_ops.PendingPage)
         listed += [entry.key for entry in page.entries]
     assert listed[1:] == keys and not page.more

@@ -4,6 +4,7 @@ handled.
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import json
 import mmap
@@ -30,6 +31,7 @@ from node.storage_engine.errors import DriveError
 from node.storage_engine.server import HEAD, DriveServer
 from node.storage_engine.shards import files, orphan_sweep
 from tests.contract.drive_harness import NO_RESERVE
+from tests.fakes.repair_entries import read_repair_queue
 from tests.fakes.retained_items import count_retained
 
 DRIVE = bytes(range(1, 17))
@@ -192,11 +194,12 @@ def test_raised_floor_waits_for_the_flush(served: ServerThread) -> None:
     served.ask(commit(KEY, 1, rec.RecordKind.TOMBSTONE))
     served.ask(drive_ops.MarkCommitted(KEY, epoch(1)))
     served.gate.clear()
-    waiting = served.send(drive_ops.CollectTombstones(KEY, epoch(1)), drive_ops.Read(OTHER))
+    waiting = served.send(drive_ops.PurgeTombstones(((KEY, epoch(1)),)), drive_ops.Read(OTHER))
     assert isinstance(served.ask(drive_ops.MarkCommitted(OTHER, epoch(9))), drive_ops.Done)
     assert not any(call in served.answers for call in waiting)
     served.gate.set()
-    assert served.answer(waiting[1]) == drive_ops.KeyState(epoch(1), epoch(1))
+    floor = ep.round_up_floor(epoch(1))
+    assert served.answer(waiting[1]) == drive_ops.KeyState(floor, floor)
 
 
 def test_a_failed_flush_condemns_the_drive_and_acknowledges_nothing(served: ServerThread) -> None:
@@ -378,15 +381,17 @@ def test_invalid_mark_does_not_stop_a_batch_of_commit_notifications(served: Serv
     reply = served.ask(drive_ops.MarkCommitted.from_notices(marks))
     assert isinstance(reply, drive_ops.Failed) and reply.fault == DriveFault.BAD_REQUEST
     assert in_doubt(served) == set()
-    page = served.ask(drive_ops.ListPending())
-    assert isinstance(page, drive_ops.PendingPage)
-    assert [(e.key, e.missed) for e in page.entries if e.decided] == [(OTHER, (3,))]
+    assert queued_repairs(served) == {OTHER: (3,)}
+
+
+def queued_repairs(served: ServerThread) -> dict[bytes, tuple[int, ...]]:
+    return asyncio.run(read_repair_queue(lambda op: asyncio.to_thread(served.ask, op)))
 
 
 def in_doubt(served: ServerThread) -> set[bytes]:
     page = served.ask(drive_ops.ListPending())
     assert isinstance(page, drive_ops.PendingPage)
-    return {entry.key for entry in page.entries if not entry.decided}
+    return {entry.key for entry in page.entries}
 
 
 class Stopwatch:
@@ -582,13 +587,11 @@ def test_corrupt_repair_queue_entry_blocks_no_other(
     first.close()
     edit_catalog(lambda engine: engine.write({b"q" + KEY: b"rot"}, {}), tmp_path)
     served = ServerThread(tmp_path, monkeypatch)
-    page = served.ask(drive_ops.ListPending())
-    assert isinstance(page, drive_ops.PendingPage)
-    assert [entry.key for entry in page.entries] == [OTHER] and page.depth_repair == 1
+    assert queued_repairs(served) == {OTHER: (3,)}
+    assert served.ask(drive_ops.ListPending()).depth_repair == 1
     assert served.ask(drive_ops.EnqueueRepair(KEY, epoch(1), (4,))) == drive_ops.Done()
-    page = served.ask(drive_ops.ListPending())
-    assert isinstance(page, drive_ops.PendingPage)
-    assert [entry.missed for entry in page.entries] == [(4,), (3,)] and page.depth_repair == 2
+    assert queued_repairs(served) == {KEY: (4,), OTHER: (3,)}
+    assert served.ask(drive_ops.ListPending()).depth_repair == 2
     served.close()
 
 

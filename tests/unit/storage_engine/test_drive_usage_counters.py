@@ -45,14 +45,11 @@ def step(drive: Drive, rng: random.Random) -> None:
             record = drive.record(kind, size)
             drive.keys.repair(drive_ops.Repair(name, rec.encode(record)))
         case 5:
-            remove = rng.choice([drive.keys.discard_aborted_write, drive.keys.purge_tombstones])
-            op = (
-                drive_ops.Discard
-                if remove == drive.keys.discard_aborted_write
-                else drive_ops.CollectTombstones
-            )
             try:
-                remove(op(name, rng.choice(known)))  # type: ignore[arg-type,operator]
+                if rng.choice([True, False]):
+                    drive.keys.discard_aborted_write(drive_ops.Discard(name, rng.choice(known)))
+                else:
+                    drive.keys.purge_tombstones([(name, rng.choice(known))])
             except DriveError as error:
                 assert error.fault == drive_ops.DriveFault.BAD_REQUEST
 

@@ -38,7 +38,7 @@ class KeyScanResult(ApiModel):
 
     newest_version: int
     in_use: dict[int, int]
-    older_nodes: bool = False
+    older_nodes: bool = False  # a released field; it meant nodes of 0.1.0
     rewrapped: int = 0
     failures: tuple[KeyScanFailure, ...] = ()
     next: KeyScanCursor | None = None

@@ -16,7 +16,6 @@ from node.api.iam.errors import IamApiError
 from node.api.iam.handlers import sessions
 from node.api.iam.responses import Element
 from node.api.iam.types import ActionSpec, IamRequest
-from node.base.config.feature_levels import SCALE
 
 _DEFAULT_S, _SHORTEST_S, _LONGEST_S = 3600, 900, 365 * 86_400
 _WITHOUT_EFFECT = ("RoleArn", "RoleSessionName", "ExternalId")
@@ -47,10 +46,7 @@ async def assume_own_permissions(call: IamRequest) -> Element:
             "AccessDenied",
             f"User: {caller.principal.arn} is not authorized to perform: sts:AssumeRole",
         )
-    policy = ""
-    if call.get("Policy"):
-        identity.replica.require_feature_level(SCALE)
-        policy = translate_policy_text(call["Policy"]).text
+    policy = translate_policy_text(call["Policy"]).text if call.get("Policy") else ""
     session, token = await identity.token_service.issue_for_caller(
         caller, call["DurationSeconds"], policy=policy, deadline=call.deadline
     )

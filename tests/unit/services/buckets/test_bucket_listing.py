@@ -5,19 +5,17 @@ from __future__ import annotations
 import asyncio
 import json
 import random
-from collections.abc import Awaitable
 from contextlib import suppress
 from typing import Any
 
 import pytest
 
 from node.base import limits
-from node.base.config.feature_levels import NEWEST, SCALE
 from node.base.errors import BucketAlreadyExists, CodedError, HoldfastError, NoSuchBucket
 from node.base.protocol import drive_ops
 from node.base.protocol.bucket_labels import DEFAULT_ACCOUNT, make_owner_label, make_setting_label
-from node.cluster.state.pools import LEVEL
 from node.storage_engine.catalog import bucket_index, row_format
+from node.storage_engine.catalog.bucket_index import BucketIndex
 from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, simulate
 from tests.unit.services.buckets.listings import count_rows_read
 from tests.unit.services.object_jobs.rebalancing import TWO_POOLS, move
@@ -67,11 +65,6 @@ async def list_names(
     return names
 
 
-def set_feature_level(world: InProcessCluster, node: int, level: int) -> Awaitable[None]:
-    world.node(node).membership.set_heartbeat_value(LEVEL, level)
-    return asyncio.sleep(1.0)
-
-
 def declare_accounts(world: InProcessCluster) -> None:
     for node in world.up():
         node.engine.buckets.lister.is_account = lambda owner: owner != "root"
@@ -114,11 +107,16 @@ async def change_at_random(world: InProcessCluster, rng: random.Random, at: int)
             await write_as_older_release(world, name, owner, at, rules="old")
 
 
-@pytest.mark.parametrize(("seed", "level"), [(0, NEWEST), (1, NEWEST), (2, NEWEST), (3, SCALE - 1)])
-def test_listings_agree_with_documents_through_races_and_power_cuts(seed: int, level: int) -> None:
+@pytest.mark.parametrize(("seed", "has_index"), [(0, True), (1, True), (2, True), (3, False)])
+def test_listings_agree_with_documents_through_races_and_power_cuts(
+    seed: int, has_index: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if not has_index:
+        incomplete = drive_ops.BucketIndexIncomplete(), False
+        monkeypatch.setattr(BucketIndex, "scan_buckets", lambda *_: incomplete)
+
     async def scenario(world: InProcessCluster) -> None:
         rng, seen = random.Random(seed), set()
-        await set_feature_level(world, 1, level)
         world.disk(0).seen = lambda op: seen.add(type(op))
 
         async def race(*nodes: int) -> None:
@@ -136,7 +134,7 @@ def test_listings_agree_with_documents_through_races_and_power_cuts(seed: int, l
             await world.power_on(4)  # its index is stale
             declare_accounts(world)
             await check_listings(world, 4)
-        assert (drive_ops.ScanBuckets in seen) == (level >= SCALE)
+        assert (drive_ops.ScanBuckets if has_index else drive_ops.Scan) in seen
 
     simulate(scenario, seed=seed, **SMALL)
 

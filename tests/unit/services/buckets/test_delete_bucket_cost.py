@@ -7,13 +7,11 @@ from collections.abc import Callable
 
 import pytest
 
-from node.base.config.feature_levels import SCALE
 from node.base.errors import BucketNotEmpty, OutcomeUnknown
 from node.base.model.objects import NewObjectMetadata
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
 from node.base.protocol.record import SYSTEM_BUCKET, RecordKind
-from node.cluster.state.pools import LEVEL
 from node.services.buckets import emptiness, listing, paged_scan
 from node.services.buckets.emptiness import EmptinessUndecided
 from tests.fakes.catalog_rows import Work, count_work, write_keys
@@ -140,25 +138,28 @@ def test_upload_behind_finished_ones_is_aborted() -> None:
 
 
 @pytest.mark.parametrize("writes_between", [False, True])
-def test_retries_make_progress_beside_an_older_node(
+def test_retries_make_progress_without_key_checksums(
     writes_between: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(paged_scan, "LIST_PAGE_S", 0.0)
 
     async def scenario(world: InProcessCluster) -> None:
         await create_bucket_with_tombstones(world, 55)
-        world.node(4).membership.set_heartbeat_value(LEVEL, SCALE - 1)
-        await asyncio.sleep(1)
-        with count_work(world) as work:
-            for _ in range(5):  # each attempt skips ten tombstones
+        for disks in world.disks.values():
+            for disk in disks:
+                disk.refuse = lambda op: (
+                    drive_ops.DriveFault.BAD_REQUEST
+                    if isinstance(op, drive_ops.ReadKeyChecksum)
+                    else None
+                )
+        for _ in range(5):  # each attempt skips ten tombstones
+            with pytest.raises(EmptinessUndecided):
+                await try_to_delete(world)
+        if writes_between:  # in the range that has been checked
+            await world.put("00020a", b"data", at=2)
+            for _ in range(2):
                 with pytest.raises(EmptinessUndecided):
                     await try_to_delete(world)
-            if writes_between:  # in the range that has been checked
-                await world.put("00020a", b"data", at=2)
-                for _ in range(2):
-                    with pytest.raises(EmptinessUndecided):
-                        await try_to_delete(world)
-            assert await try_to_delete(world) != writes_between
-        assert not work.ops["ReadKeyChecksum"]
+        assert await try_to_delete(world) != writes_between
 
     simulate(scenario)

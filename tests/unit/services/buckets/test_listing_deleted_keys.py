@@ -5,7 +5,6 @@ from __future__ import annotations
 import random
 from typing import Any
 
-import msgspec
 import pytest
 
 from node.base.errors import QuorumLost
@@ -16,26 +15,10 @@ from node.base.protocol.drive_ops import DriveFault
 from node.base.protocol.record import RecordKind
 from node.services.buckets import listing, paged_scan
 from tests.fakes.catalog_rows import Work, count_work, write_keys
-from tests.fakes.in_process_cluster import InProcessCluster, simulate, simulate_with
-from tests.fakes.memory_drive import MemoryDrive
+from tests.fakes.in_process_cluster import InProcessCluster, simulate
 from tests.unit.services.buckets.listings import oracle
 
 READ_QUORUM = 8
-RELEASED_SCAN_FIELDS = 8  # with the tag
-
-
-class MixedReleaseDrive(MemoryDrive):
-    """Half of these drives ignore the fields of Scan that released drives do not know."""
-
-    def answer(self, frame: bytes) -> tuple[drive_ops.Reply, bool]:
-        if self.disk.drive_id[0] % 2 and type(drive_ops.decode_op(frame[16:])) is drive_ops.Scan:
-            fields = msgspec.msgpack.decode(frame[16:])
-            frame = frame[:16] + msgspec.msgpack.encode(fields[:RELEASED_SCAN_FIELDS])
-        return super().answer(frame)
-
-
-class MixedReleaseCluster(InProcessCluster):
-    drive_type = MixedReleaseDrive
 
 
 async def fetch_page(world: InProcessCluster, at: int = 1, **options: Any) -> ObjectListing:
@@ -84,8 +67,7 @@ def test_pages_match_the_model_with_stale_drives_and_no_time(
             assert list_names(pages) == oracle(live, prefix, delimiter), (prefix, delimiter, limit)
             assert all(len(p.objects) + len(p.common_prefixes) <= limit for p in pages)
 
-    kind = MixedReleaseCluster if seed % 3 == 2 else InProcessCluster
-    simulate_with(kind, scenario, seed=seed, drives=12 if seed % 2 else 4)
+    simulate(scenario, seed=seed, drives=12 if seed % 2 else 4)
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,6 @@ from functools import partial
 import pytest
 
 from locks.messages import Acquire, LockMode, Owner
-from node.base.config import feature_levels
 from node.base.errors import HoldfastError, NoSuchKey, PreconditionFailed
 from node.base.limits import GROUP_DELETE_KEYS, MIB
 from node.base.model.object_lock_rules import ObjectLocked
@@ -18,7 +17,6 @@ from node.base.model.objects import Conditions, DeleteRequest
 from node.base.protocol.drive_ops import CommitCopy, DriveFault
 from node.base.protocol.record import RecordKind
 from node.cluster.drives.dispatcher import peek_operation_name
-from node.cluster.state.pools import LEVEL
 from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, make_data, simulate
 from tests.unit.services.objects.bulk_deletes import (
     assert_listings_empty,
@@ -344,16 +342,14 @@ async def assert_hidden_and_intact(
 
 
 @pytest.mark.parametrize("size", [0, 100, 100_000])
-@pytest.mark.parametrize("level", [feature_levels.COPIES - 1, feature_levels.COPIES])
-def test_drives_copy_shards_locally_if_feature_level_allows(level: int, size: int) -> None:
+def test_drives_copy_shards_locally(size: int) -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
         await versioned(world)
         await fill(world, names(4), size)
-        world.node(2).membership.set_heartbeat_value(LEVEL, level)
         ops = record_ops(world)
         assert kinds(await delete_all(world, by_name(names(4)))) == {RecordKind.MARKER: 4}
-        assert ("CommitCopy" in ops) == (level == feature_levels.COPIES)
+        assert "CommitCopy" in ops
         await assert_hidden_and_intact(world, names(4), size)
 
     simulate(scenario)

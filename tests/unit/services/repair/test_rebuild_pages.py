@@ -219,9 +219,9 @@ def test_bucket_fences_are_copied_in_pages(monkeypatch: pytest.MonkeyPatch) -> N
         view, deadline = world.node(1).engine.cluster.views[0], world.clock.monotonic() + 9
         ops = {0: [drive_ops.AdoptView(2, "b004", 10), drive_ops.AdoptView(2)]}
         asking = run_ops_on_slots(world.node(1).engine.cluster, view, ops, deadline=deadline)
-        page, for_older_nodes = (await world.spawn(world.node(1).process, asking))[0]
+        page, whole = (await world.spawn(world.node(1).process, asking))[0]
         assert (page.generations[0][0], len(page.generations), page.more) == ("b005", 10, True)
-        assert (len(for_older_nodes.generations), for_older_nodes.more) == (95, False)
+        assert (len(whole.generations), whole.more) == (95, False)
 
     simulate(scenario)
 

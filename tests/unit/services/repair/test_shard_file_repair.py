@@ -6,13 +6,11 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator
 
-import msgspec
 import pytest
 
 from node.base.errors import DataCorrupt, QuorumLost
 from node.base.limits import MIB, PEER_FRAME_BYTES, REPAIR_DEADLINE_S
 from node.base.protocol import drive_ops
-from node.cluster.quorum import messages
 from node.services.jobs.step import Step, get_current_step
 from node.services.repair import shard_file_rebuilder
 from node.services.repair.key_repair import RepairResult
@@ -195,35 +193,3 @@ def test_task_started_in_a_step_cannot_renew_it() -> None:
         assert await find_step() is None
 
     asyncio.run(scenario())
-
-
-def test_released_nodes_ignore_the_request_for_large_reads() -> None:
-    class ReleasedHeader(msgspec.Struct, array_like=True):
-        data_id: bytes
-        size: int
-        k: int
-        stripe_bytes: int
-        first: int
-        last: int
-        drives: tuple[bytes, ...]
-
-    fields = (b"id", 100, 8, 10, 0, 1, (b"drive",))
-    sent = messages.encode(messages.ShardReadHeader(*fields, bulk=True))
-    assert msgspec.msgpack.decode(sent, type=ReleasedHeader) == ReleasedHeader(*fields)
-    received = messages.decode_shard_read(messages.encode(ReleasedHeader(*fields)))
-    assert received == messages.ShardReadHeader(*fields, bulk=False)
-
-
-def test_released_nodes_ignore_the_request_for_large_writes() -> None:
-    class ReleasedHeader(msgspec.Struct, array_like=True):
-        data_id: bytes
-        size: int
-        k: int
-        stripe_bytes: int
-        rows: tuple[tuple[bytes, bytes], ...]
-
-    fields = (b"id", 100, 8, 10, ((b"drive", b"header"),))
-    sent = messages.encode(messages.ShardWriteHeader(*fields, bulk=True))
-    assert msgspec.msgpack.decode(sent, type=ReleasedHeader) == ReleasedHeader(*fields)
-    received = messages.decode_shard_write(messages.encode(ReleasedHeader(*fields)))
-    assert received == messages.ShardWriteHeader(*fields, bulk=False)

@@ -222,7 +222,7 @@ def test_reported_tombstone_state_survives_cluster_power_off() -> None:
             for n in world.up()
             for drive in n.drives
         }
-        ask = drive_ops.CheckTombstones(((key, epoch),))
+        ask = drive_ops.CheckTombstoneAges(((key, epoch),))
         answers = await world.spawn(
             node.process,
             node.engine.data_path.repairer.run_one_op_per_slot(
@@ -230,21 +230,23 @@ def test_reported_tombstone_state_survives_cluster_power_off() -> None:
             ),
         )
         states = [reply.kinds[0] for _, reply in sorted(answers.items())]
-        assert drive_ops.TombstoneState.ALONE in states
+        assert drive_ops.TombstoneState.YOUNG in states, (
+            "committed and alone, within the grace period"
+        )
         for number in (1, 2, 3, 4):
             world.power_off(number)
         for number in (1, 2, 3, 4):
             await world.power_on(number)
         for slot, kind in enumerate(states):
-            if kind == drive_ops.TombstoneState.ALONE:
+            if kind == drive_ops.TombstoneState.YOUNG:
                 after = drive_ops.TombstoneState(await _tombstone_state(world, slot, ask))
-                assert after is drive_ops.TombstoneState.ALONE, slot
+                assert after is drive_ops.TombstoneState.YOUNG, slot
 
     simulate(scenario)
 
 
 async def _tombstone_state(
-    world: InProcessCluster, slot: int, ask: drive_ops.CheckTombstones
+    world: InProcessCluster, slot: int, ask: drive_ops.CheckTombstoneAges
 ) -> int:
     node = world.node(2)
     view = node.engine.cluster.views[0]

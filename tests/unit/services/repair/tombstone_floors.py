@@ -22,7 +22,7 @@ async def collect(world: InProcessCluster, key: str, slots: range = range(16)) -
     )
     (epoch,) = {state.entries[-1].epoch for state in states.values()}
     assert all(len(state.entries) == 1 and state.entries[0].decided for state in states.values())
-    ask = {slot: drive_ops.CollectTombstones(name, epoch) for slot in slots}
+    ask = {slot: drive_ops.PurgeTombstones(((name, epoch),)) for slot in slots}
     await world.spawn(
         node.process,
         node.engine.data_path.repairer.run_one_op_per_slot(view, ask, world.clock.monotonic() + 5),
