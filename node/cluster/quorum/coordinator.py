@@ -102,6 +102,7 @@ class WriteCoordinator:
         condition: Condition | None = None,
         confirm: Confirm | None = None,
         token: bytes = b"",
+        min_base: bytes = ep.ZERO,
         skip_absent: bool = False,
         former: SetView | None = None,
         deadline: float,
@@ -112,7 +113,7 @@ class WriteCoordinator:
         commit). `skip_absent`: return None if the key has no entries (for deletes). `former`: the key's previous
         erasure set, whose version counts until `view` holds one. `confirm` runs before each attempt, once its base is
         fixed. `token` replaces a condition: the write raises ConcurrentWrite if it is void
-        (node.cluster.quorum.fencing).
+        (node.cluster.quorum.fencing). `min_base` applies to a conditional write without `former`.
         """
         key = key or records.catalog_key(*name)
         if token or (
@@ -149,7 +150,7 @@ class WriteCoordinator:
             for _attempt in range(COMMIT_ATTEMPTS):
                 if attempt is None:
                     base = await self._find_epoch_to_supersede(
-                        view, key, former, condition, skip_absent, locked, deadline
+                        view, key, former, condition, skip_absent, locked, min_base, deadline
                     )
                     if base is None:
                         return None
@@ -190,6 +191,7 @@ class WriteCoordinator:
         condition: Condition | None,
         skip_absent: bool,
         locked: LockedKey,
+        min_base: bytes,
         deadline: float,
     ) -> bytes | None:
         """Returns the base epoch of the next attempt, or None if there is nothing to delete."""
@@ -200,7 +202,9 @@ class WriteCoordinator:
         if skip_absent and not any(s.entries for s in locked.states.values()):
             return None
         if condition is not None:
-            return await self._check_condition_and_get_epoch(view, key, condition, deadline)
+            return await self._check_condition_and_get_epoch(
+                view, key, condition, deadline, min_base
+            )
         return locked.highest
 
     async def _keep_later_writes_above(

@@ -8,6 +8,7 @@ from typing import TypeVar
 from node.base.errors import NoSuchBucket
 from node.base.model.buckets import BucketInfo
 from node.base.model.conditions import Condition
+from node.base.protocol import epoch as ep
 from node.base.protocol import record as records
 from node.base.protocol.record import Record
 from node.cluster.quorum.cluster import SetView
@@ -45,6 +46,7 @@ async def write_retrying_stale_bucket(
     shards: Mapping[int, bytes] | None = None,
     staged: Collection[int] | None = None,
     condition: Condition | None = None,
+    min_base: bytes = ep.ZERO,
     skip_absent: bool = False,
     former: SetView | None = None,
     deadline: float,
@@ -59,6 +61,7 @@ async def write_retrying_stale_bucket(
             shards=shards,
             staged=staged,
             condition=condition,
+            min_base=min_base,
             skip_absent=skip_absent,
             former=former,
             deadline=deadline,

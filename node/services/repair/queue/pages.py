@@ -194,6 +194,8 @@ class QueuePageRepairer:
             make,
             shards={slot: shards.get(slot, b"") for slot in range(view.n)},
             condition=_build_same_version_condition(record),
+            # Drives that hold the key report only its own epoch, which may be far below the floor.
+            min_base=max(state.floor for state in found.responses.values()),
             deadline=deadline,
         )
         self._observer.count_recommitted_version()

@@ -69,7 +69,7 @@ def test_repair_rewrites_live_key_below_floor(size: int) -> None:
         assert (await world.census()).objects_by_shard_count[14] == 1
         for node in world.up():
             node.engine.pause.set_cached_value(False)
-        await world.repair()
+        await world.repair(rounds=5)  # the floor is 62 epochs higher
         census = await world.census()
         assert not census.degraded_keys, census
         for node in (1, 4):
