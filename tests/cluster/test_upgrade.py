@@ -123,14 +123,23 @@ def stop_and_verify(world: DevCluster, ledger: LedgerClient) -> None:
     world.wait_repaired()
 
 
-def test_rolling_upgrade_and_downgrade(releases: Releases) -> None:
-    with DevCluster(drives=1, program=releases(OLDEST_PEER)) as world:
+def test_rolling_upgrade_and_downgrade(releases: Releases, tmp_path: Path) -> None:
+    installed = tmp_path / "installed"
+    installed.symlink_to(releases(OLDEST_PEER))
+    with DevCluster(drives=1, program=installed) as world:
         ledger = start_ledger(world)
         replace(world, (1, 2), ROOT)
         exchange(world, 2, 3, "half-way")
         write_new_formats(world, 2, "half-way")
 
-        replace(world, (3, 4), ROOT)
+        # The other two get the new files while they run, and restart themselves.
+        for node in (3, 4):
+            world.command("iam", "audit", node=node, code=1)  # 0.2.0 lacks it
+        installed.unlink()
+        installed.symlink_to(ROOT)
+        world.command("node", "restart", world.name(3), world.name(4), node=4)
+        for node in (3, 4):
+            world.command("iam", "audit", node=node)
         grant_access(world, 1, 4, "half-way")
         upgraded = snapshot(world, 1)
 
@@ -233,9 +242,14 @@ def test_0_1_is_refused_until_it_is_upgraded(commit: str, workers: str, releases
         assert_isolated(world, 4, missed)
         assert world.log(4).count(TOO_OLD) == 3
 
-        # One old node: the new ones continue without it.
-        restart(world, (1, 2), ROOT)
+        # With 0.2.0 it rejoins them.
+        world.programs[4] = releases(OLDEST_PEER)
         world.start(4)
+        world.wait_ready(4)
+        assert_readable(world, 4, bodies)
+
+        # One old node: the new ones continue without it.
+        restart(world, (1, 2, 4), ROOT)
         world.wait_ready(1, 2, 4)
         wait_for_refusal(world, (3,), lambda: " ".join(world.run("status").stdout.split()))
         assert world.name(3) in world.command("upgrade", "finalize", "--yes", code=1)
