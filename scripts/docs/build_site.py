@@ -22,7 +22,7 @@ _SECTIONS = {
     "start": "Start",
     "deploy": "Deploy",
     "operate": "Operate",
-    "buckets": "Buckets",
+    "buckets": "Use buckets",
     "minio": "Move from MinIO",
     "reference": "Reference",
     "design": "Design",

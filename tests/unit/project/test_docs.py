@@ -80,6 +80,12 @@ def test_the_failure_model_names_tests_that_exist() -> None:
     assert [name for name in names if not any(file.match(f"{name}.py") for file in files)] == []
 
 
+def test_pages_that_messages_and_comments_name_exist() -> None:
+    for path in (*ROOT.glob("node/**/*.py"), *ROOT.glob("deploy/**/*.yaml")):
+        for name in re.findall(r"docs/[\w/-]+\.md", text_of(path)):
+            assert (ROOT / name).exists(), f"{path}: {name}"
+
+
 def test_the_index_lists_every_page() -> None:
     index = documents.read_document("docs/README.md")
     for path in (*ROOT.glob("docs/*/[!0-9]*.md"), ROOT / "docs/ALERTS.md"):
@@ -126,7 +132,9 @@ def test_commands_exist_with_their_options(path: Path) -> None:
         if options or hasattr(command, "commands"):
             continue
         arguments = [p for p in command.params if p.param_type_name == "argument"]
-        assert len(rest) in (0, len(arguments)), f"{shown}: wants {len(arguments)}"
+        least = sum(argument.required for argument in arguments)
+        most = len(rest) if any(argument.nargs < 0 for argument in arguments) else len(arguments)
+        assert not rest or least <= len(rest) <= most, f"{shown}: wants {least} to {most}"
 
 
 def test_command_check_finds_commands() -> None:
