@@ -85,3 +85,7 @@ def test_unfenced_write_is_found(monkeypatch):
     monkeypatch.setattr(KeyFencer, "check_token", lambda *_: asyncio.sleep(0))
     with pytest.raises(AssertionError, match="not linearizable"):
         freeze_at_every_message("locked", "put", ["delete c"])
+
+
+def test_bulk_delete_that_a_bucket_change_overtakes_is_repeated():
+    freeze_at_every_message("null-current", "bulk-mark", ["versioning Enabled"])

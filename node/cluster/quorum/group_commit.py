@@ -19,7 +19,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import product
 
-from node.base.errors import HoldfastError, QuorumLost
+from node.base.errors import HoldfastError, NoSuchBucket, QuorumLost
 from node.base.limits import (
     FINISH_TIMEOUT_S,
     GROUP_DELETE_KEYS,
@@ -145,6 +145,8 @@ class GroupCommitter:
                     acknowledged = await self._writer.await_outcome(
                         attempt, LockedKey("", b""), deadline
                     )
+                except NoSuchBucket:  # a stale generation; a single write reloads the bucket
+                    return ConcurrentWrite()
                 except ShardsMissing as error:
                     return ConcurrentWrite() if error.nowhere else error
                 except HoldfastError as error:
