@@ -132,7 +132,7 @@ async def test_commits_of_an_older_view_are_rejected_across_restarts(tmp_path: P
     async with running_drive(tmp_path) as world:
         assert await world.ask(drive_ops.BucketFence("old", 7)) == drive_ops.Done()
         adopted = await world.ask(drive_ops.AdoptView(2))
-        assert adopted == drive_ops.FenceState(ep.ZERO, (("old", 7),))
+        assert (adopted.floor, adopted.generations, adopted.more) == (ep.ZERO, (("old", 7),), False)
         record = object_record(new_epoch(1))
         await world.crash()
         for view in (0, 1):
