@@ -56,7 +56,8 @@ class SimProcess:
     def revive_tasks(self) -> None:
         """Lets the tasks of an ended process run again, so that they can be cancelled after the simulation."""
         self.running = True
-        asyncio.get_running_loop().requeue(list(filter(_advances_a_task, self.dropped)))
+        dropped, self.dropped = self.dropped, []
+        asyncio.get_running_loop().requeue(list(filter(_advances_a_task, dropped)))
 
     def freeze(self) -> None:
         self.frozen = True

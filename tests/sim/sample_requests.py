@@ -109,7 +109,7 @@ def console_requests(app: Any) -> Iterator[SampleRequest]:
     """Yields every console route, including pages and static files."""
     for route in _routes(app):
         for method in sorted(route.methods - {"HEAD"}):
-            path = route.path
+            path = route.path_format
             for parameter in route.dependant.path_params:
                 path = path.replace(f"{{{parameter.name}}}", str(_value(parameter.name)))
             document = _document(route) if method != "GET" else None

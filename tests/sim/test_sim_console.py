@@ -130,6 +130,8 @@ def test_write_cancelled_by_shutdown_leaves_no_lock() -> None:
     async def scenario(world: SimulatedCluster) -> None:
         await world.start()
         assert (await world.client.request(HERE, "PUT", "/bucket")).status == 200
+        for number in (1, 3, 4):  # the write of a job would also hang with its lock
+            await world.on(number, world.engine(number).runner.stop())
         await asyncio.sleep(1.0)
         drives.hang = Hang(call=Call("drive", "Commit"))
         writing = asyncio.create_task(put(world, OTHER))

@@ -67,7 +67,7 @@ class Workload:
 @pytest.mark.parametrize(
     ("victim", "workers", "executor_level"),
     [(REPLACED, 1, NEWEST), (EXECUTOR, 2, NEWEST), (REPLACED, 1, SCALE - 1)],
-    ids=["coordinator", "executor with workers", "mixed cluster"],
+    ids=["coordinator", "executor with workers", "executor at a lower feature level"],
 )
 def test_power_off_in_the_middle_of_a_rebuild(
     victim: int, workers: int, executor_level: int, monkeypatch: pytest.MonkeyPatch
@@ -125,7 +125,7 @@ def test_power_off_in_the_middle_of_a_rebuild(
         ]
         assert ranges and min(op.after for op in ranges) > b"bucket\0key000", "it resumed"
         has_pages = any(isinstance(op, drive_ops.ReadRepairPage) for op in ops)
-        assert has_pages is (executor_level >= SCALE) and workload.changes > 10
+        assert has_pages and workload.changes > 10
         scan = world.maintenance(CLIENT).redundancy_scanner.scan_now(deadline=world.now + 60)
         assert (await world.on(CLIENT, scan)).is_healthy
         world.power_off(1)

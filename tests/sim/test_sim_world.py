@@ -72,7 +72,7 @@ def test_finished_simulation_leaves_no_task_and_is_freed() -> None:
         await asyncio.sleep(5.0)
         tasks.extend(asyncio.all_tasks())
 
-    world = weakref.ref(simulate(scenario, seed=1, drives=1))
+    world = weakref.ref(simulate(scenario, seed=1, drives=1, workers=2))
     assert [task for task in tasks if not task.done()] == []
     tasks.clear()
     gc.collect()

@@ -483,14 +483,17 @@ class SimulatedCluster:
                     drive.process.proc.end()
         for proc in self.processes:
             proc.end()
-            proc.revive_tasks()
         for _ in range(50):
-            left = [task for proc in (self.proc, *self.processes) for task in proc.tasks]
+            for proc in self.processes:  # a worker ends again when its main task does
+                proc.revive_tasks()
+            left = list(asyncio.all_tasks() - {asyncio.current_task()})
             if not left:
                 break
             for task in left:
                 task.cancel()
             await asyncio.sleep(0)
+        else:
+            self.add_anomaly(f"tasks outlive the simulation: {left[:3]}")
         for proc in self.processes:
             proc.running = False
 
@@ -574,6 +577,7 @@ def simulate(
         with (
             patch_storage_engine(world.room),
             _logged(world),
+            mock.patch("anyio.to_thread.run_sync", SimCpu().run),  # the console's thread pool
             _cheap(console),
             _record_deadline_extensions(world),
         ):
