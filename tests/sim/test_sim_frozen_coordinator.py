@@ -43,7 +43,7 @@ async def freeze_at(world, history, request, message, others):
     return True, overtaking
 
 
-def freeze_at_every_message(setup, request, sequences, per_message=1):
+def freeze_at_every_message(setup, request, sequences, per_message=1, stride=1):
     async def scenario(world):
         def on(node, work):  # the deadline is too far away to stop a late write
             return world.on(node, work(world.engine(node).objects, world.now + 600))
@@ -52,7 +52,7 @@ def freeze_at_every_message(setup, request, sequences, per_message=1):
         history = KeyHistory(on, "bucket", setup)
         await history.create(with_upload=True)
         turns, overtaking = itertools.cycle(sequences), 0
-        for message in range(500):
+        for message in range(0, 500, stride):
             for others in itertools.islice(turns, per_message):
                 was_sent, count = await run_in_fork(
                     freeze_at(world, history, request, message, others)
@@ -60,7 +60,7 @@ def freeze_at_every_message(setup, request, sequences, per_message=1):
                 overtaking += count
             if not was_sent:
                 break
-        assert 3 < message < 499 and overtaking > message // 2
+        assert 3 < message < 500 - stride and overtaking > message // stride // 2
 
     simulate(scenario, seed=1, drives=1)
 
@@ -71,7 +71,8 @@ def name_of(case):
 
 @pytest.mark.parametrize("case", [c for c in CASES if name_of(c) in IN_CI], ids=name_of)
 def test_frozen_coordinator_undoes_nothing(case):
-    freeze_at_every_message(*case)
+    """Takes every second message, because most steps send three."""
+    freeze_at_every_message(*case, stride=2)
 
 
 @pytest.mark.full
