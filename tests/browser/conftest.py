@@ -17,9 +17,9 @@ import pytest
 from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import Browser, Page, expect, sync_playwright
 
-from tests.cluster.dev_cluster import DevCluster
+from tests.cluster.dev_cluster import DevCluster, wait_for_console
 from tests.servers import chromium
-from tests.servers.process import aws_client, request, until
+from tests.servers.process import aws_client
 
 TIMEOUT_MS = 30_000  # the cluster, the browser and other tests share two cores
 TEST_TIMEOUT_S = 300  # includes the start of the cluster
@@ -48,14 +48,8 @@ def world() -> Iterator[DevCluster]:
             HOLDFAST_WEBHOOKS=f"audit=http://{address}/events",
             HOLDFAST_REPLICATION_TARGETS=f"backup=http://backup-key:backup-secret@{address}",
         ) as cluster:
-            wait_for_console(cluster)
+            wait_for_console(cluster.members[0].console)
             yield cluster
-
-
-def wait_for_console(world: DevCluster) -> None:
-    """Waits for the first node's console, which is loaded on its first request."""
-    login = f"{world.members[0].console}/login"
-    until("the console", lambda: request("GET", login).status == 200)
 
 
 @pytest.fixture(scope="package")

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.browser.conftest import Visit, check_access, wait_for_console
-from tests.cluster.dev_cluster import DevCluster
+from tests.browser.conftest import Visit, check_access
+from tests.cluster.dev_cluster import DevCluster, wait_for_console
 
 PAGES = (
     "/cluster",
@@ -28,7 +28,7 @@ PAGES = (
 @pytest.fixture(scope="module")
 def world() -> Iterator[DevCluster]:
     with DevCluster(nodes=4, drives=1) as cluster:
-        wait_for_console(cluster)
+        wait_for_console(cluster.members[0].console)
         yield cluster
 
 

@@ -10,8 +10,9 @@ from urllib.parse import urlencode, urlsplit
 from playwright.sync_api import Browser, Page, expect
 
 from tests.browser.conftest import Visit, allow, check_access, policy
+from tests.cluster.dev_cluster import wait_for_console
 from tests.servers.holdfast import Holdfast
-from tests.servers.process import Servers, request, until
+from tests.servers.process import Servers
 from tests.servers.vault import Vault
 
 ALLOW = {"Effect": "Allow", "Action": "s3:*", "Resource": ["arn:aws:s3:::hers", "arn:aws:s3:::hers/*"]}  # fmt: skip
@@ -160,7 +161,7 @@ def test_user_sees_only_permitted_buckets(visit: Visit, iam: Any, s3: Any) -> No
 
 def test_a_member_of_200_groups_logs_in_and_downloads(browser: Browser) -> None:
     with Servers() as servers:
-        vault, node = Vault(servers), Holdfast(servers)
+        vault, node = Vault(servers), Holdfast(servers, drives=1)
         back = f"{node.console}/login/openid/work/back"
         issuer, client, secret = vault.provider(back)
         name, groups = issuer.removeprefix("https://"), [str(uuid.uuid4()) for _ in range(200)]
@@ -180,7 +181,7 @@ def test_a_member_of_200_groups_logs_in_and_downloads(browser: Browser) -> None:
         node.iam.attach_role_policy(RoleName="visitors", PolicyArn=readonly)
         node.s3.create_bucket(Bucket="data")
         node.s3.put_object(Bucket="data", Key="a", Body=b"shared text", ContentType="text/plain")
-        until("the console", lambda: request("GET", f"{node.console}/login").status == 200)
+        wait_for_console(node.console)
 
         context = servers.enter_context(
             browser.new_context(base_url=node.console, ignore_https_errors=True)

@@ -57,11 +57,13 @@ class Client:
             (self.dir / name).parent.mkdir(parents=True, exist_ok=True)
             (self.dir / name).write_text(text)
 
+    def split(self, command: str) -> list[str]:
+        return [self.values.get(word, word) for word in shlex.split(command)]
+
     def run_raw(self, command: str, program=()) -> subprocess.CompletedProcess[str]:
         command, _, stdin = command.partition(" < ")
-        words = [self.values.get(word, word) for word in shlex.split(command)]
         return subprocess.run(
-            [*(program or (find_program("mc"), "--json")), *words],
+            [*(program or (find_program("mc"), "--json")), *self.split(command)],
             input=FILES.get(stdin, ""),
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
@@ -144,6 +146,7 @@ def start_both(servers, region=""):
     )
     new = holdfast.Holdfast(
         servers,
+        drives=1,
         HOLDFAST_COMPATIBILITY="minio",
         HOLDFAST_WEBHOOKS=f"hook={url}",
         HOLDFAST_REGION=region,

@@ -6,6 +6,7 @@ from typing import Any
 
 from node.base.config.options import Secret
 from node.cli.client import AdminClient, ClientConfig
+from tests.cluster.dev_cluster import wait_for_console
 from tests.servers.holdfast import PASSWORD, USER, Holdfast
 from tests.servers.process import until
 
@@ -14,6 +15,7 @@ _ROUND_S = 600.0
 
 class MigrationApi:
     def __init__(self, node: Holdfast) -> None:
+        wait_for_console(node.console)
         access = ClientConfig(
             s3=node.url,
             console=node.console,

@@ -27,7 +27,7 @@ def node(servers: Servers, rsyslog: Rsyslog) -> Any:
     outbox = servers.dir / f"outbox-{rsyslog.port}"
     outbox.mkdir()
     (outbox / f"{1:020d}.jsonl").write_text(json.dumps(OLD_LINE | {"id": "OLD"}) + "\n")
-    started = Holdfast(servers, HOLDFAST_AUDIT=rsyslog.url, HOLDFAST_AUDIT_OUTBOX=outbox)
+    started = Holdfast(servers, drives=1, HOLDFAST_AUDIT=rsyslog.url, HOLDFAST_AUDIT_OUTBOX=outbox)
     started.s3.create_bucket(Bucket="b" * 63)
     yield started
     started.stop()

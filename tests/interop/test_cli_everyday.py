@@ -18,7 +18,7 @@ from tests.servers.process import free_port
 
 @pytest.fixture(scope="module")
 def node(servers):
-    return Holdfast(servers)
+    return Holdfast(servers, drives=1)
 
 
 def bucket_names(node):

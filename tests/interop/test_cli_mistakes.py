@@ -2,29 +2,32 @@
 
 from __future__ import annotations
 
+import io
+from unittest import mock
+
 import pytest
 
-from tests.servers.holdfast import PASSWORD, PROGRAM, USER, Holdfast
-from tests.servers.process import request, until
+from tests.cluster.dev_cluster import run_cli, wait_for_console
+from tests.servers.holdfast import PASSWORD, USER, Holdfast
 
 
 @pytest.fixture(scope="module")
 def node(servers):
-    node = Holdfast(servers)
+    node = Holdfast(servers, drives=1)
     # The console loads on its first request, which can outlast the two seconds that the CLI allows its probe.
-    until("the console", lambda: request("GET", f"{node.console}/login").status == 200)
+    wait_for_console(node.console)
     return node
 
 
 def failure(node, *words, user=USER, password=PASSWORD, code=1, stdin=""):
-    done = node.servers.run(
-        [PROGRAM, *words],
-        code=code,
-        stdin=stdin,
-        HOLDFAST_ENDPOINT=node.url,
-        HOLDFAST_ROOT_USER=user,
-        HOLDFAST_ROOT_PASSWORD=password,
-    )
+    settings = {
+        "HOLDFAST_ENDPOINT": node.url,
+        "HOLDFAST_ROOT_USER": user,
+        "HOLDFAST_ROOT_PASSWORD": password,
+    }
+    with mock.patch("sys.stdin", io.TextIOWrapper(io.BytesIO(stdin.encode()))):
+        done = run_cli(settings, *words)
+    assert done.returncode == code, done
     assert "\\x" not in done.stderr and done.stderr.strip().isprintable(), done.stderr
     return done.stderr
 

@@ -61,13 +61,19 @@ def name_at_minio(world, data):
 def test_a_target_in_another_region_shows_its_error_and_counts_nothing(world):
     bucket = bucket_with(world, {"a": DATA, "b": DATA, "parts": PARTS})
     world.write(minio=target_url(world.minio.url, region="us-east-1"))
-    until("the error, before anything is due", lambda: f"?region={REGION}" in world.status())
+    until(
+        "the error, before anything is due",
+        lambda: f"?region={REGION}" in world.status(),
+        step_s=0.5,
+    )
     before = lifecycle(world)
     transition(world, bucket, "DIRECT")
     later = before["finished_s"] or 0
     for _ in range(2):
         later = until(
-            "a walk", lambda t=later: (s := lifecycle(world)["finished_s"] or 0) > t and s
+            "a walk",
+            lambda t=later: (s := lifecycle(world)["finished_s"] or 0) > t and s,
+            step_s=0.5,
         )
     status = lifecycle(world)
     assert "minio/plain answered 400 AuthorizationHeaderMalformed" in status["problem"]
@@ -75,8 +81,12 @@ def test_a_target_in_another_region_shows_its_error_and_counts_nothing(world):
     assert classes(world, bucket) == {"STANDARD"}
 
     world.reset()
-    until("the count", lambda: lifecycle(world)["cold_objects"] == before["cold_objects"] + 3)
-    until("the error is gone", lambda: not lifecycle(world)["problem"])
+    until(
+        "the count",
+        lambda: lifecycle(world)["cold_objects"] == before["cold_objects"] + 3,
+        step_s=0.5,
+    )
+    until("the error is gone", lambda: not lifecycle(world)["problem"], step_s=0.5)
     assert classes(world, bucket) == {"DIRECT"}
     assert read(world, bucket, "parts") == b"".join(PARTS)
 
@@ -132,7 +142,11 @@ def test_altered_data_is_never_served_or_restored_and_a_restored_copy_replaces_i
             read(world, bucket, key)
     assert "object data corrupt" in world.node.log()
     restore("flipped", 1000)
-    until("the failed restore", lambda: "returned data that differs" in lifecycle(world)["problem"])
+    until(
+        "the failed restore",
+        lambda: "returned data that differs" in lifecycle(world)["problem"],
+        step_s=0.5,
+    )
     assert restoration("flipped") == 'ongoing-request="true"'
     s3.delete_object(Bucket=bucket, Key="flipped")
 

@@ -30,12 +30,12 @@ SECRET, ARN = "a-long-secret", "arn:aws:iam::000000000000:user/"
 
 @pytest.fixture(scope="module")
 def source(servers):
-    return Holdfast(servers)
+    return Holdfast(servers, drives=1)
 
 
 @pytest.fixture(scope="module")
 def target(servers):
-    return Holdfast(servers)
+    return Holdfast(servers, drives=1)
 
 
 def statement(effect, bucket="*", **more):
@@ -260,12 +260,13 @@ def test_more_users_than_fit_into_one_request_or_page(target):
 def test_a_recreated_key_revives_no_session(target):
     def log_in():
         credentials = {"access_key": "reused", "secret_key": SECRET}
-        cookies = httpx.post(f"{target.console}/api/login", json=credentials).cookies
+        cookies = httpx.post(f"{target.console}/api/login", json=credentials, timeout=60).cookies
         issued = aws_client("sts", target.url, ("reused", SECRET)).get_session_token()
         names = ("AccessKeyId", "SecretAccessKey", "SessionToken")
         s3 = aws_client("s3", target.url, [issued["Credentials"][name] for name in names])
         return lambda: (
-            httpx.get(f"{target.console}/api/buckets", cookies=cookies).status_code == 200,
+            httpx.get(f"{target.console}/api/buckets", cookies=cookies, timeout=60).status_code
+            == 200,
             result_or_code(s3.list_buckets) != "InvalidToken",
         )
 

@@ -27,6 +27,7 @@ def node(servers: Servers) -> Holdfast:
     minio.s3.create_bucket(Bucket="archive")
     return Holdfast(
         servers,
+        drives=1,
         **vault.settings,
         HOLDFAST_REPLICATION_TARGETS=f"backup={minio.target}",
         HOLDFAST_STORAGE_CLASSES="COLD=backup/archive",

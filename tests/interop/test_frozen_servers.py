@@ -26,7 +26,7 @@ POLICY = """{"Version": "2012-10-17",
 @pytest.fixture(scope="module")
 def world(servers):
     world = NodeWithTargets(servers, POLICY)
-    world.second, world.vault = Holdfast(servers), Vault(servers)
+    world.second, world.vault = Holdfast(servers, drives=1), Vault(servers)
     world.targets["holdfast"] = world.second.target
     world.create_bucket("archive")
     world.start(

@@ -53,10 +53,11 @@ class Release:
 
     def render(self, values, chart=CHART):
         text = self.helm("template", values, chart=chart).stdout
-        return [each for each in yaml.safe_load_all(text) if each]
+        return [each for each in yaml.load_all(text, yaml.CSafeLoader) if each]
 
     def apply(self, documents, *more, code=0):
-        return self.kubectl("apply", "-f", "-", *more, stdin=yaml.dump_all(documents), code=code)
+        text = yaml.dump_all(documents, Dumper=yaml.CSafeDumper)
+        return self.kubectl("apply", "-f", "-", *more, stdin=text, code=code)
 
     def get(self, kind):
         return self.kube.get(kind, self.namespace)

@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
+import io
 import json
+import os
 import random
+import subprocess
 import sys
-from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 import pytest
 from botocore.exceptions import ClientError
 
 from iam.foreign_policies import as_list
+from node.cli.mc.__main__ import main
 from node.cli.mc.objects import MAX_FILE_BYTES, PART_BYTES
 from tests.interop.mc_client import start_both
 from tests.servers import holdfast
@@ -86,7 +91,26 @@ DENIAL = {
 }
 
 
-def run_script(client, program):
+def run_real(client, command):
+    return client.run_raw(command, [find_program("mc")])
+
+
+def run_ours(client, command):
+    """Runs the image's `mc` in this process, because starting Python takes longer than most commands."""
+    words, output = ["mc", *client.split(command)], io.StringIO()
+    with (
+        mock.patch.dict(os.environ, client.env, clear=True),
+        mock.patch.object(sys, "argv", words),
+        contextlib.chdir(client.dir),
+        contextlib.redirect_stdout(output),
+        contextlib.redirect_stderr(output),
+        pytest.raises(SystemExit) as end,
+    ):
+        main()
+    return subprocess.CompletedProcess(words, end.value.code or 0, output.getvalue())
+
+
+def run_script(client, run):
     (client.dir / "large.bin").write_bytes(random.Random(1).randbytes(2 * PART_BYTES + 1))
     (client.dir / "seed/docs/a b+é%.png").touch()
     (client.dir / "seed/link.txt").symlink_to("a.txt")
@@ -95,8 +119,8 @@ def run_script(client, program):
     policy = {"Version": "2012-10-17", "Statement": [DENIAL]}
     (client.dir / "denial.json").write_text(json.dumps(policy))
     for line in SCRIPT.strip().splitlines():
-        done = client.run_raw(line.removeprefix("! "), program)
-        assert done.returncode == line.startswith("!"), f"{program} {line}\n{done.stdout}"
+        done = run(client, line.removeprefix("! "))
+        assert done.returncode == line.startswith("!"), f"{run.__name__}: {line}\n{done.stdout}"
         assert "Traceback" not in done.stdout
 
 
@@ -105,8 +129,8 @@ def clients(servers):
     both = start_both(servers, REGION)
     node = both[1].server
     node.s3 = aws_client("s3", node.url, (holdfast.USER, holdfast.PASSWORD), REGION)
-    with ThreadPoolExecutor(2) as pool:
-        list(pool.map(run_script, both, ([find_program("mc")], OURS)))
+    run_script(both[0], run_real)
+    run_script(both[1], run_ours)
     return both
 
 
@@ -152,7 +176,7 @@ def test_the_same_anonymous_access_is_allowed(clients, bucket):
 
 
 def test_lifecycle_rules_are_the_same_and_are_not_repeated(clients):
-    again = clients[1].run_raw("ilm rule add --expire-days 30 --prefix 007 s/data", OURS)
+    again = run_ours(clients[1], "ilm rule add --expire-days 30 --prefix 007 s/data")
     there, here = (read_lifecycle_rules(client.server.s3) for client in clients)
     assert (again.returncode, here) == (0, there)
 
@@ -179,8 +203,8 @@ def test_the_real_client_finds_the_alias_and_the_same_settings(clients, query):
 @pytest.mark.parametrize("path", ["s", "s/data", "s/data/named", "s/data/ren", "-r s/data/named/"])
 def test_listings_have_the_same_sizes_and_names_in_the_same_columns(clients, path):
     real, ours = (
-        [line.split()[3:] for line in clients[1].run_raw(f"ls {path}", program).stdout.splitlines()]
-        for program in ([find_program("mc")], OURS)
+        [line.split()[3:] for line in run(clients[1], f"ls {path}").stdout.splitlines()]
+        for run in (run_real, run_ours)
     )
     assert ours == real != []
 
@@ -201,7 +225,7 @@ def test_anything_else_is_refused_and_changes_nothing(clients, command):
     with (here.dir / "huge").open("wb") as sparse:
         sparse.truncate(MAX_FILE_BYTES + 1)
     before = read_objects(here.server.s3)
-    done = here.run_raw(command, OURS)
+    done = run_ours(here, command)
     assert done.returncode == 2 and "/usr/bin/mc" in done.stdout
     assert read_objects(here.server.s3) == before
 
@@ -220,6 +244,6 @@ def test_a_policy_comes_from_a_pipe_or_a_file_in_any_encoding(servers, clients):
     (here.dir / "windows.json").write_bytes(f"{text}\r\n".encode("utf-16"))
     for name, source in (("piped", "/dev/stdin < policy.json"), ("windows", "windows.json")):
         assert here.run_raw(f"admin policy create s {name} {source}", OURS).returncode == 0
-        stored = json.loads(here.run_raw(f"admin policy info s {name}", OURS).stdout)
+        stored = json.loads(run_ours(here, f"admin policy info s {name}").stdout)
         assert stored["Policy"] == json.loads(text)
     assert (here.dir / ".mc/config.json").stat().st_mode & 0o077 == 0

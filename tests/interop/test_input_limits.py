@@ -118,7 +118,7 @@ LIMITS = {
 
 @pytest.fixture(scope="module")
 def node(servers: Servers) -> Holdfast:
-    started = Holdfast(servers, HOLDFAST_WEBSITE_DOMAIN="sites.test")
+    started = Holdfast(servers, drives=1, HOLDFAST_WEBSITE_DOMAIN="sites.test")
     started.s3.create_bucket(**B)
     started.s3.put_object(**OBJECT)
     started.iam.create_user(UserName="ann")

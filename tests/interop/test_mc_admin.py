@@ -23,7 +23,7 @@ DOCUMENT = policy(
 def both(servers):
     """Returns a function that runs `mc` against MinIO and Holdfast, with ALIAS for each, and the node."""
     minio, began = theirs.Minio(servers), time.time()
-    node = Holdfast(servers)
+    node = Holdfast(servers, drives=1)
     aliases = {"old": minio.target, "new": node.target}
 
     def run(command, only=tuple(aliases)):

@@ -40,6 +40,7 @@ def world(servers):
     )
     node = Holdfast(
         servers,
+        drives=1,
         HOLDFAST_COMPATIBILITY="minio",
         HOLDFAST_WEBHOOKS=f"primary={hook.url}/new",
         HOLDFAST_WEBHOOK_TOKENS="primary=token",

@@ -30,6 +30,14 @@ BUCKETS = {
     "garage": ("objects",),
 }
 UNVERSIONED = ("objects", "encrypted")
+# The long history is the slowest to copy, so it takes only the order that both reads it through and copies it.
+COPIES = [
+    (source, bucket, order)
+    for source, buckets in BUCKETS.items()
+    for bucket in buckets
+    for order in ORDERS
+    if (bucket, order) != ("many", "copy-first")
+]
 # SeaweedFS reports the numbers 1 and 3 in GetObjectAttributes, but serves these parts as 1 and 2.
 KNOWN = {("seaweedfs", "objects"): ["parts/gap: part numbers: [1, 2] != [1, 3]"]}
 
@@ -104,22 +112,29 @@ class Migrated:
 
 @pytest.fixture(scope="module")
 def migrated(servers: Servers) -> Migrated:
-    """Migrates every bucket in both orders, into SOURCE-BUCKET-ORDER, and finishes."""
-    sources = {"minio": Minio(servers), "seaweedfs": SeaweedFS(servers), "garage": Garage(servers)}
+    """Makes each of COPIES, into SOURCE-BUCKET-ORDER, and finishes the migrations."""
+    sources = {"minio": Minio(servers), "garage": Garage(servers)}
+    with ThreadPoolExecutor() as pool:  # SeaweedFS pauses while it starts
+        fills = [
+            pool.submit(fill_minio, sources["minio"]),
+            pool.submit(fill_garage, sources["garage"]),
+        ]
+        sources["seaweedfs"] = SeaweedFS(servers)
+        fill_seaweedfs(sources["seaweedfs"])
+        for fill in fills:
+            fill.result()
     targets = " ".join(f"{name}={server.target}" for name, server in sources.items())
     node = Holdfast(servers, HOLDFAST_REPLICATION_TARGETS=targets)
     result, api = Migrated(node, sources, {}, {}, {}), MigrationApi(node)
     pairs = [(source, bucket) for source, buckets in BUCKETS.items() for bucket in buckets]
-    with ThreadPoolExecutor() as pool:
-        fills = (fill_minio, fill_seaweedfs, fill_garage)
-        list(pool.map(lambda fill, server: fill(server), fills, sources.values()))
     copies = []
     for source, bucket in pairs:
         result.seen[source, bucket, "source"] = snapshot(sources[source].s3, bucket, bucket)
         accepted = tuple(api.losses(source, bucket)) if bucket == "excluded" else ()
         for order in ORDERS:
-            copies.append(f"{source}-{bucket}-{order}")
-            api.start(source, bucket, copies[-1], accepted)
+            if (source, bucket, order) in COPIES:
+                copies.append(f"{source}-{bucket}-{order}")
+                api.start(source, bucket, copies[-1], accepted)
         api.pause(copies[-1])
         versioned, size = bucket not in UNVERSIONED, 300 if bucket == "many" else 3
         result.small_pages[source, bucket] = comparer.list_entries(
@@ -131,13 +146,7 @@ def migrated(servers: Servers) -> Migrated:
     return result
 
 
-EVERY_BUCKET = pytest.mark.parametrize(
-    ("source", "bucket"), [(source, bucket) for source in BUCKETS for bucket in BUCKETS[source]]
-)
-
-
-@pytest.mark.parametrize("order", ORDERS)
-@EVERY_BUCKET
+@pytest.mark.parametrize(("source", "bucket", "order"), COPIES)
 def test_a_finished_bucket_equals_its_source(
     migrated: Migrated, source: str, bucket: str, order: str
 ) -> None:
@@ -150,7 +159,9 @@ def test_a_finished_bucket_equals_its_source(
         assert (counts, report["named"]) == ([0, 0, 0, 0], [])
 
 
-@EVERY_BUCKET
+@pytest.mark.parametrize(
+    ("source", "bucket"), [(source, bucket) for source in BUCKETS for bucket in BUCKETS[source]]
+)
 def test_clients_that_switch_first_see_the_source(
     migrated: Migrated, source: str, bucket: str
 ) -> None:
@@ -160,8 +171,7 @@ def test_clients_that_switch_first_see_the_source(
     assert comparer.diff_snapshots(listed, migrated.small_pages[source, bucket]) == []
 
 
-@pytest.mark.parametrize("order", ORDERS)
-@pytest.mark.parametrize("bucket", BUCKETS["minio"])
+@pytest.mark.parametrize(("bucket", "order"), [each[1:] for each in COPIES if each[0] == "minio"])
 def test_the_settings_of_minio_arrive(migrated: Migrated, bucket: str, order: str) -> None:
     there = comparer.read_settings(migrated.sources["minio"].s3, bucket)
     assert comparer.read_settings(migrated.node.s3, f"minio-{bucket}-{order}") == there

@@ -47,7 +47,7 @@ def node(servers, minio, others):
     sources = {"old": minio, **others}
     targets = " ".join(f"{name}={server.target}" for name, server in sources.items())
     limited = minio.url.replace("://", "://limited:limited-secret@")
-    return Holdfast(servers, HOLDFAST_REPLICATION_TARGETS=f"{targets} limited={limited}")
+    return Holdfast(servers, drives=1, HOLDFAST_REPLICATION_TARGETS=f"{targets} limited={limited}")
 
 
 def plan(node, source, bucket, code=0):
@@ -197,7 +197,7 @@ def test_bucket_import_keeps_versioning_object_lock_encryption_and_policy(server
     minio.mc("encrypt", "set", "sse-kms", KMS_KEY, "old/in-plain")
     minio.s3.put_bucket_policy(Bucket="in-plain", Policy=policy("in-plain"))
     minio.mc("admin", "cluster", "bucket", "export", "old")
-    fresh = Holdfast(servers)
+    fresh = Holdfast(servers, drives=1)
     fresh.command("bucket", "import", "old-bucket-metadata.zip", "--partial")
     for bucket in ("in-plain", "in-versioned", "in-locked"):
         assert protection(fresh.s3, bucket) == protection(minio.s3, bucket), bucket
@@ -235,12 +235,14 @@ def test_verify_and_copy_back_with_other_servers(others, node, source):
 
 
 def test_a_public_policy_that_predates_its_block_is_carried(servers):
-    source = Holdfast(servers)
+    source = Holdfast(servers, drives=1)
     source.s3.create_bucket(Bucket="closed")
     source.s3.put_bucket_policy(Bucket="closed", Policy=policy("closed"))
     block = {"BlockPublicPolicy": True, "RestrictPublicBuckets": True}
     source.s3.put_public_access_block(Bucket="closed", PublicAccessBlockConfiguration=block)
     target = source.url.replace("://", f"://{USER}:{PASSWORD}@")
-    found = plan(Holdfast(servers, HOLDFAST_REPLICATION_TARGETS=f"old={target}"), "old", "closed")
+    found = plan(
+        Holdfast(servers, drives=1, HOLDFAST_REPLICATION_TARGETS=f"old={target}"), "old", "closed"
+    )
     assert found["lost"] == []
     assert {"public access block", "policy"} <= set(found["carried"])

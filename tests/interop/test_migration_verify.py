@@ -34,7 +34,7 @@ def proxy(listings):
 
 @pytest.fixture(scope="module")
 def node(servers, listings):
-    return Holdfast(servers, HOLDFAST_REPLICATION_TARGETS=f"old={listings.target}")
+    return Holdfast(servers, drives=1, HOLDFAST_REPLICATION_TARGETS=f"old={listings.target}")
 
 
 def filled(minio, bucket, *keys, versioned=True, locked=False):

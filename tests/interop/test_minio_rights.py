@@ -97,7 +97,7 @@ def examples():
 
 class Pair:
     def __init__(self, servers):
-        self.minio, self.holdfast = theirs.Minio(servers), ours.Holdfast(servers)
+        self.minio, self.holdfast = theirs.Minio(servers), ours.Holdfast(servers, drives=1)
         self.old = ProbeClient(self.minio.url, (theirs.USER, theirs.PASSWORD))
         self.new = ProbeClient(self.holdfast.url, (ours.USER, ours.PASSWORD))
         self.identities = examples()

@@ -17,6 +17,7 @@ import pytest
 from botocore import UNSIGNED
 from botocore.exceptions import ClientError
 
+from tests.cluster.dev_cluster import wait_for_console
 from tests.servers.holdfast import PROGRAM, Holdfast
 from tests.servers.kubernetes import Kubernetes
 from tests.servers.process import Servers, request, until
@@ -37,7 +38,7 @@ class Provider:
     """Vault's provider and a node that trusts it. `name` is the prefix of its condition keys."""
 
     def __init__(self, servers: Servers) -> None:
-        self.vault, self.node = Vault(servers), Holdfast(servers)
+        self.vault, self.node = Vault(servers), Holdfast(servers, drives=1)
         self.back = [f"{self.node.console}/login/openid/{login}/back" for login in LOGINS]
         self.issuer, self.client, self.secret = self.vault.provider(*self.back)
         self.name = self.issuer.removeprefix("https://")
@@ -47,7 +48,7 @@ class Provider:
         self.address = f"https://{self.client}:{self.secret}@{self.name}"
         logins = " ".join(f"{name}={self.address}?role={rest}" for name, rest in LOGINS.items())
         self.node.restart(HOLDFAST_OPENID_LOGINS=logins, SSL_CERT_FILE=self.vault.ca)
-        until("the console", lambda: request("GET", f"{self.node.console}/login").status == 200)
+        wait_for_console(self.node.console)
         self.node.iam.create_open_id_connect_provider(Url=self.issuer, ClientIDList=[self.client])
         self.node.s3.create_bucket(Bucket="data")
         self.allow_all = ("Allow", self.where("StringEquals", "aud", self.client))
@@ -348,7 +349,7 @@ def test_an_issuer_with_a_ca_in_the_system_store(
     isolated = ["unshare", "--map-root-user", "--mount", "sh", "-c", script, "sh"]
     if (tried := servers.run([*isolated, "true"], code=None)).returncode:
         pytest.skip(f"this machine allows no private mount namespace: {tried.stderr}")
-    node = Holdfast(servers, HOLDFAST_OPENID_LOGINS=f"corp={provider.address}?role=staff")
+    node = Holdfast(servers, drives=1, HOLDFAST_OPENID_LOGINS=f"corp={provider.address}?role=staff")
     node.iam.create_open_id_connect_provider(Url=provider.issuer, ClientIDList=[provider.client])
     name, token = role(node, provider.name, provider.allow_all), provider.token(bob, "email")
     assert "certificate is not trusted" in outcome(assume, node, name, token)

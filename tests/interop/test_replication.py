@@ -30,7 +30,7 @@ TARGETS = ["minio", "proxy", "holdfast"]
 @pytest.fixture(scope="module")
 def started(servers):
     world = NodeWithTargets(servers, documented_policy(*PERMISSIONS, without="not at MinIO"))
-    world.second = Holdfast(servers)
+    world.second = Holdfast(servers, drives=1)
     iam = world.second.iam
     iam.create_user(UserName="limited")
     iam.put_user_policy(
@@ -159,7 +159,7 @@ def test_upload_corrupted_at_a_target_without_checksums_stays_pending(world):
     pair = Pair(world, "proxy", encryption="AES256")
     world.proxy.flips_uploads = world.proxy.drops_checksums = True
     version = pair.put("k", b"payload")
-    until("the error", lambda: "differs from the upload" in world.status())
+    until("the error", lambda: "differs from the upload" in world.status(), step_s=0.5)
     assert pair.state(version) == "PENDING"
     world.reset()
     pair.wait(version)
@@ -188,7 +188,7 @@ def test_errors_of_the_whole_target_are_shown_and_new_credentials_need_no_restar
         status = world.status()
         return all(error in status for _, error in wrong.values())
 
-    until("the errors", all_shown, 60)
+    until("the errors", all_shown, 60, step_s=0.5)
     assert "2 versions pending" in world.node.command("replication", "status", pairs[0].bucket)
 
     world.targets |= dict.fromkeys(wrong, target_url(url, keys))
@@ -196,7 +196,7 @@ def test_errors_of_the_whole_target_are_shown_and_new_credentials_need_no_restar
     for pair, its in zip(pairs, versions, strict=True):
         pair.wait(*its)
         assert len(pair.arrived()) == 2
-    until("the errors are gone", lambda: "replication is blocked" not in world.status())
+    until("the errors are gone", lambda: "replication is blocked" not in world.status(), step_s=0.5)
 
     world.node.command("support", "bundle.tar.gz")
     with tarfile.open(world.servers.dir / "bundle.tar.gz") as bundle:

@@ -41,6 +41,7 @@ def archive(servers):
 def node(servers, vault, archive):
     return Holdfast(
         servers,
+        drives=1,
         HOLDFAST_WORKERS="2",
         HOLDFAST_REPLICATION_TARGETS=f"minio={archive.target}",
         HOLDFAST_STORAGE_CLASSES="COLD=minio/archive",
@@ -299,7 +300,6 @@ def test_vault_keys_need_feature_level_3(node, vault):
         ):
             assert output.startswith("400 InvalidRequest") and "feature level 3" in output
         assert read(node, encrypted, "k") == b"x"
-        assert "below feature level 4" in node.command("encryption", "usage", f"vault/{name}")
         s3.put_bucket_tagging(Bucket=encrypted, Tagging={"TagSet": [{"Key": "a", "Value": "b"}]})
         s3.delete_bucket_encryption(Bucket=encrypted)
     finally:

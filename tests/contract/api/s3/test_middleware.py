@@ -69,7 +69,7 @@ def open_request(world, method, url, body=None, length=0):
 
 @pytest.mark.parametrize("size", [0, 100, 12 * limits.MIB])
 def test_middleware_sees_both_bodies_as_streams(world, size):
-    body = random.randbytes(size)
+    body = random.Random(size).randbytes(size)
     stored = world.s3.put_object(**AT, Body=body)
     fetched = world.s3.get_object(**AT)
     assert fetched["Body"].read() == body
@@ -81,7 +81,7 @@ def test_middleware_sees_both_bodies_as_streams(world, size):
 
 
 def test_middleware_can_read_the_body_first_or_refuse_the_request(world):
-    at, body = {**AT, "Key": "buffered"}, random.randbytes(3 * limits.MIB)
+    at, body = {**AT, "Key": "buffered"}, random.Random(1).randbytes(3 * limits.MIB)
     world.s3.put_object(**at, Body=body)
     with pytest.raises(ClientError, match="403"):
         world.s3.delete_object(**at)

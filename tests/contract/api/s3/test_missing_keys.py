@@ -19,6 +19,13 @@ ASKED = [
 ]
 MISSING = f"/{BUCKET}/missing"
 OLD = (("versionId", "null"),)
+COPIES = ("CopyObject", "UploadPartCopy")
+CASES = [
+    pytest.param(row, more, id=f"{operation_id(row)}-{name}")
+    for row in ASKED
+    for name, more in {"key": (), "version": OLD, "condition": (("if-match", '"a"'),)}.items()
+    if more != OLD or row.name in COPIES or "versionId" in row.optional
+]
 
 
 @pytest.fixture(scope="module")
@@ -38,18 +45,15 @@ def setup() -> Iterator[Setup]:
         yield Setup(client, client.prepare(), guest=guest, ended=guest)
 
 
-@pytest.mark.parametrize("row", ASKED, ids=operation_id)
-@pytest.mark.parametrize("more", [(), OLD, (("if-match", '"a"'),)])
+@pytest.mark.parametrize(("row", "more"), CASES)
 def test_missing_key_is_not_revealed(
     row: Operation, more: tuple[tuple[str, str], ...], setup: Setup
 ) -> None:
     case, of_version = valid_case(row, setup.upload), more == OLD
-    if row.name in ("CopyObject", "UploadPartCopy"):  # the source is the missing key
+    if row.name in COPIES:  # the source is the missing key
         headers = tuple(pair for pair in case.headers if pair[0] != "x-amz-copy-source")
         source = f"{MISSING}?versionId=null" if of_version else MISSING
         case = replace(case, headers=(*headers, ("x-amz-copy-source", source)))
-    elif of_version and "versionId" not in row.optional:
-        pytest.skip("has no versions")
     elif of_version:
         case = replace(case, path=MISSING, query=(*case.query, *more))
     else:
