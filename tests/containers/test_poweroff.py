@@ -104,6 +104,9 @@ def check_return_of_node4(cluster, key, size_mb):
     assert read == {"failure": None, "mib": size_mb, "wrong_mib": 0}
 
 
+@pytest.mark.parametrize(
+    "started", ["auto", pytest.param("grpc", marks=pytest.mark.full)], indirect=True, scope="module"
+)
 def test_idle_node_loses_power_and_returns(cluster):
     dns = cluster.world.project.container("dns")
     lookups = dns.log().count("node4")
