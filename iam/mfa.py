@@ -14,13 +14,7 @@ import msgspec
 from cryptography.hazmat.primitives.hashes import SHA1
 from cryptography.hazmat.primitives.twofactor.hotp import HOTP
 
-from .directory import (
-    OTHER_NAME,
-    check_limit,
-    check_name,
-    check_path,
-    get_user,
-)
+from .directory import OTHER_NAME, check_limit, check_name, check_path, get_user
 from .errors import MfaDeviceExists, MfaDeviceInUse, NoSuchMfaDevice, WrongCode
 from .model import Directory, MfaDevice
 

@@ -35,13 +35,9 @@ from node.app.core import ProcessCore
 from node.app.job_runner import JobRunner, PeriodicJob
 from node.app.siblings import Siblings
 from node.base.config.feature_levels import SCALE
-from node.base.limits import (
-    UNLOCK_FLUSH_S,
-)
+from node.base.limits import UNLOCK_FLUSH_S
 from node.cluster.drives.startup_classification import DriveClassification
-from node.cluster.quorum.cluster import (
-    SetMember,
-)
+from node.cluster.quorum.cluster import SetMember
 from node.cluster.quorum.fan_out import FanOut
 from node.cluster.rpc.methods import RpcMethod
 from node.cluster.rpc.server import CallContext, Handler

@@ -21,9 +21,7 @@ from node.storage_engine.catalog.batched_ops import OpResult, run_batched_ops
 from node.storage_engine.catalog.handlers import build_catalog_handlers
 from node.storage_engine.catalog.reclaimer import CatalogReclaimer
 from node.storage_engine.catalog.wal_flusher import EncodedReply, WalFlusher
-from node.storage_engine.catalog.watermarks import (
-    WatermarkStore,
-)
+from node.storage_engine.catalog.watermarks import WatermarkStore
 from node.storage_engine.drive_opening import DriveOptions, open_drive
 from node.storage_engine.errors import DriveError
 from node.storage_engine.segments.maintenance import DriveHooks, SegmentMaintenance

@@ -19,13 +19,7 @@ from node.migration.job import TaskKind
 from node.runtime.network.http_client import HttpResponse
 from tests.conformance.one_node import run_one_node
 from tests.contract.migration.harness import ClusterWithTargets, Operator, no_poll_delay  # noqa: F401
-from tests.servers.process import (
-    Servers,
-    aws_client,
-    find_program,
-    free_port,
-    request,
-)
+from tests.servers.process import Servers, aws_client, find_program, free_port, request
 
 pytestmark = pytest.mark.timeout(300)
 KEY, SECRET = "source-key", "source-secret"

@@ -2,14 +2,8 @@
 
 from __future__ import annotations
 
-from node.cluster.rpc.transport.grpc_transport import (
-    GrpcConnection,
-    GrpcServerStream,
-)
-from node.cluster.rpc.transport.tcp_streams import (
-    InboundTcpStream,
-    TcpDataConnection,
-)
+from node.cluster.rpc.transport.grpc_transport import GrpcConnection, GrpcServerStream
+from node.cluster.rpc.transport.tcp_streams import InboundTcpStream, TcpDataConnection
 
 
 async def echo(_kind: str, stream: GrpcServerStream | InboundTcpStream) -> None:

@@ -5,10 +5,7 @@ import contextlib
 
 import pytest
 
-from node.base.errors import (
-    HoldfastError,
-    Unavailable,
-)
+from node.base.errors import HoldfastError, Unavailable
 from node.base.limits import MIB, OFFLINE_AFTER_S
 from node.base.protocol.record import RecordKind
 from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, make_data, simulate

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import uuid
 
-from tests.interop.remote_targets import (
-    put_parts,
-)
+from tests.interop.remote_targets import put_parts
 
 
 def bucket_with(world, objects):

@@ -10,12 +10,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from tests.interop.cold_buckets import bucket_with, classes, read, transition
-from tests.interop.remote_targets import (
-    REGION,
-    NodeWithTargets,
-    documented_policy,
-    target_url,
-)
+from tests.interop.remote_targets import REGION, NodeWithTargets, documented_policy, target_url
 from tests.servers.process import until
 from tests.servers.proxy import flip_bit
 

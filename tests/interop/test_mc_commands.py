@@ -8,10 +8,7 @@ from functools import partial
 
 import pytest
 
-from tests.interop.mc_client import (
-    Client,
-    start_both,
-)
+from tests.interop.mc_client import Client, start_both
 from tests.interop.mc_commands import KNOWN_DIFFERENCES, SETUP
 from tests.interop.minio_identities import policy
 from tests.servers.process import ROOT, find_program, request, stop, until

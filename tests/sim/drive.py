@@ -33,13 +33,7 @@ from node.storage_engine.errors import DriveError
 from node.storage_engine.message_reader import HEAD, Message
 from node.storage_engine.segments import maintenance
 from node.storage_engine.server import DriveServer
-from node.storage_engine.shards import (
-    direct_io,
-    file_reclaimer,
-    files,
-    orphan_sweep,
-    verify,
-)
+from node.storage_engine.shards import direct_io, file_reclaimer, files, orphan_sweep, verify
 from tests.fakes.memory_drive import MemoryEngine
 from tests.sim.device import SimThreads, after_io, estimate_io_wait_s
 from tests.sim.filesystem import FileSystem, SimDisk, SimOpen, SimOs

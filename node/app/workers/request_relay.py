@@ -8,15 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from node.api.http.asgi import (
-    EVENT_STREAM,
-    RELAYED,
-    TLS,
-    Message,
-    Receive,
-    Scope,
-    Send,
-)
+from node.api.http.asgi import EVENT_STREAM, RELAYED, TLS, Message, Receive, Scope, Send
 from node.api.http.body_buffer import BodyBuffer
 from node.app.workers.messages import (
     MessageType,

@@ -13,10 +13,7 @@ from functools import partial
 from typing import TypeVar
 
 from node.base.errors import DriveFailed, HoldfastError, Shed, TargetDown
-from node.base.limits import (
-    DRIVE_BULK_GROUPS,
-    LATE_DRIVE_S,
-)
+from node.base.limits import DRIVE_BULK_GROUPS, LATE_DRIVE_S
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
 from node.cluster.drives.drive_load import DriveLoad

@@ -10,9 +10,7 @@ from typing import Protocol
 import msgspec
 
 from node.base.errors import HoldfastError
-from node.base.limits import (
-    DRIVE_STATE_CHECK_S,
-)
+from node.base.limits import DRIVE_STATE_CHECK_S
 from node.base.protocol import drive_ops
 from node.runtime.guard.targets import CallTarget
 

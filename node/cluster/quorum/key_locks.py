@@ -23,13 +23,7 @@ from node.base.limits import FINISH_TIMEOUT_S, LOCK_ATTEMPT_S, LOCK_LATE_S, MAX_
 from node.base.protocol import drive_ops
 from node.base.protocol import epoch as ep
 from node.cluster.quorum import messages
-from node.cluster.quorum.cluster import (
-    SYSTEM_BUCKET,
-    Cluster,
-    Reachability,
-    SetMember,
-    SetView,
-)
+from node.cluster.quorum.cluster import SYSTEM_BUCKET, Cluster, Reachability, SetMember, SetView
 from node.cluster.quorum.epoch_cache import EpochCache
 from node.cluster.quorum.fan_out import FanOut
 from node.cluster.quorum.lookup import QuorumLookup

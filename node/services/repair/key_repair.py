@@ -13,12 +13,7 @@ from dataclasses import dataclass
 from erasure.errors import NotEnoughShards
 from erasure.frame import verify_frames
 from node.base.errors import DataCorrupt, HoldfastError, QuorumLost
-from node.base.limits import (
-    BUFFER_WAIT_S,
-    MIB,
-    REPAIR_DEADLINE_S,
-    REPAIR_GROUP_KEYS,
-)
+from node.base.limits import BUFFER_WAIT_S, MIB, REPAIR_DEADLINE_S, REPAIR_GROUP_KEYS
 from node.base.protocol import drive_ops
 from node.base.protocol import epoch as ep
 from node.base.protocol.record import Record, RecordKind

@@ -15,13 +15,7 @@ from hypothesis import strategies as st
 from node.base.protocol import drive_ops
 from node.runtime.system.arena import Arena
 from node.storage_engine.catalog.rocksdb import RocksDatabase
-from tests.contract.drive_harness import (
-    DRIVE,
-    new_epoch,
-    object_record,
-    running_drive,
-    tombstone,
-)
+from tests.contract.drive_harness import DRIVE, new_epoch, object_record, running_drive, tombstone
 from tests.fakes.memory_drive import MemoryDisk, MemoryDrive, MemoryEngine
 from tests.fakes.repair_entries import read_repair_queue
 

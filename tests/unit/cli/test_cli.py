@@ -30,14 +30,7 @@ from node.cli.client import RequestFailed, default_console_endpoint, load_client
 from node.cli.help_examples import EXAMPLES
 from node.runtime.system.shutdown import ShutdownSignal
 from tests.fakes.console_server import blocked_rebuild
-from tests.unit.cli.commands import (
-    CLUSTER,
-    ROOT,
-    Node,
-    holdfast,
-    node,
-    run,
-)
+from tests.unit.cli.commands import CLUSTER, ROOT, Node, holdfast, node, run
 
 assert node  # a fixture
 

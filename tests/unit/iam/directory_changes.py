@@ -8,14 +8,7 @@ from collections.abc import Callable
 
 from iam import accounts, mfa, policies
 from iam import directory as ops
-from iam.model import (
-    ACCOUNT_ID,
-    AccessKey,
-    Directory,
-    KeyStatus,
-    MfaDevice,
-    Role,
-)
+from iam.model import ACCOUNT_ID, AccessKey, Directory, KeyStatus, MfaDevice, Role
 
 NAMES = ("ann", "Ann", "an", "ann-2", "bob", "root", "Zed", "readonly")
 ACCOUNTS = ("red", "blue", "bob")

@@ -11,13 +11,7 @@ from iam import sigv4
 from iam.canonical import parse_amz_date
 from iam.errors import AuthError
 from iam.sigv4 import AuthKind
-from tests.unit.iam.post_forms import (
-    EXPIRATION,
-    FIELDS,
-    form,
-    signed,
-    verify,
-)
+from tests.unit.iam.post_forms import EXPIRATION, FIELDS, form, signed, verify
 
 
 def refused(fields: dict[str, str], **options: object) -> AuthError:

@@ -25,11 +25,7 @@ from iam.model import (
 )
 from iam.row_map import RowMap, run_steps
 from iam.rows import ATTACHED, BOUNDARY
-from tests.unit.iam.directory_changes import (
-    NAMES,
-    make_random_change,
-    policy_text,
-)
+from tests.unit.iam.directory_changes import NAMES, make_random_change, policy_text
 
 EMPTY = Directory.from_rows(RowMap())
 

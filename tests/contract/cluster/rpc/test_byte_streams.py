@@ -10,9 +10,7 @@ from pathlib import Path
 import pytest
 
 from node.base.errors import TargetFailed
-from node.cluster.rpc.transport.grpc_transport import (
-    GrpcServer,
-)
+from node.cluster.rpc.transport.grpc_transport import GrpcServer
 from node.cluster.rpc.transport.tcp_streams import (
     FramedConnection,
     FrameKind,

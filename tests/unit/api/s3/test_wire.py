@@ -14,13 +14,7 @@ from chaos.cluster_probe import wait_for
 from iam import canonical
 from node.api.s3.messages.codec import percent_encode
 from node.base import limits
-from node.base.errors import (
-    DeadlineExceeded,
-    LockContended,
-    OutcomeUnknown,
-    QuorumLost,
-    Shed,
-)
+from node.base.errors import DeadlineExceeded, LockContended, OutcomeUnknown, QuorumLost, Shed
 from tests.fakes.s3_server import ROOT_SECRET, S3TestServer, serve_s3
 from tests.unit.api.s3.raw_http import Wire, read_answer
 

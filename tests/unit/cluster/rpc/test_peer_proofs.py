@@ -8,13 +8,7 @@ from node.cluster.rpc import auth
 from node.cluster.rpc.errors import TOO_OLD, PeerRefused
 from tests.fakes.peer_wire import hello
 from tests.sim.loop import run
-from tests.unit.cluster.rpc.handshakes import (
-    ME,
-    OTHER,
-    PEER,
-    Callee,
-    heartbeat,
-)
+from tests.unit.cluster.rpc.handshakes import ME, OTHER, PEER, Callee, heartbeat
 
 
 @pytest.mark.parametrize(

@@ -13,9 +13,7 @@ from iam import row_map
 from iam.model import AccessKey, Directory, Policy, User
 from tests.fakes.virtual_time import run_virtual
 from tests.unit.iam.directory_changes import policy_text
-from tests.unit.services.identity.identity_cluster import (
-    IdentityCluster,
-)
+from tests.unit.services.identity.identity_cluster import IdentityCluster
 
 SECRET = "a-secret-to-hide"
 

@@ -15,13 +15,7 @@ from node.base.model.replication import ReplicaOrigin, replica_origin_to_metadat
 from node.cluster.shards.upload_bodies import BytesBody
 from node.services.objects.store import ObjectStore
 from tests.fakes.in_process_cluster import InProcessCluster, simulate_with
-from tests.unit.services.object_jobs.lifecycle_rules import (
-    ShortDays,
-    bucket,
-    midnight,
-    rule,
-    work,
-)
+from tests.unit.services.object_jobs.lifecycle_rules import ShortDays, bucket, midnight, rule, work
 from tests.unit.services.objects.versioning import delete, put, versioned, versions
 
 

@@ -8,13 +8,7 @@ import contextlib
 import pytest
 from structlog.testing import capture_logs
 
-from node.base.errors import (
-    DataCorrupt,
-    DeadlineExceeded,
-    HoldfastError,
-    NoSuchKey,
-    Unavailable,
-)
+from node.base.errors import DataCorrupt, DeadlineExceeded, HoldfastError, NoSuchKey, Unavailable
 from node.base.limits import DRIVE_UNLINK_AFTER_S, LATE_DRIVE_S, MIB, QUIET_AFTER_S
 from node.base.model.objects import NewObjectMetadata
 from node.base.protocol import drive_ops

@@ -19,14 +19,7 @@ from node.base.model.object_lock_rules import (
 from node.base.model.objects import NewObjectMetadata
 from node.cluster.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import InProcessCluster, simulate
-from tests.unit.services.objects.versioning import (
-    delete,
-    get,
-    hold,
-    locked_bucket,
-    put,
-    versions,
-)
+from tests.unit.services.objects.versioning import delete, get, hold, locked_bucket, put, versions
 
 DAY_NS = 86_400 * 10**9
 

@@ -5,10 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from node.base.model.listings import ListedVersion
-from node.base.model.object_lock_rules import (
-    OBJECT_LOCK,
-    ObjectLockState,
-)
+from node.base.model.object_lock_rules import OBJECT_LOCK, ObjectLockState
 from node.base.model.objects import NewObjectMetadata, Subresource
 from node.cluster.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import InProcessCluster

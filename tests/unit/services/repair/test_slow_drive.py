@@ -11,18 +11,9 @@ from node.base.protocol import drive_ops
 from node.cluster.quorum.slot_requests import run_ops_awaiting_slow_drives
 from node.runtime.guard.breaker import CLOSED
 from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate
-from tests.unit.services.repair.rebuilding import (
-    assert_rebuilt,
-    replace_drives,
-    start_rebuild,
-)
+from tests.unit.services.repair.rebuilding import assert_rebuilt, replace_drives, start_rebuild
 from tests.unit.services.repair.repairing import at
-from tests.unit.services.repair.tombstone_collection import (
-    KEYS,
-    deleted,
-    run_collector,
-    tombstones,
-)
+from tests.unit.services.repair.tombstone_collection import KEYS, deleted, run_collector, tombstones
 
 SLOW_S = 2 * LATE_DRIVE_S
 SOURCE, TARGET = 1, 13
