@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Annotated, Any
 
 import typer
@@ -149,7 +150,7 @@ class NodeController:
             try:
                 now = self._fetch_readiness(name)
             except RequestFailed:
-                return "node is not responding yet"
+                return "node is not responding yet" + self._describe_old_cluster()
             if now["incarnation"] == before:
                 return "node is finishing its requests"
             return "; ".join(now["hindrances"])
@@ -158,6 +159,16 @@ class NodeController:
             blocker, NODE_RESTART_TIMEOUT_S, f"{name} does not accept writes"
         )
         print_line(f"{name}: accepts writes again after {time.monotonic() - began:.1f} s")
+
+    def _describe_old_cluster(self) -> str:
+        """Names a cause that a 0.1.0 node cannot report, because it sees a newer peer only as offline."""
+        with suppress(RequestFailed):
+            if self._api.request("GET", "/cluster").get("version") == "0.1.0":
+                return (
+                    ". The cluster runs Holdfast 0.1.0, which is too old for a node newer than 0.2.0; "
+                    'if you installed one, see "A peer is too old" in docs/operate/upgrade.md'
+                )
+        return ""
 
     def _wait_for_repair(self) -> None:
         """Waits until repair has restored the shards that the previous node missed while it was offline.

@@ -7,6 +7,7 @@ import io
 import subprocess
 import sys
 import tarfile
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -33,6 +34,11 @@ def unpack_release(folder: Path, commit: str) -> Path:
     with tarfile.open(fileobj=io.BytesIO(packed)) as archive:
         archive.extraction_filter = getattr(tarfile, "data_filter", None)  # new in Python 3.11.4
         archive.extractall(folder)
+    # Otherwise the release would report the installed version as its own.
+    version = tomllib.loads((folder / "pyproject.toml").read_text())["project"]["version"]
+    metadata = folder / f"holdfast-{version}.dist-info/METADATA"
+    metadata.parent.mkdir(exist_ok=True)
+    metadata.write_text(f"Metadata-Version: 2.1\nName: holdfast\nVersion: {version}\n")
     # Without cached bytecode, each node would compile these at every start.
     for package in ("node", "iam", "locks", "erasure"):
         compileall.compile_dir(folder / package, quiet=1)

@@ -116,6 +116,7 @@ def test_a_drive_counts_for_fault_tolerance_only_once_it_is_rebuilt(world):
     assert 'holdfast_set_read_tolerance{set="0"} 1' in world.metrics(1)
     assert world.ready(1) and not world.ready(1, "cluster?maintenance=true")
 
+    until("the reason", lambda: "the job is paused" in " ".join(world.command("heal").split()))
     world.command("heal", "--resume")
     until("the rebuilt drive", lambda: erasure_set() == (4, 0, 2, 1))
     world.wait_redundant()

@@ -232,6 +232,9 @@ def test_0_1_is_refused_until_it_is_upgraded(commit: str, workers: str, releases
         world.client(1).create_bucket(Bucket="small")
         bodies = write_small_objects(world, "released")
 
+        # The command cannot know which version a node will start, so it warns while it waits.
+        assert TOO_OLD in " ".join(world.command("node", "restart", world.name(4)).split())
+
         # One new node: the old ones continue without it.
         restart(world, (4,), ROOT, HOLDFAST_WORKERS=workers)
         world.wait_ready(4, what="live")

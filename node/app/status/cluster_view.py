@@ -8,6 +8,7 @@ from importlib.metadata import version
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from locks.messages import ForceRelease, Reply
 from node.api.admin import models
@@ -109,6 +110,8 @@ class ClusterAdminService:
         repaired = sum(f.repaired for f in every)
         rate = self._exchange.repairs_per_second(repaired)
         rebuilds = [(name, run) for name, f in reports.items() for run in f.list_runs("rebuild")]
+        if (engine := self._node.engine) and engine.scheduler.is_paused("rebuild"):
+            rebuilds = [(name, replace(run, blocked="the job is paused")) for name, run in rebuilds]
         return models.RepairStatus(
             queue=queue,
             oldest_s=max(f.oldest_s for f in every) if queue else 0.0,
