@@ -44,7 +44,9 @@ def audit_policies(api: AdminApi, as_json: AsJson = False) -> None:
         f"Affected before 0.3.0: {affected}."
     )
     if affected:
-        print_line('For the next steps, see "Audit policies after an upgrade" in CHANGELOG.md.')
+        print_line(
+            'For the next steps, see "Audit policies after an upgrade" in docs/operate/upgrade.md.'
+        )
 
 
 def _fetch_page(api: AdminApi, kind: str, after: str) -> Any:

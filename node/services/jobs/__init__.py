@@ -1,1 +1,1 @@
-"""The scheduler for all background work. docs/operate/jobs.md explains how to add a job."""
+"""The scheduler of background jobs. CONTRIBUTING.md explains how to add a job."""

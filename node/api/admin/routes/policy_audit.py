@@ -18,7 +18,7 @@ PAGE_PRINCIPALS = 5000  # one policy can yield its statements times its principa
 
 
 class AuditedStatement(ApiModel):
-    """A statement that earlier versions misapplied to `principals`. CHANGELOG.md explains each `fault`."""
+    """A statement that earlier versions misapplied to `principals`. docs/operate/upgrade.md explains `fault`."""
 
     resource: str
     number: int
