@@ -17,6 +17,7 @@ from rich.progress import (
 )
 from rich.text import Text
 
+from node.base.escaping import escape_line
 from node.cli.admin_requests import (
     AdminApi,
     AsJson,
@@ -27,7 +28,6 @@ from node.cli.admin_requests import (
 from node.cli.client import RequestFailed
 from node.cli.scrub import run_scrub
 from node.cli.terminal_output import make_plain_console, make_table, make_text
-from node.runtime.observe.escaping import escape_line
 
 SCAN_POLL_INTERVAL_S = 0.5
 SCAN_STALL_TIMEOUT_S = 60.0  # the command gives up on a scan that makes no progress for this long

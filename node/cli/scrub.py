@@ -8,11 +8,11 @@ from typing import Any
 import typer
 from rich.progress import BarColumn, Progress, TaskID, TextColumn, TimeElapsedColumn
 
+from node.base.escaping import escape_line
 from node.cli.admin_requests import AdminApi, AsJson, print_json
 from node.cli.client import RequestFailed
 from node.cli.status_output import format_bytes
 from node.cli.terminal_output import make_plain_console, make_table, make_text
-from node.runtime.observe.escaping import escape_line
 
 SCRUB_POLL_INTERVAL_S = 1.0
 SCRUB_STALL_TIMEOUT_S = 120.0  # the command gives up after this long without progress

@@ -9,7 +9,7 @@ import io
 import sys
 from typing import TYPE_CHECKING, Any
 
-from node.runtime.observe.escaping import escape_document, escape_line
+from node.base.escaping import escape_document, escape_line
 
 if TYPE_CHECKING:
     from rich.console import Console

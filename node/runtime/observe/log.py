@@ -18,8 +18,8 @@ from typing import Any, Protocol, TextIO, cast
 import msgspec
 import structlog
 
+from node.base.escaping import escape_document
 from node.base.limits import LOG_VALUE_CHARACTERS, MIB, RECENT_LOG_LINES
-from node.runtime.observe.escaping import escape_document
 from node.runtime.observe.ring_buffers import LogBuffer
 
 RECENT_LOG_BYTES = 2 * MIB  # size limit of the in-memory log
