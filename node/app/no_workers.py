@@ -11,7 +11,7 @@ from node.app.siblings import Siblings
 
 
 class NoWorkers:
-    """Opens the S3 port in this process, and has nobody to forward anything to."""
+    """Opens the S3 port in this process. There are no workers to notify."""
 
     are_workers_starting = False
 

@@ -83,6 +83,7 @@ class HttpClient:
             headers["Authorization"] = authorization
         # Webhooks that share a server can still hang separately.
         async with self._open(f"{url} {authorization}", "POST", url, headers, data) as response:
+            # The status is the result. A body that is broken, slow or long only costs the connection.
             with contextlib.suppress(Exception):
                 async with asyncio.timeout(_DRAIN_S):
                     await _read_body(response, _DRAIN_BYTES)
