@@ -81,7 +81,6 @@ def test_restart_all_keeps_the_processes_and_fails_no_write(world: DevCluster) -
 
 def test_stop_exits_cleanly_and_a_second_node_is_refused(world: DevCluster) -> None:
     name = world.name(3)
-    world.wait_ready(3, what="cluster?maintenance=true")  # the previous test restarted every node
     assert f"{name}: stopped" in world.command("node", "stop", name)
     assert world.processes.pop(3).wait(15) == 0
     other = world.name(2)

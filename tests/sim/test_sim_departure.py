@@ -128,3 +128,22 @@ def test_stopped_node_stays_down_and_blocks_further_stops() -> None:
         assert await put(world) == 200
 
     assert simulate(scenario, seed=1, drives=1, console=True).anomalies == []
+
+
+@pytest.mark.parametrize("seed", [1, 2, 3])
+def test_the_next_node_may_restart_as_soon_as_one_is_reported_back(seed: int) -> None:
+    """As in `holdfast node restart A && holdfast node restart B`."""
+
+    async def scenario(world: SimulatedCluster) -> None:
+        await start(world)
+        for node in (2, 3, 4, 2):
+            status, before = await end(world, "restart", node)
+            assert status == 202, before
+            async with asyncio.timeout(30):
+                while True:
+                    _, now = await standing(world, node)
+                    if now.get("takes_writes") and now["incarnation"] > before["incarnation"]:
+                        break
+                    await asyncio.sleep(0.1)
+
+    assert simulate(scenario, seed=seed, drives=1, console=True).anomalies == []

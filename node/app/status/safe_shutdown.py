@@ -20,6 +20,7 @@ from node.cluster.rpc.methods import RpcMethod
 
 NEEDED = "NodeNeeded"
 _LOCK = "cluster/departure"
+_RECHECK_S = 0.1
 
 
 class ReadinessRequest(msgspec.Struct, array_like=True, frozen=True, tag=5):
@@ -34,7 +35,7 @@ class StopNodeRequest(msgspec.Struct, array_like=True, frozen=True, tag=6):
 
 
 class NodeReadiness(msgspec.Struct, array_like=True, frozen=True):
-    """A node's readiness. `reasons` lists why it rejects writes. `incarnation` changes with each start."""
+    """A node's readiness. `reasons` lists why it is not in service. `incarnation` changes with each start."""
 
     incarnation: int
     reasons: tuple[str, ...] = ()
@@ -49,16 +50,17 @@ async def handle_readiness_or_stop_request(
     node: NodeStatusSource, request: ReadinessRequest | StopNodeRequest, *, deadline: float
 ) -> NodeReadiness:
     """Handles a request for this node, idempotently. Raises CodedError if the cluster needs the node."""
+    engine = node.engine  # a node without one serves nothing, so it can stop safely
     if isinstance(request, StopNodeRequest):
-        engine = node.engine  # a node without one serves nothing, so it can stop safely
         if engine is not None and not (request.force or node.shutdown.is_requested):
             await _shut_down_if_safe(node, engine, request, deadline)
         else:
             _shut_down(node, request)
-    _, details = node.health.check_write_ready()
-    return NodeReadiness(
-        node.core.incarnation, tuple(details["reasons"]), node.shutdown.is_requested
-    )
+    reasons = tuple(node.health.check_write_ready()[1]["reasons"])
+    if engine is not None and engine.locks.table.recovering:
+        # A restart is complete only when the cluster can spare another node.
+        reasons += ("its lock server is recovering",)
+    return NodeReadiness(node.core.incarnation, reasons, node.shutdown.is_requested)
 
 
 def _shut_down(node: NodeStatusSource, request: StopNodeRequest) -> None:
@@ -75,8 +77,9 @@ async def _shut_down_if_safe(
         async with await engine.lock_service.acquire(
             (_LOCK,), LockMode.WRITE, deadline, lock_class="config"
         ) as held:
-            reasons = await _describe_unavailable_peers(node, deadline)
-            reasons += node.health.check_cluster_write_quorum(maintenance=True)[1]["reasons"]
+            until = min(deadline, node.core.clock.monotonic() + HANDSHAKE_REQUEST_TIMEOUT_S)
+            reasons = await _describe_unavailable_peers(node, until)
+            reasons += await _describe_missing_quorum(node, 0.0 if reasons else until)
             if reasons:
                 me = node.core.settings.node
                 raise CodedError(NEEDED, f"{me} cannot be stopped safely: {'; '.join(reasons)}")
@@ -86,11 +89,19 @@ async def _shut_down_if_safe(
         raise CodedError(NEEDED, f"the cluster is not writable ({error})") from error
 
 
-async def _describe_unavailable_peers(node: NodeStatusSource, deadline: float) -> list[str]:
+async def _describe_missing_quorum(node: NodeStatusSource, until: float) -> list[str]:
+    """Describes what writes would lack without this node. Waits for the heartbeat of a peer that just came back."""
+    while True:
+        is_safe, details = node.health.check_cluster_write_quorum(maintenance=True)
+        if is_safe or node.core.clock.monotonic() + _RECHECK_S >= until:
+            return list(details["reasons"])
+        await node.core.clock.sleep(_RECHECK_S)
+
+
+async def _describe_unavailable_peers(node: NodeStatusSource, until: float) -> list[str]:
     """Describes the peers that look online but are stopping, unresponsive or newly restarted."""
     membership = node.core.membership
     alive = membership.online_peers()
-    until = min(deadline, node.core.clock.monotonic() + HANDSHAKE_REQUEST_TIMEOUT_S)
     fan_out: FanOut[str, bytes] = FanOut()
     for peer in alive:
         fan_out.add(
