@@ -34,10 +34,14 @@ def test_all_ports_use_tls_and_load_renewed_certificates(tmp_path: Path) -> None
         assert clients[1].get_object(Bucket="secure", Key="k")["Body"].read() == data
         with pytest.raises(OSError):
             urllib.request.urlopen(f"{world.members[0].s3}/health/live", timeout=5)
-        urls = [urlsplit(url) for url in (world.members[0].s3, world.members[0].console)]
+        urls = [
+            urlsplit(url)
+            for number, member in enumerate(world.members, 1)
+            for url in (member.s3, member.console, f"//{world.name(number)}")
+        ]
 
         def shown() -> set[str]:
-            """Returns the certificates of the S3 and console ports."""
+            """Returns the certificates of every node's S3, console and peer ports."""
             return {
                 ssl.get_server_certificate((str(url.hostname), url.port or 0), timeout=5)
                 for url in urls

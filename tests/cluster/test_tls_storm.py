@@ -90,6 +90,7 @@ def test_no_node_crashes(tmp_path: Path) -> None:
         for node in world.numbers:
             assert world.log(node).count('"node serving"') == rounds + 1
             assert "certificate reloaded" in world.log(node)
+            assert "renewed certificate not yet active" not in world.log(node)
         print(f"{rounds} rounds, {len(writers.written)} objects, {len(writers.refused)} refused")
         assert writers.written and not writers.refused
         for key in writers.written:

@@ -8,8 +8,14 @@ from typing import Any
 import pytest
 from botocore import UNSIGNED
 
+from node.runtime.network.event_loop import ResolvingLoop
 from tests.conformance.conftest import unthrottled_iam  # noqa: F401
 from tests.fakes.s3_server import S3TestServer, make_s3_client, serve_s3
+
+
+def pytest_asyncio_loop_factories():
+    """Uses the event loop of a node, whose sockets and subprocesses behave differently from asyncio's."""
+    return {"uvloop": ResolvingLoop}
 
 
 @pytest.fixture(scope="module")

@@ -5,7 +5,6 @@ It is a separate process because the test checks that it does not crash.
 
 from __future__ import annotations
 
-import asyncio
 import itertools
 import sys
 from pathlib import Path
@@ -13,6 +12,7 @@ from typing import Any
 
 from node.cluster.rpc.transport import grpc_tls
 from node.cluster.rpc.transport.grpc_transport import GrpcServer
+from node.runtime.network.event_loop import run_event_loop
 from node.runtime.network.tls import CertificateStore
 from tests.fakes.certificate_authority import CertAuthority
 
@@ -40,4 +40,4 @@ async def main(directory: Path) -> None:
 
 
 if __name__ == "__main__":
-    asyncio.run(main(Path(sys.argv[1])))
+    run_event_loop(main(Path(sys.argv[1])))

@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import collections
 import contextlib
+import socket
 import ssl
 from collections.abc import AsyncIterator, Callable
 from typing import Any
@@ -86,13 +87,12 @@ async def _hold_tls_handshake_open(socket_path: str) -> AsyncIterator[None]:
     answer, hello = ssl.MemoryBIO(), ssl.MemoryBIO()
     with contextlib.suppress(ssl.SSLWantReadError):
         context.wrap_bio(answer, hello).do_handshake()
-    async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
-        reader, writer = await asyncio.open_unix_connection(socket_path)
-    try:
-        writer.write(hello.read())
+    loop = asyncio.get_running_loop()
+    with socket.socket(socket.AF_UNIX) as connection:
+        connection.setblocking(False)
+        connection.connect(socket_path)  # returns at once; uvloop rejects abstract names
         async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
-            if await reader.read(1) != _HANDSHAKE:
+            await loop.sock_sendall(connection, hello.read())
+            if await loop.sock_recv(connection, 1) != _HANDSHAKE:
                 raise ConnectionAbortedError("the gRPC server refused a handshake")
         yield
-    finally:
-        writer.close()

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
 import gc
 import os
 from pathlib import Path
 
 from node.base.limits import KIB, MIB
 from node.cluster.rpc.methods import RpcMethod
+from node.runtime.network.event_loop import run_event_loop
 from tests.contract.wire_harness import ListeningPeer, deadline_in, echo, open_client, serve_peer
 
 
@@ -33,13 +33,13 @@ async def talk(count: int, payload: bytes) -> None:
 
 
 def test_messages_are_freed_when_they_were_read() -> None:
-    asyncio.run(talk(500, os.urandom(512 * KIB)))
+    run_event_loop(talk(500, os.urandom(512 * KIB)))
 
 
 def test_responses_are_freed_without_the_garbage_collector() -> None:
     """The collector runs rarely, and a response may be a megabyte."""
     gc.disable()
     try:
-        asyncio.run(talk(200, os.urandom(1 * MIB)))
+        run_event_loop(talk(200, os.urandom(1 * MIB)))
     finally:
         gc.enable()
