@@ -29,12 +29,9 @@ from __future__ import annotations
 import argparse
 import collections
 import contextlib
-import json
 import random
 import secrets
 import shutil
-import signal
-import sys
 import threading
 import time
 from collections.abc import Iterator
@@ -42,12 +39,13 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from bench import busy_report, loop_drives
+from bench import busy_report, cli, loop_drives
 from bench.busy_load import BUCKET, KIB, MIB, ClientGroup, Load, StoredObject, Workload
-from bench.busy_report import HOLDFAST, MINIO, Figures
+from bench.busy_report import HOLDFAST, MINIO
 from bench.cluster import NODES, ROOT, BenchCluster, ClusterFailed, list_drives, make_scratch_dir
 from bench.loop_drives import DeviceCounters, LoopDrive, RateLimit
 from bench.minio_cluster import MinioCluster, enter_private_network, find_minio
+from bench.rounds import Figures, interleave
 from chaos.cluster_probe import parse_metric_samples
 from chaos.http_client import Credentials, S3Client, parse_endpoint
 from chaos.lab.linux_helpers import LabError, list_mounts_below, wait_until
@@ -60,7 +58,6 @@ SETUP_TIMEOUT_S = 180.0
 VERIFY_OBJECTS, VERIFY_BYTES = 100, 256 * MIB
 SLOW_DRIVE = RateLimit(bytes_per_s=5_000_000, iops=100)
 HARD_DISK = RateLimit(bytes_per_s=150_000_000, iops=150)
-STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 Cluster = BenchCluster | MinioCluster
 
 
@@ -95,7 +92,7 @@ def start_system(
 ) -> Iterator[tuple[Cluster, list[LoopDrive]]]:
     """Starts a cluster on new drives, and removes both afterwards."""
     folder = make_scratch_dir()
-    settings = dict(pair.split("=", 1) for pair in args.env)
+    settings = dict(args.env)
     try:
         with loop_drives.create_loop_drives(
             folder / "images", list_drives(folder), args.fs
@@ -285,16 +282,8 @@ def measure_case(
     return figures | verify_sample(load)
 
 
-def stop_once(_number: int, _frame: object) -> None:
-    """Interrupts the benchmark, and ignores further signals so that the clean-up can finish."""
-    for number in STOP_SIGNALS:
-        signal.signal(number, signal.SIG_IGN)
-    raise KeyboardInterrupt
-
-
 def build_parser() -> argparse.ArgumentParser:
-    top = argparse.ArgumentParser(prog="python -m bench.busy_drives", description=__doc__)
-    top.formatter_class = argparse.RawDescriptionHelpFormatter
+    top = cli.build_parser("bench.busy_drives", __doc__)
     add = top.add_argument
     add("--case", action="append", choices=[case.name for case in CASES], metavar="NAME")
     add("--system", action="append", choices=[HOLDFAST, MINIO], help="default: both")
@@ -302,7 +291,7 @@ def build_parser() -> argparse.ArgumentParser:
     add("--rounds", type=int, default=1)
     add("--fs", choices=list(loop_drives.MKFS_OPTIONS), help="default: xfs if it is available")
     add("--checkout", type=Path, default=ROOT, metavar="FOLDER", help="source tree to measure")
-    add("--env", action="append", default=[], metavar="KEY=VALUE", help="a setting for Holdfast")
+    cli.add_settings_option(top, "--env", "a setting for Holdfast")
     add("--logs", type=Path, metavar="FOLDER", help="keep the nodes' logs here")
     add("--json", type=Path, metavar="FILE", help="also write all figures to this file")
     return top
@@ -313,8 +302,6 @@ def main(argv: list[str] | None = None) -> int:
     args = parser.parse_args(argv)
     if args.rounds < 1 or (args.duration is not None and args.duration <= 0):
         parser.error("--rounds and --duration must be positive")
-    if not all("=" in pair for pair in args.env):
-        parser.error("--env needs KEY=VALUE")
     cases = [case for case in CASES if not args.case or case.name in args.case]
     systems = [system for system in (HOLDFAST, MINIO) if not args.system or system in args.system]
     if reason := loop_drives.find_missing_facility(throttle=any(case.limit for case in cases)):
@@ -323,23 +310,17 @@ def main(argv: list[str] | None = None) -> int:
         raise LabError("MinIO is not installed: run `make test-setup`, or use --system holdfast")
     args.fs = args.fs or loop_drives.choose_file_system()
     enter_private_network()
-    for number in STOP_SIGNALS:
-        signal.signal(number, stop_once)
     results: dict[str, dict[str, list[Figures]]] = {}
     targets = []
     for case in cases:
         runs = results[case.name] = {HOLDFAST: [], MINIO: []}
-        for round_number in range(1, args.rounds + 1):
-            for system in systems:
-                print(f"{case.name}, {system}, {args.fs}, round {round_number}", flush=True)
-                with start_system(system, args, f"{case.name}-{system}-{round_number}") as started:
-                    runs[system].append(
-                        measure_case(case, *started, args.duration or case.duration_s)
-                    )
-                    print(busy_report.format_figures(runs[system][-1]), flush=True)
-                if args.json:
-                    args.json.parent.mkdir(parents=True, exist_ok=True)
-                    args.json.write_text(json.dumps(results, indent=1))
+        for number, system in interleave(systems, args.rounds):
+            print(f"{case.name}, {system}, {args.fs}, round {number + 1}", flush=True)
+            with start_system(system, args, f"{case.name}-{system}-{number + 1}") as started:
+                runs[system].append(measure_case(case, *started, args.duration or case.duration_s))
+                print(busy_report.format_figures(runs[system][-1]), flush=True)
+            if args.json:
+                cli.write_json(args.json, results)
         if runs[HOLDFAST]:
             found = busy_report.evaluate_targets(
                 runs[HOLDFAST], runs[MINIO], saturated=case.saturated
@@ -351,9 +332,4 @@ def main(argv: list[str] | None = None) -> int:
 
 
 if __name__ == "__main__":
-    try:
-        sys.exit(main())
-    except (ClusterFailed, LabError) as error:
-        sys.exit(f"bench: {error}")
-    except KeyboardInterrupt:
-        sys.exit("bench: interrupted")
+    cli.run_main(main)

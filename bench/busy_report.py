@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import collections
 import statistics
-from typing import Any
 
 from bench.busy_load import MIB, Outcome
+from bench.rounds import Figures
 from bench.s3load import percentiles
 
-Figures = dict[str, Any]
 HOLDFAST, MINIO = "holdfast", "minio"
 
 

@@ -92,9 +92,6 @@ class BenchCluster:
 
     def start(self) -> float:
         """Starts the cluster and returns the seconds until it accepted writes."""
-        # Treat SIGTERM like Ctrl-C, so that a terminated benchmark stops its cluster.
-        if signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
-            signal.signal(signal.SIGTERM, signal.default_int_handler)
         self.folder.mkdir(parents=True, exist_ok=True)
         inherited = {k: v for k, v in os.environ.items() if not k.startswith("HOLDFAST_")}
         settings = dict(self.settings)

@@ -13,14 +13,16 @@ import statistics
 from collections.abc import Sequence
 from dataclasses import replace
 
+from bench import cli
 from bench.compare import command
 from bench.compare.cases import LARGE, SMALL, Case
 from bench.compare.meter import IDLE_S
 from bench.compare.projection import NodeCosts, compute_limits, compute_share
 from bench.compare.report import format_problems, format_table, judge
-from bench.compare.rounds import Results, Runner, format_number, format_spread, rotate
+from bench.compare.rounds import Results, Runner, format_number, format_spread
 from bench.compare.systems import Holdfast
 from bench.cpu_breakdown import DRIVE, NODE
+from bench.rounds import interleave
 
 WORKERS = 2
 CORES, DRIVE_COUNTS = 32, (4, 16)  # per calculated node
@@ -41,10 +43,9 @@ def measure(
 ) -> Results:
     results = Results()
     turns = [(variant, workers) for variant in variants for workers in (1, WORKERS)]
-    for number in range(rounds):
-        for variant, workers in rotate(turns, number):
-            scaled = [replace(case, connections=case.connections * workers) for case in cases]
-            runner.run_turn(results, variant.with_workers(workers), scaled, number, IDLE_S)
+    for number, (variant, workers) in interleave(turns, rounds):
+        scaled = [replace(case, connections=case.connections * workers) for case in cases]
+        runner.run_turn(results, variant.with_workers(workers), scaled, number, IDLE_S)
     return results
 
 
@@ -132,4 +133,4 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    command.run_main(main)
+    cli.run_main(main)

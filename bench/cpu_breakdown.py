@@ -16,9 +16,10 @@ from typing import Any
 
 from rich.table import Table
 
+from bench.rounds import Figures
+
 CORES = (8, 16, 32)
 NODE, WORKER, DRIVE = "node", "worker", "drive"
-Figures = dict[str, Any]
 
 
 def process_role(pid: int) -> str:

@@ -9,19 +9,17 @@ from __future__ import annotations
 import argparse
 import asyncio
 import http.client
-import json
 import shutil
 import socket
 import sys
-import time
 from collections import Counter
 from typing import Any
 from urllib.parse import urlsplit
 
+from bench import cli
 from bench.cluster import BenchCluster, ClusterFailed, make_scratch_dir
 from bench.http_engine import MIB
 from bench.overload import node_mib
-from bench.run import RESULTS, machine_name
 from chaos.signer import Signer
 
 SIZE = 64 * MIB
@@ -113,8 +111,7 @@ async def measure_downloads(cluster: BenchCluster, args: argparse.Namespace) -> 
 
 
 def main() -> int:
-    top = argparse.ArgumentParser(prog="python -m bench.downloads", description=__doc__)
-    top.formatter_class = argparse.RawDescriptionHelpFormatter
+    top = cli.build_parser("bench.downloads", __doc__)
     top.add_argument(
         "--slow", type=int, default=400, help="number of clients that read at 64 KiB/s"
     )
@@ -131,17 +128,11 @@ def main() -> int:
     finally:
         cluster.stop()
         shutil.rmtree(cluster.folder, ignore_errors=True)
-    RESULTS.mkdir(exist_ok=True)
-    stamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
-    kept = {"at": stamp, "machine": machine_name(), "arguments": vars(args), "figures": found}
-    (RESULTS / f"downloads-{stamp}.json").write_text(json.dumps(kept, indent=1))
+    cli.save_results("downloads", arguments=vars(args), figures=found)
     for name, value in found.items():
         print(f"{name:24} {value}")
     return 0
 
 
 if __name__ == "__main__":
-    try:
-        sys.exit(main())
-    except ClusterFailed as error:
-        sys.exit(f"bench: {error}")
+    cli.run_main(main)

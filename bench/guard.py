@@ -8,16 +8,12 @@ the entire interval is on one side of it.
 
 from __future__ import annotations
 
-import argparse
 import contextlib
 import http.client
-import json
 import math
 import os
 import shutil
 import statistics
-import subprocess
-import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import asdict, dataclass
@@ -26,10 +22,11 @@ from urllib.parse import urlsplit
 from rich.console import Console
 from rich.table import Table
 
-from bench import procfs
-from bench.cluster import BenchCluster, ClusterFailed, make_scratch_dir
+from bench import cli, procfs
+from bench.cluster import BenchCluster, make_scratch_dir
 from bench.http_engine import MIB
-from bench.run import RESULTS, CaseFailed, endpoint_options, machine_name, run_load
+from bench.rounds import rotate
+from bench.run import CaseFailed, endpoint_options, run_load
 from chaos.signer import EMPTY_SHA, Signer
 from node.cli.client import default_console_endpoint
 
@@ -170,7 +167,7 @@ def node_mib(cluster: BenchCluster) -> float:
 def measure_pair(on: BenchCluster, off: BenchCluster, number: int, seconds: float) -> RoundPair:
     found: dict[BenchCluster, dict[str, Round]] = {on: {}, off: {}}
     for name, work in WORK.items():
-        for cluster in (on, off) if number % 2 == 0 else (off, on):
+        for cluster in rotate((on, off), number):
             found[cluster][name] = work(cluster, seconds)
     return RoundPair(on=found[on], off=found[off], on_mib=node_mib(on), off_mib=node_mib(off))
 
@@ -180,7 +177,7 @@ def measure_pairs(starts: int, pairs: int, seconds: float, screen: Console) -> I
     for number in range(starts):
         clusters: dict[str, BenchCluster] = {}
         try:
-            for guard in ("on", "off") if number % 2 == 0 else ("off", "on"):
+            for guard in rotate(("on", "off"), number):
                 clusters[guard] = start_cluster(guard)
             for pair in range(number * pairs, (number + 1) * pairs):
                 yield measure_pair(clusters["on"], clusters["off"], pair, seconds)
@@ -236,8 +233,7 @@ def render_table(rows: Sequence[Overhead]) -> Table:
 
 
 def main() -> int:
-    top = argparse.ArgumentParser(prog="python -m bench.guard", description=__doc__)
-    top.formatter_class = argparse.RawDescriptionHelpFormatter
+    top = cli.build_parser("bench.guard", __doc__)
     top.add_argument("--starts", type=int, default=3, help="how often to start both clusters")
     top.add_argument("--pairs", type=int, default=6, help="pairs of rounds after each start")
     top.add_argument(
@@ -251,21 +247,11 @@ def main() -> int:
     if not pairs:
         return 1
     rows = compute_overheads(pairs)
-    RESULTS.mkdir(exist_ok=True)
-    stamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
-    path = RESULTS / f"guard-{stamp}.json"
-    kept = {
-        "at": stamp, "machine": machine_name(), "load": os.getloadavg(),
-        "costs": [asdict(row) for row in rows], "pairs": [asdict(pair) for pair in pairs],
-    }  # fmt: skip
-    path.write_text(json.dumps(kept, indent=1))
     screen.print(render_table(rows))
-    screen.print(f"results saved in {path}")
+    costs = list(map(asdict, rows))
+    cli.save_results("guard", load=os.getloadavg(), costs=costs, pairs=list(map(asdict, pairs)))
     return 0
 
 
 if __name__ == "__main__":
-    try:
-        sys.exit(main())
-    except (CaseFailed, ClusterFailed, subprocess.TimeoutExpired) as error:
-        sys.exit(f"bench: {error}")
+    cli.run_main(main)

@@ -12,11 +12,12 @@ import argparse
 import os
 import resource
 import statistics
-import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
-from bench import procfs
+from bench import cli, procfs
+from bench.rounds import interleave
+from chaos.lab.linux_helpers import wait_until
 from tests.interop.migration_api import MigrationApi
 from tests.servers.holdfast import Holdfast
 from tests.servers.minio import Minio, mc
@@ -49,11 +50,7 @@ class Comparison:
 
     def migrate(self, bucket: str) -> None:
         self._node.command("migrate", "start", "old", _SOURCE, "--into", bucket)
-        end = time.monotonic() + _TIMEOUT_S
-        while "copy" not in self._api.reports(bucket):
-            if time.monotonic() > end:
-                raise TimeoutError(f"the migration into {bucket} timed out")
-            time.sleep(_POLL_S)
+        wait_until(lambda: "copy" in self._api.reports(bucket), _TIMEOUT_S, bucket, _POLL_S)
         self._api.pause(bucket)
 
     def mirror(self, bucket: str) -> None:
@@ -86,18 +83,18 @@ def main() -> None:
     rates: dict[str, list[float]] = {"migrate": [], "mirror": []}
     with Servers() as servers:
         comparison = Comparison(servers, options.objects, options.size)
-        for run in range(options.runs):
-            for name, copy in (("migrate", comparison.migrate), ("mirror", comparison.mirror)):
-                node, minio, commands = comparison.measure(copy, f"{name}-{run}")
-                rates[name].append(options.objects / (node + minio + commands))
-                print(
-                    f"{name:8} CPU s: node {node:.2f}, MinIO {minio:.2f}, commands {commands:.2f}; "
-                    f"{rates[name][-1]:.0f} objects per CPU second",
-                    flush=True,
-                )
+        tools = [("migrate", comparison.migrate), ("mirror", comparison.mirror)]
+        for run, (name, copy) in interleave(tools, options.runs):
+            node, minio, commands = comparison.measure(copy, f"{name}-{run}")
+            rates[name].append(options.objects / (node + minio + commands))
+            print(
+                f"{name:8} CPU s: node {node:.2f}, MinIO {minio:.2f}, commands {commands:.2f}; "
+                f"{rates[name][-1]:.0f} objects per CPU second",
+                flush=True,
+            )
     for name, found in rates.items():
         print(f"{name:8} median: {statistics.median(found):.0f} objects per CPU second")
 
 
 if __name__ == "__main__":
-    main()
+    cli.run_main(main)

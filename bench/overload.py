@@ -17,7 +17,6 @@ import re
 import shutil
 import socket
 import statistics
-import sys
 import time
 from collections import Counter
 from concurrent.futures import ProcessPoolExecutor
@@ -26,10 +25,10 @@ from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import urlsplit
 
-from bench import procfs
-from bench.cluster import BenchCluster, ClusterFailed, make_scratch_dir
+from bench import cli, procfs
+from bench.cluster import BenchCluster, make_scratch_dir
 from bench.http_engine import MIB
-from bench.run import RESULTS, CaseFailed, endpoint_options, machine_name, run_load
+from bench.run import endpoint_options, run_load
 from chaos.signer import Signer
 
 GIB = 1 << 30
@@ -224,8 +223,7 @@ def latency_summary(values: list[float]) -> dict[str, float]:
 
 
 def main() -> int:
-    top = argparse.ArgumentParser(prog="python -m bench.overload", description=__doc__)
-    top.formatter_class = argparse.RawDescriptionHelpFormatter
+    top = cli.build_parser("bench.overload", __doc__)
     top.add_argument("--uploads", type=int, default=256)
     top.add_argument(
         "--slow", type=int, default=16, help="number of clients that send one byte per second"
@@ -249,17 +247,11 @@ def main() -> int:
     finally:
         cluster.stop()
         shutil.rmtree(cluster.folder, ignore_errors=True)
-    RESULTS.mkdir(exist_ok=True)
-    stamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
-    kept = {"at": stamp, "machine": machine_name(), "arguments": vars(args), "figures": found}
-    (RESULTS / f"overload-{stamp}.json").write_text(json.dumps(kept, indent=1))
+    cli.save_results("overload", arguments=vars(args), figures=found)
     for name, value in found.items():
         print(f"{name:22} {value}")
     return 0
 
 
 if __name__ == "__main__":
-    try:
-        sys.exit(main())
-    except (CaseFailed, ClusterFailed) as error:
-        sys.exit(f"bench: {error}")
+    cli.run_main(main)

@@ -21,7 +21,6 @@ from __future__ import annotations
 import argparse
 import json
 import os
-import platform
 import shutil
 import statistics
 import subprocess
@@ -33,21 +32,21 @@ from typing import Any
 from rich.console import Console
 from rich.table import Table
 
-from bench import cpu_breakdown, deletes, loop_drives, procfs
+from bench import cli, cpu_breakdown, deletes, loop_drives, procfs
 from bench.cases import CASES, PER_MIB, Case
-from bench.cluster import ROOT, BenchCluster, ClusterFailed, list_drives, make_scratch_dir
+from bench.cluster import ROOT, BenchCluster, list_drives, make_scratch_dir
 from bench.http_engine import MIB
 from bench.keys import name_key
 from bench.minio_cluster import find_minio
+from bench.rounds import Figures, interleave, median_figures
 from bench.scale.filler import CatalogFiller
+from chaos.lab.linux_helpers import LabError
 
-RESULTS = ROOT / "bench-results"
 CASE_TIMEOUT_S = 900.0
 SHORT_BUSY_CASES = ("throttled-1m", "throttled-64m", "freeze-10s")
-Figures = dict[str, Any]
 
 
-class CaseFailed(RuntimeError):
+class CaseFailed(LabError):
     """The load generator failed or reported errors."""
 
 
@@ -196,36 +195,14 @@ def measure_multipart(cluster: BenchCluster, prefix: str) -> Figures:
 # -- results
 
 
-def machine_name() -> str:
-    """Returns the host name and CPU model. Results are compared only between runs with the same value."""
-    model = platform.processor() or platform.machine()
-    with open("/proc/cpuinfo") as table:
-        for line in table:
-            if line.startswith("model name"):
-                model = line.partition(":")[2].strip()
-                break
-    return f"{platform.node()}, {os.cpu_count()} x {model}"
-
-
 def load_last_results(name: str) -> dict[str, Figures]:
     """Returns this machine's most recent saved result for each case, from runs with default settings."""
     found: dict[str, Figures] = {}
-    for path in sorted(RESULTS.glob("bench-*.json")):
+    for path in sorted(cli.RESULTS.glob("bench-*.json")):
         kept = json.loads(path.read_text())
         if kept["machine"] == name and not kept["settings"]:
             found.update({row["case"]: row["figures"] for row in kept["rows"]})
     return found
-
-
-def median_figures(rounds: list[Figures]) -> Figures:
-    """Returns the median of each number over the rounds, the sum of errors, and other values from the last round."""
-    out = {key: value for figures in rounds for key, value in figures.items()}
-    for key, value in out.items():
-        if isinstance(value, int | float) and not isinstance(value, bool):
-            numbers = [r[key] for r in rounds if isinstance(r.get(key), int | float)]
-            out[key] = statistics.median(numbers)
-    out["errors"] = sum(r.get("errors", 0) for r in rounds)
-    return out
 
 
 def render_table(rows: list[dict[str, Any]], last: dict[str, Figures]) -> Table:
@@ -270,17 +247,6 @@ def format_figure(figures: Figures, key: str, unit: str, digits: int) -> str:
     return "" if value is None else f"{value:.{digits}f}{unit}"
 
 
-def save_results(name: str, args: argparse.Namespace, rows: list[dict[str, Any]]) -> Path:
-    RESULTS.mkdir(exist_ok=True)
-    stamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
-    path = RESULTS / f"bench-{stamp}.json"
-    given = {"env": args.env, "versus": args.versus, "checkout": args.checkout}
-    settings = given if any(given.values()) else {}
-    kept = {"at": stamp, "machine": name, "settings": settings, "rows": rows}
-    path.write_text(json.dumps(kept, indent=1))
-    return path
-
-
 # -- the run
 
 
@@ -288,12 +254,12 @@ def variant_settings(
     args: argparse.Namespace, workers: tuple[int, ...]
 ) -> dict[str, dict[str, str]]:
     """Returns the settings of each cluster to compare, by variant name."""
-    base = dict(pair.split("=", 1) for pair in args.env)
+    base = dict(args.env)
     if workers:
         return {f"{n} workers": base | {"HOLDFAST_WORKERS": str(n)} for n in workers}
     found = {"": base}
     if args.versus:
-        found[" ".join(args.versus)] = base | dict(pair.split("=", 1) for pair in args.versus)
+        found[" ".join(map("=".join, args.versus))] = base | dict(args.versus)
     if args.checkout:
         found[args.checkout] = base
     return found
@@ -321,13 +287,12 @@ def run_group(
             run_load(made, ["--endpoint", made.endpoints[0], *create.split()])
         for case in cases:
             rounds: dict[str, list[Figures]] = {name: [] for name in clusters}
-            for round_number in range(args.rounds):
-                for name, cluster in clusters.items():
-                    screen.print(f"{case.name} {name} round {round_number + 1}", style="dim")
-                    try:
-                        rounds[name].append(measure_case(cluster, case, round_number))
-                    except (CaseFailed, subprocess.TimeoutExpired) as error:
-                        screen.print(f"{case.name}: {error}", style="red")
+            for round_number, name in interleave(list(clusters), args.rounds):
+                screen.print(f"{case.name} {name} round {round_number + 1}", style="dim")
+                try:
+                    rounds[name].append(measure_case(clusters[name], case, round_number))
+                except (CaseFailed, subprocess.TimeoutExpired) as error:
+                    screen.print(f"{case.name}: {error}", style="red")
             for name, found in rounds.items():
                 if found:
                     rows.append({
@@ -348,8 +313,9 @@ def run_busy_drives(args: argparse.Namespace, screen: Console) -> None:
     if reason := loop_drives.find_missing_facility(throttle=True):
         screen.print(f"the cases on busy drives are skipped: {reason}", style="yellow")
         return
-    path = RESULTS / time.strftime("busy-drives-%Y%m%dT%H%M%SZ.json", time.gmtime())
-    argv = [f"--json={path}", f"--rounds={args.rounds}", *(f"--env={pair}" for pair in args.env)]
+    path = cli.RESULTS / time.strftime("busy-drives-%Y%m%dT%H%M%SZ.json", time.gmtime())
+    argv = [f"--json={path}", f"--rounds={args.rounds}"]
+    argv += [f"--env={name}={value}" for name, value in args.env]
     if not args.full:
         argv += [f"--case={name}" for name in SHORT_BUSY_CASES]
     if not find_minio():
@@ -364,8 +330,7 @@ def run_busy_drives(args: argparse.Namespace, screen: Console) -> None:
 
 
 def build_parser() -> argparse.ArgumentParser:
-    top = argparse.ArgumentParser(prog="python -m bench.run", description=__doc__)
-    top.formatter_class = argparse.RawDescriptionHelpFormatter
+    top = cli.build_parser("bench.run", __doc__)
     names = [case.name for case in CASES]
     top.add_argument("--full", action="store_true", help="run all cases")
     top.add_argument(
@@ -379,8 +344,8 @@ def build_parser() -> argparse.ArgumentParser:
         "--dir", type=Path, help="data directory (default: tmpfs, or /var/tmp for large objects)"
     )
     top.add_argument("--keep", action="store_true", help="keep the data and the server logs")
-    top.add_argument("--env", action="append", default=[], metavar="KEY=VALUE")
-    top.add_argument("--versus", action="append", default=[], metavar="KEY=VALUE")
+    cli.add_settings_option(top, "--env", "a setting for every cluster")
+    cli.add_settings_option(top, "--versus", "a setting for a second cluster")
     top.add_argument(
         "--checkout", metavar="FOLDER", help="source tree of another version to compare with"
     )
@@ -392,7 +357,7 @@ def main(argv: list[str] | None = None) -> int:
     args = build_parser().parse_args(argv)
     screen = Console(width=max(190, Console().width))
     cases = [c for c in CASES if (c.name in args.case if args.case else args.full or not c.full)]
-    name = machine_name()
+    name = cli.machine_name()
     last = load_last_results(name)
     rows: list[dict[str, Any]] = []
     alike: dict[tuple[str, int, bool, tuple[int, ...], str], list[Case]] = {}
@@ -411,14 +376,12 @@ def main(argv: list[str] | None = None) -> int:
     screen.print(f"machine: {name}")
     screen.print(render_table(rows, last))
     screen.print(cpu_breakdown.render_table(rows))
-    screen.print(f"results saved in {save_results(name, args, rows)}")
+    given = {"env": dict(args.env), "versus": dict(args.versus), "checkout": args.checkout}
+    cli.save_results("bench", settings=given if any(given.values()) else {}, rows=rows)
     if not (args.case or args.versus or args.checkout):
         run_busy_drives(args, screen)
     return 0 if rows else 1
 
 
 if __name__ == "__main__":
-    try:
-        sys.exit(main())
-    except (CaseFailed, ClusterFailed) as error:
-        sys.exit(f"bench: {error}")
+    cli.run_main(main)

@@ -25,14 +25,13 @@ import random
 import secrets
 import shutil
 import socket
-import sys
 import threading
 import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from bench import loop_drives
+from bench import cli, loop_drives
 from bench.cluster import NODES, ROOT, BenchCluster, ClusterFailed, list_drives, make_scratch_dir
 from bench.loop_drives import LoopDrive
 from bench.minio_cluster import enter_private_network
@@ -234,8 +233,7 @@ def measure_size(name: str, args: argparse.Namespace) -> bool:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m bench.space_reclaim", description=__doc__)
-    parser.formatter_class = argparse.RawDescriptionHelpFormatter
+    parser = cli.build_parser("bench.space_reclaim", __doc__)
     parser.add_argument(
         "--size", action="append", choices=OBJECTS, help="object size; default: all"
     )
@@ -252,9 +250,4 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    try:
-        sys.exit(main())
-    except (ClusterFailed, LabError) as error:
-        sys.exit(f"bench: {error}")
-    except KeyboardInterrupt:
-        sys.exit("bench: interrupted")
+    cli.run_main(main)

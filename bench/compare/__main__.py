@@ -18,14 +18,15 @@ from __future__ import annotations
 import argparse
 import sys
 
-from bench import core_scaling
+from bench import cli, core_scaling
 from bench.compare import command
 from bench.compare.cases import CASES, IDLE, LINK_CUT, Case
 from bench.compare.cluster import System
 from bench.compare.meter import BRIEF_IDLE_S, IDLE_S
 from bench.compare.report import format_comparison
-from bench.compare.rounds import Results, rotate
+from bench.compare.rounds import Results
 from bench.compare.systems import GARAGE, SEAWEEDFS, Garage, Minio, SeaweedFS
+from bench.rounds import interleave
 from chaos.lab.linux_helpers import LabError
 
 ROUNDS = 3
@@ -70,14 +71,12 @@ def main() -> int:
     plan = plan_systems(args)
     report = command.describe_setup(runner, [system for system, _ in plan])
     results, workers = Results(), Results()
-    for number in range(args.rounds or ROUNDS):
-        for system, cases in rotate(plan, number):
-            if not args.rounds:
-                cases = [case for case in cases if number < count_default_rounds(system, case)]
-            if cases:
-                runner.run_turn(
-                    results, system, cases, number, IDLE_S if IDLE in cases else BRIEF_IDLE_S
-                )
+    for number, (system, cases) in interleave(plan, args.rounds or ROUNDS):
+        if not args.rounds:
+            cases = [case for case in cases if number < count_default_rounds(system, case)]
+        if cases:
+            idle_s = IDLE_S if IDLE in cases else BRIEF_IDLE_S
+            runner.run_turn(results, system, cases, number, idle_s)
     report += format_comparison(results, [system.name for system, _ in plan])
     if WORKERS_CASE in args.case if args.case else not args.system:
         variants = command.list_holdfast_variants(args)
@@ -87,4 +86,4 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    command.run_main(main)
+    cli.run_main(main)

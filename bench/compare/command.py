@@ -3,37 +3,25 @@
 from __future__ import annotations
 
 import argparse
-import json
 import math
 import os
 import shutil
-import signal
 import sys
-import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from bench.busy_drives import STOP_SIGNALS, stop_once
+from bench import cli
 from bench.compare.cluster import System
 from bench.compare.rounds import Results, Runner
 from bench.compare.systems import HOLDFAST, Holdfast
-from bench.run import RESULTS, machine_name
 from chaos.lab.linux_helpers import LabError, run_command
-
-
-def _parse_setting(text: str) -> tuple[str, str]:
-    name, equals, value = text.partition("=")
-    if not (name and equals):
-        raise argparse.ArgumentTypeError("expected KEY=VALUE")
-    return name, value
 
 
 def build_parser(
     module: str, description: str | None, cases: Sequence[str]
 ) -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(prog=f"python -m {module}", description=description)
-    parser.formatter_class = argparse.RawDescriptionHelpFormatter
+    parser = cli.build_parser(module, description)
     add = parser.add_argument
     add("--case", action="append", choices=cases, metavar="NAME", help=" ".join(cases))
     add("--rounds", type=int, help="rounds of every selected case")
@@ -46,11 +34,8 @@ def build_parser(
     add("--dir", type=Path, default=Path("/var/tmp"), help="for the data (default: %(default)s)")
     add("--keep", action="store_true", help="keep the data and the server logs")
     add("--json", type=Path, metavar="FILE", help="default: a new file in bench-results/")
-    for name, text in (
-        ("--env", "a setting for Holdfast"),
-        ("--versus", "a setting for Holdfast B"),
-    ):
-        add(name, action="append", type=_parse_setting, default=[], metavar="KEY=VALUE", help=text)
+    cli.add_settings_option(parser, "--env", "a setting for Holdfast")
+    cli.add_settings_option(parser, "--versus", "a setting for Holdfast B")
     add("--checkout", type=Path, metavar="FOLDER", help="the source tree of Holdfast B")
     add("--python", metavar="PROGRAM", help="the interpreter of Holdfast B, with the dependencies")
     return parser
@@ -94,7 +79,7 @@ def describe_setup(runner: Runner, systems: Sequence[System]) -> str:
     mounts = run_command("findmnt", "-n", "-o", "FSTYPE,SOURCE", "-T", str(runner.folder))
     kind, device = mounts.splitlines()[-1].split(maxsplit=1)
     lines = [
-        f"Machine: {machine_name()}",
+        f"Machine: {cli.machine_name()}",
         f"Data of all systems: {kind} on {'memory, not a disk' if kind == 'tmpfs' else device}",
         *(f"{system.name}: {system.describe()}" for system in systems),
         f"Cases start requests for {runner.seconds:g} s. Figures are the median (lowest to highest) "
@@ -106,14 +91,8 @@ def describe_setup(runner: Runner, systems: Sequence[System]) -> str:
 def publish(name: str, path: Path | None, report: str, **sections: Results) -> int:
     """Prints the report and saves it with all figures. Returns the exit status: 1 if Holdfast had errors."""
     print(report, end="")
-    stamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
-    path = path or RESULTS / f"{name}-{stamp}.json"
-    path.parent.mkdir(parents=True, exist_ok=True)
     rows = {section: results.rows for section, results in sections.items()}
-    path.write_text(
-        json.dumps({"at": stamp, "options": sys.argv[1:], "report": report, **rows}, indent=1)
-    )
-    print(f"results saved in {path}", file=sys.stderr)
+    cli.save_results(name, path, options=sys.argv[1:], report=report, **rows)
     return int(
         any(
             row["errors"] and row["system"].startswith(HOLDFAST)
@@ -121,14 +100,3 @@ def publish(name: str, path: Path | None, report: str, **sections: Results) -> i
             for row in each
         )
     )
-
-
-def run_main(main: Callable[[], int]) -> None:
-    for number in STOP_SIGNALS:
-        signal.signal(number, stop_once)
-    try:
-        sys.exit(main())
-    except LabError as error:
-        sys.exit(f"bench: {error}")
-    except KeyboardInterrupt:
-        sys.exit("bench: interrupted")

@@ -10,7 +10,6 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
-from typing import Any
 
 from bench import procfs
 from bench.cluster import NODES, ClusterFailed
@@ -19,6 +18,7 @@ from bench.compare.client import Client
 from bench.compare.cluster import Cluster, sync_file_system
 from bench.cpu_breakdown import process_role
 from bench.http_engine import MIB, RunCounters
+from bench.rounds import Figures
 from bench.s3load import percentiles
 
 QUIET_WINDOW_S = 0.5  # Holdfast's heartbeat interval
@@ -27,7 +27,6 @@ QUIET_TIMEOUT_S = 10.0
 STARTED_CORES = 0.5  # a new cluster that uses more is still starting
 IDLE_S, BRIEF_IDLE_S = 5.0, 2.0
 BEFORE_CUT_S, CUT_S = 1.0, 22.0
-Figures = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)

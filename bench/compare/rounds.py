@@ -13,19 +13,12 @@ import time
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TypeVar
 
 from bench.cluster import ClusterFailed
 from bench.compare.cases import Case
 from bench.compare.cluster import System, start_cluster
-from bench.compare.meter import Figures, Meter
-
-T = TypeVar("T")
-
-
-def rotate(items: Sequence[T], round_number: int) -> list[T]:
-    first = round_number % len(items)
-    return [*items[first:], *items[:first]]
+from bench.compare.meter import Meter
+from bench.rounds import Figures
 
 
 def format_number(value: float) -> str:

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import argparse
 import dataclasses
-import json
-import sys
 from pathlib import Path
 
 import bench.scale
+from bench import cli
 from bench.scale.frame import GROWTH, CaseSkipped, find_cases, format_table, run_case
 
 
@@ -46,8 +45,7 @@ def main(argv: list[str] | None = None) -> int:
             continue
         print(f"  took {results[-1].elapsed_s:.0f} s", flush=True)
         if args.json:  # after every case, so that an interrupted run keeps its results
-            args.json.parent.mkdir(parents=True, exist_ok=True)
-            args.json.write_text(json.dumps(list(map(dataclasses.asdict, results)), indent=1))
+            cli.write_json(args.json, list(map(dataclasses.asdict, results)))
     if results:
         print(f"\n{format_table(results)}")
     if args.size == "small" and not args.at:
@@ -57,4 +55,4 @@ def main(argv: list[str] | None = None) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    cli.run_main(main)

@@ -7,13 +7,14 @@ import contextlib
 import hashlib
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from itertools import islice
 
 from bench.scale.cluster import ScaleCluster, start_cluster
 from bench.scale.filler import generate_keys
 from bench.scale.frame import Case, Figure, Sizes
+from chaos.lab.linux_helpers import wait_until
 
 BUCKET = "bench"
 DAY_S = 20  # changed rules then apply within seconds
@@ -40,14 +41,6 @@ def send_xml(cluster: ScaleCluster, method: str, subresource: str, text: str) ->
         raise RuntimeError(f"{method} ?{subresource}: {response.status} {response.body[:500]!r}")
 
 
-def wait_until(condition: Callable[[], bool], interval_s: float) -> None:
-    deadline = time.monotonic() + TIMEOUT_S
-    while not condition():
-        if time.monotonic() > deadline:
-            raise TimeoutError("the job did not finish")
-        time.sleep(interval_s)
-
-
 def expire_keys(due: int, others: int) -> list[float]:
     """Returns each node's CPU seconds from setting a rule until it has expired the `due` keys."""
     with start_cluster(drives=1, settings={"HOLDFAST_LIFECYCLE_DAY_S": str(DAY_S)}) as cluster:
@@ -62,7 +55,7 @@ def expire_keys(due: int, others: int) -> list[float]:
 
         with cluster.measure() as cost:
             send_xml(cluster, "PUT", "lifecycle", EXPIRATION)
-            wait_until(is_finished, 1.0)
+            wait_until(is_finished, TIMEOUT_S, "the expiration", 1.0)
     return cost.cpu_s_by_node
 
 
@@ -126,10 +119,10 @@ def measure_events(events: int) -> dict[str, float]:
             with cluster.measure() as waiting:
                 time.sleep(IDLE_WINDOW_S)
             webhook.status = 200
-            wait_until(lambda: bool(webhook.accepted), 0.01)
+            wait_until(lambda: webhook.accepted, TIMEOUT_S, "the first event", 0.01)
             first = len(webhook.accepted)
             with cluster.measure() as draining:
-                wait_until(lambda: len(webhook.accepted) >= events, 0.01)
+                wait_until(lambda: len(webhook.accepted) >= events, TIMEOUT_S, "all events", 0.01)
     return {
         "CPU while the target is down": 100 * waiting.cpu_s / waiting.elapsed_s,
         "CPU per event": 1000 * draining.cpu_s / (events - first),

@@ -10,7 +10,6 @@ A rebuild is timed from its first write, which omits the reads for its first pag
 
 from __future__ import annotations
 
-import argparse
 import contextlib
 import itertools
 import statistics
@@ -19,7 +18,7 @@ import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
-from bench import s3load
+from bench import cli, s3load
 from bench.cluster import DRIVES
 from bench.keys import name_key
 from bench.scale.cluster import ScaleCluster, start_cluster
@@ -205,8 +204,7 @@ CASES = [
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(prog="python -m bench.scale.rebuild", description=__doc__)
-    parser.formatter_class = argparse.RawDescriptionHelpFormatter
+    parser = cli.build_parser("bench.scale.rebuild", __doc__)
     parser.add_argument("conditions", nargs="+", choices=CONDITIONS)
     parser.add_argument("--objects", type=int, default=20_000)
     args = parser.parse_args()
@@ -215,4 +213,4 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    cli.run_main(main)

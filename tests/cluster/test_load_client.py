@@ -15,7 +15,7 @@ import pytest
 
 from bench import procfs
 from bench.cases import CASES
-from bench.run import median_figures
+from bench.rounds import median_figures
 from bench.s3load import build_parser
 
 from .faulty_s3 import FaultyS3Server

@@ -10,8 +10,9 @@ from bench.compare.cli_transfers import ComparingFile
 from bench.compare.meter import Usage
 from bench.compare.projection import compute_limits, compute_share
 from bench.compare.report import judge_case
-from bench.compare.rounds import Results, format_spread, rotate
+from bench.compare.rounds import Results, format_spread
 from bench.http_engine import MIB, DistinctBodies
+from bench.rounds import interleave
 
 NODE = {"node": [0.05, 0.0], "worker": [0.35, 0.2], "drive": [0.1] * 4}
 CASE = Case(name="put", target=0.5, below=("Garage",))
@@ -71,7 +72,8 @@ def test_a_higher_cost_or_an_error_misses_the_target() -> None:
 
 
 def test_each_system_goes_first_in_turn() -> None:
-    assert ["".join(rotate("abc", number)) for number in range(4)] == ["abc", "bca", "cab", "abc"]
+    turns = " ".join(f"{number}{system}" for number, system in interleave("abc", 4))
+    assert turns == "0a 0b 0c 1b 1c 1a 2c 2a 2b 3a 3b 3c"
 
 
 def test_objects_share_no_block_and_a_misplaced_range_is_detected() -> None:
