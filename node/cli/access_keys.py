@@ -22,9 +22,10 @@ from node.cli.client import RequestFailed
 from node.cli.terminal_output import print_line
 
 _UNIT_SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
+User = Annotated[str, typer.Argument(help="Name of the user.")]
 
 
-def _list_access_keys(api: AdminApi, user: str, as_json: AsJson = False) -> None:
+def _list_access_keys(api: AdminApi, user: User, as_json: AsJson = False) -> None:
     """List a user's access keys, when each expires and when it was last used (accurate to 15 minutes)."""
     response = api.request("GET", _keys_path(user))
     rows = [
@@ -43,7 +44,7 @@ def _list_access_keys(api: AdminApi, user: str, as_json: AsJson = False) -> None
 
 def _create_access_key(
     api: AdminApi,
-    user: str,
+    user: User,
     name: Annotated[str, typer.Option(help="A label that says what the key is for.")] = "",
     expires: Annotated[
         str | None,
@@ -72,7 +73,9 @@ def _create_access_key(
         print_line(f"expires     {_format_time(response['expires_s'])}")
 
 
-def _remove_access_key(api: AdminApi, user: str, access_key: str) -> None:
+def _remove_access_key(
+    api: AdminApi, user: User, access_key: Annotated[str, typer.Argument(help="Access key ID.")]
+) -> None:
     """Remove an access key of a user."""
     api.request("DELETE", f"{_keys_path(user)}/{quote_path_segment(access_key)}")
     print_line(f"removed access key {access_key}")

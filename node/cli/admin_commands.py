@@ -43,6 +43,9 @@ from node.cli.terminal_output import make_plain_console, print_line
 Drive = Annotated[str, typer.Argument(metavar="NODE:PATH", help="Such as node2:9002/data/disk3.")]
 User = Annotated[str, typer.Argument(help="Name of the user.", show_default=False)]
 Group = Annotated[str, typer.Option(help="Name of a group, in place of the user.")]
+AccountName = Annotated[str, typer.Argument(help="Name of the account.")]
+Policy = Annotated[str, typer.Argument(help="Name of the policy.")]
+MasterKey = Annotated[str, typer.Argument(help="Name of the master key.")]
 
 
 def register_commands(app: typer.Typer) -> None:
@@ -110,7 +113,7 @@ def _list_accounts(api: AdminApi, as_json: AsJson = False) -> None:
     print_rows(response if as_json else None, columns, get_response_list(response, "accounts"))
 
 
-def _add_account(api: AdminApi, name: str, as_json: AsJson = False) -> None:
+def _add_account(api: AdminApi, name: AccountName, as_json: AsJson = False) -> None:
     """Create an account and an access key with full access to it. The secret key is shown only once."""
     response = api.request("POST", "/accounts", {"name": name})
     if as_json:
@@ -121,7 +124,7 @@ def _add_account(api: AdminApi, name: str, as_json: AsJson = False) -> None:
         print_line(f"{title:<13} {response.get(member)}")
 
 
-def _remove_account(api: AdminApi, name: str) -> None:
+def _remove_account(api: AdminApi, name: AccountName) -> None:
     """Remove an account that has no users, groups, roles or policies. Its buckets are kept."""
     api.request("DELETE", f"/accounts/{quote_path_segment(name)}")
     print_line(f"removed account {name}")
@@ -135,13 +138,13 @@ def _list_users(api: AdminApi, as_json: AsJson = False) -> None:
     print_rows({"users": rows} if as_json else None, columns, rows)
 
 
-def _add_user(api: AdminApi, name: str) -> None:
+def _add_user(api: AdminApi, name: User) -> None:
     """Create a user. Use `holdfast key create` to add an access key."""
     api.request("POST", "/users", {"name": name})
     print_line(f"created user {name}")
 
 
-def _remove_user(api: AdminApi, name: str) -> None:
+def _remove_user(api: AdminApi, name: User) -> None:
     """Remove a user and its access keys."""
     api.request("DELETE", f"/users/{quote_path_segment(name)}")
     print_line(f"removed user {name}")
@@ -154,7 +157,11 @@ def _list_policies(api: AdminApi, as_json: AsJson = False) -> None:
     print_rows({"policies": rows} if as_json else None, ("name",), rows)
 
 
-def _put_policy(api: AdminApi, name: str, document: Path) -> None:
+def _put_policy(
+    api: AdminApi,
+    name: Policy,
+    document: Annotated[Path, typer.Argument(help="JSON file, or `-`.")],
+) -> None:
     """Create or replace a policy from a JSON file, or from standard input if DOCUMENT is "-"."""
     try:
         piped = str(document) == "-"
@@ -168,19 +175,19 @@ def _put_policy(api: AdminApi, name: str, document: Path) -> None:
         print_line(f"warning: {warning}", err=True)
 
 
-def _remove_policy(api: AdminApi, name: str) -> None:
+def _remove_policy(api: AdminApi, name: Policy) -> None:
     """Remove a policy."""
     api.request("DELETE", f"/policies/{quote_path_segment(name)}")
     print_line(f"removed policy {name}")
 
 
-def _attach_policy(api: AdminApi, policy: str, user: User = "", group: Group = "") -> None:
+def _attach_policy(api: AdminApi, policy: Policy, user: User = "", group: Group = "") -> None:
     """Attach a policy to a user or a group."""
     api.request("PUT", _attachment_path(policy, user, group))
     print_line(f"attached policy {policy} to {user or f'group {group}'}")
 
 
-def _detach_policy(api: AdminApi, policy: str, user: User = "", group: Group = "") -> None:
+def _detach_policy(api: AdminApi, policy: Policy, user: User = "", group: Group = "") -> None:
     """Detach a policy from a user or a group."""
     api.request("DELETE", _attachment_path(policy, user, group))
     print_line(f"detached policy {policy} from {user or f'group {group}'}")
@@ -206,13 +213,13 @@ def _list_master_keys(api: AdminApi, as_json: AsJson = False) -> None:
     )
 
 
-def _create_master_key(api: AdminApi, name: str) -> None:
+def _create_master_key(api: AdminApi, name: MasterKey) -> None:
     """Create a named master key for SSE-KMS."""
     api.request("POST", "/master-keys", {"name": name})
     print_line(f"master key {name} is available")
 
 
-def _rotate_master_key(api: AdminApi, name: str) -> None:
+def _rotate_master_key(api: AdminApi, name: MasterKey) -> None:
     """Add a new version of a master key for new objects. Existing objects stay readable."""
     response = api.request("POST", "/master-keys/rotate", {"name": name})
     print_line(f"rotated master key {name}; it now has {response['versions']} versions")
@@ -227,7 +234,10 @@ def _list_locks(api: AdminApi, as_json: AsJson = False) -> None:
     print_rows({"locks": rows} if as_json else None, columns, rows)
 
 
-def _release_lock(api: AdminApi, resource: str) -> None:
+def _release_lock(
+    api: AdminApi,
+    resource: Annotated[str, typer.Argument(help="As shown by `holdfast locks list`.")],
+) -> None:
     """Force the release of a lock. This cannot corrupt data, because commits do not rely on locks."""
     query = (("resource", resource),)
     api.request("DELETE", "/locks", query=query)

@@ -20,6 +20,7 @@ from node.cli.status_output import format_bytes
 from node.cli.terminal_output import make_plain_console, make_table, make_text, print_line
 
 _MAX_QUOTA = (1 << 63) - 1  # the largest value that the admin API accepts
+Bucket = Annotated[str, typer.Argument(help="Name of the bucket.")]
 
 
 def _list_buckets(api: AdminApi, as_json: AsJson = False) -> None:
@@ -36,7 +37,7 @@ def _list_buckets(api: AdminApi, as_json: AsJson = False) -> None:
 
 def _create_bucket(
     api: AdminApi,
-    bucket: str,
+    bucket: Bucket,
     versioning: Annotated[
         bool, typer.Option("--versioning", help="Keep overwritten and deleted objects as versions.")
     ] = False,
@@ -75,7 +76,7 @@ def _create_bucket(
 
 def _delete_bucket(
     api: AdminApi,
-    bucket: str,
+    bucket: Bucket,
     force: Annotated[
         bool,
         typer.Option("--force", help="First delete all objects and their versions permanently."),
@@ -140,7 +141,7 @@ def _parse_quota(size: str, objects: int) -> dict[str, int]:
 
 def _set_quota(
     api: AdminApi,
-    bucket: str,
+    bucket: Bucket,
     size: Annotated[
         str,
         typer.Argument(

@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+from typing import Annotated
+
+import typer
+
 from node.cli.admin_requests import (
     AdminApi,
     AsJson,
@@ -13,6 +17,9 @@ from node.cli.admin_requests import (
 from node.cli.client import RequestFailed
 from node.cli.terminal_output import print_line
 
+Group = Annotated[str, typer.Argument(help="Name of the group.")]
+User = Annotated[str, typer.Argument(help="Name of the user.")]
+
 
 def _list_groups(api: AdminApi, as_json: AsJson = False) -> None:
     """List groups with their policies and members."""
@@ -20,19 +27,19 @@ def _list_groups(api: AdminApi, as_json: AsJson = False) -> None:
     print_rows({"groups": rows} if as_json else None, ("name", "policies", "members"), rows)
 
 
-def _add_group(api: AdminApi, name: str) -> None:
+def _add_group(api: AdminApi, name: Group) -> None:
     """Create a group. Use `holdfast policy attach --group` to grant permissions to its members."""
     api.request("POST", "/groups", {"name": name})
     print_line(f"created group {name}")
 
 
-def _remove_group(api: AdminApi, name: str) -> None:
+def _remove_group(api: AdminApi, name: Group) -> None:
     """Remove a group that has no members."""
     api.request("DELETE", f"/groups/{quote_path_segment(name)}")
     print_line(f"removed group {name}")
 
 
-def _list_members(api: AdminApi, group: str, as_json: AsJson = False) -> None:
+def _list_members(api: AdminApi, group: Group, as_json: AsJson = False) -> None:
     """List the members of a group, one on each line."""
     found = next((row for row in api.fetch_all_pages("groups") if row["name"] == group), None)
     if found is None:
@@ -46,13 +53,13 @@ def _list_members(api: AdminApi, group: str, as_json: AsJson = False) -> None:
         print_line(member)
 
 
-def _add_member(api: AdminApi, group: str, user: str) -> None:
+def _add_member(api: AdminApi, group: Group, user: User) -> None:
     """Add a user to a group."""
     api.request("PUT", _member_path(group, user))
     print_line(f"added {user} to group {group}")
 
 
-def _remove_member(api: AdminApi, group: str, user: str) -> None:
+def _remove_member(api: AdminApi, group: Group, user: User) -> None:
     """Remove a user from a group."""
     api.request("DELETE", _member_path(group, user))
     print_line(f"removed {user} from group {group}")

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import time
-from typing import Any
+from typing import Annotated, Any
+
+import typer
 
 from node.cli.admin_requests import AdminApi, AsJson, Command, print_json, quote_path_segment
 from node.cli.status_output import format_duration
@@ -11,18 +13,19 @@ from node.cli.terminal_output import make_plain_console, make_text
 
 RESYNC_POLL_S = 2.0
 RESYNC_STALL_TIMEOUT_S = 60.0  # the command stops following a resync that is blocked for this long
+Bucket = Annotated[str, typer.Argument(help="Source bucket.")]
 
 
 def _replication_url_path(bucket: str) -> str:
     return f"/replication/{quote_path_segment(bucket)}"
 
 
-def _show_status(api: AdminApi, bucket: str, as_json: AsJson = False) -> None:
+def _show_status(api: AdminApi, bucket: Bucket, as_json: AsJson = False) -> None:
     """Show the pending versions for each destination, any error, and the progress of a resync."""
     _print_status(api.request("GET", _replication_url_path(bucket)), as_json)
 
 
-def _start_resync(api: AdminApi, bucket: str, as_json: AsJson = False) -> None:
+def _start_resync(api: AdminApi, bucket: Bucket, as_json: AsJson = False) -> None:
     """Queue all versions that match the rules but are not replicated, such as older or failed versions.
 
     Shows progress on a terminal. The resync continues if you interrupt this command; see `replication status`.

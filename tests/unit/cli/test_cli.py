@@ -641,6 +641,19 @@ def test_healthy_redundancy_scan_exits_0_and_prints_json(node: str) -> None:
     assert json.loads(done.stdout)["sets"] == [SET]
 
 
+def test_blocked_scan_prints_the_cause_without_a_terminal(node: str, monkeypatch) -> None:
+    monkeypatch.setattr("node.cli.heal.SCAN_STALL_TIMEOUT_S", 0.0)
+    paused = (200, {"running": True, "problem": "paused"})
+    Node.answers = {"/admin/v1/heal/census": paused, "/admin/v1/heal/census/progress": paused}
+    done = run("heal", "--scan", "--console", node, **ROOT)
+    assert isinstance(done.exception, RequestFailed) and done.stderr.count("paused") == 1
+
+
+def test_unknown_route_suggests_an_older_node(node: str) -> None:
+    Node.answers = {"/admin/v1/heal": (404, {"code": "NoSuchPage"})}
+    assert "older version" in str(run("heal", "--console", node, **ROOT).exception)
+
+
 def test_heal_shows_repair_and_rebuild_progress(node: str) -> None:
     fill = {"node": "n1", "path": "/d1", "keys": 5, "expected": 9, "rate_per_s": 2.0, "eta_s": 2.0,
             "problem": "too few drives answer"}  # fmt: skip
@@ -711,6 +724,16 @@ def _commands(group: Any, path: str = "") -> Iterator[tuple[str, Any]]:
         yield here, command
         if hasattr(command, "commands"):
             yield from _commands(command, here)
+
+
+def test_every_visible_argument_and_option_has_help() -> None:
+    root = typer.main.get_command(app)
+    assert not [
+        (path, parameter.name)
+        for path, command in [("", root), *_commands(root)]
+        for parameter in command.params
+        if not (parameter.help or parameter.hidden)
+    ]
 
 
 def test_every_command_has_help_and_valid_examples() -> None:
