@@ -24,9 +24,10 @@ from node.runtime.system.system_resources import SystemClock
 
 TIMEOUT_S = 10.0
 _NOT_TLS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE")  # depends on the OpenSSL version
-_WRONG_CREDENTIALS = {
+_EXPLANATIONS = {
     "SignatureDoesNotMatch": "the password in HOLDFAST_ROOT_PASSWORD is wrong for HOLDFAST_ROOT_USER",
     "InvalidAccessKeyId": "HOLDFAST_ROOT_USER is not the root user or an active access key of this cluster",
+    "NoSuchPage": "the node does not know this request; it may run an older version than this command",
 }
 
 
@@ -258,6 +259,6 @@ def _format_error(endpoint: str, status: int, content: bytes) -> str:
     error_body = detail if isinstance(detail, dict) else error_body
     code = error_body.get("code", "")
     message = error_body.get("message") or (detail if isinstance(detail, str) else "")
-    message = _WRONG_CREDENTIALS.get(str(code), message)
+    message = _EXPLANATIONS.get(str(code), message)
     text = ": ".join(str(part) for part in (code, message) if part)
     return f"{endpoint} returned {status}" + (f" {text}" if text else "")

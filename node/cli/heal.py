@@ -27,7 +27,7 @@ from node.cli.admin_requests import (
 )
 from node.cli.client import RequestFailed
 from node.cli.scrub import run_scrub
-from node.cli.terminal_output import make_plain_console, make_table, make_text
+from node.cli.terminal_output import make_plain_console, make_table, make_text, print_line
 
 SCAN_POLL_INTERVAL_S = 0.5
 SCAN_STALL_TIMEOUT_S = 60.0  # the command gives up on a scan that makes no progress for this long
@@ -138,6 +138,8 @@ def _wait_for_redundancy_scan(api: AdminApi, before: dict[str, Any]) -> dict[str
                 rate=response.get("rate_per_s", 0.0),
                 problem=escape_line(problem),
             )
+            if problem and stalled_since is None and not progress.console.is_terminal:
+                print_line(f"waiting: {problem}", err=True)
             now = time.monotonic()
             stalled_since = (stalled_since or now) if problem or not running else None
             if stalled_since is not None and now - stalled_since > SCAN_STALL_TIMEOUT_S:
