@@ -12,19 +12,13 @@ from functools import partial
 
 from node.api.peer.identity_broadcast import PeerAndWorkerBroadcaster, PeerIdentityBroadcaster
 from node.api.peer.storage_handlers import StorageHandlers
-from node.api.s3.authorization.acl import closest_canned_acl
-from node.api.s3.authorization.replication_role import ReplicationRoleAuthorizer
 from node.app.builders.data_path import (
     DataPath,
     build_data_path,
     build_lock_service,
     build_quorum_cluster,
 )
-from node.app.builders.object_jobs import (
-    build_inventory_job,
-    build_lifecycle_jobs,
-    build_replication_jobs,
-)
+from node.app.builders.object_jobs import build_inventory_job, build_lifecycle_jobs
 from node.app.builders.object_store import (
     build_object_store,
     build_remote_targets,
@@ -55,7 +49,7 @@ from node.services.identity.master_keys import MasterKeyRing
 from node.services.identity.replica import VERSION_NAME
 from node.services.identity.service import IdentityService, create_identity_service
 from node.services.jobs.repair_pause import RepairPauseFlag
-from node.services.replication.replicator import Replicator
+from node.services.replication.resync_progress import ResyncScanStore
 
 ACCESS_LOG_FLUSH_S = 2.0  # time to write pending access logs at shutdown
 
@@ -92,7 +86,7 @@ class NodeEngine:
         self.identity: IdentityService = self._build_identity_service(siblings, keks)
         own_keys = MasterKeyRing(lambda: self.identity, core.clock, core.rng)
         self.vault_keys, self.vault_client = build_vault_key_ring(core, cluster, own_keys)
-        endpoints = build_remote_targets(core)
+        self.remote_targets = endpoints = build_remote_targets(core)
         self.objects = objects = build_object_store(
             core, path, self.vault_keys or own_keys, endpoints, listeners, topology.cluster_id
         )
@@ -101,23 +95,14 @@ class NodeEngine:
         self.runner = JobRunner(core.guard, core.clock, core.rng, get_logger("holdfast.jobs"))
         self.pause = RepairPauseFlag(path.documents)
         self.scheduler = scheduler = build_scheduler(core, siblings, path, self.pause)
-        register_range_handlers(core, path, scheduler)
+        register_range_handlers(core, path, objects, scheduler)
         self.cold, self.lifecycle = build_lifecycle_jobs(core, path, objects, endpoints, scheduler)
         self.inventories = build_inventory_job(core, path, objects, scheduler)
-        role = ReplicationRoleAuthorizer(objects, self.identity, core.clock)
-        self.replicator = replicator = Replicator(
-            objects, endpoints, core.guard, core.clock, closest_canned_acl, role.may_replicate
-        )
-        self.replication, self.resync = build_replication_jobs(
-            core, path, objects, replicator, scheduler
-        )
+        self.resync_scans = ResyncScanStore(path.documents, core.clock)
         self.migration = MigrationService(
             objects,
             path.documents,
-            replicator.copy_version_to,
             endpoints,
-            scheduler.job("migration"),
-            get_logger("holdfast.migration"),
             lambda name, deadline: self.identity.directory_writer.create_master_key(
                 name, deadline=deadline
             ),

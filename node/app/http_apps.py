@@ -152,7 +152,8 @@ class HttpApps:
         engine = self._node.require_engine()
         from node.migration.admin import MigrationAdmin  # loads the admin API's models
 
-        migration = engine.migration
+        migration, maintenance = engine.migration, self._node.maintenance
+        assert maintenance is not None  # set together with the engine
         return MigrationAdmin(
             engine.objects,
             migration.job_store,
@@ -161,5 +162,5 @@ class HttpApps:
             engine.nodes_below_feature_level,
             engine.cluster.clock,
             create_key=migration.create_key,
-            wake=migration.worker.wake,
+            wake=maintenance.migration.wake,
         )

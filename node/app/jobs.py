@@ -13,6 +13,7 @@ from node.app.status.drive_metrics import update_drive_metrics
 from node.app.status.interfaces import NodeStatusSource
 from node.app.status.reports import StatusExchange
 from node.cluster.drives.monitored_drive import DriveState
+from node.services.replication.resync import rescan_after_outbox_overflow
 
 PAUSE_READ_S = 5.0
 REDUNDANCY_SCAN_RUN_S = 50.0
@@ -29,7 +30,7 @@ def build_main_process_jobs(
     now, token = core.clock.monotonic, maintenance.vault_token
     controls = engine.scheduler.controls
     rollback_check, pools = maintenance.rollback_check, maintenance.pools
-    events, replication = maintenance.delivery, engine.replication
+    events, replication = maintenance.delivery, maintenance.replication
 
     async def repair() -> None:
         if not controls.known:
@@ -125,8 +126,8 @@ def build_main_process_jobs(
         make_periodic_job(
             "replication", replication.run_once, once_serving(replication.should_poll_now)
         ),
-        make_periodic_job("resync", engine.resync.run_once, once_serving()),
-        make_periodic_job("migration", engine.migration.worker.run_once, has_settings),
+        make_periodic_job("resync", maintenance.resync.run_once, once_serving()),
+        make_periodic_job("migration", maintenance.migration.run_once, has_settings),
         PeriodicJob("principal-ids", backfill.run_once, once_serving(backfill.is_due)),
         *_build_per_process_jobs(engine),
     )
@@ -140,7 +141,7 @@ def build_worker_jobs(engine: NodeEngine) -> tuple[PeriodicJob, ...]:
         make_periodic_job("gauges", evaluate_peers),
         make_periodic_job(
             "outbox-overflow",
-            engine.resync.rescan_after_outbox_overflow,
+            lambda: rescan_after_outbox_overflow(engine.objects, engine.resync_scans),
             lambda: bool(engine.objects.replication.buckets_to_rescan),
         ),
         *_build_per_process_jobs(engine),

@@ -1,4 +1,4 @@
-"""Groups the background work that only the main process has: repair, rebuild, rebalancing and pool changes."""
+"""Groups the background work that only the main process has: repair, pool changes, deliveries and migration."""
 
 from __future__ import annotations
 
@@ -10,6 +10,8 @@ from typing import Protocol
 from locks.driver import LockService
 from locks.errors import LockError
 from locks.messages import LockMode
+from node.api.s3.authorization.acl import closest_canned_acl
+from node.api.s3.authorization.replication_role import ReplicationRoleAuthorizer
 from node.app.builders.data_path import DataPath
 from node.app.builders.object_jobs import build_notification_job
 from node.app.core import ProcessCore
@@ -27,6 +29,8 @@ from node.cluster.state.bootstrap import ClusterBootstrap
 from node.cluster.state.pools import PoolManager
 from node.cluster.state.rollback_check import RollbackCheck
 from node.runtime.observe.log import get_logger
+from node.services.events import event_outbox
+from node.services.events.event_delivery import DeliveryJob
 from node.services.identity.kms.token_renewer import TokenRenewer
 from node.services.jobs.job import JobHandle
 from node.services.object_jobs.rebalance import Rebalancer
@@ -41,7 +45,8 @@ from node.services.repair.scrub import Scrubber
 from node.services.repair.tombstones.collector import TombstoneCollector
 from node.services.repair.usage_recount import UsageRecounter
 from node.services.replication.backlog import ReplicationBacklogCounter
-from node.services.replication.resync_progress import ResyncScanStore
+from node.services.replication.replicator import Replicator
+from node.services.replication.resync import ResyncJob
 
 _TOPOLOGY_LOCK = "cluster/shape"
 
@@ -95,15 +100,29 @@ class Maintenance:
             cluster, path.lookup, lister, documents, path.buckets, uploads, job("upload-cleanup")
         )
         self.delivery = build_notification_job(core, path, engine.scheduler)
+
+        objects, log = engine.objects, get_logger("holdfast.replication")
+        may_copy = ReplicationRoleAuthorizer(objects, engine.identity, clock).may_replicate
+        self.replicator = sender = Replicator(
+            objects, engine.remote_targets, core.guard, clock, closest_canned_acl, may_copy
+        )
+        outbox, handle = event_outbox.REPLICATION, job("replication")
+        self.replication = DeliveryJob(
+            cluster, documents, lister, outbox, sender, metrics.replication, log, handle
+        )
+        self.resync = ResyncJob(
+            cluster, objects, engine.resync_scans, lister, self.replication, job("resync"), log
+        )
         self.replication_backlog = ReplicationBacklogCounter(documents, lister)
-        self.replication_scans = ResyncScanStore(documents, clock)
+        self.migration = engine.migration.build_worker(sender.copy_version_to, job("migration"))
+
         vault, log = engine.vault_client, get_logger("holdfast.vault")
         self.vault_token = TokenRenewer(vault, clock, metrics.vault, log) if vault else None
 
     async def stop(self) -> None:
         await self.engine.runner.stop()  # first, or a job could start new deliveries
         self.delivery.stop()
-        self.engine.replication.stop()
+        self.replication.stop()
 
     def publish_heartbeat_values(self) -> None:
         metrics, publish = self._core.metrics, self._core.membership.set_heartbeat_value

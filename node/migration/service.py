@@ -15,7 +15,7 @@ from node.migration.source import SourceBucketFactory
 from node.migration.task_runner import TaskRunner
 from node.migration.verifier import CopyVerifier
 from node.migration.worker import MigrationWorker
-from node.runtime.observe.log import Log
+from node.runtime.observe.log import get_logger
 from node.services.documents.store import DocumentStore
 from node.services.jobs.job import JobHandle
 from node.services.objects.store import ObjectStore
@@ -23,41 +23,40 @@ from node.services.remote_s3.client import RemoteTargets
 
 
 class MigrationService:
-    """Holds the background job (`worker`) and the object store that clients use (`store`)."""
+    """Holds the object store that clients use (`store`), and builds the background job for the main process."""
 
     def __init__(
         self,
         objects: ObjectStore,
         documents: DocumentStore,
-        write_back: WriteBack,
         endpoints: RemoteTargets,
-        job: JobHandle,
-        log: Log,
         create_key: CreateKey,
     ) -> None:
-        cluster, lister = objects.cluster, objects.lister
-        clock = cluster.clock
-        self.create_key = create_key
+        cluster, clock = objects.cluster, objects.cluster.clock
+        self._objects, self.create_key = objects, create_key
         self.sources = SourceBucketFactory(endpoints)
-        self.job_store = JobStore(documents, lister)
+        self.job_store = JobStore(documents, objects.lister)
         self.importer = VersionImporter(objects, self.job_store)
-        copier = VersionCopier(objects, self.importer, objects.uploads, create_key, clock)
-        scanner = KeyScanner(objects, self.job_store, clock)
+        self._copier = VersionCopier(objects, self.importer, objects.uploads, create_key, clock)
+        self._scanner = KeyScanner(objects, self.job_store, clock)
         fetcher = OnDemandCopier(
-            cluster, objects.buckets, self.job_store, self.sources, scanner, copier
+            cluster, objects.buckets, self.job_store, self.sources, self._scanner, self._copier
         )
         self.store = ReadThroughStore(objects, self.job_store, self.importer, fetcher)
+
+    def build_worker(self, write_back: WriteBack, job: JobHandle) -> MigrationWorker:
+        objects, clock = self._objects, self._objects.cluster.clock
         verifier = CopyVerifier(objects, self.job_store, clock)
         copy_back = ReverseCopier(objects, self.job_store, write_back, clock)
-        self.worker = MigrationWorker(
-            cluster,
+        return MigrationWorker(
+            objects.cluster,
             objects,
             self.job_store,
             self.sources,
-            scanner,
-            TaskRunner(objects, copier, verifier, copy_back, clock),
+            self._scanner,
+            TaskRunner(objects, self._copier, verifier, copy_back, clock),
             ListingChecker(objects, self.job_store, clock),
-            MigrationCleanup(objects, self.job_store, lister, clock),
+            MigrationCleanup(objects, self.job_store, objects.lister, clock),
             job,
-            log,
+            get_logger("holdfast.migration"),
         )

@@ -460,7 +460,7 @@ class FakeNode:
             core, Siblings(epochs=self.epochs), self.listeners, world.topology(name), _KEKS
         )
         self.maintenance = Maintenance(core, self.engine, formation, self.status_exchange)
-        self.engine.replicator.may_copy = _allow_replication  # this cluster has no IAM roles
+        self.maintenance.replicator.may_copy = _allow_replication  # this cluster has no IAM roles
         self.handlers = self.engine.rpc_handlers
 
     def _announce_event_filters(self, filters: tuple[EventFilter, ...]) -> Awaitable[bool]:

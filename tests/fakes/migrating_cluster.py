@@ -52,7 +52,7 @@ class MigratingCluster(ReplicatingCluster):
         while not until(job := await self.job(self.last_online_node())):
             assert self.clock.monotonic() < end, job
             turns = [
-                self.spawn(node.process, node.engine.migration.worker.run_once())
+                self.spawn(node.process, node.maintenance.migration.run_once())
                 for node in self.up()
             ]
             await asyncio.wait(turns)
@@ -88,7 +88,7 @@ class MigratingCluster(ReplicatingCluster):
             assert self.clock.monotonic() < end
             for node in self.up():
                 await asyncio.wait(
-                    {self.spawn(node.process, node.engine.migration.worker.run_once())}
+                    {self.spawn(node.process, node.maintenance.migration.run_once())}
                 )
             await asyncio.sleep(limits.MIGRATION_POLL_INTERVAL_S)
 

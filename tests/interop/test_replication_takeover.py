@@ -59,7 +59,7 @@ class SourceCluster(ReplicatingCluster):
 
         self.overtake, node = overtake, self.node(2)
         event = NotificationEvent(f"default/{name}", "here", "k", "", 0, record.version_id)
-        await asyncio.wait([self.spawn(node.process, node.engine.replicator.deliver(event))])
+        await asyncio.wait([self.spawn(node.process, node.maintenance.replicator.deliver(event))])
         assert self.overtake is None
         await self.run_delivery(4)
         assert await state(self, "k") == "COMPLETED"

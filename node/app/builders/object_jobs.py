@@ -1,4 +1,4 @@
-"""Builds the background jobs that bucket settings request: lifecycle, inventory, notifications, replication."""
+"""Builds the background jobs that bucket settings request: lifecycle, inventory and notifications."""
 
 from __future__ import annotations
 
@@ -14,9 +14,6 @@ from node.services.object_jobs.inventory import InventoryJob
 from node.services.object_jobs.lifecycle import LifecycleJob
 from node.services.objects.store import ObjectStore
 from node.services.remote_s3.client import RemoteTargets
-from node.services.replication.replicator import Replicator
-from node.services.replication.resync import ResyncJob
-from node.services.replication.resync_progress import ResyncScanStore
 
 
 def build_lifecycle_jobs(
@@ -78,26 +75,3 @@ def build_notification_job(
     return DeliveryJob(
         path.cluster, path.documents, path.lister, event_outbox.EVENTS, sender, metrics, log, job
     )
-
-
-def build_replication_jobs(
-    core: ProcessCore,
-    path: DataPath,
-    objects: ObjectStore,
-    replicator: Replicator,
-    scheduler: JobScheduler,
-) -> tuple[DeliveryJob, ResyncJob]:
-    log, scans = get_logger("holdfast.replication"), ResyncScanStore(path.documents, core.clock)
-    cluster, metrics = path.cluster, core.metrics.replication
-    delivery = DeliveryJob(
-        cluster,
-        path.documents,
-        path.lister,
-        event_outbox.REPLICATION,
-        replicator,
-        metrics,
-        log,
-        scheduler.job("replication"),
-    )
-    job = scheduler.job("resync")
-    return delivery, ResyncJob(cluster, objects, scans, path.lister, delivery, job, log)

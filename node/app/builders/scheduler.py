@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from node.app.builders.data_path import DataPath
 from node.app.core import ProcessCore
 from node.app.siblings import Siblings
@@ -13,10 +15,12 @@ from node.services.jobs.controls import JobControls
 from node.services.jobs.repair_pause import RepairPauseFlag
 from node.services.jobs.scheduler import JobScheduler
 from node.services.object_jobs.key_mover import KeyMover
+from node.services.objects.store import ObjectStore
 from node.services.repair.queue.pages import QueuePageRepairer
 from node.services.repair.rebuild.ranges import RangeRebuilder
 from node.services.repair.scan.ranges import RangeScanner
 from node.services.repair.tombstones.ranges import TombstoneRangeHandler
+from node.services.replication.resync import search_range
 
 
 def build_scheduler(
@@ -36,7 +40,9 @@ def build_scheduler(
     return JobScheduler(path.cluster, controls, clients, core.rng, get_logger("holdfast.jobs"))
 
 
-def register_range_handlers(core: ProcessCore, path: DataPath, scheduler: JobScheduler) -> None:
+def register_range_handlers(
+    core: ProcessCore, path: DataPath, objects: ObjectStore, scheduler: JobScheduler
+) -> None:
     """Lets this process run the key ranges of the jobs in node.app.maintenance."""
     cluster, repairer, writer, buckets = path.cluster, path.repairer, path.writer, path.buckets
     job = scheduler.job("repair")
@@ -51,3 +57,5 @@ def register_range_handlers(core: ProcessCore, path: DataPath, scheduler: JobSch
     job = scheduler.job("rebalance")
     mover = KeyMover(cluster, path.lookup, writer, path.lister, buckets, path.relocator, job)
     job.handle_ranges(mover.run_range)
+    job = scheduler.job("resync")
+    job.handle_ranges(partial(search_range, objects, job))

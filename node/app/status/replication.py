@@ -28,7 +28,7 @@ async def fetch_replication_status(
         destinations.append(
             models.DestinationBacklog(name=name, waiting=waiting, oldest_s=oldest_s)
         )
-    scan = await maintenance.replication_scans.read(bucket, deadline=deadline)
+    scan = await maintenance.engine.resync_scans.read(bucket, deadline=deadline)
     return models.ReplicationStatus(
         bucket=bucket,
         destinations=tuple(destinations),

@@ -423,7 +423,7 @@ class StatusExchange:
             resolver.oldest_s,
             RebalanceReport(moving.moved, moving.moved_bytes, left, rate, moving.problem),
             maintenance.engine.lifecycle.status,
-            maintenance.engine.replication.status.problem,
+            maintenance.replication.status.problem,
             maintenance.engine.inventories.problem,
             node.alerts.active,
             node.core.clock.now(),

@@ -143,7 +143,6 @@ class ResyncJob:
         self._finished: dict[str, tuple[int, float]] = {}  # document version and time, by bucket
         self._running: dict[str, None] = {}  # buckets, in turn
         self._next_due_s = 0.0  # wall clock
-        job.handle_ranges(self._search_range)
 
     def _new_deadline(self) -> float:
         return self._clock.monotonic() + REPLICATION_OPEN_S
@@ -155,7 +154,7 @@ class ResyncJob:
             return
         self._next_run_at = now + RESYNC_POLL_INTERVAL_S
         try:
-            await self.rescan_after_outbox_overflow()
+            await rescan_after_outbox_overflow(self._objects, self._scans)
             if not self._cluster.is_leader():
                 self._request_count = -1
                 for bucket in list(self._running):
@@ -169,13 +168,6 @@ class ResyncJob:
             self._log.warning("resync blocked", reason=str(error))
             for bucket in islice(self._running, 1):
                 self._track(bucket).blocked = str(error)
-
-    async def rescan_after_outbox_overflow(self) -> None:
-        """Requests scans for the versions that this process could not queue."""
-        refused = self._objects.replication.buckets_to_rescan
-        for bucket in list(refused):
-            await self._scans.start_scan(bucket, everything=False, deadline=self._new_deadline())
-            refused.discard(bucket)
 
     def _track(self, bucket: str, done: int = 0) -> Progress:
         return self._job.track(f"resync of {bucket}", done=done)
@@ -278,24 +270,6 @@ class ResyncJob:
     def _is_any_drive_offline(self) -> bool:
         return any(len(self._cluster.online_slots(view)) < view.n for view in self._cluster.views)
 
-    async def _search_range(self, data: bytes) -> bytes:
-        """Runs in any process, and only reads."""
-        request = _decode_request(data)
-        result = _SearchResult(0, {}, request.keys)
-        info = await self._objects.head_bucket(request.keys.bucket, deadline=self._new_deadline())
-        for _ in range(REQUEST_PAGES):
-            if result.rest is None or len(result.candidates) >= RESYNC_BATCH_KEYS:
-                break
-            async with self._job.step():
-                versions, result.rest = await list_range_page(
-                    self._objects, result.rest, noncurrent=True
-                )
-                result.seen += len(versions)
-                for one in versions:
-                    if _may_need_queueing(info, one, everything=request.everything):
-                        result.candidates.setdefault(one.key, []).append(one.version_id)
-        return _encode(result)
-
     async def _enqueue_candidates(
         self, info: BucketInfo, everything: bool, until: float, candidates: dict[str, list[str]]
     ) -> int:
@@ -353,6 +327,33 @@ class ResyncJob:
                 await self._objects.replication.add(info.name, key, record, late=True)
                 count += 1
         return count
+
+
+async def rescan_after_outbox_overflow(objects: ObjectStore, scans: ResyncScanStore) -> None:
+    """Requests scans for the versions that this process could not queue."""
+    refused = objects.replication.buckets_to_rescan
+    for bucket in list(refused):
+        deadline = objects.cluster.clock.monotonic() + REPLICATION_OPEN_S
+        await scans.start_scan(bucket, everything=False, deadline=deadline)
+        refused.discard(bucket)
+
+
+async def search_range(objects: ObjectStore, job: JobHandle, data: bytes) -> bytes:
+    """Runs in any process, and only reads."""
+    request = _decode_request(data)
+    result = _SearchResult(0, {}, request.keys)
+    deadline = objects.cluster.clock.monotonic() + REPLICATION_OPEN_S
+    info = await objects.head_bucket(request.keys.bucket, deadline=deadline)
+    for _ in range(REQUEST_PAGES):
+        if result.rest is None or len(result.candidates) >= RESYNC_BATCH_KEYS:
+            break
+        async with job.step():
+            versions, result.rest = await list_range_page(objects, result.rest, noncurrent=True)
+            result.seen += len(versions)
+            for one in versions:
+                if _may_need_queueing(info, one, everything=request.everything):
+                    result.candidates.setdefault(one.key, []).append(one.version_id)
+    return _encode(result)
 
 
 def _may_need_queueing(info: BucketInfo, version: ListedVersion, *, everything: bool) -> bool:

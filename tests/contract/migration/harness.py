@@ -46,6 +46,7 @@ class Operator:
     def __init__(self, node: OneNode) -> None:
         self.node = node
         self.engine = node.cluster.node(1).engine
+        self.maintenance = node.cluster.node(1).maintenance
         there = self.engine.migration
         self.api = MigrationAdmin(
             self.engine.objects,
@@ -55,7 +56,7 @@ class Operator:
             lambda level: self.behind,
             node.server.clock,
             create_key=there.create_key,
-            wake=there.worker.wake,
+            wake=self.maintenance.migration.wake,
         )
 
     def by(self) -> float:
@@ -92,7 +93,7 @@ class Operator:
         end = time.monotonic() + 60
         while True:
             assert time.monotonic() < end
-            self.do(self.engine.migration.worker.run_once())
+            self.do(self.maintenance.migration.run_once())
             found = self.do(self.api.get_migration(bucket, deadline=self.by()))
             assert not found.waits
             if found.reports.get(task) != before:
@@ -100,7 +101,7 @@ class Operator:
 
     def finish(self, bucket: str) -> None:
         self.do(self.api.finish(bucket, False, deadline=self.by()))
-        self.do(self.engine.migration.worker.run_once())
+        self.do(self.maintenance.migration.run_once())
 
 
 @pytest.fixture(autouse=True)

@@ -196,7 +196,7 @@ def test_a_faulty_copy_is_rewritten_after_the_migration_has_ended(
             )
         )
     operator.do(operator.api.finish(bucket, True, deadline=operator.by()))
-    operator.do(operator.engine.migration.worker.run_once())
+    operator.do(operator.maintenance.migration.run_once())
 
     def recheck() -> None:
         source = MigrationTaskOptions(target="old")

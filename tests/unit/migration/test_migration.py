@@ -108,7 +108,7 @@ def test_power_off_neither_loses_nor_duplicates_versions() -> None:
         await world.remove("k1", of=SOURCE)
         await world.begin(versioning="Enabled")
         for moment in (40, 160):
-            turn = world.node(1).engine.migration.worker.run_once()
+            turn = world.node(1).maintenance.migration.run_once()
             await world.crash_during(1, moment, turn)
             assert not world.node(1).process.alive, "the job finished before the crash point"
             await world.power_on(1)
@@ -268,7 +268,7 @@ def test_interrupted_rollback_resumes() -> None:
         )
         for moment in (30, 90):
             await asyncio.sleep(limits.MIGRATION_POLL_INTERVAL_S)
-            await world.crash_during(1, moment, world.node(1).engine.migration.worker.run_once())
+            await world.crash_during(1, moment, world.node(1).maintenance.migration.run_once())
             assert not world.node(1).process.alive, "the job finished before the crash point"
             await world.power_on(1)
         job = await world.work(lambda job: TaskKind.BACK in job.reports)
@@ -353,7 +353,7 @@ def test_interrupted_start_leaks_and_hides_nothing() -> None:
             assert world.clock.monotonic() < end
             for node in world.up():
                 await asyncio.wait(
-                    {world.spawn(node.process, node.engine.migration.worker.run_once())}
+                    {world.spawn(node.process, node.maintenance.migration.run_once())}
                 )
             await asyncio.sleep(limits.MIGRATION_POLL_INTERVAL_S)
 
@@ -449,7 +449,7 @@ def test_source_buckets_are_listed_in_pages(monkeypatch: pytest.MonkeyPatch) -> 
             engine.nodes_below_feature_level,
             world.clock,
             create_key=engine.migration.create_key,
-            wake=engine.migration.worker.wake,
+            wake=world.node(1).maintenance.migration.wake,
         )
         listed = await world.on(1, lambda _, d: admin.list_source_buckets("default"))
         assert tuple(name for name in listed if name.startswith("bucket-")) == names

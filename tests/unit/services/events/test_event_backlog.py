@@ -138,7 +138,7 @@ def test_replication_keeps_every_sender_busy_at_any_client_load(load: float) -> 
             await asyncio.sleep(delivery_s * next(spread))
             times.append(world.clock.monotonic())
 
-        engine.replication._sender.deliver = deliver  # noqa: SLF001
+        world.node(1).maintenance.replication._sender.deliver = deliver  # noqa: SLF001
         engine.scheduler.main_process_state = msgspec.structs.replace(
             engine.scheduler.build_state(), load=load
         )

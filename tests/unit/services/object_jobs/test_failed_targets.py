@@ -110,7 +110,7 @@ def test_blocked_rescan_lets_other_buckets_continue(
         await world.fill("second", 11)
         await world.run_delivery(6)
         assert await world.count("second-good") < 11
-        await world.on(1, lambda *_: world.node(1).engine.resync.run_once())
+        await world.on(1, lambda *_: world.node(1).maintenance.resync.run_once())
         await world.run_delivery(6)
         assert await world.count("second-good") == 11
 
@@ -178,7 +178,7 @@ def test_hung_migration_source_yields_to_another(monkeypatch: pytest.MonkeyPatch
         async def copy(name: str) -> None:
             async with asyncio.timeout(300):
                 while await world.count(name) < 8:
-                    await world.on(1, lambda *_: migration.worker.run_once())
+                    await world.on(1, lambda *_: world.node(1).maintenance.migration.run_once())
                     await asyncio.sleep(1)
 
         await copy("third")

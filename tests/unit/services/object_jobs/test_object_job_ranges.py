@@ -304,7 +304,7 @@ def test_idle_jobs_cost_the_same_at_ten_times_the_buckets(monkeypatch: pytest.Mo
         world.on_send = lambda *_: counted.update(["messages"])
 
         async def run_jobs() -> None:
-            for job in (node.engine.lifecycle, node.engine.inventories, node.engine.resync):
+            for job in (node.engine.lifecycle, node.engine.inventories, node.maintenance.resync):
                 await world.spawn(node.process, job.run_once())
             await asyncio.sleep(301)
 
@@ -430,10 +430,10 @@ def test_resync_searches_on_all_nodes_and_waits_for_the_queue(
         await replication.rules(world, to="there")
         await world.on(3, lambda o, d: o.start_replication_resync("here", deadline=d))
         started = await watch_ranges(world, "resync")
-        leader = world.node(1).engine
+        leader = world.node(1).maintenance
         leader.replication.status.waiting["default/there"] = 4
         await world.spawn(world.node(1).process, leader.resync.run_once())
-        (report,) = leader.scheduler.build_reports()
+        (report,) = leader.engine.scheduler.build_reports()
         assert not started and "waiting for queued versions" in report.blocked
         scan = await replication.run_resync(world)
         assert (scan.seen, scan.lined_up) == (20, 20) and scan.finished_s

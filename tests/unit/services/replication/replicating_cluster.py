@@ -57,7 +57,7 @@ class ReplicatingCluster(EventCluster):
         self.fault: Callable[[str, str], HttpResponse | None] = lambda method, url: None
 
     def run_once(self, node: FakeNode) -> Awaitable[None]:
-        return node.engine.replication.run_once()
+        return node.maintenance.replication.run_once()
 
     async def request(
         self,
@@ -148,11 +148,11 @@ async def state(world: ReplicatingCluster, key: str, version: str = "", name: st
 async def run_resync(world: ReplicatingCluster, name: str = "here") -> ResyncProgress:
     for _ in range(6):
         for node in world.up():
-            await world.spawn(node.process, node.engine.resync.run_once())
+            await world.spawn(node.process, node.maintenance.resync.run_once())
         await world.run_delivery()
         await asyncio.sleep(limits.RESYNC_POLL_INTERVAL_S)
     node = world.up()[-1]
-    return await node.maintenance.replication_scans.read(name, deadline=world.clock.monotonic() + 5)
+    return await node.engine.resync_scans.read(name, deadline=world.clock.monotonic() + 5)
 
 
 async def rules(world: ReplicatingCluster, to: str) -> None:

@@ -190,7 +190,7 @@ def test_target_catches_up_after_outage() -> None:
         (there,) = report.destinations
         assert (there.name, there.waiting, report.problem) == ("default/there", 5, "why")
         assert there.oldest_s is not None and there.oldest_s > 5
-        delivery = world.node(1).engine.replication.status
+        delivery = world.node(1).maintenance.replication.status
         assert delivery.waiting["default/there"] == 5 and "cannot be reached" in delivery.problem
         assert await state(world, "k0") == "PENDING"
         world.fault = lambda method, url: None
@@ -379,7 +379,7 @@ def test_a_version_that_is_queued_twice_counts_once() -> None:
             ),
         )
         assert [one.waiting for one in report.destinations] == [2]
-        assert world.node(1).engine.replication.status.waiting.total() == 2
+        assert world.node(1).maintenance.replication.status.waiting.total() == 2
 
     run(scenario)
 
@@ -406,13 +406,13 @@ def test_every_failing_target_is_reported_with_its_own_error() -> None:
         world.fault = fault
         for _ in range(10):
             await world.run_delivery()
-            problem = world.node(1).engine.replication.status.problem
+            problem = world.node(1).maintenance.replication.status.problem
             assert "one answered 400 ExpiredToken" in problem, problem
             assert "two answered 400 PermanentRedirect" in problem, problem
         del codes["one"]
         await asyncio.sleep(limits.MAX_EVENTS_BACKOFF_S)
         await world.run_delivery(10)
-        problem = world.node(1).engine.replication.status.problem
+        problem = world.node(1).maintenance.replication.status.problem
         assert "ExpiredToken" not in problem and "PermanentRedirect" in problem
 
     run(scenario)

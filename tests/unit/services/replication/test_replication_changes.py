@@ -192,7 +192,7 @@ def test_rejected_change_blocks_only_its_key() -> None:
         found = [await state(world, key) for key in ("refused", "other", "gone")]
         assert found == ["PENDING", "COMPLETED", "COMPLETED"]
         assert await state(world, "gone", gone.version_id) == "FAILED"
-        assert "AccessDenied" in world.node(1).engine.replication.status.problem
+        assert "AccessDenied" in world.node(1).maintenance.replication.status.problem
         world.fault = lambda method, url: None
         await asyncio.sleep(limits.MAX_EVENTS_BACKOFF_S)
         await world.run_delivery()
