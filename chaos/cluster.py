@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import json
 import subprocess
 import sys
@@ -167,12 +166,3 @@ def wait_for_client_result(
         timer.cancel()
     assert process.wait() == 0 and lines, f"the client exited with code {process.returncode}"
     return json.loads(lines[-1])
-
-
-def save_node_logs(world: ClusterEnvironment) -> None:
-    """Copies the nodes' logs to test-results/logs for inspection after a failure."""
-    folder = ROOT / "test-results" / "logs"
-    folder.mkdir(parents=True, exist_ok=True)
-    for node in world.nodes:
-        with contextlib.suppress(OSError):
-            (folder / f"node{node}.log").write_bytes(world.log_path(node).read_bytes())

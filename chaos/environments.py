@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from chaos.http_client import Credentials, S3Client
-from chaos.lab import Lab, LabError, find_missing_requirement, wait_until
+from chaos.lab import Lab, LabError, wait_until
 from chaos.lab.linux_helpers import process_start_time, signal_pids
 from chaos.proxy import FaultProxy
 
@@ -330,17 +330,6 @@ class LoopbackEnvironment(ClusterEnvironment):
         child = subprocess.Popen(argv, **kwargs)
         self.clients.append(child)
         return child
-
-
-def choose_environment(name: str = LAB_NAME) -> tuple[ClusterEnvironment, str]:
-    """Returns the laboratory if it can run, otherwise loopback, with a description. TEST_WORLD forces either."""
-    forced = os.environ.get("TEST_WORLD")
-    reason = "TEST_WORLD=loopback" if forced == "loopback" else find_missing_requirement()
-    if reason is None:
-        return LabEnvironment(name), LabEnvironment.description
-    if forced == "lab":
-        raise LabError(f"TEST_WORLD=lab, but {reason}")
-    return LoopbackEnvironment(), f"{LoopbackEnvironment.description} ({reason})"
 
 
 def create_root_s3_client(

@@ -84,9 +84,8 @@ class AuditMiddleware:
         self._log = log
         self._clock = clock
         self._settings = settings
-        self.would_reject_upload = getattr(
-            app, "would_reject_upload", None
-        )  # called by the HTTP server
+        # Called by the HTTP server.
+        self.would_reject_upload = getattr(app, "would_reject_upload", None)
         self._free: frozenset[str] = getattr(app, "own_paths", frozenset())  # health and metrics
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:

@@ -139,7 +139,7 @@ class TaskRunner:
     ) -> None:
         await self._copy_key(job, source, diff, outcome)
         for version, state, record in diff.classify_versions():
-            if record is None or version.is_marker or not is_migrated_copy(version, state, record):
+            if record is None or version.is_marker or not is_migrated_copy(version, state):
                 continue
             try:
                 original = await source.fetch_metadata(version)

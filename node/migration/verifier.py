@@ -50,7 +50,7 @@ class CopyVerifier:
                 report("is missing in this cluster", different=1)
             elif state is VersionCopyState.CHANGED:
                 report("was overwritten at the source", different=1)
-            elif record is not None and is_migrated_copy(version, state, record):
+            elif record is not None and is_migrated_copy(version, state):
                 order += [record.version_id] if record.version_id else []
                 compared = KeyTaskResult(diff.key)
                 try:
@@ -142,7 +142,7 @@ class CopyVerifier:
         return theirs == await _sha256_of_stream(here)
 
 
-def is_migrated_copy(version: SourceVersion, state: VersionCopyState, record: Record) -> bool:
+def is_migrated_copy(version: SourceVersion, state: VersionCopyState) -> bool:
     """A version with an id remains a copy when a client changes its tags; a null version may have been replaced."""
     return state is VersionCopyState.PRESENT or (
         state is VersionCopyState.SUPERSEDED and not version.is_null_version

@@ -3,21 +3,50 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import threading
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from chaos.cluster import BUCKET, START_S, ClusterHarness, save_node_logs
+from chaos.cluster import BUCKET, START_S, ClusterHarness
 from chaos.cluster_probe import wait_for
-from chaos.environments import ClusterEnvironment, choose_environment, create_root_s3_client
+from chaos.environments import (
+    LAB_NAME,
+    ROOT,
+    ClusterEnvironment,
+    LabEnvironment,
+    LoopbackEnvironment,
+    create_root_s3_client,
+)
+from chaos.lab import LabError, find_missing_requirement
 
 from .faulty_s3 import FaultyS3Server
 from .poweroff_report import REPORT
 
 # These files start first, so that parallel workers finish at about the same time.
 LONGEST = ("test_growing", "test_upgrade", "test_input_memory", "test_damaged_drives")
+
+
+def choose_environment(name: str = LAB_NAME) -> tuple[ClusterEnvironment, str]:
+    """Returns the laboratory if it can run, otherwise loopback, with a description. TEST_WORLD forces either."""
+    forced = os.environ.get("TEST_WORLD")
+    reason = "TEST_WORLD=loopback" if forced == "loopback" else find_missing_requirement()
+    if reason is None:
+        return LabEnvironment(name), LabEnvironment.description
+    if forced == "lab":
+        raise LabError(f"TEST_WORLD=lab, but {reason}")
+    return LoopbackEnvironment(), f"{LoopbackEnvironment.description} ({reason})"
+
+
+def save_node_logs(world: ClusterEnvironment) -> None:
+    """Copies the nodes' logs to test-results/logs for inspection after a failure."""
+    folder = ROOT / "test-results" / "logs"
+    folder.mkdir(parents=True, exist_ok=True)
+    for node in world.nodes:
+        with contextlib.suppress(OSError):
+            (folder / f"node{node}.log").write_bytes(world.log_path(node).read_bytes())
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

@@ -26,9 +26,9 @@ from node.api.console.object_transfer import (
     ObjectDownload,
     RevocableDownload,
     require_content_length,
-    transfer_timeout_s,
 )
 from node.api.console.zip_download import ZipDownload, assign_archive_paths, check_objects_readable
+from node.api.s3.pipeline import transfer_timeout_s
 from node.base import limits
 from node.base.errors import CodedError
 from node.base.model.objects import MetadataEdit, ObjectReader

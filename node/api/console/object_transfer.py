@@ -11,6 +11,7 @@ from fastapi import Request
 from fastapi.responses import Response
 
 from node.api.http.asgi import Receive, Scope, Send
+from node.api.s3.pipeline import transfer_timeout_s
 from node.base import limits
 from node.base.errors import CodedError, DeadlineExceeded, HoldfastError
 from node.base.model.objects import ObjectReader
@@ -20,11 +21,6 @@ from node.services.identity.revocation import Check, while_authorized
 
 class DownloadSizeMismatch(HoldfastError):
     """The object's data did not match its size, so the connection must be aborted."""
-
-
-def transfer_timeout_s(size_bytes: int) -> float:
-    """Returns the timeout for transferring `size_bytes` at the minimum supported client speed."""
-    return limits.TRANSFER_BASE_S + size_bytes / limits.MIN_CLIENT_BYTES_PER_S
 
 
 def require_content_length(request: Request) -> int:

@@ -12,8 +12,9 @@ from fastapi.responses import Response
 
 from iam.errors import AuthError
 from node.api.admin.errors import translate_error
-from node.api.console.object_transfer import format_content_disposition, transfer_timeout_s
+from node.api.console.object_transfer import format_content_disposition
 from node.api.http.asgi import Receive, Scope, Send
+from node.api.s3.pipeline import transfer_timeout_s
 from node.base import limits
 from node.base.errors import ClientError, CodedError, DeadlineExceeded
 from node.base.model.objects import ObjectReader

@@ -103,9 +103,8 @@ class RequestResponseCycle:
     async def run(self, app: App, scope: Scope) -> None:
         """Runs the application. If it raises or sends no response, the client gets a 500 or an aborted response."""
         try:
-            if (
-                self._flow.write_paused
-            ):  # a pipelined request must not build a second unread response
+            # A pipelined request must not build a second unread response.
+            if self._flow.write_paused:
                 await self._flow.drain()
                 if self.disconnected:
                     return

@@ -246,7 +246,7 @@ class S3Pipeline:
             began = self._services.clock.monotonic() + backpressure.extend_for_progress(0.0)
         request.deadline = began + self._timeouts_s[operation.policy]
         if operation.body is BodyKind.PAYLOAD:
-            request.deadline = min(request.deadline, began + _transfer_timeout_s(size_bytes))
+            request.deadline = min(request.deadline, began + transfer_timeout_s(size_bytes))
         elif operation.body is BodyKind.STREAM:
             return began + limits.OPEN_TIMEOUT_S
         return request.deadline
@@ -353,7 +353,7 @@ class S3Pipeline:
             finally:
                 await reading.close()
             return
-        time_limit = asyncio.timeout(_transfer_timeout_s(size))
+        time_limit = asyncio.timeout(transfer_timeout_s(size))
         check = partial(check_download, request, reading.record)
         try:
             async with time_limit, while_authorized(self._services.clock, check):
@@ -517,7 +517,7 @@ def _slow_request_threshold_s(request: Request, responder: ResponseWriter) -> fl
     return SLOW_REQUEST_S + size / SLOW_BYTES_PER_S
 
 
-def _transfer_timeout_s(size_bytes: int) -> float:
+def transfer_timeout_s(size_bytes: int) -> float:
     """Returns the time limit for a transfer of this size at the minimum supported client speed."""
     return limits.TRANSFER_BASE_S + size_bytes / limits.MIN_CLIENT_BYTES_PER_S
 

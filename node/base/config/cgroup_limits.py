@@ -12,9 +12,8 @@ ROOT = Path("/")
 
 
 def available_cores(root: Path = ROOT) -> int:
-    quotas = [
-        text.split() for text in _read_cgroup_files(root, "", "cpu.max")
-    ]  # quota and period, in µs
+    # Quota and period, in µs.
+    quotas = [text.split() for text in _read_cgroup_files(root, "", "cpu.max")]
     older = (
         _read_cgroup_files(root, "cpu", "cpu.cfs_quota_us"),
         _read_cgroup_files(root, "cpu", "cpu.cfs_period_us"),

@@ -183,7 +183,6 @@ class QuorumLookup:
         inline: bool = False,
         everywhere: bool = False,
         fence: bytes = b"",
-        resolve: bool = True,
         deadline: float,
     ) -> LookupResult:
         """Returns the resolved version of a key. Raises QuorumLost or Undecided (503) if it cannot be determined.
@@ -253,12 +252,12 @@ class QuorumLookup:
                 # The stragglers may be offline, and then nothing arrives until the failure detector declares it.
                 late_rounds += 1
                 await self._retry_without_stragglers(
-                    collected, verdict, forwarded, resolve and late_rounds > 1, deadline
+                    collected, verdict, forwarded, late_rounds > 1, deadline
                 )
                 wanted = view.read_quorum if late_rounds <= _ROUNDS_BEFORE_WAITING else view.n
                 continue
             resolving_rounds += 1
-            if not resolve or resolving_rounds > _RESOLVE_ROUNDS:
+            if resolving_rounds > _RESOLVE_ROUNDS:
                 raise Undecided("the latest write of this key is in doubt")
             await self.resolve_in_doubt(collected, verdict, forwarded, deadline)
 

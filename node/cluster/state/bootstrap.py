@@ -209,9 +209,8 @@ class ClusterBootstrap:
         )
         if self.waiting_for:
             return None
-        plan = (
-            others.cluster or self._build_initial_format()
-        )  # `others` includes what local drives hold
+        # `others` includes what local drives hold.
+        plan = others.cluster or self._build_initial_format()
         every = [f for f in mine.drives + others.drives if plan.has_active_drive(f.node, f.drive)]
         empty = [probe for probe in every if probe.kind is DriveStartupState.EMPTY]
         self._log.info(

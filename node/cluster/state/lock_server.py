@@ -69,9 +69,8 @@ class LockServer:
             self._driver.set_suspected(peer.name, peer.status is not PeerStatus.UP)
         if not self._others:
             self.table.skip_recovery()
-            self._membership.set_heartbeat_value(
-                LOCKS_RECOVERING, 0
-            )  # for the nodes of a later pool
+            # The nodes of a later pool read this.
+            self._membership.set_heartbeat_value(LOCKS_RECOVERING, 0)
             return
         self._membership.set_heartbeat_value(LOCKS_RECOVERING, 1)
         loop = asyncio.get_running_loop()

@@ -46,9 +46,8 @@ class RemoteWaits:
         self._share = Share(server, _FRACTION)
         self._calls = 0
         self._unresponsive_since = 0.0
-        self._failed_at = (
-            -math.inf
-        )  # of the latest call, if it failed while the server was unresponsive
+        # The time of the latest call, if it failed while the server was unresponsive.
+        self._failed_at = -math.inf
 
     @contextlib.asynccontextmanager
     async def track(self) -> AsyncIterator[None]:

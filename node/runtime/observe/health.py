@@ -36,11 +36,6 @@ class SetLayout:
     def write_quorum(self) -> int:
         return max(self.k, self.n // 2 + 1)
 
-    @property
-    def required_spare_shards(self) -> int:
-        """The number of spare shards needed to tolerate the loss of any one node."""
-        return max(self.drives.values())
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterSnapshot:
@@ -60,9 +55,7 @@ class ClusterSnapshot:
     lock_nodes: tuple[str, ...] | None = None  # nodes whose majority grants a lock; None means all
     identity_ready: bool = True
     not_ready_reason: str = ""
-    refused_peers: tuple[
-        str, ...
-    ] = ()  # why running peers are not `alive`; explains a failed check
+    refused_peers: tuple[str, ...] = ()  # why running peers are not `alive`
 
     def __post_init__(self) -> None:
         assert self.me in self.alive and self.alive <= set(self.nodes), (self.me, self.alive)

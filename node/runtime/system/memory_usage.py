@@ -17,9 +17,8 @@ def process_tree_memory_bytes() -> int:
 
     It avoids the more exact `smaps`, which takes a lock that a hung drive process may hold indefinitely.
     """
-    own = _sum_proc_fields(
-        os.getpid(), "status", "RssAnon:", "RssShmem:"
-    )  # counts shared memory once
+    # Counts shared memory once.
+    own = _sum_proc_fields(os.getpid(), "status", "RssAnon:", "RssShmem:")
     return own + sum(_sum_proc_fields(child, "status", "RssAnon:") for child in _child_pids())
 
 

@@ -107,9 +107,8 @@ class BucketRegistry:
             batch = unknown[begin : begin + _READ_BUCKETS]
             for info in await self.lister.read_buckets(batch, deadline=deadline):
                 size += info.estimate_settings_bytes()
-                if (
-                    not setting or setting in info.settings
-                ):  # it may have changed since it was listed
+                # The setting may have changed since it was listed.
+                if not setting or setting in info.settings:
                     found[info.name] = info
         return BucketPage(tuple(found[name] for name in sorted(found)), next_after)
 
@@ -187,9 +186,8 @@ class BucketRegistry:
     async def _add_default_label(self, document: SystemDocument | None, deadline: float) -> None:
         while document is not None:
             labels = get_stored_labels(document)
-            if (
-                labels is None or DEFAULT_ACCOUNT in labels
-            ):  # every listing considers an unlabeled one
+            # Every listing considers an unlabeled bucket.
+            if labels is None or DEFAULT_ACCOUNT in labels:
                 return
             stored = decode_stored_bucket(document.data)
             try:

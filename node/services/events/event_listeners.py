@@ -105,9 +105,8 @@ class EventListeners:
             payload = event_feed.encode(Poll(listener, received))
             try:
                 response = await self._call(node, payload, self._clock.monotonic() + _CALL_S)
-            except (
-                HoldfastError
-            ):  # the node keeps the events, or reports their loss when it is back
+            except HoldfastError:
+                # The node keeps the events, or reports their loss when it is back.
                 await self._clock.sleep(RETRY_S)
                 continue
             events = event_feed.decode_batch(response)

@@ -166,9 +166,8 @@ async def load_rows(head: Head, read_segment: SegmentReader) -> RowMap:
             raise _broken_log_error(head, number)
         last_id = _list_ids(segment)[-1]
         changes: RowChanges = _merge_changes(segment.changes) | _decode_rows(segment.copied_rows)
-        if (
-            number < head.pass_start
-        ):  # the current pass has a newer copy of the rows before its cursor
+        # The current pass has a newer copy of the rows before its cursor.
+        if number < head.pass_start:
             changes = {key: value for key, value in changes.items() if key >= head.cursor}
         rows = await run_in_steps(rows.update_in_steps(changes))
     if last_id not in (None, head.parent):

@@ -108,9 +108,8 @@ class KeyUsageTracker:
                 merged[key] = use
             elif key in stored:
                 merged[key] = stored[key]
-        with contextlib.suppress(
-            DocumentConflict
-        ):  # another node wrote first; the next run retries
+        # Another node wrote first; the next run retries.
+        with contextlib.suppress(DocumentConflict):
             if is_due:
                 data, stored = msgspec.msgpack.encode(merged), merged
                 await self._documents.write(name, data, expected=version, deadline=deadline)

@@ -64,9 +64,8 @@ class MasterKeyRing:
 
     async def check_can_unwrap(self, key_id: str, wrapped: bytes) -> None:
         if key_id.startswith(VAULT_PREFIX) and await self._find_master_key(key_id) is None:
-            raise _key_not_found_error(
-                key_id
-            )  # another node, which has HOLDFAST_VAULT, began this upload
+            # Another node, which has HOLDFAST_VAULT, began this upload.
+            raise _key_not_found_error(key_id)
 
     async def _find_master_key(self, name: str) -> MasterKey | None:
         directory = await self._identity().get_directory(deadline=self._new_deadline())

@@ -387,9 +387,8 @@ class DirectoryReplica:
                 directory = modify(base.directory)
                 if directory is base.directory and not (rewrite and self._is_rewrite_due()):
                     return directory
-                if not self._nodes_below_level(
-                    IDENTITIES
-                ):  # older nodes identify owners by user name only
+                # Older nodes identify owners by user name only.
+                if not self._nodes_below_level(IDENTITIES):
                     directory = await run_in_steps(
                         assign_owner_names_in_steps(base.directory, directory)
                     )

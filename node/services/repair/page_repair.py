@@ -164,9 +164,8 @@ class PageRepairer:
         )
         silent = frozenset(targets).difference(responses)
         refusals = dict.fromkeys((version.key for version in versions), silent)
-        unresolved = (
-            set()
-        )  # a corrupt row needs more promises, and a floor needs the target's state
+        # A corrupt row needs more promises, and a floor needs the target's state.
+        unresolved = set()
         for slot, replies in responses.items():
             for version, reply in zip(versions, replies, strict=True):
                 if isinstance(reply, drive_ops.RepairDone):

@@ -65,9 +65,8 @@ class BallastFile:
         held = self.size_bytes
         if not held:
             return False
-        left = held - max(
-            self._target_bytes // PARTS, MIB
-        )  # the reserve may have been lowered since
+        # The reserve may have been lowered since.
+        left = held - max(self._target_bytes // PARTS, MIB)
         try:
             if left > 0:
                 os.truncate(self._path, left)

@@ -179,9 +179,8 @@ class UsageCounters:
 
     def read_key_checksum(self, op: drive_ops.ReadKeyChecksum) -> tuple[drive_ops.Reply, bool]:
         catalog = self._catalog
-        numbers = self.get(
-            row_format.USAGE + op.bucket.encode()
-        )  # first, because it may invalidate
+        # First, because it may invalidate.
+        numbers = self.get(row_format.USAGE + op.bucket.encode())
         if not self._has_checksums or catalog.rebuilding:
             return drive_ops.KeyChecksum(None), False
         if op.uploads:

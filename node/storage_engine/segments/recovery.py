@@ -28,9 +28,8 @@ def recover_segments(catalog: Catalog, *, after_sync_failure: bool = False) -> i
     """Loads the segments and repairs what a crash left. Returns the number of shards lost. Raises DriveError."""
     segments = catalog.segments
     try:
-        _load_segments(
-            catalog
-        )  # a file can outlive a switch to format 2 that a power failure undid
+        # A file can outlive a switch to format 2 that a power failure undid.
+        _load_segments(catalog)
         if not catalog.uses_segments:
             return 0
         mark = segments.load_mark()

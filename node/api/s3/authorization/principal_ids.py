@@ -98,9 +98,8 @@ class PrincipalIdBackfill:
             for info in page.buckets:
                 if now() >= until:
                     return
-                with suppress(
-                    NoSuchBucket, _PolicyChanged
-                ):  # a changed one is left to the next start
+                # A changed policy is left to the next start.
+                with suppress(NoSuchBucket, _PolicyChanged):
                     await self._complete_bucket(info, deadline)
                 self._after = info.name
             self._after = page.next_after

@@ -228,9 +228,8 @@ class RequestBody:
                 chunks, data = self._decoder.feed_some(data, _CHUNKS_PER_TURN)
             except AuthError as error:
                 raise _as_client_error(error) from None
-            if (
-                len(chunks) == _CHUNKS_PER_TURN
-            ):  # tiny ones cost far more memory and time than their data
+            # Tiny chunks cost far more memory and time than their data.
+            if len(chunks) == _CHUNKS_PER_TURN:
                 chunks = [memoryview(b"".join(chunks))]
                 await asyncio.sleep(0)
             self._chunks.extend(chunks)

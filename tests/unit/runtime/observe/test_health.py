@@ -59,7 +59,6 @@ def test_tolerances_are_counted_in_drives() -> None:
     assert (found.online, found.read_tolerance, found.write_tolerance) == (12, 4, 3)
     found = evaluate_sets(snap(2))[0]
     assert (found.online, found.read_tolerance, found.write_tolerance) == (8, 0, -1)
-    assert EIGHT.required_spare_shards == 4
 
 
 def test_failed_drives_count_as_offline() -> None:
