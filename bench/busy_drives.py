@@ -28,27 +28,30 @@ from __future__ import annotations
 
 import argparse
 import collections
-import contextlib
 import random
-import secrets
-import shutil
 import threading
 import time
-from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
 from bench import busy_report, cli, loop_drives
-from bench.busy_load import BUCKET, KIB, MIB, ClientGroup, Load, StoredObject, Workload
+from bench.busy_load import KIB, MIB, ClientGroup, Load, StoredObject, Workload
 from bench.busy_report import HOLDFAST, MINIO
-from bench.cluster import NODES, ROOT, BenchCluster, ClusterFailed, list_drives, make_scratch_dir
+from bench.cluster import (
+    NODES,
+    ROOT,
+    BenchCluster,
+    Cluster,
+    ClusterFailed,
+    make_scratch_dir,
+)
 from bench.loop_drives import DeviceCounters, LoopDrive, RateLimit
 from bench.minio_cluster import MinioCluster, enter_private_network, find_minio
 from bench.rounds import Figures, interleave
 from chaos.cluster_probe import parse_metric_samples
-from chaos.http_client import Credentials, S3Client, parse_endpoint
-from chaos.lab.linux_helpers import LabError, list_mounts_below, wait_until
+from chaos.http_client import S3Client
+from chaos.lab.linux_helpers import LabError
 from chaos.outages import OutageWatch
 
 CONNECTIONS = 32
@@ -58,7 +61,6 @@ SETUP_TIMEOUT_S = 180.0
 VERIFY_OBJECTS, VERIFY_BYTES = 100, 256 * MIB
 SLOW_DRIVE = RateLimit(bytes_per_s=5_000_000, iops=100)
 HARD_DISK = RateLimit(bytes_per_s=150_000_000, iops=150)
-Cluster = BenchCluster | MinioCluster
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -82,58 +84,10 @@ CASES = (
 )  # fmt: skip
 
 
-def list_addresses(cluster: Cluster) -> list[tuple[str, int]]:
-    return [parse_endpoint(url.removeprefix("http://")) for url in cluster.endpoints]
-
-
-@contextlib.contextmanager
-def start_system(
-    system: str, args: argparse.Namespace, label: str
-) -> Iterator[tuple[Cluster, list[LoopDrive]]]:
-    """Starts a cluster on new drives, and removes both afterwards."""
-    folder = make_scratch_dir()
-    settings = dict(args.env)
-    try:
-        with loop_drives.create_loop_drives(
-            folder / "images", list_drives(folder), args.fs
-        ) as drives:
-            cluster = (
-                MinioCluster(folder)
-                if system == MINIO
-                else BenchCluster(folder, settings, checkout=args.checkout.resolve())
-            )
-            try:
-                cluster.start()
-                yield cluster, drives
-            finally:
-                cluster.stop()
-    finally:
-        for log in folder.glob("data/node*/log") if args.logs else ():
-            (args.logs / label).mkdir(parents=True, exist_ok=True)
-            shutil.copy(log, args.logs / label / f"{log.parent.name}.log")
-        if not list_mounts_below(folder):
-            shutil.rmtree(folder)
-
-
-def create_bucket(load: Load, cluster: Cluster) -> None:
-    """Creates the bucket and waits until every node writes to it.
-
-    MinIO reports readiness before its nodes have connected to all drives, and would write fewer shards until then.
-    """
-
-    def accepts(node: int, path: str) -> bool:
-        with load.connect(node) as s3:
-            return s3.request("PUT", path).status in (200, 409)
-
-    def writes_all_shards(node: int) -> bool:
-        path = f"{BUCKET}/probe-{secrets.token_hex(4)}"
-        if not accepts(node, f"/{path}"):
-            return False
-        return isinstance(cluster, BenchCluster) or cluster.is_on_every_drive(path)
-
-    wait_until(partial(accepts, 0, f"/{BUCKET}"), SETUP_TIMEOUT_S, "the bucket", step_s=0.2)
-    for node in range(NODES):
-        wait_until(partial(writes_all_shards, node), SETUP_TIMEOUT_S, "a complete PUT", step_s=0.5)
+def build_cluster(system: str, args: argparse.Namespace) -> Cluster:
+    if system == MINIO:
+        return MinioCluster(make_scratch_dir())
+    return BenchCluster(make_scratch_dir(), dict(args.env), checkout=args.checkout.resolve())
 
 
 def upload_objects(load: Load, count: int, size: int) -> list[StoredObject]:
@@ -241,16 +195,13 @@ def measure_case(
     case: BusyCase, cluster: Cluster, drives: list[LoopDrive], duration_s: float
 ) -> Figures:
     """Runs one case on a cluster that has just started."""
-    addresses = list_addresses(cluster)
-    load = Load(
-        addresses, Credentials(access_key=cluster.access_key, secret_key=cluster.secret_key)
-    )
-    create_bucket(load, cluster)
+    load = Load(cluster.addresses, cluster.credentials)
+    cluster.wait_until_writable()
     readable = []
     if case.workload == "cold-get":
         readable = upload_objects(load, COLD_OBJECTS, case.size)
         restart_with_empty_caches(cluster, drives)
-        create_bucket(load, cluster)
+        cluster.wait_until_writable()
     elif case.saturated:
         readable = upload_objects(load, 32, 4 * KIB)
         load.objects.clear()  # only the case's own uploads are counted and read back
@@ -316,8 +267,12 @@ def main(argv: list[str] | None = None) -> int:
         runs = results[case.name] = {HOLDFAST: [], MINIO: []}
         for number, system in interleave(systems, args.rounds):
             print(f"{case.name}, {system}, {args.fs}, round {number + 1}", flush=True)
-            with start_system(system, args, f"{case.name}-{system}-{number + 1}") as started:
-                runs[system].append(measure_case(case, *started, args.duration or case.duration_s))
+            cluster = build_cluster(system, args)
+            if args.logs:
+                cluster.keep_logs_in = args.logs / f"{case.name}-{system}-{number + 1}"
+            with cluster.run_on_loop_drives(args.fs) as drives:
+                duration_s = args.duration or case.duration_s
+                runs[system].append(measure_case(case, cluster, drives, duration_s))
                 print(busy_report.format_figures(runs[system][-1]), flush=True)
             if args.json:
                 cli.write_json(args.json, results)

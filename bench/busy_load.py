@@ -11,10 +11,10 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from bench.cluster import BUCKET
 from chaos.http_client import Credentials, Response, S3Client, TransportError
 
 KIB, MIB = 1 << 10, 1 << 20
-BUCKET = "busy"
 REQUEST_TIMEOUT_S = 180.0  # three times what the slowest case needs for one upload
 MAX_OBJECT_BYTES = 64 * MIB
 SHARED_KEYS = [f"shared/{number}" for number in range(4)]

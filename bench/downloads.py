@@ -8,8 +8,6 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import http.client
-import shutil
 import socket
 import sys
 from collections import Counter
@@ -17,7 +15,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from bench import cli
-from bench.cluster import BenchCluster, ClusterFailed, make_scratch_dir
+from bench.cluster import BenchCluster, make_scratch_dir
 from bench.http_engine import MIB
 from bench.overload import node_mib
 from chaos.signer import Signer
@@ -44,15 +42,6 @@ class DownloadClients:
         self._hosts = [urlsplit(endpoint).netloc for endpoint in cluster.endpoints]
         self.responses: Counter[str] = Counter()
         self.taken: Counter[int] = Counter()
-
-    def prepare(self) -> None:
-        host = self._hosts[0]
-        for path, body in (("/bench", b""), ("/bench/object", bytes(SIZE))):
-            connection = http.client.HTTPConnection(host, timeout=120)
-            connection.request("PUT", self._signer.presign("PUT", host, path), body)
-            status = connection.getresponse().status
-            if status != 200:
-                raise ClusterFailed(f"PUT {path} returned {status}")
 
     async def download_slowly(self, number: int) -> None:
         host = self._hosts[number % len(self._hosts)]
@@ -88,7 +77,6 @@ class DownloadClients:
 
 async def measure_downloads(cluster: BenchCluster, args: argparse.Namespace) -> dict[str, Any]:
     downloads = DownloadClients(cluster)
-    await asyncio.to_thread(downloads.prepare)
     before, rest = await downloads.download_fast(args.quick), node_mib(cluster)
     tasks = [
         asyncio.ensure_future(downloads.download_slowly(number)) for number in range(args.slow)
@@ -121,13 +109,11 @@ def main() -> int:
     top.add_argument("--seconds", type=float, default=30.0)
     top.add_argument("--memory", default="512MiB", help="HOLDFAST_MEMORY_LIMIT")
     args = top.parse_args()
-    cluster = BenchCluster(make_scratch_dir(), {"HOLDFAST_MEMORY_LIMIT": args.memory})
-    try:
-        cluster.start()
+    with BenchCluster(make_scratch_dir(), {"HOLDFAST_MEMORY_LIMIT": args.memory}) as cluster:
+        cluster.create_bucket("bench")
+        with cluster.connect() as s3:
+            s3.request_expecting_status("PUT", "/bench/object", body=bytes(SIZE))
         found = asyncio.run(measure_downloads(cluster, args))
-    finally:
-        cluster.stop()
-        shutil.rmtree(cluster.folder, ignore_errors=True)
     cli.save_results("downloads", arguments=vars(args), figures=found)
     for name, value in found.items():
         print(f"{name:24} {value}")

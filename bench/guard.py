@@ -12,7 +12,6 @@ import contextlib
 import http.client
 import math
 import os
-import shutil
 import statistics
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -140,24 +139,11 @@ WORK: dict[str, Callable[[BenchCluster, float], Round]] = {
 
 
 # ---- the run ---------------------------------------------------------------------------------------
-def start_cluster(guard: str) -> BenchCluster:
-    """Starts a cluster and warms it up with every workload, so that one-time costs are not measured."""
-    cluster = BenchCluster(make_scratch_dir(), {"HOLDFAST_GUARD": guard})
-    try:
-        cluster.start()
-        fill = "--op put --size 4K --conns 8 --keys 500 --count 500 --create-bucket"
-        _s3(cluster, "small/", fill)
-        for work in WORK.values():
-            work(cluster, 1.0)
-    except BaseException:
-        stop_cluster(cluster)
-        raise
-    return cluster
-
-
-def stop_cluster(cluster: BenchCluster) -> None:
-    cluster.stop()
-    shutil.rmtree(cluster.folder, ignore_errors=True)
+def warm_up(cluster: BenchCluster) -> None:
+    """Runs every workload, so that one-time costs are not measured."""
+    _s3(cluster, "small/", "--op put --size 4K --conns 8 --keys 500 --count 500 --create-bucket")
+    for work in WORK.values():
+        work(cluster, 1.0)
 
 
 def node_mib(cluster: BenchCluster) -> float:
@@ -176,15 +162,13 @@ def measure_pairs(starts: int, pairs: int, seconds: float, screen: Console) -> I
     """Yields each pair as it completes, so that an interrupted run still has results."""
     for number in range(starts):
         clusters: dict[str, BenchCluster] = {}
-        try:
+        with contextlib.ExitStack() as running:
             for guard in rotate(("on", "off"), number):
-                clusters[guard] = start_cluster(guard)
+                clusters[guard] = BenchCluster(make_scratch_dir(), {"HOLDFAST_GUARD": guard})
+                warm_up(running.enter_context(clusters[guard]))
             for pair in range(number * pairs, (number + 1) * pairs):
                 yield measure_pair(clusters["on"], clusters["off"], pair, seconds)
                 screen.print(f"pair {pair + 1} of {starts * pairs}", style="dim")
-        finally:
-            for cluster in clusters.values():
-                stop_cluster(cluster)
 
 
 # ---- the result ------------------------------------------------------------------------------------

@@ -74,6 +74,11 @@ def _open_read_only(path: Path) -> Iterator[int]:
         os.close(descriptor)
 
 
+def sync_file_system(folder: Path) -> None:
+    with _open_read_only(folder) as descriptor:
+        libc.syncfs(descriptor)
+
+
 class LoopDrive:
     """One mounted file system on a loop device."""
 
@@ -99,8 +104,7 @@ class LoopDrive:
                 (BLKIO / f"blkio.throttle.{direction}_{unit}_device").write_text(f"{number} {rate}")
 
     def sync(self) -> None:
-        with _open_read_only(self.mount_point) as descriptor:
-            libc.syncfs(descriptor)
+        sync_file_system(self.mount_point)
 
     def evict_file_data(self) -> None:
         """Removes the contents of all files from the page cache."""

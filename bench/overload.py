@@ -14,7 +14,6 @@ import json
 import multiprocessing
 import random
 import re
-import shutil
 import socket
 import statistics
 import time
@@ -238,15 +237,10 @@ def main() -> int:
     top.add_argument("--seconds", type=float, default=40.0)
     top.add_argument("--memory", default="512MiB", help="HOLDFAST_MEMORY_LIMIT")
     args = top.parse_args()
-    cluster = BenchCluster(make_scratch_dir(), {"HOLDFAST_MEMORY_LIMIT": args.memory})
-    try:
-        cluster.start()
+    with BenchCluster(make_scratch_dir(), {"HOLDFAST_MEMORY_LIMIT": args.memory}) as cluster:
         first = "--bucket bench --create-bucket --op put --count 100 --strict"
         run_load(cluster, [*endpoint_options(cluster, None), *first.split()])
         found = asyncio.run(run_overload(cluster, args))
-    finally:
-        cluster.stop()
-        shutil.rmtree(cluster.folder, ignore_errors=True)
     cli.save_results("overload", arguments=vars(args), figures=found)
     for name, value in found.items():
         print(f"{name:22} {value}")

@@ -20,13 +20,17 @@ def _stat(pid: int) -> list[bytes] | None:
         return None
 
 
-def with_descendants(pids: list[int]) -> list[int]:
-    """Returns the processes and all their descendants."""
+def _list_children() -> dict[int, list[int]]:
     children = collections.defaultdict(list)
     for entry in filter(str.isdigit, os.listdir("/proc")):
         if stat := _stat(int(entry)):
             children[int(stat[1])].append(int(entry))
-    found = list(pids)
+    return children
+
+
+def with_descendants(pids: list[int]) -> list[int]:
+    """Returns the processes and all their descendants."""
+    children, found = _list_children(), list(pids)
     for pid in found:
         found += [child for child in children[pid] if child not in found]
     return sorted(found)
@@ -34,11 +38,7 @@ def with_descendants(pids: list[int]) -> list[int]:
 
 def child_pids(pid: int) -> list[int]:
     """Returns the direct children of a process, lowest PID first."""
-    found = []
-    for entry in filter(str.isdigit, os.listdir("/proc")):
-        if (stat := _stat(int(entry))) and int(stat[1]) == pid:
-            found.append(int(entry))
-    return sorted(found)
+    return sorted(_list_children()[pid])
 
 
 def cpu_ticks(pids: list[int]) -> dict[int, tuple[int, int]]:

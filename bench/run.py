@@ -34,7 +34,7 @@ from rich.table import Table
 
 from bench import cli, cpu_breakdown, deletes, loop_drives, procfs
 from bench.cases import CASES, PER_MIB, Case
-from bench.cluster import ROOT, BenchCluster, list_drives, make_scratch_dir
+from bench.cluster import ROOT, BenchCluster, Cluster, list_drives, make_scratch_dir
 from bench.http_engine import MIB
 from bench.keys import name_key
 from bench.minio_cluster import find_minio
@@ -50,12 +50,12 @@ class CaseFailed(LabError):
     """The load generator failed or reported errors."""
 
 
-def run_client(module: str, argv: list[str], env: dict[str, str]) -> Figures:
+def run_client(module: str, argv: list[str], cluster: Cluster) -> Figures:
     """Runs a client module and returns its last output line as JSON."""
     done = subprocess.run(
         [sys.executable, "-m", module, *argv],
         cwd=ROOT,
-        env={**os.environ, **env},
+        env={**os.environ, **cluster.credentials.to_environment()},
         capture_output=True,
         text=True,
         timeout=CASE_TIMEOUT_S,
@@ -67,9 +67,8 @@ def run_client(module: str, argv: list[str], env: dict[str, str]) -> Figures:
     return figures
 
 
-def run_load(cluster: BenchCluster, argv: list[str]) -> Figures:
-    keys = {"AWS_ACCESS_KEY_ID": cluster.access_key, "AWS_SECRET_ACCESS_KEY": cluster.secret_key}
-    return run_client("bench.s3load", argv, keys)
+def run_load(cluster: Cluster, argv: list[str]) -> Figures:
+    return run_client("bench.s3load", argv, cluster)
 
 
 def endpoint_options(cluster: BenchCluster, frozen_node: int | None) -> list[str]:
@@ -130,7 +129,7 @@ def measure_idle(cluster: BenchCluster) -> Figures:
 def measure_deletes(cluster: BenchCluster, case: Case, round_number: int) -> Figures:
     """Measures deletion per key: with DeleteObjects, or with one request per key if the case has a `load`."""
     bucket = f"bench-{case.name}-{round_number}"
-    deletes.create_bucket(cluster, bucket, versioned=case.name.endswith("versioned"))
+    cluster.create_bucket(bucket, versioned=case.name.endswith("versioned"))
     keys = [
         *endpoint_options(cluster, None),
         "--bucket",
@@ -174,14 +173,13 @@ def measure_listing(cluster: BenchCluster, case: Case, prefix: str) -> Figures:
 
 def measure_multipart(cluster: BenchCluster, prefix: str) -> Figures:
     """Measures a 1 GiB upload in 16 MiB parts over two connections, then verifies the object."""
-    keys = {"AWS_ACCESS_KEY_ID": cluster.access_key, "AWS_SECRET_ACCESS_KEY": cluster.secret_key}
     address = cluster.endpoints[0].removeprefix("http://")
     argv = ["--endpoint", address, "--bucket", "bench", "--key", f"{prefix}big"]
     argv += ["--size-mb", "1024", "--part-mb", "16"]
     before = procfs.cpu_ticks(cluster.pids())
-    put = run_client("chaos.upload", ["put", *argv], keys)
+    put = run_client("chaos.upload", ["put", *argv], cluster)
     user, system = procfs.cpu_between(before, procfs.cpu_ticks(cluster.pids()))
-    back = run_client("chaos.upload", ["verify", *argv], keys)
+    back = run_client("chaos.upload", ["verify", *argv], cluster)
     failed = put["failure"] or back["failure"] or back["wrong_mib"]
     return {
         "mib_s": put["mib_s"],
@@ -281,8 +279,10 @@ def run_group(
                 Path(name).resolve() if name == args.checkout else ROOT,
             )
             clusters[name] = made
-            took = made.start()
-            screen.print(f"cluster {durability} {name} ready after {took:.1f} s in {made.folder}")
+            made.start()
+            screen.print(
+                f"cluster {durability} {name} ready after {made.start_s:.1f} s in {made.folder}"
+            )
             create = "--bucket bench --create-bucket --op list --count 1 --strict"
             run_load(made, ["--endpoint", made.endpoints[0], *create.split()])
         for case in cases:

@@ -16,9 +16,7 @@ deleted bytes have been uploaded again. The exit status is 1 if a target was mis
 from __future__ import annotations
 
 import argparse
-import base64
 import contextlib
-import hashlib
 import http.client
 import os
 import random
@@ -27,23 +25,29 @@ import shutil
 import socket
 import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from bench import cli, loop_drives
-from bench.cluster import NODES, ROOT, BenchCluster, ClusterFailed, list_drives, make_scratch_dir
+from bench.cluster import (
+    BUCKET,
+    NODES,
+    ROOT,
+    BenchCluster,
+    ClusterFailed,
+    make_scratch_dir,
+)
+from bench.deletes import delete_objects
 from bench.loop_drives import LoopDrive
 from bench.minio_cluster import enter_private_network
-from chaos.http_client import Credentials, S3Client, parse_endpoint
-from chaos.lab.linux_helpers import LabError, list_mounts_below
+from chaos.lab.linux_helpers import LabError
 from chaos.signer import Signer
 from node.base.config.drive_reserve import DEFAULT_RESERVE
 from node.base.config.sizes import parse_binary_size
 from node.base.limits import KIB, MIB
 
 OBJECTS = {"4KiB": 4000, "64KiB": 1500, "256KiB": 800, "1MiB": 300, "8MiB": 60}
-BUCKET = "/bench"
 DATA_SHARDS, STORED_PER_BYTE = 8, 2
 CONNECTIONS = 8
 TARGET_SHARE, FREE_WITHIN_S, ACCEPT_WITHIN_S = 0.9, 120, 60
@@ -59,24 +63,16 @@ class Bucket:
     def __init__(self, cluster: BenchCluster, size: int) -> None:
         self.cluster, self.size = cluster, size
         self.keys: list[str] = []
-        with self.connect(0) as s3:
-            s3.request_expecting_status("PUT", BUCKET)
-
-    def connect(self, number: int) -> S3Client:
-        endpoint = parse_endpoint(self.cluster.endpoints[number % NODES].removeprefix("http://"))
-        credentials = Credentials(
-            access_key=self.cluster.access_key, secret_key=self.cluster.secret_key
-        )
-        return S3Client(endpoint, credentials, timeout_s=120)
+        cluster.create_bucket(BUCKET)
 
     def upload(self, count: int) -> int:
         """Uploads `count` objects, or fewer if the cluster is full, and returns how many."""
 
         def upload_share(number: int) -> None:
-            with self.connect(number) as s3:
+            with self.cluster.connect(1 + number % NODES) as s3:
                 for _ in range(number, count, CONNECTIONS):
                     key = secrets.token_hex(8)
-                    response = s3.request("PUT", f"{BUCKET}/{key}", body=os.urandom(self.size))
+                    response = s3.request("PUT", f"/{BUCKET}/{key}", body=os.urandom(self.size))
                     if response.status == http.HTTPStatus.INSUFFICIENT_STORAGE:
                         return
                     if response.status != http.HTTPStatus.OK:
@@ -97,18 +93,8 @@ class Bucket:
         return count
 
     def delete(self, keys: Sequence[str]) -> None:
-        with self.connect(0) as s3:
-            for at in range(0, len(keys), 500):
-                listed = "".join(
-                    f"<Object><Key>{key}</Key></Object>" for key in keys[at : at + 500]
-                )
-                body = f"<Delete><Quiet>true</Quiet>{listed}</Delete>".encode()
-                md5 = base64.b64encode(hashlib.md5(body, usedforsecurity=False).digest()).decode()
-                response = s3.request(
-                    "POST", BUCKET, [("delete", "")], body, headers={"Content-MD5": md5}
-                )
-                if response.status != http.HTTPStatus.OK or b"<Error>" in response.body:
-                    raise ClusterFailed(f"DeleteObjects: {response.status} {response.body[:300]!r}")
+        with self.cluster.connect() as s3:
+            delete_objects(s3, BUCKET, [(key, "") for key in keys], per_request=500)
 
 
 def read_used_bytes(drives: Sequence[LoopDrive]) -> int:
@@ -150,7 +136,7 @@ def download_slowly(
     """Returns as much of an object as arrives. Reads slowly until `hurry` is set."""
     cluster, received = bucket.cluster, bytearray()
     host = cluster.endpoints[1].removeprefix("http://")
-    target = Signer(cluster.access_key, cluster.secret_key).presign("GET", host, f"{BUCKET}/{key}")
+    target = Signer(cluster.access_key, cluster.secret_key).presign("GET", host, f"/{BUCKET}/{key}")
     with contextlib.closing(http.client.HTTPConnection(host, timeout=60)) as connection:
         connection.connect()
         connection.sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4 * SLOW_READ_BYTES)
@@ -166,8 +152,8 @@ def download_slowly(
 
 def measure_full_cluster(bucket: Bucket, drives: Sequence[LoopDrive], count: int) -> bool:
     content = os.urandom(DOWNLOAD_BYTES)
-    with bucket.connect(0) as s3:
-        s3.request_expecting_status("PUT", f"{BUCKET}/download", body=content)
+    with bucket.cluster.connect() as s3:
+        s3.request_expecting_status("PUT", f"/{BUCKET}/download", body=content)
     fill_cluster(bucket, drives, count)
     stored = len(bucket.keys)
     downloading, hurry = threading.Event(), threading.Event()
@@ -201,28 +187,11 @@ def report(text: str, is_on_target: bool) -> bool:
     return is_on_target
 
 
-@contextlib.contextmanager
-def start_cluster(args: argparse.Namespace) -> Iterator[tuple[BenchCluster, list[LoopDrive]]]:
-    folder = make_scratch_dir()
-    cluster = BenchCluster(folder, {}, checkout=args.checkout.resolve())
-    try:
-        with loop_drives.create_loop_drives(
-            folder / "images", list_drives(folder), args.fs, args.drive_size
-        ) as drives:
-            try:
-                cluster.start()
-                yield cluster, drives
-            finally:
-                cluster.stop()
-    finally:
-        if not list_mounts_below(folder):
-            shutil.rmtree(folder)
-
-
 def measure_size(name: str, args: argparse.Namespace) -> bool:
     count = max(10, round(OBJECTS[name] * args.scale))
     print(f"{count} objects of {name} on {args.fs}", flush=True)
-    with start_cluster(args) as (cluster, drives):
+    cluster = BenchCluster(make_scratch_dir(), {}, checkout=args.checkout.resolve())
+    with cluster.run_on_loop_drives(args.fs, args.drive_size) as drives:
         bucket = Bucket(cluster, parse_binary_size(name))
         if bucket.upload(count) < count:
             raise ClusterFailed("the objects do not fit: raise --drive-size")

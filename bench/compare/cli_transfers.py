@@ -18,8 +18,8 @@ from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 from s3transfer.exceptions import RetriesExceededError, S3DownloadFailedError
 
+from bench.cluster import BUCKET
 from bench.compare.cases import Case
-from bench.compare.cluster import BUCKET
 from bench.http_engine import DistinctBodies, RunCounters
 from bench.keys import name_key
 from chaos.http_client import Credentials

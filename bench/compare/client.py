@@ -10,9 +10,9 @@ import random
 import time
 from collections.abc import Iterator, Sequence
 
+from bench.cluster import BUCKET
 from bench.compare import cli_transfers
 from bench.compare.cases import MULTIPART, READ_KEYS, Case
-from bench.compare.cluster import BUCKET
 from bench.http_engine import Connection, DistinctBodies, HttpEngine, Request, RunCounters
 from bench.keys import name_key
 from chaos.http_client import Credentials

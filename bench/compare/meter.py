@@ -15,9 +15,10 @@ from bench import procfs
 from bench.cluster import NODES, ClusterFailed
 from bench.compare.cases import IDLE, LARGE, LINK_CUT, READ_KEYS, Case
 from bench.compare.client import Client
-from bench.compare.cluster import Cluster, sync_file_system
+from bench.compare.cluster import NetworkCluster
 from bench.cpu_breakdown import process_role
 from bench.http_engine import MIB, RunCounters
+from bench.loop_drives import sync_file_system
 from bench.rounds import Figures
 from bench.s3load import percentiles
 
@@ -78,7 +79,7 @@ def _compute_foreign_percent(before: procfs.MachineTicks, own_s: float) -> float
 
 
 class Meter:
-    def __init__(self, cluster: Cluster, idle_s: float) -> None:
+    def __init__(self, cluster: NetworkCluster, idle_s: float) -> None:
         """Measures the idle cost of the new cluster for `idle_s` seconds."""
         self._cluster = cluster
         self._client = Client(cluster.addresses, cluster.credentials)
@@ -95,7 +96,7 @@ class Meter:
         return self._measure_link_cut() if case == LINK_CUT else self._measure_load(case, seconds)
 
     def _read(self) -> Usage:
-        cpu_s = procfs.read_cpu_seconds(self._cluster.list_pids())
+        cpu_s = procfs.read_cpu_seconds(self._cluster.list_process_trees())
         return Usage(time.monotonic(), cpu_s)
 
     def _observe(self, seconds: float) -> Usage:

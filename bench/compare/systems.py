@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import json
 import secrets
 import shutil
@@ -11,28 +10,14 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
-from bench.cluster import DRIVES, NODES, ROOT, list_drives
-from bench.compare.cluster import BUCKET, S3_PORT, Cluster, System
+from bench.cluster import DRIVES, NODES, ROOT, load_consoles
+from bench.compare.cluster import S3_PORT, NetworkCluster, System
 from bench.compare.network import ADDRESSES
-from bench.minio_cluster import build_minio_settings, find_server
-from chaos.http_client import Connection
+from bench.minio_cluster import find_server, is_on_every_drive, start_minio
 from chaos.lab.linux_helpers import run_command
 
 CONSOLE_PORT, PEER_PORT = S3_PORT + 1, S3_PORT + 2
 HOLDFAST, MINIO, GARAGE, SEAWEEDFS = "Holdfast", "MinIO", "Garage", "SeaweedFS"
-
-
-def _responds(address: str, port: int, path: str) -> bool:
-    with contextlib.closing(Connection(address, port, timeout_s=10)) as connection:
-        return connection.request("GET", path).status < 400
-
-
-def _create_drives(cluster: Cluster, port: int) -> list[str]:
-    """Creates the drive directories and returns each as ADDRESS:PORT/PATH."""
-    drives = list_drives(cluster.folder)
-    for drive in drives:
-        drive.mkdir()
-    return [f"{ADDRESSES[1 + n // DRIVES]}:{port}{drive}" for n, drive in enumerate(drives)]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -63,10 +48,11 @@ class Holdfast(System):
         settings = " ".join(f"{name}={value}" for name, value in self._all_settings.items())
         return f"{commit or 'unknown commit'} on {python}; {NODES} x {DRIVES} drives, {settings}"
 
-    def start(self, cluster: Cluster) -> None:
+    def start(self, cluster: NetworkCluster) -> None:
+        volumes = [f"{host}:{PEER_PORT}{drive}" for (host, _), drive in cluster.create_drives()]
         shared = {
             "PYTHONPATH": str(self.checkout),
-            "HOLDFAST_VOLUMES": " ".join(_create_drives(cluster, PEER_PORT)),
+            "HOLDFAST_VOLUMES": " ".join(volumes),
             "HOLDFAST_ROOT_USER": cluster.credentials.access_key,
             "HOLDFAST_ROOT_PASSWORD": cluster.credentials.secret_key,
             "HOLDFAST_CLUSTER_SECRET": secrets.token_hex(32),
@@ -82,13 +68,8 @@ class Holdfast(System):
                 HOLDFAST_NODE=f"{address}:{PEER_PORT}",
                 **shared,
             )
-        for address in ADDRESSES.values():
-            cluster.wait_for(
-                "a quorum", partial(_responds, address, S3_PORT, "/minio/health/cluster")
-            )
-        # Otherwise each node loads its console after 30 s, during a measurement.
-        for address in ADDRESSES.values():
-            cluster.wait_for("the console", partial(_responds, address, CONSOLE_PORT, "/"))
+        cluster.wait_for_quorum()
+        load_consoles(cluster)
 
 
 class Peer(System):
@@ -110,28 +91,18 @@ class Minio(Peer):
     name, program_name = MINIO, "minio"
     summary = "4 x 4 drives, EC:8, every write synced"
 
-    def start(self, cluster: Cluster) -> None:
-        volumes = [f"http://{drive}" for drive in _create_drives(cluster, S3_PORT)]
-        settings = build_minio_settings(
-            cluster.credentials.access_key, cluster.credentials.secret_key
-        )
-        settings["MINIO_CI_CD"] = "1"  # accepts drives on the root file system
-        for node, address in ADDRESSES.items():
-            cluster.spawn(
-                node,
-                [self.program, "server", "--address", f"{address}:{S3_PORT}", *volumes],
-                **settings,
-            )
+    def start(self, cluster: NetworkCluster) -> None:
+        start_minio(cluster, MINIO_CI_CD="1")  # accepts drives on the root file system
 
-    def is_fully_stored(self, cluster: Cluster, key: str) -> bool:
-        return all((drive / BUCKET / key).exists() for drive in list_drives(cluster.folder))
+    def is_fully_stored(self, cluster: NetworkCluster, key: str) -> bool:
+        return is_on_every_drive(cluster, key)
 
 
 class Garage(Peer):
     name, program_name = GARAGE, "garage"
     summary = "three replicas, LMDB, metadata and data synced, no compression"
 
-    def start(self, cluster: Cluster) -> None:
+    def start(self, cluster: NetworkCluster) -> None:
         def command(node: int) -> list[str]:
             return [self.program, "-c", str(cluster.node_folder(node) / "garage.toml")]
 
@@ -160,7 +131,7 @@ class Garage(Peer):
         admin("key", "allow", "--create-bucket", keys.access_key)
 
     @staticmethod
-    def _write_configuration(cluster: Cluster, node: int, secret: str) -> None:
+    def _write_configuration(cluster: NetworkCluster, node: int, secret: str) -> None:
         folder, address = cluster.node_folder(node), ADDRESSES[node]
         settings = {
             "metadata_dir": str(folder / "meta"),
@@ -189,13 +160,13 @@ class SeaweedFS(Peer):
     MASTER_PORT, FILER_PORT = 9333, 8888
 
     @staticmethod
-    def _create_synced_folder(cluster: Cluster, folder: Path) -> None:
+    def _create_synced_folder(cluster: NetworkCluster, folder: Path) -> None:
         """Makes the kernel sync each write, because version 4.18 syncs no S3 upload even with `fs.configure -fsync`."""
         folder.mkdir()
         if cluster.run("stat", "--file-system", "--format=%T", str(folder)).strip() != "tmpfs":
             cluster.run("chattr", "+S", str(folder))
 
-    def start(self, cluster: Cluster) -> None:
+    def start(self, cluster: NetworkCluster) -> None:
         def spawn(node: int, *argv: str) -> None:
             cluster.spawn(
                 node, [self.program, "-logtostderr", *argv, f"-ip.bind={ADDRESSES[node]}"]
@@ -219,12 +190,12 @@ class SeaweedFS(Peer):
             "-telemetry=false",
             "-defaultReplication=002",
         )
-        cluster.wait_for("the master", partial(_responds, first, self.MASTER_PORT, "/dir/status"))
+        cluster.wait_for_page(first, self.MASTER_PORT, "/dir/status")
         for node, address in ADDRESSES.items():
             self._create_synced_folder(cluster, cluster.node_folder(node) / "volumes")
             spawn(node, "volume", f"-ip={address}", master, "-dir=volumes", "-dir.idx=.", "-max=99")
         spawn(1, "filer", f"-ip={first}", master, "-localSocket=filer.sock")
-        cluster.wait_for("the filer", partial(_responds, first, self.FILER_PORT, "/"))
+        cluster.wait_for_page(first, self.FILER_PORT, "/")
         for node in ADDRESSES:
             spawn(
                 node,

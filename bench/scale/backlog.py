@@ -42,7 +42,8 @@ def measure_queue(entries: int) -> dict[str, float]:
         with CatalogFiller(cluster.folder) as filler:
             filler.add_objects(BUCKET, keys, missed=(MISSED_SLOT,))
             filler.compact()
-        start_s = cluster.start()
+        cluster.start()
+        start_s = cluster.start_s
         with cluster.frozen(MISSED_NODE):
             time.sleep(OFFLINE_AFTER_S)
             _set_paused(cluster, False)

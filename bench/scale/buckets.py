@@ -7,7 +7,8 @@ import time
 from collections.abc import Callable
 from itertools import count
 
-from bench.scale.cluster import REQUEST_TIMEOUT_S, ScaleCluster, start_cluster
+from bench.cluster import REQUEST_TIMEOUT_S
+from bench.scale.cluster import ScaleCluster, start_cluster
 from bench.scale.frame import Case, Figure, Sizes
 from chaos.http_client import Credentials, Query, S3Client
 

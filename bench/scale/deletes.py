@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
-import base64
-import hashlib
 import statistics
 import threading
 import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 
+from bench.deletes import delete_objects
 from bench.scale.cluster import ScaleCluster, start_cluster
 from bench.scale.filler import generate_keys
 from bench.scale.frame import Case, Figure, Sizes
 from chaos.cluster_probe import parse_metric_samples
-from chaos.http_client import S3Client
 from node.base.limits import COLLECT_AFTER_S, COLLECT_GRACE_S, MAX_DELETE_KEYS
 
 BUCKET = "bench"
@@ -24,22 +22,6 @@ SINGLE_DELETES = 100
 SINGLE_DELETE_ROUNDS = 5  # a single round can cost twice as much as the next
 DELETING_CLIENTS = 4
 TIMEOUT_S = 3600.0
-
-
-def delete_objects(s3: S3Client, rows: Sequence[tuple[str, str]]) -> None:
-    """Deletes (key, version id) pairs in order, with as many as possible in each request."""
-    for at in range(0, len(rows), MAX_DELETE_KEYS):
-        objects = "".join(
-            f"<Object><Key>{key}</Key>{version and f'<VersionId>{version}</VersionId>'}</Object>"
-            for key, version in rows[at : at + MAX_DELETE_KEYS]
-        )
-        body = f"<Delete><Quiet>true</Quiet>{objects}</Delete>".encode()
-        md5 = base64.b64encode(hashlib.md5(body, usedforsecurity=False).digest()).decode()
-        response = s3.request(
-            "POST", f"/{BUCKET}", [("delete", "")], body, headers={"content-md5": md5}
-        )
-        if response.status != 200 or b"<Error>" in response.body:
-            raise RuntimeError(f"DeleteObjects: {response.status} {response.body[:500]!r}")
 
 
 # ---- versions ----
@@ -76,7 +58,7 @@ def measure_deletes(cluster: ScaleCluster, order: str, ids: list[str]) -> dict[s
     """Deletes most versions of the key `order` in the order of `ids`, in bulk and then singly."""
     bulk = ids[: -PAGE - SINGLE_DELETE_ROUNDS * SINGLE_DELETES]
     with cluster.connect() as s3, cluster.measure() as bulk_cost:
-        delete_objects(s3, [(order, version) for version in bulk])
+        delete_objects(s3, BUCKET, [(order, version) for version in bulk])
     single_ms = [
         measure_single_deletes(cluster, order, ids[at : at + SINGLE_DELETES])
         for at in range(len(bulk), len(ids) - PAGE, SINGLE_DELETES)
@@ -169,7 +151,7 @@ class DeletingClients:
                 if batch is None:
                     self.is_exhausted = True
                     return
-                delete_objects(s3, [(key, "") for key in batch])
+                delete_objects(s3, BUCKET, [(key, "") for key in batch])
                 with self._lock:
                     self.deleted += len(batch)
 

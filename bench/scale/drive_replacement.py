@@ -23,7 +23,7 @@ class DriveReplacement:
 
     def __init__(self, cluster: ScaleCluster, count: int) -> None:
         self._cluster = cluster
-        self._node_folder = cluster.folder / "data" / f"node{NODE}"
+        self._node_folder = cluster.node_folder(NODE)
         self.paths = [self._node_folder / f"disk{number}" for number in range(1, count + 1)]
         self._finished_before = self._count_finished()
         self._set_paused(True)

@@ -18,16 +18,14 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from bench import procfs
-from bench.cluster import DRIVES, list_drives, make_scratch_dir
+from bench.cluster import BUCKET, DRIVES, Cluster, make_scratch_dir
 from bench.minio_cluster import MinioCluster, enter_private_network, find_minio
 from bench.run import run_load
 from bench.scale.cluster import ScaleCluster, start_cluster
 from bench.scale.drive_replacement import FINISH_TIMEOUT_S, NODE, START_TIMEOUT_S, DriveReplacement
 from bench.scale.frame import Case, CaseSkipped, Figure, Sizes
-from chaos.http_client import Credentials, S3Client, parse_endpoint
 from chaos.lab.linux_helpers import wait_until
 
-BUCKET = "bench"
 OBJECT_MIB = 16
 DATA_SHARDS = 8
 ROUNDS = 6  # one round of either system can cost half as much again as the next
@@ -35,7 +33,7 @@ MINIO_TIMEOUT_S = 120.0
 POLL_S = 0.005
 
 
-def upload_objects(cluster: ScaleCluster | MinioCluster, objects: int, size_mib: int) -> None:
+def upload_objects(cluster: Cluster, objects: int, size_mib: int) -> None:
     argv = ["--endpoint", cluster.endpoints[0], "--bucket", BUCKET, "--op", "put", "--strict"]
     run_load(cluster, [*argv, "--size", f"{size_mib}M", "--count", str(objects)])
 
@@ -46,7 +44,7 @@ def hash_shard_files(drive: Path) -> dict[str, bytes]:
 
 def measure_holdfast(cluster: ScaleCluster, objects: int) -> float:
     """Returns the CPU seconds from the creation of the first shard file to the end of the rebuild."""
-    drive = cluster.folder / "data" / f"node{NODE}" / "disk1"
+    drive = cluster.node_folder(NODE) / "disk1"
     lost = hash_shard_files(drive)
     replacement = DriveReplacement(cluster, 1)
     replacement.resume()
@@ -62,39 +60,19 @@ def measure_holdfast(cluster: ScaleCluster, objects: int) -> float:
 
 
 @contextlib.contextmanager
-def start_minio(thread: ThreadPoolExecutor) -> Iterator[MinioCluster]:
+def run_minio(thread: ThreadPoolExecutor) -> Iterator[MinioCluster]:
     """Starts MinIO with a bucket. Only `thread` enters its private network, and so only it can send requests."""
     thread.submit(enter_private_network).result()
-    folder = make_scratch_dir()
-    cluster = thread.submit(MinioCluster, folder).result()
-    try:
-        for drive in list_drives(folder):
-            drive.mkdir(parents=True)
+    with contextlib.ExitStack() as cleanup:
+        cluster = cleanup.push(thread.submit(MinioCluster, make_scratch_dir()).result())
         thread.submit(cluster.start).result()
-        thread.submit(create_minio_bucket, cluster).result()
+        thread.submit(cluster.wait_until_writable, 1).result()
         yield cluster
-    finally:
-        cluster.stop()
-        shutil.rmtree(folder, ignore_errors=True)
-
-
-def create_minio_bucket(cluster: MinioCluster) -> None:
-    """Creates the bucket and waits for complete writes: MinIO is ready before it has connected to all drives."""
-    credentials = Credentials(access_key=cluster.access_key, secret_key=cluster.secret_key)
-    address = parse_endpoint(cluster.endpoints[0].removeprefix("http://"))
-
-    def writes_all_shards() -> bool:
-        with S3Client(address, credentials) as s3:
-            s3.request("PUT", f"/{BUCKET}")
-            s3.request("PUT", f"/{BUCKET}/probe")
-        return cluster.is_on_every_drive(f"{BUCKET}/probe")
-
-    wait_until(writes_all_shards, MINIO_TIMEOUT_S, "MinIO to write all shards", step_s=0.5)
 
 
 def measure_minio(cluster: MinioCluster, objects: int, number: int) -> float:
     """Returns the CPU seconds from the creation of the bucket on the empty drive to its last healed object."""
-    drive = cluster.folder / "data" / f"node{NODE}" / f"disk{1 + number % DRIVES}"
+    drive = cluster.node_folder(NODE) / f"disk{1 + number % DRIVES}"
     old = drive.rename(drive.with_name("replaced"))
     drive.mkdir(exist_ok=True)
     wait_until((drive / BUCKET).exists, MINIO_TIMEOUT_S, "MinIO to start healing", step_s=POLL_S)
@@ -115,7 +93,7 @@ def measure_rounds(objects: int, size_mib: int, rounds: int) -> list[tuple[float
     """Returns the CPU seconds of Holdfast and of MinIO in each round."""
     if not find_minio() or os.geteuid():
         raise CaseSkipped("it needs root, and the MinIO that `make test-setup` installs")
-    with ThreadPoolExecutor(1) as thread, start_minio(thread) as minio, start_cluster() as holdfast:
+    with ThreadPoolExecutor(1) as thread, run_minio(thread) as minio, start_cluster() as holdfast:
         holdfast.create_bucket(BUCKET)
         upload_objects(holdfast, objects, size_mib)
         thread.submit(upload_objects, minio, objects, size_mib).result()

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import base64
 import contextlib
-import hashlib
 import threading
 import time
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from itertools import islice
 
+from bench import deletes
 from bench.scale.cluster import ScaleCluster, start_cluster
 from bench.scale.filler import generate_keys
 from bench.scale.frame import Case, Figure, Sizes
@@ -32,11 +31,8 @@ NOTIFICATION = (
 
 
 def send_xml(cluster: ScaleCluster, method: str, subresource: str, text: str) -> None:
-    body = text.encode()
-    md5 = base64.b64encode(hashlib.md5(body, usedforsecurity=False).digest()).decode()
     with cluster.connect() as s3:
-        query, headers = [(subresource, "")], {"content-md5": md5}
-        response = s3.request(method, f"/{BUCKET}", query, body, headers=headers)
+        response = deletes.send_xml(s3, method, BUCKET, subresource, text)
     if response.status != 200:
         raise RuntimeError(f"{method} ?{subresource}: {response.status} {response.body[:500]!r}")
 
