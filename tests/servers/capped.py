@@ -15,21 +15,13 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+from chaos.environments import list_process_tree
 from tests.cluster.dev_cluster import wait_for_console
-from tests.servers.holdfast import PROGRAM, Holdfast
-from tests.servers.process import Servers, request
+from tests.servers.holdfast import Holdfast
+from tests.servers.process import Servers
 
 CAP_MIB = 512
 BUCKET = "capped"
-
-
-def _process_tree(pid: int) -> Iterator[int]:
-    yield pid
-    with contextlib.suppress(OSError):
-        for task in Path(f"/proc/{pid}/task").iterdir():
-            with contextlib.suppress(OSError):
-                for child in (task / "children").read_text().split():
-                    yield from _process_tree(int(child))
 
 
 def _peak_kib(pid: int) -> int:
@@ -65,26 +57,18 @@ class CappedNode(Holdfast):
             self.url, self.console = (
                 url.replace("http:", "https:") for url in (self.url, self.console)
             )
-        self.process = self.servers.start(self.name, [PROGRAM, "serve"], **self.env)
-        self._wait_until_ready()
+        super().start()
         wait_for_console(self.console, self.ca)
 
     def client(self, *arguments: Any, **config: Any) -> Any:
         return super().client(*arguments, ca=self.ca, **config)
-
-    def _wait_until_ready(self) -> None:
-        health = f"{self.url}/health/ready/write"
-        self.servers.wait(
-            self.name, self.process, lambda: request("GET", health, ca=self.ca).status == 200
-        )
 
     @contextlib.contextmanager
     def survives(self, growth_mib: int = CAP_MIB) -> Iterator[None]:
         """Requires that the node stays under the cap, grows by at most `growth_mib`, and serves afterwards."""
         if self.process.poll() is not None:  # an earlier test exceeded the cap
             self.start()
-        processes = set(_process_tree(self.process.pid))
-        for pid in processes:
+        for pid in list_process_tree(self.process.pid):
             with contextlib.suppress(FileNotFoundError, ProcessLookupError):
                 Path(f"/proc/{pid}/clear_refs").write_text("5")  # resets the high-water mark
         self.peak_mib = 0
@@ -109,7 +93,7 @@ class CappedNode(Holdfast):
         assert self.peak_mib - before_mib <= growth_mib
 
     def check_serves(self) -> None:
-        self._wait_until_ready()
+        self.wait_ready()
         data = os.urandom(1000)
         self.s3.put_object(Bucket=BUCKET, Key="probe", Body=data)
         assert self.s3.get_object(Bucket=BUCKET, Key="probe")["Body"].read() == data
@@ -117,7 +101,7 @@ class CappedNode(Holdfast):
     def _enforce_cap(self) -> None:
         if self.process.poll() is not None:
             return
-        processes = list(_process_tree(self.process.pid))
+        processes = list_process_tree(self.process.pid)
         self.peak_mib = max(self.peak_mib, sum(map(_peak_kib, processes)) // 1024)
         if self.peak_mib > CAP_MIB:
             for pid in processes:

@@ -22,6 +22,8 @@ PROGRAM = Path(sys.executable).with_name("holdfast")
 class Holdfast:
     """A Holdfast node. `s3` and `iam` are the root's clients, and `target` is its URL with the root's keys."""
 
+    ca: str | None = None
+
     def __init__(self, servers: Servers, path: str = "", *, drives: int = 4, **env: Any) -> None:
         """Runs `holdfast serve PATH` below the servers' folder, or without a path, a volume list of `drives`."""
         self.servers, self.port = servers, free_port(3)
@@ -56,8 +58,13 @@ class Holdfast:
     def start(self) -> None:
         command = [PROGRAM, "serve", self.path] if self.path else [PROGRAM, "serve"]
         self.process = self.servers.start(self.name, command, **self.env)
+        self.wait_ready()
+
+    def wait_ready(self) -> None:
         health = f"{self.url}/health/ready/write"
-        self.servers.wait(self.name, self.process, lambda: request("GET", health).status == 200)
+        self.servers.wait(
+            self.name, self.process, lambda: request("GET", health, ca=self.ca).status == 200
+        )
 
     def stop(self) -> None:
         stop(self.process)
