@@ -16,6 +16,8 @@ trap 'rm -rf "$work"' EXIT
 root="$work/root" home="$work/root/opt/holdfast"
 
 echo "packages: installing for $python"
+# setuptools adds all that an earlier build left here to the wheel, including modules that have since been removed.
+rm -rf build/lib build/bdist.*
 mkdir -p "$root/opt" "$out"
 "$system_python" -m venv --without-pip "$home"
 .venv/bin/pip --disable-pip-version-check --python "$home/bin/python" install --quiet --no-compile \
@@ -28,10 +30,11 @@ sed -i "s|$root||g" "$home/pyvenv.cfg"
 "$system_python" -m compileall -q -j 0 -s "$root" --invalidation-mode unchecked-hash "$home/lib"
 
 echo "packages: generating the SBOM"
-sbom=var/tools/sbom
+cyclonedx_version=9.0.0
+sbom="var/tools/sbom-$cyclonedx_version"
 if ! [ -x "$sbom/bin/cyclonedx-py" ]; then
   "$system_python" -m venv --clear "$sbom"
-  "$sbom/bin/pip" --disable-pip-version-check install --quiet 'cyclonedx-bom>=7'
+  "$sbom/bin/pip" --disable-pip-version-check install --quiet "cyclonedx-bom==$cyclonedx_version"
 fi
 mkdir -p "$home/share"
 "$sbom/bin/cyclonedx-py" environment --output-reproducible --output-file "$home/share/sbom.cdx.json" "$home/bin/python"
