@@ -172,11 +172,14 @@ def read_format(path: str) -> bytes:
     try:
         try:
             with open(os.path.join(path, FORMAT_NAME), "rb") as file:
-                return file.read()
+                data = file.read()
         except FileNotFoundError:
             if name := find_foreign_entry(path):
                 raise DriveError(DriveFault.FOREIGN, f"found {name} but no {FORMAT_NAME}") from None
             return b""
+        if not data and not {CATALOG, SHARDS, SEGMENTS}.isdisjoint(os.listdir(path)):
+            return b"\n"  # fails to parse like any truncated file; b"" would get the drive a new id
+        return data
     except OSError as error:
         raise from_os_error(error, "reading the directory", writing=False) from error
 

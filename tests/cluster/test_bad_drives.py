@@ -203,11 +203,12 @@ def test_missing_catalog_is_not_treated_as_empty(world: DevCluster) -> None:
     rebuild(world, 3)
 
 
-def test_truncated_format_file_is_named_and_left_unchanged(world: DevCluster) -> None:
+@pytest.mark.parametrize("size", [0, 100])
+def test_truncated_format_file_is_named_and_left_unchanged(world: DevCluster, size: int) -> None:
     world.stop(1)
     file = world.drive(1, 4) / "format.json"
     kept = file.read_bytes()
-    file.write_bytes(kept[: len(kept) // 2])
+    file.write_bytes(kept[:size])
     start(world)
     world.wait_ready(1)
     world.until(
@@ -215,7 +216,7 @@ def test_truncated_format_file_is_named_and_left_unchanged(world: DevCluster) ->
         "the remedy",
     )
     check_objects(world)
-    assert file.read_bytes() == kept[: len(kept) // 2]
+    assert file.read_bytes() == kept[:size]
     world.stop(1)
     file.write_bytes(kept)
     restart_and_check(world)

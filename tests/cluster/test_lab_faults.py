@@ -387,6 +387,7 @@ def swap_contents(one: Path, two: Path) -> None:
             if entry.name != "lost+found":
                 shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
     shutil.rmtree(aside)
+    subprocess.run(["sync", "--file-system", one, two], check=True)  # later tests cut the power
 
 
 def test_full_drives_refuse_writes_allow_deletes_and_corrupt_nothing(
