@@ -50,8 +50,10 @@ run_tests() { # STAGE
     simulation)
       # Linux divides CPU time among sessions first, so the low priority must also apply to a session of its own.
       # Other stages can leave this one without CPU time for many minutes, which the timeout must not take for a hang.
+      local timeout_s=1800
+      [ "$CASES" = ci ] || timeout_s=10800
       setsid bash -c '{ echo 19 >/proc/self/autogroup; } 2>/dev/null; exec nice -n 19 "$@"' - \
-        "${pytest[@]}" -m "$cases" -n auto --dist worksteal -o timeout=1800 \
+        "${pytest[@]}" -m "$cases" -n auto --dist worksteal -o timeout=$timeout_s \
         tests --ignore=tests/{cluster,containers,interop,browser,compat,contract}
       ;;
   esac
