@@ -51,6 +51,6 @@ if ! cat pyproject.toml constraints.txt | cmp -s - "$engine/wheels-for"; then
   wheel=("$engine/pip/bin/pip" wheel --quiet --disable-pip-version-check --wheel-dir "$engine/python/wheels")
   "${wheel[@]}" --constraint constraints.txt --requirement <(/usr/bin/python3 -c \
     'import sys, tomllib; print(*tomllib.load(sys.stdin.buffer)["project"]["dependencies"], sep="\n")' <pyproject.toml)
-  "${wheel[@]}" setuptools 'cyclonedx-bom>=7'
+  "${wheel[@]}" setuptools 'cyclonedx-bom==9.0.0'
   cat pyproject.toml constraints.txt >"$engine/wheels-for"
 fi
