@@ -280,8 +280,7 @@ def _rebuild_drive(api: AdminApi, drive: Drive) -> None:
     api.request("POST", "/drives/rebuild", {"node": node, "path": path})
     print_line(
         f"{node} is rebuilding {path}. The old contents are in {path}/retired. Delete that "
-        "directory when `holdfast heal --scan` reports that all objects are healthy, or "
-        "earlier if you need the space."
+        "directory when `holdfast heal --scan` reports that all objects are healthy."
     )
 
 

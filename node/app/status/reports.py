@@ -500,6 +500,11 @@ class StatusExchange:
         if path not in paths:
             raise ClientError(f"this node has no drive {path}; its drives are {', '.join(paths)}")
         index = paths.index(path)
+        if rebuild and len(self._core.settings.volumes) == 1:
+            raise ClientError(
+                f"{path} is the only drive, so there is nothing to rebuild it from; "
+                "keep its contents, and restore a backup to a new folder"
+            )
         if rebuild:
             node = self._node
             deadline = node.core.clock.monotonic() + BOOTSTRAP_TIMEOUT_S
