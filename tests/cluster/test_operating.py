@@ -1,8 +1,9 @@
-"""Tests support reports, declarative configuration, backups, websites and the logs on a real cluster."""
+"""Tests support reports, declarative configuration, scrubs, backups, websites and the logs on a real cluster."""
 
 from __future__ import annotations
 
 import json
+import os
 import socket
 import stat
 import tarfile
@@ -245,6 +246,19 @@ def test_audit_log_records_s3_iam_and_admin_requests(world: DevCluster, audit: P
     assert not [each for each in lines if each[1].startswith(("/health", "/metrics"))]
     for hidden in (secret, signature, CREDENTIALS.password, CREDENTIALS.cluster_secret):
         assert hidden not in text
+
+
+def test_scrub_repairs_a_truncated_segment_of_another_node(world: DevCluster) -> None:
+    world.client().create_bucket(Bucket="scrubbed")
+    world.client().put_object(Bucket="scrubbed", Key="k", Body=bytes(range(256)) * 200)
+    world.wait_repaired()
+    for file in world.drive(2, 1).glob("segments/*"):
+        os.truncate(file, 0)
+    drives = json.loads(world.run("heal", "scrub", "--json").stdout)["drives"]
+    damaged = [each["drive"] for each in drives if each["faults"]]
+    assert damaged == [f"{world.name(2)}{world.drive(2, 1)}"]
+    world.wait_repaired()
+    world.command("heal", "scrub")
 
 
 def test_backup_is_restored_to_another_topology(world: DevCluster, tmp_path: Path) -> None:

@@ -12,6 +12,7 @@ from botocore.exceptions import ClientError
 from node.cli.client import default_console_endpoint
 from tests.cluster.dev_cluster import DevCluster
 from tests.interop.event_watchers import Webhook
+from tests.interop.minio_identities import export_archive
 from tests.servers.minio import Minio
 from tests.servers.process import aws_client, request, until
 from tests.servers.vault import PROVIDER, Vault
@@ -39,7 +40,7 @@ def world(servers):
         s3 = {n: cluster.client(n) for n in cluster.numbers}
         yield SimpleNamespace(
             cluster=cluster, s3=s3, consoles=consoles, minio=minio.s3, vault=vault, hook=hook,
-            issuer=issuer, client=client,
+            issuer=issuer, client=client, minio_server=minio,
         )  # fmt: skip
 
 
@@ -62,7 +63,7 @@ def test_vault_key_is_rotated_and_its_old_version_withdrawn(world):
     assert read(world.s3[3], "secret", "a") == DATA
 
 
-def test_object_moves_to_cold_storage(world):
+def test_object_moves_to_cold_storage_and_is_restored(world):
     world.s3[1].create_bucket(Bucket="cold")
     world.s3[1].put_object(Bucket="cold", Key="a", Body=DATA)
     rule = {"Status": "Enabled", "Filter": {}, "Transitions": [{"Days": 1, "StorageClass": "COLD"}]}
@@ -73,6 +74,12 @@ def test_object_moves_to_cold_storage(world):
     assert read(world.s3[3], "cold", "a") == DATA
     archived = list_objects(world.minio, "archive")
     assert DATA in [read(world.minio, "archive", each["Key"]) for each in archived]
+    at = {"Bucket": "cold", "Key": "a"}
+    world.s3[2].restore_object(**at, RestoreRequest={"Days": 1000})
+    until("the restore", lambda: "expiry-date" in world.s3[1].head_object(**at)["Restore"])
+    for each in archived:
+        world.minio.delete_object(Bucket="archive", Key=each["Key"])
+    assert read(world.s3[3], "cold", "a") == DATA
 
 
 def test_writes_through_every_node_are_replicated_and_notified(world):
@@ -80,6 +87,7 @@ def test_writes_through_every_node_are_replicated_and_notified(world):
     for s3 in (world.s3[1], world.minio):
         s3.create_bucket(**at)
         s3.put_bucket_versioning(**at, VersioningConfiguration={"Status": "Enabled"})
+    world.s3[1].put_object(**at, Key="older", Body=DATA)
     rule = {
         "Status": "Enabled",
         "Prefix": "",
@@ -102,18 +110,42 @@ def test_writes_through_every_node_are_replicated_and_notified(world):
     until("the events", lambda: list_notified() == set("123"))
     until("the replicas", lambda: len(list_objects(world.minio, "copied")) == 3)
     assert [read(world.minio, "copied", key) for key in "123"] == [DATA] * 3
+    world.cluster.command("replication", "resync", "copied", node=2)
+    until("the resync", lambda: len(list_objects(world.minio, "copied")) == 4)
+    assert read(world.minio, "copied", "older") == DATA
 
 
-def test_bucket_is_migrated_from_minio(world):
+def test_bucket_is_migrated_from_minio_repaired_and_copied_back(world):
     world.minio.create_bucket(Bucket="photos")
     for key in "ab":
         world.minio.put_object(Bucket="photos", Key=key, Body=DATA)
     world.cluster.command("migrate", "start", "minio", "photos")
     assert read(world.s3[3], "photos", "a") == DATA
+    world.cluster.command("migrate", "switch", "photos")
+    world.minio.put_object(Bucket="photos", Key="a", Body=b"late")
+    world.cluster.command("migrate", "verify", "photos", code=1)
+    world.cluster.command("migrate", "repair", "photos")
+    assert read(world.s3[3], "photos", "a") == b"late"
+    world.s3[3].put_object(Bucket="photos", Key="new", Body=DATA)
+    world.cluster.command("migrate", "back", "photos")
+    assert read(world.minio, "photos", "new") == DATA
     for step in ("switch", "verify", "finish"):
         world.cluster.command("migrate", step, "photos", node=2)
     world.minio.delete_object(Bucket="photos", Key="b")
     assert read(world.s3[3], "photos", "b") == DATA
+
+
+def test_user_imported_from_minio_has_the_same_rights_on_another_node(world):
+    keys, minio = ("imported", "a-long-secret"), world.minio_server
+    minio.mc("admin", "user", "add", "old", *keys)
+    minio.mc("admin", "policy", "attach", "old", "readonly", "--user", "imported")
+    world.cluster.command("iam", "import", str(export_archive(minio, "users.zip")))
+    world.s3[1].create_bucket(Bucket="shared")
+    world.s3[1].put_object(Bucket="shared", Key="a", Body=DATA)
+    s3 = aws_client("s3", world.cluster.s3_url(3), keys)
+    assert read(s3, "shared", "a") == DATA
+    with pytest.raises(ClientError, match="AccessDenied"):
+        s3.delete_object(Bucket="shared", Key="a")
 
 
 def test_quota_applies_on_another_node(world):
