@@ -218,6 +218,32 @@ def test_a_missing_file_loses_only_its_shards_and_queues_their_repair(restarts: 
     run_on_drive(scenario)
 
 
+@pytest.mark.parametrize("is_restored", [True, False])
+@pytest.mark.parametrize(("size", "intact"), [(0, 4), (100, 4), (10 * KIB, 5), (-1, 5)])
+def test_a_truncated_file_loses_only_the_shards_beyond_its_end(size, intact, is_restored) -> None:
+    async def scenario(drive: SegmentDrive) -> None:
+        versions = await drive.put_all(range(6), 9 * KIB)
+        await drive.power_cycle()
+        _, file, _ = drive.find_shard(versions[4])
+        whole = bytes(file.data)
+        file.data[:] = file.durable = whole[:size]
+        await drive.power_cycle()
+        page = await drive.ask(drive_ops.ListEntries())
+        assert [entry.kind for entry in page.entries] == [1] * intact + [0] * (6 - intact)
+        await drive.idle(63)
+        assert await drive.list_repairs() == {version.key: (SLOT,) for version in versions[intact:]}
+        if is_restored:
+            file.data[:] = file.durable = whole
+        else:
+            for version in versions[intact:]:
+                await drive.repair(version)
+        await drive.idle(126)
+        await drive.check()
+        assert not drive.catalog.segments.missing
+
+    run_on_drive(scenario)
+
+
 @on_drive()
 async def test_a_file_that_the_catalog_does_not_know_is_quarantined(drive: SegmentDrive) -> None:
     drive.cut_after = 3  # the directory, the append and its batch

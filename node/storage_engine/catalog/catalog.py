@@ -365,7 +365,7 @@ class Catalog:
 
     def is_in_missing_segment(self, field: bytes) -> bool:
         location = row_format.decode_shard_location(field)
-        return location is not None and location.segment in self.segments.missing
+        return location is not None and self.segments.is_missing(location)
 
     # ---- tombstones ------------------------------------------------------------------------------
     @property

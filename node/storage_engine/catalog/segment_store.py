@@ -10,11 +10,14 @@ compaction and conversion make, which are synced before any row refers to them, 
 
 from __future__ import annotations
 
+import contextlib
+import math
 import struct
 import threading
+from collections.abc import Iterable
 from dataclasses import dataclass
 
-from node.base.limits import MIB
+from node.base.limits import INLINE_SHARD_BYTES, MIB
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
 from node.storage_engine.catalog import row_format
@@ -26,9 +29,8 @@ from node.storage_engine.segment_files import SegmentDirectory, SegmentFile
 
 MIN_SEGMENT_BYTES = 4 * MIB
 MAX_SEGMENT_BYTES = 256 * MIB
-SEGMENTS_PER_DRIVE = (
-    1024  # a segment is at most a tenth of the default reserve, on all but tiny drives
-)
+# A segment is at most a tenth of the default reserve, on all but tiny drives.
+SEGMENTS_PER_DRIVE = 1024
 OPEN_SEGMENTS = 128  # descriptors kept for reads
 
 Position = tuple[int, int]  # segment, offset
@@ -69,7 +71,8 @@ class SegmentStore:
         self.table = SegmentTable(catalog)
         self.segment_bytes = MIN_SEGMENT_BYTES
         self.next_number = 0
-        self.missing: set[int] = set()  # segments whose file is gone
+        # Where the lost part of a segment begins: 0 if its file is gone, or the size of a truncated file.
+        self.missing: dict[int, int] = {}
         self.audit_from: int | None = None  # the next segment whose counter is to be audited
         self.position: Position = (0, 0)  # the end of the last append
         self.marked = self.position
@@ -81,6 +84,25 @@ class SegmentStore:
         self._syncing = threading.Lock()
         self._sync_failure: DriveError | None = None
         self._readers: dict[int, SegmentFile] = {}  # least recently used first
+
+    # ---- lost files ----
+    def is_missing(self, location: ShardLocation) -> bool:
+        return location.offset + location.length > self.missing.get(location.segment, math.inf)
+
+    def measure_file(self, number: int) -> int:
+        with contextlib.closing(self.directory.open(number)) as file:
+            return file.measure_size()
+
+    def find_truncated(self, numbers: Iterable[int]) -> dict[int, int]:
+        """Returns the size of each file that ends before one of its shards. None of them may be growing."""
+        found = {}
+        for number in numbers:
+            with contextlib.suppress(OSError):  # reads and the scrub report an unreadable file
+                if (size := self.measure_file(number)) < self.table.get(number).size:
+                    last = self.table.scan_shards(number, max(0, size - 2 * INLINE_SHARD_BYTES))
+                    if any(each.location.offset + each.location.length > size for each in last):
+                        found[number] = size
+        return found
 
     # ---- writing ----
     def append(self, key: bytes, epoch: bytes, shard: drive_ops.Shard) -> ShardLocation:

@@ -21,25 +21,27 @@ class SegmentAuditor:
         self._queued: set[int] = set()  # missing segments whose repairs this process has queued
 
     def check_files(self) -> Steps:
-        """Finds missing files, and queues the repair of their shards.
+        """Finds missing files, rechecks those that were truncated at start-up, and queues the repair of lost shards.
 
         The entries keep referring to such a file until they are repaired, so nothing is lost if it is restored.
         """
         segments = self._catalog.segments
         expected = set(segments.table.list_numbers())
-        segments.missing = expected.difference((yield self._list_files))
-        self._queued &= segments.missing
-        for number in sorted(segments.missing - self._queued):
+        gone = dict.fromkeys(expected.difference((yield self._list_files)), 0)
+        missing = gone | segments.find_truncated(segments.missing.keys() - gone)
+        self._queued = {n for n in self._queued if missing.get(n) == segments.missing.get(n, -1)}
+        segments.missing = missing
+        for number in sorted(missing.keys() - self._queued):
             segments.seal(number)  # an open descriptor would go on accepting shards
             self._copier.seal(number)
             segments.close_reader(number)
             if segments.table.get(number).live:
-                self._log(f"segment {number} is missing; its shards are queued for repair")
+                self._log(f"segment {number} is missing or truncated; repairs are queued")
             offset = 0
             while page := segments.table.list_shards(number, offset, SWITCHED_PER_TURN):
                 offset = page[-1].location.offset + 1
                 for shard in page:
-                    if shard.key:
+                    if shard.key and segments.is_missing(shard.location):
                         entries.queue_shard_repair(self._catalog, StoredShard.from_index(shard))
                 yield release_lock
             self._queued.add(number)

@@ -57,7 +57,7 @@ class Compactor:
         yield self._catalog.engine.sync_wal
         yield partial(self._unlink_file, number)
         table.remove(number)
-        segments.missing.discard(number)
+        segments.missing.pop(number, None)
         self._had_read_errors.discard(number)
         if not usage.live:
             self.progress_bytes += usage.garbage

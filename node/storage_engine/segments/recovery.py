@@ -1,8 +1,8 @@
 """Reconciles the catalog with the segment files when a drive opens, before it serves anything.
 
 After a power failure, the catalog may refer to shards beyond the synced mark that never reached the disk. No such
-shard was acknowledged, so its entry may be dropped. An entry before the mark is never dropped. The work is limited by
-what was written after the last sync.
+shard was acknowledged, so its entry may be dropped. An entry before the mark is never dropped. Only what was written
+after the last sync is read; of the other files, only the size is checked.
 """
 
 from __future__ import annotations
@@ -37,6 +37,7 @@ def recover_segments(catalog: Catalog, *, after_sync_failure: bool = False) -> i
         if after_sync_failure or mark is None:
             lost += _check_recent_shards(catalog, copies=False)
             lost += _check_recent_shards(catalog, copies=True)
+        segments.missing |= segments.find_truncated(segments.table.list_numbers())
     except OSError as error:
         raise from_os_error(error, "opening the segments", writing=True) from error
     catalog.write_pending_batch()
@@ -55,20 +56,15 @@ def _load_segments(catalog: Catalog) -> None:
     for number in {*corrupt, *files.difference(table.list_numbers())}:
         shards = [shard.location for shard in table.scan_shards(number)]
         if shards or number in corrupt:
-            size = _measure_file(catalog, number) if number in files else 0
+            size = segments.measure_file(number) if number in files else 0
             live = sum(shard.length for shard in shards)
             table.set(number, SegmentUsage(max(size, live), live))
         else:
             with contextlib.suppress(OSError):  # the next start tries again
                 segments.directory.quarantine(number)
     known = table.list_numbers()
-    segments.missing = set(known) - files
+    segments.missing = dict.fromkeys(set(known) - files, 0)
     segments.next_number = max(segments.load_next_number(), max((*known, *files), default=-1) + 1)
-
-
-def _measure_file(catalog: Catalog, number: int) -> int:
-    with contextlib.closing(catalog.segments.directory.open(number)) as file:
-        return file.measure_size()
 
 
 def _check_unsynced_shards(catalog: Catalog, mark: Position) -> int:
@@ -80,9 +76,9 @@ def _check_unsynced_shards(catalog: Catalog, mark: Position) -> int:
         lost += _check_shards(catalog, number, offset, entries.drop_unsynced_shard)
     # The files that were being written may also be ahead of the catalog. Those bytes are garbage.
     last_copies = list(filter(holds_copies, table.list_numbers()))[-1:]
-    for number in {*numbers, *last_copies} - segments.missing:
+    for number in {*numbers, *last_copies} - segments.missing.keys():
         usage = table.get(number)
-        table.set(number, usage._replace(size=max(usage.size, _measure_file(catalog, number))))
+        table.set(number, usage._replace(size=max(usage.size, segments.measure_file(number))))
     if numbers:
         try:
             segments.directory.sync()
