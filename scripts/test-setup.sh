@@ -85,6 +85,7 @@ need curl curl
 need gpg gpg
 need gpg-agent gpg-agent
 need s3fs s3fs
+need systemd-nspawn systemd-container
 
 unpacked=no
 [ -x var/tools/bin/prometheus ] && [ -x var/tools/bin/rsyslogd ] && [ -x var/tools/bin/nginx ] && unpacked=yes

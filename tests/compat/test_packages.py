@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.cluster.dev_cluster import DevCluster
 from tests.servers.holdfast import PASSWORD, ROOT_SETTINGS, USER
 from tests.servers.process import (
     Servers,
@@ -23,6 +24,7 @@ from tests.servers.process import (
     free_port,
     request,
 )
+from tests.servers.systemd import Systemd
 from tests.unit.project import documents
 from tests.unit.project.documents import ROOT
 
@@ -163,6 +165,52 @@ def test_deb_installs_program_unit_and_user(packages: Path, overlay: Overlay) ->
     overlay.run(
         "holdfast --version && dpkg --purge --force-depends holdfast && test ! -e /opt/holdfast/bin"
     )
+
+
+def test_systemd_runs_a_node_of_a_cluster(packages: Path) -> None:
+    """Node 3 is the package's program under its unchanged unit."""
+    cluster = DevCluster(nodes=3, drives=1)
+    volumes = cluster.volumes().replace(str(cluster.drive(3, 1)), "/data/disk1")
+    cluster.settings["HOLDFAST_VOLUMES"] = volumes
+    with cluster.servers as servers:
+        root, files = servers.dir / "root", servers.dir / "package"
+        servers.run(["dpkg-deb", "--extract", *packages.glob("*.deb"), files])
+        root.mkdir()
+        for name in ("opt", "etc"):
+            (files / name).rename(root / name)
+        settings = {**cluster.members[2].environment, **cluster.settings}
+        lines = [f"{name}={value}\n" for name, value in settings.items()]
+        (root / "etc/holdfast/holdfast.env").write_text("".join(lines))
+        systemd = Systemd(servers, root)
+        shutil.copy(*files.rglob("holdfast.service"), root / "etc/systemd/system")
+        systemd.run((ROOT / "deploy/packages/after-install.sh").read_text())
+        systemd.run("install -d -o holdfast /data/disk1; systemctl enable --now holdfast")
+        for node in (1, 2):
+            cluster.start(node)
+
+        def show(name: str) -> str:
+            return systemd.run(f"systemctl show --value --property={name} holdfast")
+
+        def wait_in_service() -> None:
+            cluster.until(lambda: cluster.ready(3), "node 3")
+            cluster.until(lambda: cluster.ready(3, "cluster?maintenance=true"), "its peers")
+
+        wait_in_service()
+        data = os.urandom(1_000_000)
+        cluster.client(3).create_bucket(Bucket="served")
+        cluster.client(3).put_object(Bucket="served", Key="k", Body=data)
+        systemd.run("systemctl kill --signal=KILL holdfast")
+        cluster.until(lambda: show("NRestarts") == "1", "the restart after a crash")
+        wait_in_service()
+        systemd.run("systemctl restart holdfast")
+        wait_in_service()
+        assert cluster.client(3).get_object(Bucket="served", Key="k")["Body"].read() == data
+
+        cluster.command("node", "stop", cluster.name(3), "--force", node=3)
+        cluster.until(lambda: show("ActiveState") == "inactive", "the node to stay stopped")
+        systemd.run("echo HOLDFAST_PARITY=x >>/etc/holdfast/holdfast.env; systemctl start holdfast")
+        cluster.until(lambda: show("ActiveState") == "failed", "an invalid setting to be final")
+        assert "HOLDFAST_PARITY" in systemd.run("journalctl --sync; journalctl --unit=holdfast")
 
 
 def test_rpm_installs_program_unit_and_user(packages: Path, overlay: Overlay) -> None:
