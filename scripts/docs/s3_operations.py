@@ -24,7 +24,8 @@ _CONTROL = """\
 
 The same endpoint serves the part of the S3 Control API that Terraform needs: bucket tags. With version 6.23 or later
 of the Terraform AWS provider, also set the endpoint as `s3control`. Clients of this API prefix the host name with the
-account id, so `ACCOUNT.<host>` must resolve and be covered by the TLS certificate.
+account id, so `ACCOUNT.<host>` must resolve and be covered by the TLS certificate. These calls are tested
+with boto3; Terraform itself is not tested.
 """
 _REFUSED = """\
 ## Unsupported operations
