@@ -222,6 +222,19 @@ def test_truncated_format_file_is_named_and_left_unchanged(world: DevCluster, si
     restart_and_check(world)
 
 
+def test_truncated_segments_of_a_mirror_are_repaired_without_a_scrub() -> None:
+    data = os.urandom(20 * KIB)
+    with DevCluster(nodes=1, drives=2) as mirror:
+        mirror.client().create_bucket(Bucket="bucket")
+        mirror.client().put_object(Bucket="bucket", Key="k", Body=data)
+        mirror.stop(1)
+        (segment,) = mirror.drive(1, 2).glob("segments/*")
+        os.truncate(segment, 0)
+        mirror.up()
+        mirror.wait_repaired()
+        assert any(data in file.read_bytes() for file in segment.parent.iterdir())
+
+
 def test_drive_of_a_newer_format_is_refused_and_left_unchanged(world: DevCluster) -> None:
     world.stop(1)
     path = world.drive(1, 4)
