@@ -8,7 +8,7 @@ from node.base.protocol.record import RecordKind, decode
 from node.storage_engine.catalog import row_format
 from tests.crash.cluster import CrashCluster
 from tests.crash.drive import CrashDrive
-from tests.crash.scenario import Scenario
+from tests.crash.scenario import Read, ReadsDisagree, Scenario
 
 DEADLINE_SLACK_S = 1.0
 
@@ -43,6 +43,14 @@ class Observations:
         )
         self._newest = (where, state)
 
+    def add_reads(self, reads: Iterable[Read], where: str) -> None:
+        """Adds for each read the oldest state that explains it and that is not older than the last one."""
+        for explained_by in reads:
+            start = self._order.index(self._newest[1]) if self._newest else 0
+            states = [s for s in self._order[start:] if s in self._may_be and explained_by(s)]
+            assert states, f"{where} shows no state that may follow: {self._because}"
+            self.add(states[0], where)
+
     def _name(self, state: Hashable) -> str:
         for name, known in self._names.items():
             if known == state:
@@ -52,13 +60,25 @@ class Observations:
         return repr(state)
 
 
+async def observe_node(
+    world: CrashCluster, scenario: Scenario, seen: Observations, number: int, when: str
+) -> None:
+    where = f"node {number}, {when},"
+    try:
+        state = await scenario.observe(world, number)
+    except ReadsDisagree as error:
+        # An unacknowledged write may commit between two reads. All later reads must then show it.
+        seen.add_reads(error.reads, f"{error}: {where}")
+        state = await scenario.observe(world, number)
+    seen.add(state, where)
+
+
 async def observe_state(
     world: CrashCluster, scenario: Scenario, seen: Observations, when: str, *, final: bool = False
 ) -> None:
     """Reads the state from every online node. With `final`, the first state observed must never change."""
     for number in world.online():
-        state = await scenario.observe(world, number)
-        seen.add(state, f"node {number}, {when},")
+        await observe_node(world, scenario, seen, number, when)
         seen.final |= final
 
 

@@ -218,7 +218,7 @@ async def _look_once(
     world: CrashCluster, scenario: Scenario, seen: checkers.Observations, number: int
 ) -> None:
     async with asyncio.timeout(READ_TIMEOUT_S):
-        seen.add(await scenario.observe(world, number), f"node {number}, between two power-offs,")
+        await checkers.observe_node(world, scenario, seen, number, "between two power-offs")
 
 
 async def _tolerant(work: Awaitable[object]) -> None:

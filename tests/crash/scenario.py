@@ -22,6 +22,15 @@ LARGE_OLD, LARGE_NEW = make_data(LARGE_BYTES, 3), make_data(LARGE_BYTES, 4)
 
 Step = Callable[[CrashCluster], Awaitable[Any]]
 Observer = Callable[[CrashCluster, int], Awaitable[Hashable]]
+Read = Callable[[Any], bool]  # tells whether a state explains the result of one read
+
+
+class ReadsDisagree(AssertionError):
+    """No single state explains an observer's reads. Only a write that commits between them may cause that."""
+
+    def __init__(self, message: str, reads: list[Read]) -> None:
+        super().__init__(message)
+        self.reads = reads
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -53,8 +62,12 @@ def etag_of(data: bytes) -> str:
     return hashlib.md5(data, usedforsecurity=False).hexdigest()
 
 
-async def observe_object(world: CrashCluster, at: int, key: str = KEY) -> bytes | None:
-    """Returns a key's data as one node serves it, and checks that the listing agrees."""
+def size_of(data: bytes | None) -> int | None:
+    return None if data is None else len(data)
+
+
+async def get_and_list(world: CrashCluster, at: int, key: str) -> tuple[bytes | None, int | None]:
+    """Returns a key's data, and its size in a later listing."""
 
     async def get() -> bytes | None:
         try:
@@ -63,10 +76,18 @@ async def observe_object(world: CrashCluster, at: int, key: str = KEY) -> bytes 
             return None
 
     data: bytes | None = await retry_unavailable(get)
-    size = None if data is None else len(data)
     page = await retry_unavailable(
         lambda: world.on(at, lambda o, d: o.list_objects("bucket", prefix=key, deadline=d))
     )
-    listed = {o.key: o.size for o in page.objects}
-    assert listed.get(key) == size, f"node {at}: the listing ({listed}) and GET ({size}) disagree"
+    return data, {o.key: o.size for o in page.objects}.get(key)
+
+
+async def observe_object(world: CrashCluster, at: int, key: str = KEY) -> bytes | None:
+    """Returns a key's data as one node serves it, and checks that the listing agrees."""
+    data, listed = await get_and_list(world, at, key)
+    if listed != size_of(data):
+        raise ReadsDisagree(
+            f"node {at}: GET ({size_of(data)}) and the listing ({listed}) disagree",
+            [lambda state: state == data, lambda state: size_of(state) == listed],
+        )
     return data

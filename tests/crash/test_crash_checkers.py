@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import itertools
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from typing import Any
+from unittest import mock
 
 import msgspec
 import pytest
@@ -32,7 +35,7 @@ from tests.crash.cluster import COORDINATOR, OTHER, CrashCluster
 from tests.crash.drive import CrashDrive
 from tests.crash.points import CrashPoint, CrashTiming, RestartTiming, Unsynced, Victim
 from tests.crash.run import crash_once, record_events
-from tests.crash.scenario import SMALL_NEW, SMALL_OLD, Scenario, observe_object
+from tests.crash.scenario import SMALL_NEW, SMALL_OLD, Scenario, observe_object, size_of
 from tests.crash.scenarios import SCENARIOS
 from tests.fakes.in_process_cluster import NodeProcess, make_data
 
@@ -203,6 +206,22 @@ def test_detects_listing_of_an_in_doubt_version(monkeypatch: pytest.MonkeyPatch)
 
     monkeypatch.setattr(KeyLister, "_resolve_in_doubt_entry", believe)
     assert "disagree" in failure_of(scenario, point)
+
+
+@pytest.mark.parametrize(
+    "may_be", [(None, SMALL_NEW), (SMALL_NEW,)], ids=["unknown", "acknowledged"]
+)
+async def test_reads_may_only_move_from_old_to_new(monkeypatch: pytest.MonkeyPatch, may_be) -> None:
+    scenario = SCENARIOS["put-inline"]
+    for reads in itertools.product((None, SMALL_NEW, b"never written"), repeat=4):
+        pairs = [(reads[at], size_of(reads[at + 1])) for at in (0, 2)]
+        read_pair = mock.AsyncMock(side_effect=[*pairs, (reads[3], size_of(reads[3]))])
+        monkeypatch.setattr("tests.crash.scenario.get_and_list", read_pair)
+        seen = checkers.Observations(scenario, may_be, "the test says so")
+        valid = set(reads) <= set(may_be) and list(reads) == sorted(reads, key=bool)
+        with contextlib.nullcontext() if valid else pytest.raises(AssertionError):
+            while read_pair.await_count < 2:
+                await checkers.observe_node(None, scenario, seen, 1, "now")
 
 
 def acting(act: Callable[[CrashCluster], Awaitable[Any]], name: str = "put-inline") -> Scenario:

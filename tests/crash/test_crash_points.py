@@ -102,6 +102,21 @@ def test_two_power_offs(name: str, seed: int, count: int) -> None:
     )
 
 
+@pytest.mark.system
+@pytest.mark.parametrize(
+    ("name", "first", "second"),
+    [
+        ("create-if-absent", "message:13:before:torn:early", "message:22:after:torn:early"),
+        ("delete-versioned", "message:38:before:kept:early", "drive:22:after:kept:late"),
+        ("delete-many", "message:12:after:kept:early", "drive:16:before:torn:late"),
+        ("delete-many-versions", "message:27:after:lost:early", "drive:30:before:kept:early"),
+        ("delete-many-current", "message:58:before:kept:early", "message:27:after:lost:early"),
+    ],
+)
+def test_unacknowledged_write_commits_between_two_reads(name: str, first: str, second: str) -> None:
+    crash_twice(SCENARIOS[name], *(CrashPoint.parse(f"coordinator:{p}") for p in (first, second)))
+
+
 def test_patched_sizes_take_effect() -> None:
     """Otherwise the "large" scenarios would silently test inline objects or a single stripe."""
 

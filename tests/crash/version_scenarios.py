@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable
 
+from node.base.errors import NoSuchVersion
 from node.base.model.objects import NewObjectMetadata
 from node.cluster.shards.upload_bodies import BytesBody
 from tests.crash.cluster import COORDINATOR, CrashCluster, retry_unavailable
@@ -12,10 +13,12 @@ from tests.crash.scenario import (
     LARGE_NEW,
     LARGE_OLD,
     SMALL_OLD,
+    ReadsDisagree,
     Scenario,
     Step,
-    observe_object,
+    get_and_list,
     prepare_bucket,
+    size_of,
 )
 
 
@@ -70,13 +73,28 @@ async def observe_versions(world: CrashCluster, at: int) -> Hashable:
     page = await retry_unavailable(
         lambda: world.on(at, lambda o, d: o.list_versions("bucket", prefix=KEY, deadline=d))
     )
-    found = [
-        None
-        if listed.is_delete_marker
-        else await retry_unavailable(lambda v=listed.version_id: _read(world, at, v))
-        for listed in page.versions
-    ]
-    return await observe_object(world, at), *found
+    sizes = [None if each.is_delete_marker else each.size for each in page.versions]
+    reads = [lambda state: [size_of(data) for data in state[1:]] == sizes]
+    found = []
+    for each in page.versions:
+        if each.is_delete_marker:
+            found.append(None)
+            continue
+        try:
+            found.append(await retry_unavailable(lambda v=each.version_id: _read(world, at, v)))
+            reads.append(lambda state, data=found[-1]: data in state[1:])
+        except NoSuchVersion:
+            reads.append(lambda state, size=each.size: size not in map(size_of, state[1:]))
+    current, listed = await get_and_list(world, at, KEY)
+    reads += [lambda state: state[0] == current, lambda state: size_of(state[0]) == listed]
+    state = (found[0] if found else None, *found)
+    if not all(explained_by(state) for explained_by in reads):
+        raise ReadsDisagree(
+            f"node {at}: the versions ({sizes}), their data ({[size_of(data) for data in found]}), "
+            f"GET ({size_of(current)}) and the listing ({listed}) disagree",
+            reads,
+        )
+    return state
 
 
 VERSION_SCENARIOS = [
