@@ -35,6 +35,7 @@ def relay_frames(tap_a: str, tap_b: str, config: str) -> None:
     free_at, last_due = dict.fromkeys(taps, 0.0), dict.fromkeys(taps, 0.0)
     queue: list[tuple[float, int, int, bytes]] = []
     serial = 0
+    rng = random.Random(0)
     while True:
         pause = max(0.0, queue[0][0] - time.monotonic()) if queue else None
         for fd in select.select(taps, [], [], pause)[0]:
@@ -42,15 +43,12 @@ def relay_frames(tap_a: str, tap_b: str, config: str) -> None:
                 while True:
                     frame = os.read(fd, 65536)
                     now = time.monotonic()
-                    if random.random() * 100 < link["loss"] or len(queue) > 2000:
+                    if rng.random() * 100 < link["loss"] or len(queue) > 2000:
                         continue
                     if link["rate"]:  # Mbit/s
                         free_at[fd] = max(now, free_at[fd]) + len(frame) * 8 / (link["rate"] * 1e6)
                         now = free_at[fd]
-                    due = (
-                        now
-                        + max(0.0, link["delay"] + random.uniform(-1, 1) * link["jitter"]) / 1000
-                    )
+                    due = now + max(0.0, link["delay"] + rng.uniform(-1, 1) * link["jitter"]) / 1000
                     last_due[fd] = due = max(due, last_due[fd])  # no reordering
                     serial += 1
                     heapq.heappush(queue, (due, serial, other[fd], frame))

@@ -131,8 +131,24 @@ def test_bucket_is_migrated_from_minio_repaired_and_copied_back(world):
     assert read(world.minio, "photos", "new") == DATA
     for step in ("switch", "verify", "finish"):
         world.cluster.command("migrate", step, "photos", node=2)
+    until("the end", lambda: "photos" not in world.cluster.command("migrate", "status"))
+    world.s3[1].delete_object(Bucket="photos", Key="b")
+    world.cluster.command("migrate", "verify", "photos", "--source", "minio", node=3, code=1)
+    for step in ("repair", "verify", "finish"):
+        world.cluster.command("migrate", step, "photos")
     world.minio.delete_object(Bucket="photos", Key="b")
     assert read(world.s3[3], "photos", "b") == DATA
+
+
+def test_bucket_settings_imported_from_minio_apply_on_another_node(world, servers):
+    minio = world.minio_server
+    minio.mc("mb", "old/public")
+    minio.mc("anonymous", "set", "download", "old/public")
+    minio.mc("admin", "cluster", "bucket", "export", "old/public")
+    (archive,) = servers.dir.rglob("*metadata.zip")
+    world.cluster.command("bucket", "import", str(archive))
+    world.s3[2].put_object(Bucket="public", Key="a", Body=DATA)
+    assert request("GET", f"{world.cluster.s3_url(3)}/public/a").body == DATA
 
 
 def test_user_imported_from_minio_has_the_same_rights_on_another_node(world):
