@@ -29,9 +29,17 @@ esac
 
 # Deleting the laboratory's fragmented drive images from a disk can take a minute, and other stages would slow its
 # drives down. The long cases write too much to keep them in memory.
+memory=
 if [ "$CASES" = ci ] && [ "$(df --output=avail -B1G /dev/shm 2>/dev/null | tail -1)" -ge 12 ] 2>/dev/null; then
   export POWER_LAB_DIR=${POWER_LAB_DIR:-/dev/shm/holdfast-lab}
+  findmnt --options noexec /dev/shm >/dev/null || memory=$(mktemp -d -p /dev/shm)
 fi
+
+# Writes to memory take a quarter less CPU time. `tmp_path` stays on the disk, for the tests of the storage engine.
+with_servers_in_memory() { # COMMAND ...
+  local disk=${TMPDIR:-/tmp}
+  PYTEST_DEBUG_TEMPROOT=$disk TMPDIR=${memory:-$disk} "$@"
+}
 
 run_tests() { # STAGE
   local pytest=(pytest --durations=10) by_file=(-n 3 --dist loadfile --no-loadscope-reorder)
@@ -39,22 +47,25 @@ run_tests() { # STAGE
     faults) "${pytest[@]}" -m "$cases and exclusive" tests/cluster ;;
     containers) scripts/test-engine.sh "${pytest[@]}" -m "$cases" tests/containers ;;
     operations) "${pytest[@]}" -m "$cases and light and not exclusive" tests/cluster ;;
-    clusters) "${pytest[@]}" -m "$cases and not light and not exclusive" "${by_file[@]}" tests/cluster ;;
+    clusters)
+      with_servers_in_memory "${pytest[@]}" -m "$cases and not light and not exclusive" "${by_file[@]}" tests/cluster
+      ;;
     interop)
       "${pytest[@]}" -m "$cases and exclusive" tests/interop # needs an idle disk
       local exclusive=$?
-      "${pytest[@]}" -m "$cases and not exclusive" "${by_file[@]}" -o timeout=600 \
+      with_servers_in_memory "${pytest[@]}" -m "$cases and not exclusive" "${by_file[@]}" -o timeout=600 \
         tests/{compat,interop,browser,contract} &&
         [[ $exclusive == [05] ]]
       ;;
     simulation)
       # Linux divides CPU time among sessions first, so the low priority must also apply to a session of its own.
       # Other stages can leave this one without CPU time for many minutes, which the timeout must not take for a hang.
-      local timeout_s=1800
-      [ "$CASES" = ci ] || timeout_s=10800
+      local timeout_s=1800 folders=(tests/{crash,property,sim})
+      # The folders of the core tests have long cases, but no system tests.
+      [ "$CASES" = ci ] ||
+        timeout_s=10800 folders=(tests --ignore=tests/{cluster,containers,interop,browser,compat,contract})
       setsid bash -c '{ echo 19 >/proc/self/autogroup; } 2>/dev/null; exec nice -n 19 "$@"' - \
-        "${pytest[@]}" -m "$cases" -n auto --dist worksteal -o timeout=$timeout_s \
-        tests --ignore=tests/{cluster,containers,interop,browser,compat,contract}
+        "${pytest[@]}" -m "$cases" -n auto --dist worksteal -o timeout=$timeout_s "${folders[@]}"
       ;;
   esac
 }
@@ -96,7 +107,7 @@ end_tree() { # PID
 
 clean_up() {
   for job in $(jobs -pr); do end_tree "$job"; done
-  rm -rf "$logs"
+  rm -rf "$logs" ${memory:+"$memory"}
 }
 
 logs=$(mktemp -d)

@@ -33,7 +33,9 @@ def cache_commands_and_validators():
         return fields[key]
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("typer.testing._get_command", cache(typer.main.get_command))
+        get_command = cache(typer.main.get_command)
+        patch.setattr("typer.main.get_command", get_command)
+        patch.setattr("typer.testing._get_command", get_command)
         patch.setattr("fastapi.routing.create_model_field", cached_field)
         patch.setattr("fastapi.dependencies.utils.create_model_field", cached_field)
         yield
