@@ -114,7 +114,7 @@ def decode_in_steps(raw: bytes, previous: Directory | None = None) -> Steps[Dire
     old = RowMap() if previous is None or previous.account != document.account else previous.rows
     rows = yield from write_document(old, document)
     for change in iter_entity_changes(old, rows):
-        _check_change(Directory.from_rows(rows, change.account), change)
+        check_change(Directory.from_rows(rows, change.account), change)
         yield
     return Directory.from_rows(rows, document.account)
 
@@ -140,7 +140,7 @@ def _check_names(document: DirectoryDocument) -> None:
                 raise CorruptDirectory(f"{group.name!r} has the member {member!r}, who is missing")
 
 
-def _check_change(directory: Directory, change: EntityChange) -> None:
+def check_change(directory: Directory, change: EntityChange) -> None:
     """Checks the references from a changed entity, or to a removed one."""
     old, new = change.old, change.new
     if new is None and isinstance(old, Policy) and old.name not in directory.policy_index:

@@ -13,6 +13,7 @@ from node.base.config import text_files
 from node.base.errors import ConfigError
 from node.cli import (
     access_keys,
+    backup,
     buckets,
     groups,
     identities,
@@ -67,6 +68,7 @@ def register_commands(app: typer.Typer) -> None:
             buckets.COMMANDS,
         ),
         ("iam", "Import identities from MinIO or RustFS, and audit policies.", identities.COMMANDS),
+        ("backup", "Save and restore identities, keys and bucket settings.", backup.COMMANDS),
         ("pool", "Add, drain and remove pools of nodes without downtime.", pools.COMMANDS),
         ("node", "Restart, stop and replace nodes.", nodes.COMMANDS),
         ("upgrade", "Finalize an upgrade and follow the conversion of drives.", upgrade.COMMANDS),

@@ -20,6 +20,8 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
         "holdfast config apply cluster.toml",
     ),
     "config export": ("holdfast config export", "holdfast config export --with-keys"),
+    "backup create": ("holdfast backup create cluster.backup --passphrase-file passphrase.txt",),
+    "backup restore": ("holdfast backup restore cluster.backup",),
     "plan": (
         "holdfast plan --nodes 4 --drives 4 --drive-size 4TiB",
         "holdfast plan --volumes 'node{1...4}:9002/data/disk{1...4}' --parity 4",

@@ -29,6 +29,7 @@ from node.base.errors import (
     TargetFailed,
 )
 from node.base.limits import MAX_BUCKETS_LISTED, MIB
+from node.base.model.buckets import MIGRATION
 from node.base.model.names import check_bucket_name
 from node.base.model.versions import VERSIONING
 from node.migration import job as jobs
@@ -41,14 +42,7 @@ from node.migration.bucket_settings import (
     plan_settings,
 )
 from node.migration.copier import CreateKey
-from node.migration.job import (
-    ATTRIBUTES,
-    COMPARISONS,
-    MIGRATION,
-    MigrationJob,
-    TaskKind,
-    TaskReport,
-)
+from node.migration.job import ATTRIBUTES, COMPARISONS, MigrationJob, TaskKind, TaskReport
 from node.migration.job_store import JobStore
 from node.migration.listing_parser import parse_xml
 from node.migration.source import SourceBucket, SourceBucketFactory

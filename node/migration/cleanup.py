@@ -6,9 +6,10 @@ from contextlib import suppress
 
 from node.base.errors import NoSuchBucket, PreconditionFailed
 from node.base.limits import MIGRATION_DEADLINE_S
+from node.base.model.buckets import MIGRATION
 from node.base.model.versions import VERSIONING
 from node.base.protocol.record import Record, RecordKind
-from node.migration.job import MIGRATION, MigrationJob
+from node.migration.job import MigrationJob
 from node.migration.job_store import JobStore
 from node.runtime.interfaces import Clock
 from node.services.buckets.listing import KeyLister

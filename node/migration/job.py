@@ -16,7 +16,6 @@ from node.base.limits import MAX_MIGRATION_REPORT_LINES
 
 MIGRATION_ROUND_INTERVAL_S = 60.0  # or the duration of the last round, if longer
 MIGRATION_RATE_SAMPLES = 20
-MIGRATION = "migration"  # bucket setting during a migration: TARGET/BUCKET
 ATTRIBUTES = "attributes"  # the name of a loss: attributes of single versions that cannot be kept
 # Both bounds of the range that stands for the cross-check. An older node that takes it finds no keys in it.
 _NO_KEYS = "\U0010ffff"

@@ -11,10 +11,11 @@ from dataclasses import dataclass, replace
 
 from node.base.errors import DeadlineExceeded, NoSuchBucket, PreconditionFailed, Shed, Unavailable
 from node.base.limits import BUCKET_CACHE_S
+from node.base.model.buckets import MIGRATION
 from node.base.model.versions import NULL, sort_key_of
 from node.cluster.quorum.cluster import Cluster
 from node.migration.copier import VersionCopier
-from node.migration.job import MIGRATION, MigrationJob
+from node.migration.job import MigrationJob
 from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff, VersionCopyState
 from node.migration.key_scanner import KeyScanner

@@ -26,7 +26,7 @@ from node.base.errors import (
     Unavailable,
 )
 from node.base.limits import MIB, MIGRATION_CONCURRENCY
-from node.base.model.buckets import NO_SETTINGS
+from node.base.model.buckets import MIGRATION, NO_SETTINGS
 from node.base.model.conditions import check_read_preconditions
 from node.base.model.listings import ObjectListing, VersionListing
 from node.base.model.object_lock_rules import ObjectLockState
@@ -44,7 +44,7 @@ from node.base.protocol import record as records
 from node.base.protocol.record import Part, Record
 from node.cluster.quorum.lookup import LookupResult
 from node.migration.importer import VersionImporter, mark_client_modified
-from node.migration.job import MIGRATION, MigrationJob
+from node.migration.job import MigrationJob
 from node.migration.job_store import JobStore
 from node.migration.key_diff import local_and_source_id_suffixes
 from node.migration.merged_listing import ListRequest, MergedListing

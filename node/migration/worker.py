@@ -30,19 +30,12 @@ from node.base.limits import (
     MIGRATION_POLL_INTERVAL_S,
     SLOW_FAILURE_S,
 )
+from node.base.model.buckets import MIGRATION
 from node.base.model.versions import VERSIONING
 from node.cluster.quorum.cluster import Cluster
 from node.migration import job as jobs
 from node.migration.cleanup import MigrationCleanup
-from node.migration.job import (
-    COPYING,
-    MIGRATION,
-    KeyRange,
-    MigrationJob,
-    SourceSize,
-    TaskCounters,
-    TaskKind,
-)
+from node.migration.job import COPYING, KeyRange, MigrationJob, SourceSize, TaskCounters, TaskKind
 from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff
 from node.migration.key_scanner import KeyScanner

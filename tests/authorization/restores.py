@@ -44,6 +44,15 @@ def identity_copy(comparison):
         deployment.complete(World(world.accounts, buckets=rest))
 
 
+def backup_file(comparison):
+    """`holdfast backup create` and `restore`, after which nothing is left to rebuild."""
+    old = comparison.deployment.server
+    arguments = (old.folder / "backup", "--passphrase-file", _write(old, b"a passphrase"))
+    old.command("backup", "create", *arguments)
+    with _restoring(comparison, "restoring a backup") as server:
+        server.command("backup", "restore", *arguments)
+
+
 @contextmanager
 def _restoring(comparison, step):
     """Switches to an empty node, and repeats the requests there after the body has restored it."""

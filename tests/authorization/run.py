@@ -13,6 +13,7 @@ PROPERTIES = (
     restores.config_file,
     restores.minio_archives,
     restores.identity_copy,
+    restores.backup_file,
 )
 SEEDS = range(len(PROPERTIES))  # one for each property
 

@@ -6,7 +6,7 @@ handler cannot skip authorization. Status pages use cached reports, so an offlin
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol
 
 from iam.entities import AccountRecord
@@ -44,6 +44,7 @@ from node.api.admin.models import (
 from node.api.http.asgi import Scope
 from node.base.model.buckets import BucketInfo, BucketPage, BucketUsage
 from node.services.identity.callers import AuthenticatedRequest, Caller, Credential
+from node.services.identity.directory_backup import DirectoryBackup
 from node.services.identity.key_usage import KeyUsageTracker
 from node.services.identity.policy_audit import PolicyAuditor
 
@@ -54,10 +55,8 @@ class AccountAndKeyAdmin(Protocol):
     async def delete_account(self, name: str, *, deadline: float) -> None: ...
     async def create_master_key(self, name: str, *, deadline: float) -> MasterKey: ...
     async def rotate_master_key(self, name: str, *, deadline: float) -> MasterKey: ...
-    async def export_identities(self, caller: Caller, *, deadline: float) -> bytes: ...
-    async def copy_identities(
-        self, caller: Caller, export: bytes, *, deadline: float
-    ) -> Directory: ...
+    async def export_identities(self, *, deadline: float) -> bytes: ...
+    async def copy_identities(self, export: bytes, *, deadline: float) -> Directory: ...
 
 
 class AccountsAndMasterKeys(Protocol):
@@ -82,6 +81,7 @@ class IdentityAccess(Protocol):
     """The part of the identity service that route handlers use: authentication, accounts and master keys."""
 
     key_usage: KeyUsageTracker
+    backup: DirectoryBackup  # for routes whose action is in ROOT_ACTIONS
 
     @property
     def directory_writer(self) -> AccountAndKeyAdmin: ...
@@ -118,6 +118,15 @@ class BucketAdmin(Protocol):
     async def configure_bucket(
         self, bucket: str, change: Callable[[dict[str, str]], None], *, deadline: float
     ) -> BucketInfo: ...
+    async def restore_bucket(
+        self,
+        bucket: str,
+        created_s: float,
+        owner: str,
+        settings: Mapping[str, str],
+        *,
+        deadline: float,
+    ) -> None: ...
     async def start_replication_resync(self, bucket: str, *, deadline: float) -> object: ...
 
 

@@ -55,6 +55,7 @@ _HEADERS: tuple[tuple[bytes, bytes], ...] = (
 
 # Routes that accept large bodies.
 _ARCHIVES = (
+    "/admin/v1/backup/restore",
     "/admin/v1/identities/import",
     "/admin/v1/identities/correct",
     "/admin/v1/identities/copy",

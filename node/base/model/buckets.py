@@ -10,6 +10,9 @@ from typing import Generic, NamedTuple, TypeVar
 
 T = TypeVar("T")
 
+MIGRATION = "migration"  # bucket setting during a migration: TARGET/BUCKET
+RESTORING = "migration-restore"  # beside it, if the migration fills a bucket from a backup
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BucketInfo:

@@ -132,6 +132,24 @@ class BucketRegistry:
             raise BucketAlreadyExists(bucket=name) from error
         return self.cache.add_bucket(decode_bucket(document))
 
+    async def restore(
+        self,
+        name: str,
+        created_s: float,
+        owner: str,
+        settings: Mapping[str, str],
+        *,
+        deadline: float,
+    ) -> None:
+        """Creates a bucket of a backup, unless that was done before. The limits for new buckets do not apply."""
+        stored = StoredBucket(name, created_s, owner, self._region, settings=dict(settings))
+        try:
+            self.cache.add_bucket(decode_bucket(await self._write_bucket(stored, None, deadline)))
+        except DocumentConflict:
+            found = await self.get(name, fresh=True, deadline=deadline)
+            if (found.created_s, found.owner) != (created_s, owner):
+                raise CodedError("ImportRefused", f"another bucket has the name {name}") from None
+
     async def _write_bucket(
         self,
         stored: StoredBucket,

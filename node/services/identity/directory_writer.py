@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
 from iam import accounts, master_keys, mfa
-from iam.errors import AccessKeyExists, AuthError, LimitExceeded
+from iam.errors import AccessKeyExists, LimitExceeded
 from iam.model import AccessKey, Account, Directory, MasterKey
 from iam.rows import row_key
 from iam.secrets import (
@@ -21,7 +21,6 @@ from node.base.errors import HoldfastError
 from node.runtime.guard.shares import Share
 from node.runtime.interfaces import Clock, Rng
 from node.services.identity import directory_copy
-from node.services.identity.callers import Caller
 from node.services.identity.directory_store import UNLIMITED_GROWTH_BYTES
 from node.services.identity.replica import DirectoryReplica
 from node.services.identity.steps import run_in_steps
@@ -83,20 +82,19 @@ class DirectoryWriter:
         )
         return changed.account_index[name]
 
-    async def export_identities(self, caller: Caller, *, deadline: float) -> bytes:
+    async def export_identities(self, *, deadline: float) -> bytes:
         """Returns the identities of all accounts with their secrets, for `copy_identities` of another cluster."""
-        _require_root(caller)
         snapshot = await self._replica.read_fresh_snapshot(deadline=deadline)
         return directory_copy.export_directory(snapshot.directory)
 
-    async def copy_identities(self, caller: Caller, export: bytes, *, deadline: float) -> Directory:
+    async def copy_identities(self, export: bytes, *, deadline: float) -> Directory:
         """Stores another cluster's identities in one change. Raises CodedError if this cluster has others."""
-        _require_root(caller)
         exported = await run_in_steps(directory_copy.read_export(export))
         return await self._replica.update(
             lambda here: directory_copy.apply_export(
                 here, exported, self.root_key, lambda: self._rng.bytes(KEY_BYTES)
             ),
+            is_copy=True,
             deadline=deadline,
         )
 
@@ -151,9 +149,3 @@ def _require_room(account: str, old: Directory, new: Directory) -> None:
         held = min(old.rows.estimate_size_bytes(row_key(account, "")), used)
         if not Share(account).has_room(limit, used=used, held=held, amount=growth):
             raise LimitExceeded("bytes of all accounts, of which each has a share", account, limit)
-
-
-def _require_root(caller: Caller) -> None:
-    """No policy can grant a copy of all identities, because it reveals or sets the secrets of every account."""
-    if not caller.is_root or caller.principal.session is not None:
-        raise AuthError("AccessDenied", "Access Denied: only root can copy all identities")

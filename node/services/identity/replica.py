@@ -363,23 +363,29 @@ class DirectoryReplica:
 
     # ---- changing -------------------------------------------------------------------------------------
     async def update(
-        self, modify: Callable[[Directory], Directory], *, deadline: float
+        self, modify: Callable[[Directory], Directory], *, is_copy: bool = False, deadline: float
     ) -> Directory:
         """Applies `modify` to the newest directory, and again after each concurrent change.
 
         Returns once a quorum of nodes has applied the result. Raises what `modify` raises, or OutcomeUnknown if too
         few nodes have applied the stored change or if it is unknown whether it was stored.
+        With `is_copy`, new users keep the owner names, and therefore the ids, that they had in another cluster.
         """
 
         async def attempt(until: float) -> Directory:
-            return await self._compare_and_swap(modify, until)
+            return await self._compare_and_swap(modify, until, is_copy=is_copy)
 
         return await self._guard.run_with_retries(
             "admin", "change", ADMIN["change"], None, attempt, deadline=deadline
         )
 
     async def _compare_and_swap(
-        self, modify: Callable[[Directory], Directory], deadline: float, *, rewrite: bool = False
+        self,
+        modify: Callable[[Directory], Directory],
+        deadline: float,
+        *,
+        rewrite: bool = False,
+        is_copy: bool = False,
     ) -> Directory:
         async with self._changing:
             while self._clock.monotonic() < deadline:
@@ -388,7 +394,7 @@ class DirectoryReplica:
                 if directory is base.directory and not (rewrite and self._is_rewrite_due()):
                     return directory
                 # Older nodes identify owners by user name only.
-                if not self._nodes_below_level(IDENTITIES):
+                if not is_copy and not self._nodes_below_level(IDENTITIES):
                     directory = await run_in_steps(
                         assign_owner_names_in_steps(base.directory, directory)
                     )

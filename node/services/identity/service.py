@@ -35,6 +35,7 @@ from node.services.identity.callers import (
     Credential,
     SigningScope,
 )
+from node.services.identity.directory_backup import DirectoryBackup
 from node.services.identity.directory_encryption import (
     DirectoryCipher,
     KeyEncryptionKeys,
@@ -82,6 +83,7 @@ class IdentityService:
         self._callers: dict[str, Credential] = {}
         self._callers_of: DirectorySnapshot | None = None
         self.directory_writer = DirectoryWriter(root_user, replica, clock, rng, relabel_buckets)
+        self.backup = DirectoryBackup(root_user, replica)
         self.mfa_verifier = MfaVerifier(replica, clock)
         self.service_roles = ServiceRoleProvider(replica)
         # Console logins of an adopted cluster are not accepted, because its list of revoked ones is not copied.

@@ -34,17 +34,15 @@ def add_identity_copy_routes(
     @router.post("/identities/export", dependencies=access.require_action("ExportIdentities"))
     async def export_identities(request: Request) -> IdentityExport:
         """Returns the identities of all accounts with their secrets. Only root may call it."""
-        caller = (await access.authenticate(request)).caller
         writer = services.identity.directory_writer
-        data = await writer.export_identities(caller, deadline=get_request_deadline(request))
+        data = await writer.export_identities(deadline=get_request_deadline(request))
         return IdentityExport(data=base64.b64encode(data).decode())
 
     @router.post("/identities/copy", dependencies=access.require_action("CopyIdentities"))
     async def copy_identities(request: Request) -> CopiedIdentities:
         """Stores an export (the body, decoded) in a cluster that has no other identities. Only root may call it."""
-        caller = (await access.authenticate(request)).caller
         directory = await services.identity.directory_writer.copy_identities(
-            caller, await request.body(), deadline=get_request_deadline(request)
+            await request.body(), deadline=get_request_deadline(request)
         )
         accounts = list(directory.directories_by_account.values())
         return CopiedIdentities(

@@ -15,6 +15,7 @@ from iam.model import MasterKey as StoredMasterKey
 from iam.model import canonical_id
 from node.api.admin import models
 from node.api.admin.access_control import AccessControl
+from node.api.admin.routes.backup import add_backup_routes
 from node.api.admin.routes.buckets import add_bucket_routes
 from node.api.admin.routes.groups import add_group_routes, add_role_routes
 from node.api.admin.routes.identities import add_identity_routes
@@ -42,6 +43,7 @@ def build_admin_router(services: RouteServices, access: AccessControl) -> APIRou
     add_job_routes(router, services, access)
     _add_replication_routes(router, services, access)
     add_migration_routes(router, services, access)
+    add_backup_routes(router, services, access)
     _add_lock_and_drive_routes(router, services, access)
     _add_pool_routes(router, services, access)
     _add_node_routes(router, services, access)

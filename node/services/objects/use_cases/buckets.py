@@ -45,6 +45,17 @@ class BucketOperations(StoreOperations):
     ) -> BucketInfo:
         return await self.buckets.create(bucket, owner, settings, deadline=deadline)
 
+    async def restore_bucket(
+        self,
+        bucket: str,
+        created_s: float,
+        owner: str,
+        settings: Mapping[str, str],
+        *,
+        deadline: float,
+    ) -> None:
+        await self.buckets.restore(bucket, created_s, owner, settings, deadline=deadline)
+
     async def get_usage(self, buckets: Sequence[str], *, deadline: float) -> dict[str, BucketUsage]:
         """Returns the usage of the named buckets, existing or not. Raises QuorumLost if too few drives report it."""
         return await self.usage_reader.read_bucket_usage(buckets, deadline=deadline)

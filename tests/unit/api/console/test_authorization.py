@@ -21,8 +21,9 @@ ALL = "arn:aws:s3:::"
 
 # Routes for every logged-in user, which reveal only that user's own resources.
 FOR_ALL = {("GET", "/"), ("GET", "/buckets"), ("GET", "/api/buckets"), ("POST", "/api/logout")}
-# Routes that no policy can grant. tests/unit/api/admin/test_directory_copy.py covers them.
+# Routes that no policy can grant. tests/unit/api/admin/test_directory_copy.py and test_backup.py cover them.
 FOR_ROOT = {"POST /admin/v1/identities/export", "POST /admin/v1/identities/copy"}
+FOR_ROOT |= {f"POST /admin/v1/backup/{each}" for each in ("identities", "buckets", "restore")}
 # Routes that need no login.
 OPEN = {("GET", "/login"), ("GET", "/static/{name:path}"), ("POST", "/api/login")}
 NAMES = {
@@ -141,6 +142,7 @@ def test_console_ports_offer_no_way_to_bypass_authorization() -> None:
                 "get_total_usage",
                 "get_usage",
                 "configure_bucket",
+                "restore_bucket",
                 "start_replication_resync",
             },
         ),
@@ -148,7 +150,7 @@ def test_console_ports_offer_no_way_to_bypass_authorization() -> None:
         (
             interfaces.AccountAndKeyAdmin,
             {"create_account", "delete_account", "create_master_key", "rotate_master_key"}
-            | {"export_identities", "copy_identities"},  # these take the caller, and require root
+            | {"export_identities", "copy_identities"},  # their actions are in ROOT_ACTIONS
         ),
     ):
         assert {name for name in vars(port) if not name.startswith("_")} == members

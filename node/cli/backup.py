@@ -1,0 +1,139 @@
+"""`holdfast backup`: saves and restores all identities, master keys and bucket settings."""
+
+from __future__ import annotations
+
+import base64
+import os
+import time
+from collections import Counter
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from node.base.errors import ConfigError
+from node.cli.admin_requests import AdminApi, Command
+from node.cli.backup_files import read_backup_file, read_passphrase, write_backup_file
+from node.cli.client import RequestFailed
+from node.cli.terminal_output import make_plain_console, print_line
+from node.services.backup import encryption
+from node.services.backup.contents import Backup, InvalidBackup, check_restorable
+from node.services.backup.plan import RestorePlan, describe_unfinished_migrations, plan_restore
+
+_MAX_CONFLICTS_SHOWN = 20
+File = Annotated[Path, typer.Argument(help="The backup file.")]
+PassphraseFile = Annotated[
+    Path | None,
+    typer.Option(help="File with the passphrase, or `-` for standard input. Default: a prompt."),
+]
+
+
+def create_backup(api: AdminApi, file: File, passphrase_file: PassphraseFile = None) -> None:
+    """Save the identities, master keys and bucket settings of all accounts to an encrypted file. Requires root.
+
+    The file contains no objects. It replaces only an earlier backup of the same cluster, and only when it is complete.
+    """
+    passphrase = read_passphrase(passphrase_file, is_new=True)
+    try:
+        backup = _fetch_backup(api)
+        check_restorable(backup)
+        cluster_id = api.request("GET", "/cluster")["cluster_id"]
+        data = encryption.encrypt_file(backup, cluster_id, passphrase, os.urandom)
+    except (InvalidBackup, RequestFailed) as error:
+        raise RequestFailed(f"{file} was not written: {error}") from None
+    write_backup_file(file, data, cluster_id)
+    print_line(f"saved to {file}: {_format_counts(backup)}")
+    _print_warnings(describe_unfinished_migrations(backup))
+
+
+def restore_backup(
+    api: AdminApi,
+    file: File,
+    passphrase_file: PassphraseFile = None,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Check the file and the cluster, and change nothing.")
+    ] = False,
+) -> None:
+    """Restore a backup into a new cluster, with empty buckets. Requires root.
+
+    Nothing is overwritten, and an interrupted restore can be repeated. Nothing changes if the cluster has other
+    identities, or another bucket with a name from the backup.
+    """
+    try:
+        data = read_backup_file(file)
+        backup = encryption.decrypt_file(data, lambda: read_passphrase(passphrase_file))
+        check_restorable(backup)
+    except InvalidBackup as error:
+        raise ConfigError(f"cannot restore {file}: {error}") from None
+    created = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(backup.created_s))
+    print_line(f"backup of {created}: {_format_counts(backup)}")
+    plan = plan_restore(backup, _fetch_backup(api), api.load_config().user)
+    if plan.conflicts:
+        for conflict in plan.conflicts[:_MAX_CONFLICTS_SHOWN]:
+            print_line(f"conflict: {conflict}", err=True)
+        raise RequestFailed(
+            f"nothing was changed, because of conflicts ({len(plan.conflicts):,}). "
+            "Restore into a new cluster, or remove from this one what conflicts"
+        )
+    _print_warnings(plan.warnings)
+    if not dry_run:
+        _send_pages(api, plan)
+    if plan.identities or plan.buckets:
+        print_line(f"{'would restore' if dry_run else 'restored'}: {_format_counts(plan)}")
+    else:
+        print_line("nothing is left to restore")
+
+
+def _fetch_backup(api: AdminApi) -> Backup:
+    """Reads the buckets first, so that the identities include the owners and principals that they name."""
+    created_s = time.time()
+    buckets = [each for page in _fetch_pages(api, "buckets") for each in page.buckets]
+    pages = list(_fetch_pages(api, "identities"))
+    return Backup(
+        created_s=created_s,
+        identities=[each for page in pages for each in page.identities],
+        buckets=buckets,
+        node_settings=pages[0].node_settings,
+    )
+
+
+def _fetch_pages(api: AdminApi, what: str) -> Iterator[Backup]:
+    password, cursor = api.load_config().password.value, ""
+    while True:
+        data = api.request("POST", f"/backup/{what}", query=(("cursor", cursor),))["data"]
+        try:
+            page = encryption.decrypt_page(base64.b64decode(data), password, "this command")
+        except InvalidBackup as error:
+            raise RequestFailed(str(error)) from None
+        yield page
+        if not (cursor := page.next_cursor):
+            return
+
+
+def _send_pages(api: AdminApi, plan: RestorePlan) -> None:
+    password, pages = api.load_config().password.value, list(plan.iter_pages())
+    with make_plain_console(err=True).status("", spinner="line") as line:
+        for done, page in enumerate(pages):
+            line.update(f"restoring: {done / len(pages):.0%}")
+            data = encryption.encrypt_page(page, password, os.urandom)
+            try:
+                api.request("POST", "/backup/restore", data)
+            except RequestFailed as error:
+                raise RequestFailed(
+                    f"the restore is incomplete; repeat the command to continue. Cause: {error}"
+                ) from None
+
+
+def _format_counts(contents: Backup | RestorePlan) -> str:
+    counts = sorted(Counter(record.kind for record in contents.identities).items())
+    counts.append(("buckets", len(contents.buckets)))
+    return ", ".join(f"{kind.replace('_', ' ')} {count:,}" for kind, count in counts)
+
+
+def _print_warnings(warnings: list[str]) -> None:
+    for warning in warnings:
+        print_line(f"warning: {warning}", err=True)
+
+
+COMMANDS: dict[str, Command] = {"create": create_backup, "restore": restore_backup}
