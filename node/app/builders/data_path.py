@@ -98,6 +98,7 @@ def build_quorum_cluster(
         topology, member, core.peers, core.membership, core.clock, local, backpressure
     )
     backpressure.measure = QuorumDelayMeter(cluster, core.dispatcher, core.guard).measure
+    core.dispatcher.add_state_listener(lambda _drive: cluster.writable_sets.clear())
     return cluster
 
 

@@ -13,6 +13,7 @@ evaluated, newest first:
 from __future__ import annotations
 
 import enum
+from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
@@ -99,3 +100,19 @@ def determine_current_version(
             continue
         return ReadResult(ReadOutcome.UNKNOWN, epoch, holders, acceptors, unanswered, tuple(dead))
     return ReadResult(ReadOutcome.ABSENT, unanswered=unanswered, dead=tuple(dead))
+
+
+def survives_lost_votes(responses: Mapping[int, DriveResponse], epoch: bytes, needed: int) -> bool:
+    """Returns whether to keep an in-doubt write when all drives that did not respond are lost for good.
+
+    It needs `needed` holders to be readable. No drive accepts both it and a rival, whose epoch lies between its base
+    and its own, so at most one of them was committed.
+    """
+    entries = [entry for response in responses.values() for entry in response.held]
+    holders = Counter(entry.epoch for entry in entries)
+    base = next(entry.base for entry in entries if entry.epoch == epoch)
+    return holders[epoch] >= needed and not any(
+        rival.decided or holders[rival.epoch] > holders[epoch]
+        for rival in entries
+        if base < rival.epoch < epoch
+    )

@@ -166,6 +166,8 @@ class Cluster:
         self.worker_revisions = local.worker_revisions
         self._tasks: set[asyncio.Task[object]] = set()
         self._rebuilding_nodes: dict[int, set[str]] = {}  # by set
+        # Sets that recently had a write quorum (node.cluster.quorum.write_check).
+        self.writable_sets: set[int] = set()
 
     def update_topology(self, topology: Topology) -> None:
         """Applies a drive replacement or pool change to all requests that start from now on."""
@@ -281,6 +283,7 @@ class Cluster:
 
     def update_rebuilding_nodes(self) -> None:
         """Notes which members have a replacement drive. Call it periodically, so that requests need not check."""
+        self.writable_sets.clear()
         self._rebuilding_nodes = {
             view.index: {view.node_of[slot] for slot in self.rebuilding_slots(view)}
             for view in self.views
@@ -329,6 +332,10 @@ class Cluster:
     def rebuilding_slots(self, view: SetView) -> frozenset[int]:
         """Returns the slots whose drive is being rebuilt, according to heartbeats."""
         return self._slots_from_heartbeat_mask(view, DRIVES_REBUILDING, self.own_rebuilding)
+
+    def voting_slots(self, view: SetView) -> frozenset[int]:
+        """Returns the slots whose drive is online and knows every key, according to heartbeats."""
+        return self.online_slots(view) - self.rebuilding_slots(view)
 
     def latest_set_view(self, view: SetView) -> SetView:
         """Returns the latest view of the same set, or `view` itself if its pool was removed."""

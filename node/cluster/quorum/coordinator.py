@@ -57,6 +57,7 @@ from node.cluster.quorum.key_locks import (
     new_lock_round,
 )
 from node.cluster.quorum.lookup import LookupResult, QuorumLookup
+from node.cluster.quorum.write_check import check_write_quorum
 from node.runtime.observe.metrics.quorum import QuorumMetrics
 
 COMMIT_RESEND_DELAYS_S = (0.1, 0.2, 0.4)  # before resending a commit whose response was lost
@@ -116,6 +117,8 @@ class WriteCoordinator:
         (node.cluster.quorum.fencing). `min_base` applies to a conditional write without `former`.
         """
         key = key or records.catalog_key(*name)
+        if view.index not in self._cluster.writable_sets:
+            await check_write_quorum(self._cluster, view, (key,), deadline)
         if token or (
             former is not None
             and self.epochs.was_written_by_this_node(view.index, key, view.revision)
@@ -172,6 +175,7 @@ class WriteCoordinator:
                     is_object = record.kind == RecordKind.OBJECT
                     self.epochs.record_own_write(view.index, key, record.epoch, is_object=is_object)
                     return record
+                await check_write_quorum(self._cluster, view, (key,), deadline)
                 if former is None and (skip_absent or attempt.vote_count < view.read_quorum):
                     await self.locks.read_epochs(view, key, locked, deadline)
                 else:  # the refusals carry the same epochs as a read

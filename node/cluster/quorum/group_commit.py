@@ -37,6 +37,7 @@ from node.cluster.quorum.coordinator import RecordFactory, WriteCoordinator
 from node.cluster.quorum.fan_out import FanOut
 from node.cluster.quorum.key_locks import LockedKey
 from node.cluster.quorum.lookup import QuorumLookup
+from node.cluster.quorum.write_check import check_write_quorum
 
 Name = tuple[str, str]  # bucket and key
 
@@ -76,6 +77,10 @@ class GroupCommitter:
             return [
                 QuorumLost(f"no write quorum: {able} of {view.n} drives available, {needed} needed")
             ] * len(attempts)
+        try:
+            await check_write_quorum(self._cluster, view, [a.key for a in attempts], deadline)
+        except QuorumLost as error:
+            return [error] * len(attempts)
         votes = _GroupVotes(self._cluster, view, attempts, deadline)
         await votes.wait_until(lambda: all(attempt.is_decided for attempt in attempts), deadline)
         await votes.wait_briefly_for_late_votes()

@@ -4,7 +4,8 @@ A lookup queries this node's drives and enough others for R responses. It adds n
 hedged read) or inconclusive; node.base.protocol.read_rules interprets the responses. An UNKNOWN version is completed
 under its own epoch and base if k of its shards were seen. Otherwise it is fenced on at least R drives and evaluated
 again, or else the read fails with 503. A fence is tried only if the plain responses leave the version short of its
-quorum, because a futile fence costs availability. The older version is never served in the meantime.
+quorum, because a futile fence costs availability. The older version is never served in the meantime. For writes
+that depend on lost drives, see node.cluster.quorum.lost_votes.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ from node.base.protocol.read_rules import (
     determine_current_version,
 )
 from node.base.protocol.record import Record, RecordKind
-from node.cluster.quorum import messages
+from node.cluster.quorum import lost_votes, messages
 from node.cluster.quorum.cluster import Cluster, SetMember, SetView
 from node.cluster.quorum.fan_out import FanOut
 from node.cluster.quorum.latency_tracker import RequestKind
@@ -574,7 +575,7 @@ class QuorumLookup:
         """
         record = collected.decoded[verdict.epoch]
         quorum = collected.quorums[verdict.epoch]
-        needed = record.k if record.kind == RecordKind.OBJECT and record.size else 1
+        needed = lost_votes.count_holders_needed(record)
         held = len(verdict.holders)
         if held >= needed and held + verdict.acceptors >= quorum and verdict.epoch not in forwarded:
             forwarded.add(verdict.epoch)
@@ -603,5 +604,12 @@ class QuorumLookup:
             collected.states.clear()
             fence = drive_ops.Fence(collected.key, verdict.epoch)
             await self._query_slots(collected, slots, fence, deadline)
+            return
+        view, key, holders = collected.view, collected.key, sorted(verdict.holders)
+        if lost_votes.is_held_by_remaining_half(self._cluster, view, collected.states, record):
+            await lost_votes.commit_on_holders(
+                self._cluster, view, key, verdict.epoch, holders, deadline
+            )
+            await self._query_slots(collected, holders, drive_ops.Read(key, True), deadline)
             return
         raise Undecided("the latest write of this key is in doubt")

@@ -9,10 +9,11 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 
 from erasure.errors import NotEnoughShards
 from erasure.frame import verify_frames
-from node.base.errors import DataCorrupt, HoldfastError, QuorumLost
+from node.base.errors import DataCorrupt, HoldfastError, QuorumLost, Undecided
 from node.base.limits import BUFFER_WAIT_S, MIB, REPAIR_DEADLINE_S, REPAIR_GROUP_KEYS
 from node.base.protocol import drive_ops
 from node.base.protocol import epoch as ep
@@ -21,6 +22,7 @@ from node.base.protocol.register import RepairOutcome
 from node.cluster.drives.dispatcher import DriveDispatcher
 from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.lookup import LookupResult, QuorumLookup
+from node.cluster.quorum.lost_votes import decide_without_replaced_drives
 from node.cluster.quorum.slot_requests import (
     SkipNode,
     run_ops_awaiting_slow_drives,
@@ -35,6 +37,7 @@ from node.services.repair.shard_file_rebuilder import ShardFileRebuilder
 
 REPAIR_GROUP_BYTES = 4 * MIB  # object data per group; the rest is repaired singly
 REPAIR_GROUP_TIMEOUT_S = 5.0  # after this, a group's keys are repaired singly
+_DECISIONS_PER_LOOKUP = 16  # a key with more in-doubt writes continues at its next retry
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,7 +122,10 @@ class KeyRepairer:
         `bare`: copy the record alone if every drive that may have the data responds and too few have it. Raises
         QuorumLost or Undecided.
         """
-        version = await self.find_current_version(view, key, deadline=deadline)
+        if bare:
+            version = await self._find_or_decide(view, key, inline=True, deadline=deadline)
+        else:
+            version = await self.find_current_version(view, key, deadline=deadline)
         # The notification queues the key on every holder, so it would repeat a repair that is about to succeed.
         notify_later = _has_shard_files(version.record) and _is_only_version(version)
         if not notify_later:
@@ -425,9 +431,22 @@ class KeyRepairer:
 
     async def resolve_in_doubt(self, view: SetView, key: bytes, *, deadline: float) -> LookupResult:
         """Looks the key up on all drives, resolves in-doubt writes and notifies the drives of the verdict."""
-        version = await self._lookup.find(view, key, everywhere=True, deadline=deadline)
+        version = await self._find_or_decide(view, key, inline=False, deadline=deadline)
         self._notify_drives_of_outcome(version)
         return version
+
+    async def _find_or_decide(
+        self, view: SetView, key: bytes, *, inline: bool, deadline: float
+    ) -> LookupResult:
+        """Looks the key up on all drives, and decides the writes that replaced drives have left in doubt."""
+        find = partial(self._lookup.find, view, key, inline=inline, everywhere=True)
+        for _ in range(_DECISIONS_PER_LOOKUP):
+            try:
+                return await find(deadline=deadline)
+            except Undecided:
+                if not await decide_without_replaced_drives(self._cluster, view, key, deadline):
+                    raise
+        return await find(deadline=deadline)
 
     @staticmethod
     def rebuild_inline_shards(version: LookupResult, slots: Iterable[int]) -> dict[int, bytes]:

@@ -22,10 +22,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection, Sequence
-from functools import partial
 
 from node.base.errors import DriveFailed, HoldfastError
-from node.base.limits import REDUNDANCY_SCAN_PAGE, REPAIR_DEADLINE_S
+from node.base.limits import REPAIR_DEADLINE_S
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
 from node.cluster.drives.dispatcher import DriveDispatcher
@@ -33,7 +32,6 @@ from node.cluster.drives.monitored_drive import DriveState, LocalDriveStatus
 from node.cluster.quorum.cluster import Cluster, SetView
 from node.runtime.observe.log import Log
 from node.services.jobs.job import JobHandle
-from node.services.repair import quorum_loss_recovery
 from node.services.repair.key_repair import KeyRepairer, RepairTask
 from node.services.repair.rebuild.fences import adopt_view, copy_bucket_fences
 from node.services.repair.rebuild.progress import RebuildProgress
@@ -211,8 +209,6 @@ class DriveRebuilder:
             return False
         # Data is given up only when nothing else is left to do, because most failures are temporary.
         is_last_resort = not any(drive.can_scan for drive in drives)
-        if is_last_resort and quorum_loss_recovery.is_quorum_lost(self._cluster, view):
-            await self._resolve_from_survivors(view, sorted(missed))
         results = await self._repairer.repair_all(
             [RepairTask(view, key, slots) for key, slots in missed.items()],
             self._job,
@@ -234,15 +230,6 @@ class DriveRebuilder:
             elif tried and not drive.can_scan:
                 self._report_problem(drive, drive.describe_failed_keys(min(tried)))
         return has_recovered_keys
-
-    async def _resolve_from_survivors(self, view: SetView, keys: Sequence[bytes]) -> None:
-        size = REDUNDANCY_SCAN_PAGE
-        pages = [keys[begin : begin + size] for begin in range(0, len(keys), size)]
-        resolve = partial(quorum_loss_recovery.resolve_from_surviving_drives, self._cluster, view)
-        if dropped := sum(await self._job.run_all(pages, resolve, concurrency=1)):
-            self._log.warning(
-                "unreadable in-doubt writes discarded after drive loss", writes=dropped
-            )
 
     async def _finish_rebuilds(self, view: SetView, drives: Sequence[RebuildProgress]) -> None:
         await self._copy_fences(view, drives)  # to include what was fenced during the scan

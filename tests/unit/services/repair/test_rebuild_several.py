@@ -116,7 +116,7 @@ async def half_written(world: InProcessCluster, name: str, holders: int) -> None
     ("replaced", "holders", "known"),
     [(1, 7, True), (1, 8, False), (2, 6, True), (2, 7, False), (2, 8, False)],
 )
-def test_write_that_lost_drives_may_have_committed_needs_overwrite(
+def test_write_that_lost_drives_may_have_committed_is_kept_if_readable(
     replaced: int, holders: int, known: bool
 ) -> None:
     """A write quorum is 9 of 16, so the lost drives may have completed it."""
@@ -126,6 +126,7 @@ def test_write_that_lost_drives_may_have_committed_needs_overwrite(
         await world.put("k", make_data(SMALL, 1))
         await world.put("other", make_data(SMALL, 2))
         await world.repair()
+        before = await world.on(1, lambda o, d: o.head("bucket", "k", deadline=d))
         await half_written(world, "k", holders)
         await replace(world, replaced)
         if known:
@@ -134,12 +135,13 @@ def test_write_that_lost_drives_may_have_committed_needs_overwrite(
             with pytest.raises(Undecided):
                 await world.get("k")
         await rebuild(world)
-        assert count_rebuilding(world) == (0 if known else replaced)
-        assert await world.get("other", at=4) == make_data(SMALL, 2)
-        await world.put("k", make_data(SMALL, 3))  # the remedy
-        assert await world.get("k", at=4) == make_data(SMALL, 3)
-        await rebuild(world)
         assert not count_rebuilding(world)
+        assert await world.get("k", at=4) == make_data(SMALL, 1)
+        after = await world.on(4, lambda o, d: o.head("bucket", "k", deadline=d))
+        assert (after.epoch > before.epoch) == (holders >= 8)
+        assert await world.get("other", at=4) == make_data(SMALL, 2)
+        await world.put("k", make_data(SMALL, 3))
+        assert await world.get("k", at=4) == make_data(SMALL, 3)
 
     simulate(scenario)
 
