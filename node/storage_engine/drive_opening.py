@@ -40,6 +40,7 @@ class DriveOptions:
     reserve: DriveReserve = DEFAULT_RESERVE
     unlink_after_s: float = limits.DRIVE_UNLINK_AFTER_S
     cache_bytes: int = limits.DRIVE_CACHE_BYTES
+    no_parity: bool = False  # from format.json: no other drive has this drive's data
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -36,6 +36,8 @@ SPENT = "spent"  # marker in RETIRED: the rebuild has finished
 CATALOG, SHARDS, SEGMENTS, QUARANTINE = "catalog", "shards", "segments", "quarantine"
 # The drive's contents from before a rebuild. Intact shard files are salvaged from it.
 RETIRED = "retired"
+# Without parity: a second copy of the catalog's rows, and the originals that a salvage has replaced.
+JOURNAL, SALVAGED = "journal", "salvaged"
 # Equals node.cluster.drives.format_file.VERSION, which drive processes do not import.
 FORMAT_VERSION = 3
 # The generated secrets of a single node (node.app.launch.stored_secrets).
@@ -46,6 +48,7 @@ CREDENTIAL_FILES = frozenset({SECRETS_NAME, DEFAULT_CREDENTIALS, CONFIGURED_CRED
 _OWN_FILES = CREDENTIAL_FILES | {FORMAT_TEMPORARY, CHECK_NAME, RETIRED, f"{SECRETS_NAME}.new"}
 _FILE_NAMES = frozenset({FORMAT_NAME, IDENTITY_NAME})  # a folder of this name would be in the way
 OWN_NAMES = _OWN_FILES | _FILE_NAMES | {CATALOG, SHARDS, SEGMENTS, QUARANTINE, IDENTITY_LOG}
+OWN_NAMES |= {JOURNAL, SALVAGED}
 # File systems, version control and file managers leave these in an otherwise empty folder.
 _HARMLESS_NAMES = frozenset({"lost+found", ".gitkeep", ".gitignore", ".keep", ".DS_Store"})
 _CHECK_BYTES = 4096
@@ -92,6 +95,14 @@ def parse_slot(data: bytes) -> int | None:
     return None
 
 
+def is_only_drive_of_set(data: bytes) -> bool:
+    """Returns whether format.json lists the drive alone in its erasure set. All larger sets have parity."""
+    with contextlib.suppress(msgspec.MsgspecError):
+        found = msgspec.json.decode(data, type=_Topology)
+        return any((found.drive_id,) in pool.sets for pool in found.pools)
+    return False
+
+
 def check_format_version(data: bytes) -> None:
     """Raises DriveError(FOREIGN) for a format.json from a newer release, before the catalog is opened."""
     version = msgspec.json.decode(data, type=_FormatHeader).version
@@ -117,6 +128,7 @@ def move_drive_data_aside(path: str) -> None:
         # Move format.json last, so that an interrupted drive still appears damaged rather than empty.
         for name in (
             CATALOG,
+            JOURNAL,
             SHARDS,
             SEGMENTS,
             QUARANTINE,
@@ -333,7 +345,8 @@ def sync_directory(path: str) -> None:
 def run_health_check(path: str) -> float:
     """Writes, syncs and reads back the check file, and returns the sync time. Raises DriveError."""
     name = os.path.join(path, CHECK_NAME)
-    content = os.urandom(16) * (_CHECK_BYTES // 16)
+    # Releases without a journal repeat 16 bytes, which shows a salvage that one of them used the drive last.
+    content = os.urandom(16).hex().encode() * (_CHECK_BYTES // 32)
     try:
         descriptor = os.open(name, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:

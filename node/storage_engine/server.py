@@ -16,6 +16,7 @@ import select
 import socket
 import threading
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 
 import msgspec
 
@@ -192,7 +193,7 @@ class DriveServer:
             drive_id = layout.parse_drive_id(data)
             layout.check_format_version(data)
             self.store = DriveStore(
-                self._options,
+                replace(self._options, no_parity=layout.is_only_drive_of_set(data)),
                 drive_id,
                 self._arena,
                 self._replies,
