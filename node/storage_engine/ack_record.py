@@ -35,6 +35,7 @@ class AckRecord:
         """Clears the record if it belongs to another drive, or if this drive is legitimately `empty`."""
         if empty or _DRIVE.unpack_from(self._memory)[0] != drive_id:
             self._memory[:] = bytes(BYTES)
+            self.acknowledged = 0
             _DRIVE.pack_into(self._memory, 0, drive_id)
 
     @property

@@ -11,6 +11,7 @@ from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault, Watermark
 from tests.contract.drive_harness import (
     DRIVE,
+    FORMAT,
     NO_DRIVE,
     DriveHarness,
     fault_code,
@@ -160,3 +161,18 @@ async def test_watermarks_of_other_drives_are_persisted(tmp_path: Path) -> None:
         assert isinstance(reply, drive_ops.RollbackStatus)
         assert reply.others == (other,)
         assert reply.mine.drive == DRIVE
+
+
+async def test_replacement_does_not_inherit_the_old_drives_watermark(tmp_path: Path) -> None:
+    """If the disks are swapped between two health checks, one process serves both."""
+    other = bytes(reversed(DRIVE))
+    async with running_drive(tmp_path) as world:
+        await write(world, *(b"b\0key%d" % number for number in range(30)))
+        for child in list(tmp_path.iterdir()):  # noqa: ASYNC240
+            shutil.rmtree(child) if child.is_dir() else child.unlink()
+        fresh = FORMAT.replace(DRIVE.hex().encode(), other.hex().encode())
+        assert await world.ask(drive_ops.FormatWrite(fresh), NO_DRIVE) == drive_ops.Done()
+        mark = (await world.ask(drive_ops.StoreWatermarks(), other)).mine
+    async with running_drive(tmp_path, formatted=False) as world:
+        checked = await world.ask(drive_ops.StoreWatermarks((mark,)), other)
+        assert isinstance(checked, drive_ops.RollbackStatus), checked
