@@ -113,7 +113,8 @@ _ACTIONS = {
     AcceptDrive AddPool AttachPolicy AuditPolicies CreateAccount CreateKey CreateMasterKey CreateUser DeleteAccount
     DeleteKey DeletePolicy DeleteUser DetachPolicy DrainPool FinalizeUpgrade FinishMigration GetCensus GetCluster
     GetConfig GetDiagnosis GetLogs GetMigration GetRepair GetReplication GetScrub GetStanding GetTrace ListAccounts
-    ListBuckets ListJobs ListKeys ListLocks ListMasterKeys ListPolicies ListPools ListUsers PauseRepair PutPolicy
+    ListBuckets ListJobs ListKeys ListLocks ListMasterKeys ListPolicies ListPools ListUnreadable ListUploads
+    ListUsers PauseRepair PutPolicy
     RebuildDrive ReleaseLock RemovePool ReplaceNode RestartNode RotateMasterKey SetBucketQuota StartCensus
     StartMigration StartResync StartScrub StopNode UpdateJob UpdateKey UpdateUser
     """,

@@ -12,6 +12,7 @@ from node.app.maintenance import Maintenance
 from node.app.status.drive_metrics import update_drive_metrics
 from node.app.status.interfaces import NodeStatusSource
 from node.app.status.reports import StatusExchange
+from node.app.status.sets import assess_sets, may_have_unreadable_keys, update_set_metrics
 from node.cluster.drives.monitored_drive import DriveState
 from node.services.replication.resync import rescan_after_outbox_overflow
 
@@ -80,9 +81,15 @@ def build_main_process_jobs(
 
         return check
 
+    def has_suspects() -> bool:
+        reports = exchange.reports_of_online_nodes()
+        return maintenance.unreadable.count > 0 or may_have_unreadable_keys(engine.cluster, reports)
+
     async def gauges() -> None:
         maintenance.publish_heartbeat_values()
         update_drive_metrics(core)
+        sets = assess_sets(engine.cluster, exchange.reports_of_online_nodes())
+        update_set_metrics(core.metrics.quorum, sets)
         node.history.close_finished_intervals()
         node.alerts.evaluate_if_due(exchange.median_peer_wall_clock)
 
@@ -109,6 +116,7 @@ def build_main_process_jobs(
         make_periodic_job(
             "scan", lambda: maintenance.completion_check.run_once(now() + REDUNDANCY_SCAN_RUN_S)
         ),
+        PeriodicJob("unreadable", maintenance.unreadable.refresh_count, has_suspects),
         make_periodic_job("scrub", maintenance.scrubber.run_once),
         make_periodic_job("rebalance", maintenance.rebalancer.run_once, has_settings),
         PeriodicJob(

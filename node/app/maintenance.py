@@ -43,6 +43,7 @@ from node.services.repair.rollback_recovery import RollbackRecovery
 from node.services.repair.scan.scanner import RedundancyScanner
 from node.services.repair.scrub import Scrubber
 from node.services.repair.tombstones.collector import TombstoneCollector
+from node.services.repair.unreadable import UnreadableFinder
 from node.services.repair.usage_recount import UsageRecounter
 from node.services.replication.backlog import ReplicationBacklogCounter
 from node.services.replication.replicator import Replicator
@@ -80,6 +81,7 @@ class Maintenance:
         self.resolver = InDoubtResolver(
             cluster, drives, path.repairer, job("in-doubt"), metrics.repair
         )
+        self.unreadable = UnreadableFinder(cluster, path.lookup, metrics.repair)
         self.scrubber = Scrubber(
             cluster, drives, job("scrub"), metrics.integrity, get_logger("holdfast.scrub")
         )
@@ -138,13 +140,6 @@ class Maintenance:
         metrics.locks.set_locks_held(self.engine.locks.count_locks())
         metrics.locks.set_locks_revoked(self.engine.locks.table.broken)
         self.engine.evaluate_peers()
-        for view in cluster.views:
-            online = cluster.online_slots(view)
-            rebuilt = len(online - cluster.rebuilding_slots(view))
-            geometry = view.geometry
-            metrics.quorum.record_set_health(
-                view.index, len(online), rebuilt - geometry.k, rebuilt - geometry.write_quorum
-            )
 
 
 def _build_rebalancer(

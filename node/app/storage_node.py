@@ -28,8 +28,9 @@ from node.app.state_log import (
     log_drive_state_change,
     log_peer_status_change,
 )
-from node.app.status.health import build_health_snapshot
+from node.app.status.health import add_set_states, build_health_snapshot
 from node.app.status.reports import StatusExchange
+from node.app.status.sets import assess_sets
 from node.app.supervisor import WorkerSupervisor
 from node.app.topology_sync import run_topology_sync_loop
 from node.app.workers.launcher import WorkerLauncher
@@ -220,6 +221,9 @@ class Node:
     # ---- state that includes the workers --------------------------------------------------------
     def _health_snapshot(self) -> ClusterSnapshot:
         found = build_health_snapshot(self)
+        if self.engine is not None:
+            reports = self.status_exchange.reports_of_online_nodes()
+            found = add_set_states(found, assess_sets(self.engine.cluster, reports))
         if found.not_ready_reason or not self._workers.are_workers_starting:
             return found
         return replace(found, not_ready_reason="its workers are starting")

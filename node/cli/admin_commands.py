@@ -37,7 +37,7 @@ from node.cli.heal import build_heal_app
 from node.cli.jobs import build_jobs_app
 from node.cli.logs import show_logs, show_recent_requests
 from node.cli.rewrap import rewrap_objects, show_key_usage
-from node.cli.status_output import print_drives, print_status
+from node.cli.status_output import format_action, print_drives, print_status
 from node.cli.support_bundle import write_support_bundle
 from node.cli.terminal_output import make_plain_console, print_line
 
@@ -97,14 +97,28 @@ def register_commands(app: typer.Typer) -> None:
         app.add_typer(group, name=name)
 
 
-def show_status(api: AdminApi, as_json: AsJson = False) -> None:
+def show_status(
+    api: AdminApi,
+    as_json: AsJson = False,
+    check: Annotated[
+        bool,
+        typer.Option(
+            "--check",
+            help="Print only what you have to do, and exit with code 1 if there is anything.",
+        ),
+    ] = False,
+) -> None:
     """Show the state of nodes, drives and erasure sets. Exits with code 1 if the cluster rejects writes."""
     response = api.request("GET", "/cluster")
+    actions = get_response_list(response, "actions") if check else []
     if as_json:
         print_json(response)
+    elif check:
+        for line in [*map(format_action, actions)] or ["no action is needed"]:
+            print_line(line)
     else:
         print_status(response, make_plain_console())
-    raise typer.Exit(0 if response.get("write_ready", True) else 1)
+    raise typer.Exit(0 if response.get("write_ready", True) and not actions else 1)
 
 
 # ---- accounts ------------------------------------------------------------------------------------------

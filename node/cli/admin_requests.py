@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import inspect
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import wraps
 from typing import Annotated, Any
@@ -41,6 +41,14 @@ class AdminApi:
         """Returns the decoded response. Raises RequestFailed or InvalidConfig."""
         client = AdminClient(self.load_config())
         return client.request(method, f"/admin/v1{path}", query=query, body=body)
+
+    def iter_pages(self, path: str) -> Iterator[dict[str, Any]]:
+        """Yields the responses of a route whose pages end with `next_after`."""
+        page = self.request("GET", path)
+        yield page
+        while after := page["next_after"]:
+            page = self.request("GET", path, query=(("after", after),))
+            yield page
 
     def fetch_all_pages(self, collection: str, cursor_field: str = "name") -> list[dict[str, Any]]:
         rows: list[dict[str, Any]] = []

@@ -18,6 +18,7 @@ from node.cli.client import RequestFailed
 from node.cli.declare.bucket_settings import BucketClient
 from node.cli.status_output import format_bytes
 from node.cli.terminal_output import make_plain_console, make_table, make_text, print_line
+from node.cli.uploads import abort_upload, list_uploads
 
 _MAX_QUOTA = (1 << 63) - 1  # the largest value that the admin API accepts
 Bucket = Annotated[str, typer.Argument(help="Name of the bucket.")]
@@ -207,5 +208,7 @@ COMMANDS: dict[str, Command] = {
     "create": _create_bucket,
     "delete": _delete_bucket,
     "quota": _set_quota,
+    "uploads": list_uploads,
+    "abort-upload": abort_upload,
     "import": _import_buckets,
 }

@@ -32,6 +32,10 @@ from node.cli.terminal_output import make_plain_console, make_table, make_text, 
 SCAN_POLL_INTERVAL_S = 0.5
 SCAN_STALL_TIMEOUT_S = 60.0  # the command gives up on a scan that makes no progress for this long
 EXIT_DEGRADED = 1
+_RESTORE_ADVICE = (
+    "First bring back any offline drives. Upload the remaining objects again from a backup, or "
+    "delete them. In a versioned bucket, also delete the listed version."
+)
 
 
 def build_heal_app() -> typer.Typer:
@@ -49,6 +53,7 @@ def build_heal_app() -> typer.Typer:
             "resume": _resume_repair,
             "census": _run_redundancy_scan,
             "scrub": run_scrub,
+            "unreadable": _list_unreadable_objects,
         },
     )
     return app
@@ -107,6 +112,36 @@ def _run_redundancy_scan(api: AdminApi, as_json: AsJson = False) -> None:
     else:
         print_redundancy_scan(response, make_plain_console())
     raise typer.Exit(0 if response.get("whole") else EXIT_DEGRADED)
+
+
+def _list_unreadable_objects(
+    api: AdminApi,
+    scan: Annotated[bool, typer.Option("--scan", help="Run a redundancy scan first.")] = False,
+    as_json: AsJson = False,
+) -> None:
+    """List the object versions that cannot be read. Exits with code 1 if there are any, or the list is incomplete.
+
+    The list has the damage found so far, and survives restarts. A redundancy scan finds missing shards, and `holdfast
+    heal scrub` finds corrupt data. An entry disappears when its version is repaired, overwritten or deleted.
+    """
+    if scan:
+        _wait_for_redundancy_scan(api, api.request("POST", "/heal/census"))
+    pages = list(api.iter_pages("/heal/unreadable"))
+    objects = [each for page in pages for each in page["objects"]]
+    gaps = sorted({gap for page in pages for gap in page["gaps"]})
+    scanned_s = pages[-1]["scanned_s"]
+    if as_json:
+        print_json({"objects": objects, "gaps": gaps, "scanned_s": scanned_s})
+    else:
+        for each in objects:
+            version = each["version"] or "unknown"
+            print_line(f"{each['bucket']}/{each['key']}  version {version}  {each['reason']}")
+        print_line(_RESTORE_ADVICE if objects else "no unreadable objects are known", err=True)
+        for gap in gaps:
+            print_line(f"the list is incomplete: {gap}", err=True)
+        if not scanned_s and not scan:
+            print_line("no complete scan since the nodes started: --scan may find more", err=True)
+    raise typer.Exit(EXIT_DEGRADED if objects or gaps else 0)
 
 
 def _wait_for_redundancy_scan(api: AdminApi, before: dict[str, Any]) -> dict[str, Any]:
@@ -173,9 +208,11 @@ def _print_repair_status(repair: dict[str, Any], as_json: bool) -> None:
 
 def _format_repair_queue(repair: dict[str, Any]) -> str:
     queue = repair.get("queue", 0)
-    words = [f"{queue:,} objects queued"]
+    words = [f"{queue:,} writes queued"]
     if repair.get("paused"):
         words.append("paused")
+    elif repair.get("problem"):
+        words.append(f"blocked ({repair['problem']})")
     elif queue:
         words.append(f"{repair.get('rate_per_s', 0.0):,.1f}/s{_format_time_left(repair)}")
     words.append(f"{repair.get('undecided', 0):,} in-doubt writes")
@@ -222,6 +259,8 @@ def print_redundancy_scan(scan: dict[str, Any], terminal: Console) -> None:
     if not scan.get("complete"):
         words = "incomplete, because some drives were unreachable"
     terminal.print(f"redundancy scan finished {age_s:,.0f} s ago: {words}")
+    if any(each.get("unreadable") for each in scan.get("sets", [])):
+        terminal.print("`holdfast heal unreadable` names the unreadable objects")
     for drive in unreachable:
         terminal.print(f"  unreachable: {drive}")
 

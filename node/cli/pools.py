@@ -109,7 +109,9 @@ def _remove_pool(api: AdminApi, number: Number) -> None:
 
 
 def print_pools(answer: dict[str, Any], console: Console) -> None:
-    shown = make_table("pool", "state", "share", "free", "total", "drives", "parity", "nodes")
+    shown = make_table(
+        "pool", "state", "share", "raw free", "raw total", "drives", "parity", "nodes"
+    )
     for pool in answer.get("pools", []):
         nodes = pool.get("nodes", [])
         shown.add_row(

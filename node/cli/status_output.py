@@ -20,19 +20,43 @@ def print_status(answer: dict[str, Any], console: Console) -> None:
     _print_summary(answer, console)
     nodes = answer.get("nodes", [])
     _print_nodes(nodes, console)
-    print_drives(nodes, console)
+    print_drives(nodes, console, with_problems="actions" not in answer)
     _print_erasure_sets(answer.get("sets", []), console)
     if usage := answer.get("holds"):
-        console.print(f"usage: {usage['objects']:,} objects, {format_bytes(usage['size_bytes'])}")
+        console.print(_format_usage(usage))
+    if capacity := answer.get("capacity"):
+        free, protected = (
+            format_bytes(capacity[n]) for n in ("free_bytes", "protected_free_bytes")
+        )
+        detail = "" if free == protected else f", {protected} of it with full parity"
+        console.print(f"free: clients can store {free}{detail}")
     repair = answer.get("repair")
     if repair:
         console.print(
             f"repair: {repair.get('queue', 0)} queued, {repair.get('undecided', 0)} in-doubt writes"
             + (f", oldest {format_duration(repair['oldest_s'])}" if repair.get("oldest_s") else "")
+            + (f", blocked: {repair['problem']}" if repair.get("problem") else "")
         )
     _print_lifecycle_progress(answer.get("lifecycle") or {}, console)
     if (upgrade := answer.get("upgrade")) and upgrade["finalized"] is not None:
         console.print(format_upgrade_status(upgrade))
+
+
+def format_action(action: dict[str, str]) -> str:
+    return ": ".join(filter(None, (action["problem"], action["remedy"])))
+
+
+def _format_usage(usage: dict[str, Any]) -> str:
+    if "older_versions" not in usage:  # from an older node
+        return f"usage: {usage['objects']:,} objects, {format_bytes(usage['size_bytes'])}"
+    older, older_bytes = usage["older_versions"], usage["older_bytes"]
+    uploads = "incomplete uploads not counted yet"
+    if usage["uploads"] is not None:
+        uploads = f"{usage['uploads']:,} incomplete uploads, {format_bytes(usage['upload_bytes'])}"
+    return (
+        f"usage: {usage['objects'] - older:,} objects, {format_bytes(usage['size_bytes'] - older_bytes)}; "
+        f"{older:,} noncurrent versions, {format_bytes(older_bytes)}; {uploads}"
+    )
 
 
 def format_upgrade_status(upgrade: dict[str, Any]) -> str:
@@ -69,13 +93,15 @@ def _print_lifecycle_progress(lifecycle: dict[str, Any], console: Console) -> No
 def _print_summary(response: dict[str, Any], console: Console) -> None:
     if response.get("write_ready"):
         state = "ready for reads and writes"
+    elif (response.get("capacity") or {}).get("full"):
+        state = "full, uploads are rejected"
     else:
         state = "read-only, writes are rejected" if response.get("ready") else "not ready"
     console.print(
         f"cluster {response.get('cluster_id', '?')} as seen by {response.get('node', '?')}: {state}"
         f" (parity {response.get('parity', '?')}, durability {response.get('durability', '?')})"
     )
-    for notice in response.get("notices", []):
+    for notice in [*map(format_action, response.get("actions", []))] or response.get("notices", []):
         console.print(f"  ! {notice}")
 
 
@@ -100,7 +126,9 @@ def _print_nodes(nodes: list[dict[str, Any]], console: Console) -> None:
     console.print(shown)
 
 
-def print_drives(nodes: list[dict[str, Any]], console: Console) -> None:
+def print_drives(
+    nodes: list[dict[str, Any]], console: Console, *, with_problems: bool = True
+) -> None:
     shown = make_table(
         "drive", "set", "state", "free", "total", "live", "reclaimable", "last scrub"
     )
@@ -121,9 +149,11 @@ def print_drives(nodes: list[dict[str, Any]], console: Console) -> None:
     for node in nodes:
         for drive in node.get("drives", []):
             name = f"{node.get('name', '?')}:{drive.get('path', '')}"
-            if drive.get("state") == "unformatted":
+            if with_problems and drive.get("state") == "unformatted":
                 console.print(_format_empty_drive_advice(name))
-            elif drive.get("problem"):
+            elif drive.get("problem") and (
+                with_problems or drive["state"] in ("online", "starting")
+            ):
                 named = re.sub(r"(`holdfast drive \w+)`", rf"\1 {name}`", str(drive["problem"]))
                 console.print(f"  ! {name}: {named}")
             if drive.get("full"):
@@ -191,6 +221,8 @@ def _print_erasure_sets(sets: list[dict[str, Any]], console: Console) -> None:
         console.print(shown)
     if any(row.get("k") and row.get("k") == row.get("n") for row in sets):
         console.print("fault tolerance: none; without parity, a failed drive loses data")
+    elif any(row.get("shares_disk") for row in sets):
+        console.print("several drives are on the same disk; if it fails, they all fail")
 
 
 def _format_state(state: str) -> Text:

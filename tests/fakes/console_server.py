@@ -155,6 +155,15 @@ class FakeClusterView:
             raise self.failure
         return self.facts
 
+    async def refresh_upload_usage(self) -> None:
+        pass
+
+    async def list_uploads(self, after: str, *, deadline: float) -> models.IncompleteUploads:
+        return models.IncompleteUploads()
+
+    async def list_unreadable(self, after: str, *, deadline: float) -> models.UnreadableObjects:
+        return models.UnreadableObjects()
+
     def repair_status(self) -> models.RepairStatus:
         return self.facts.repair
 

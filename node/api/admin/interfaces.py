@@ -18,6 +18,7 @@ from node.api.admin.models import (
     Alerts,
     ClusterStatus,
     ConfigValue,
+    IncompleteUploads,
     Jobs,
     KeyScanRequest,
     KeyScanResult,
@@ -37,6 +38,7 @@ from node.api.admin.models import (
     ReplicationStatus,
     ScrubStatus,
     SupportBundle,
+    UnreadableObjects,
     UpdateJobRequest,
     Upgrade,
     VaultKeys,
@@ -135,6 +137,13 @@ class ClusterView(Protocol):
     """Cluster status and administration. Synchronous methods return immediately from memory."""
 
     def cluster_status(self) -> ClusterStatus: ...
+
+    async def refresh_upload_usage(self) -> None:
+        """Counts the incomplete uploads for `cluster_status`, and waits only a moment for the result."""
+
+    async def list_uploads(self, after: str, *, deadline: float) -> IncompleteUploads: ...
+
+    async def list_unreadable(self, after: str, *, deadline: float) -> UnreadableObjects: ...
 
     def repair_status(self) -> RepairStatus: ...
 

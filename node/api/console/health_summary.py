@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from node.api.admin.models import ClusterStatus, ErasureSet, Node
+from node.api.admin.required_actions import list_other_notices
 from node.base.limits import RESOLVE_AFTER_S
 
 STALE_S = 10.0  # older status reports are shown with their age
@@ -38,7 +39,12 @@ class HealthSummary:
 
 def summarize_health(status: ClusterStatus) -> HealthSummary:
     problems = [
-        *_list_remaining_notices(status),
+        *(
+            f"{each.problem}: {each.remedy}".replace("`", "")
+            for each in status.actions
+            if each.kind in ("unreadable", "space", "job", "alert")
+        ),
+        *list_other_notices(status),
         *_list_node_problems(status),
         *_list_drive_problems(status),
         *_list_repair_problems(status),
@@ -49,8 +55,12 @@ def summarize_health(status: ClusterStatus) -> HealthSummary:
         )
     if not status.ready:
         level, headline = Severity.BAD, "Not ready: this node cannot serve reads"
+    elif status.capacity and status.capacity.full:
+        level, headline = Severity.BAD, "Full: uploads are rejected"
     elif not status.write_ready:
         level, headline = Severity.BAD, "Read-only: writes are rejected"
+    elif status.unreadable:
+        level, headline = Severity.BAD, "Damaged: some objects cannot be read"
     elif problems:
         level, headline = Severity.DEGRADED, "Degraded: reads and writes are available"
     else:
@@ -60,9 +70,15 @@ def summarize_health(status: ClusterStatus) -> HealthSummary:
         headline=headline,
         tolerance=_describe_cluster_fault_tolerance(status.sets),
         problems=tuple(problems),
-        notes=(*_list_load_notes(status), *_list_upgrade_notes(status)),
+        notes=(*_list_disk_notes(status), *_list_load_notes(status), *_list_upgrade_notes(status)),
         scan_outdated=_is_redundancy_scan_outdated(status),
     )
+
+
+def _list_disk_notes(status: ClusterStatus) -> list[str]:
+    if any(each.shares_disk for each in status.sets):
+        return ["Several drives are on the same disk. If it fails, they all fail."]
+    return []
 
 
 def _list_load_notes(status: ClusterStatus) -> list[str]:
@@ -103,6 +119,8 @@ def _is_redundancy_scan_outdated(status: ClusterStatus) -> bool:
 def _describe_cluster_fault_tolerance(sets: tuple[ErasureSet, ...]) -> str:
     if not sets:
         return "erasure set status is not available yet"
+    if any(each.k == each.n == each.online for each in sets):
+        return "there is no parity, so a failed drive loses data"
     reads = min(sets, key=lambda found: found.read_tolerance)
     writes = min(sets, key=lambda found: found.write_tolerance)
     return (
@@ -144,12 +162,6 @@ def _describe_node_state(node: Node, what: str) -> str:
     return f"{node.name} has been {what} for {format_duration(node.since_s)}"
 
 
-def _list_remaining_notices(status: ClusterStatus) -> list[str]:
-    """Returns the node's notices, except those about unresponsive drives that are already listed."""
-    listed = tuple(f"{drive}: does not respond" for drive in _find_failed_drives(status))
-    return [notice for notice in status.notices if not notice.startswith(listed)]
-
-
 def _list_drive_problems(status: ClusterStatus) -> list[str]:
     return [f"{drive} is {state}" for drive, state in _find_failed_drives(status).items()]
 
@@ -169,9 +181,12 @@ def _list_repair_problems(status: ClusterStatus) -> list[str]:
     repair = status.repair
     lines = []
     if repair.queue:
-        line = f"{format_count(repair.queue, 'object')} being repaired"
+        queued = format_count(repair.queue, "write")
+        line = f"{queued} queued for repair"
         if repair.paused:
-            line = f"repair is paused with {format_count(repair.queue, 'object')} queued"
+            line = f"repair is paused with {queued} queued"
+        elif repair.problem:
+            line = f"repair is blocked with {queued} queued: {repair.problem}"
         elif repair.eta_s is not None:
             line += f", about {format_duration(repair.eta_s)} left"
         lines.append(line)
@@ -179,11 +194,11 @@ def _list_repair_problems(status: ClusterStatus) -> list[str]:
         lines.append("repair is paused")
     for rebuild in repair.fills:
         line = f"{rebuild.node}{rebuild.path} is being rebuilt"
-        lines.append(
-            line
-            if rebuild.eta_s is None
-            else f"{line}, about {format_duration(rebuild.eta_s)} left"
-        )
+        if rebuild.problem:
+            line = f"the rebuild of {rebuild.node}{rebuild.path} is blocked: {rebuild.problem}"
+        elif rebuild.eta_s is not None:
+            line += f", about {format_duration(rebuild.eta_s)} left"
+        lines.append(line)
     # Heartbeats report a replaced drive before its node reports the progress.
     if not repair.fills and (rebuilding := sum(each.rebuilding for each in status.sets)):
         lines.append(f"{format_count(rebuilding, 'drive')} being rebuilt")

@@ -24,7 +24,7 @@ def build_json_router(services: RouteServices, access: AccessControl) -> APIRout
 
     @router.get("/cluster", dependencies=access.require_action("GetCluster"))
     async def get_cluster() -> models.ClusterStatus:
-        return get_cluster_status(services)
+        return await get_cluster_status(services)
 
     return router
 

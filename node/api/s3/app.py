@@ -233,6 +233,9 @@ def _add_health_routes(app: FastAPI, health: HealthChecks) -> None:
     # Parsed manually: a declared parameter would load much of FastAPI's validation code at startup.
     async def cluster(request: Request) -> JSONResponse:
         maintenance = request.query_params.get("maintenance", "").lower() not in _NO
+        # Load balancers that were set up for MinIO probe its path, which is about quorum alone.
+        if not maintenance and not request.scope["path"].startswith("/minio/"):
+            return respond(health.check_cluster_accepts_uploads())
         return respond(health.check_cluster_write_quorum(maintenance), 412 if maintenance else 503)
 
     async def cluster_read() -> JSONResponse:

@@ -18,7 +18,7 @@ from node.app.status import alerts as alert_status
 from node.app.status import job_progress as repair_status
 from node.app.status import jobs as job_status
 from node.app.status import metrics_history as history_status
-from node.app.status import node_logs, safe_shutdown
+from node.app.status import node_logs, safe_shutdown, unreadable
 from node.app.status import nodes as member_status
 from node.app.status import pools as pool_status
 from node.app.status import replication as replication_status
@@ -37,6 +37,8 @@ from node.app.status.reports import (
     StatusExchange,
 )
 from node.app.status.safe_shutdown import NodeReadiness, ReadinessRequest, StopNodeRequest
+from node.app.status.sets import assess_sets, sum_free_bytes
+from node.app.status.uploads import IncompleteUploads
 from node.base.config.feature_levels import OLDEST
 from node.base.errors import Unavailable
 from node.base.limits import ADMIN_PAGE, LOCK_ATTEMPT_S
@@ -54,6 +56,7 @@ class ClusterAdminService:
     def __init__(self, node: NodeStatusSource, exchange: StatusExchange) -> None:
         self._node, self._core = node, node.core
         self._exchange = exchange
+        self._uploads: IncompleteUploads | None = None
 
     def _require_maintenance(self) -> Maintenance:
         maintenance = self._node.maintenance
@@ -64,7 +67,25 @@ class ClusterAdminService:
     def _require_engine(self) -> NodeEngine:
         return self._require_maintenance().engine
 
+    def _require_uploads(self) -> IncompleteUploads:
+        engine = self._require_engine()
+        self._uploads = self._uploads or IncompleteUploads(engine.cluster, engine.data_path.lister)
+        return self._uploads
+
     # ---- status ---------------------------------------------------------------------------------
+    async def refresh_upload_usage(self) -> None:
+        if self._node.engine is not None:
+            await self._require_uploads().refresh_total()
+
+    async def list_uploads(self, after: str, *, deadline: float) -> models.IncompleteUploads:
+        cursor = unreadable.parse_cursor(after)
+        return await self._require_uploads().list_page(cursor, deadline=deadline)
+
+    async def list_unreadable(self, after: str, *, deadline: float) -> models.UnreadableObjects:
+        finder, cursor = self._require_maintenance().unreadable, unreadable.parse_cursor(after)
+        page = await finder.list_page(cursor, ADMIN_PAGE, deadline=deadline)
+        return unreadable.describe_page(page, self.repair_status().census)
+
     def cluster_status(self) -> models.ClusterStatus:
         node = self._node
         self._exchange.record_status_viewed()
@@ -74,7 +95,12 @@ class ClusterAdminService:
         now = node.core.clock.monotonic()
         reports = {name: (now - at, report) for name, (at, report) in self._exchange.cached.items()}
         reports[node.core.settings.node] = (0.0, self._exchange.build_local_report())
-        online = self._exchange.reports_of_online_nodes().values()
+        by_node = self._exchange.reports_of_online_nodes()
+        online = by_node.values()
+        sets = assess_sets(engine.cluster, by_node) if engine is not None else []
+        is_full, (free, protected) = any(each.is_full for each in sets), sum_free_bytes(sets)
+        capacity = models.Capacity(free_bytes=free, protected_free_bytes=protected, full=is_full)
+        uploads = self._uploads.total if self._uploads else None
         durability: Any = (
             topology.durability if topology else node.core.settings.durability or "strict"
         )
@@ -85,7 +111,7 @@ class ClusterAdminService:
             parity=topology.parity if topology else 0,
             durability=durability,
             ready=ready,
-            write_ready=self._node.health.check_write_ready()[0],
+            write_ready=self._node.health.check_write_ready()[0] and not is_full,
             notices=collect_operator_notices(
                 node,
                 details.get("reasons", ()),
@@ -93,12 +119,14 @@ class ClusterAdminService:
                 inventory=max(report.inventory_problem for report in online),
             ),
             nodes=member_status.describe_nodes(node, reports),
-            sets=member_status.describe_erasure_sets(engine.cluster) if engine is not None else (),
+            sets=tuple(map(member_status.describe_erasure_set, sets)),
+            capacity=capacity if sets else None,
+            unreadable=node.maintenance.unreadable.count if node.maintenance else 0,
             placement=self.list_pools(),
             upgrade=self.upgrade_status(),
             repair=self.repair_status(),
             lifecycle=repair_status.describe_lifecycle(online),
-            holds=_summarize_usage(engine.usages.total) if engine is not None else None,
+            holds=_summarize_usage(engine.usages.total, uploads) if engine is not None else None,
         )
 
     def repair_status(self) -> models.RepairStatus:
@@ -112,14 +140,17 @@ class ClusterAdminService:
         rebuilds = [(name, run) for name, f in reports.items() for run in f.list_runs("rebuild")]
         if (engine := self._node.engine) and engine.scheduler.is_paused("rebuild"):
             rebuilds = [(name, replace(run, blocked="the job is paused")) for name, run in rebuilds]
+        blocked = [run.blocked for f in every for run in f.list_runs("repair")]
+        problem = max(blocked, default="") if queue and all(blocked) else ""
         return models.RepairStatus(
+            problem=problem,
             queue=queue,
             oldest_s=max(f.oldest_s for f in every) if queue else 0.0,
             undecided=max(f.undecided for f in every),
             undecided_oldest_s=max(f.undecided_oldest_s for f in every),
             repaired=repaired,
             rate_per_s=rate,
-            eta_s=queue / rate if queue and rate > 0 else None,
+            eta_s=queue / rate if queue and rate > 0 and not problem else None,
             paused=any(f.paused for f in every),
             fills=tuple(repair_status.describe_rebuild(name, run) for name, run in rebuilds),
             census=repair_status.find_newest_redundancy_scan(reports),
@@ -383,10 +414,16 @@ class ClusterAdminService:
         )
 
 
-def _summarize_usage(total: BucketUsage | None) -> models.ClusterUsage | None:
+def _summarize_usage(
+    total: BucketUsage | None, uploads: tuple[int, int] | None
+) -> models.ClusterUsage | None:
     if total is None:
         return None
     return models.ClusterUsage(
         objects=total.objects + total.older_versions,
         size_bytes=total.size_bytes + total.older_bytes,
+        older_versions=total.older_versions,
+        older_bytes=total.older_bytes,
+        uploads=uploads[0] if uploads else None,
+        upload_bytes=uploads[1] if uploads else None,
     )

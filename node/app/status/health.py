@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from dataclasses import replace
+
 from node.app.status.interfaces import NodeStatusSource
+from node.app.status.sets import SetState
 from node.cluster.rpc.errors import TOO_OLD
 from node.runtime.observe.health import ClusterSnapshot, SetLayout
 
@@ -51,4 +55,12 @@ def build_health_snapshot(node: NodeStatusSource) -> ClusterSnapshot:
         identity_ready=engine.identity.ready,
         not_ready_reason=not_ready,
         refused_peers=too_old,
+    )
+
+
+def add_set_states(snapshot: ClusterSnapshot, sets: Sequence[SetState]) -> ClusterSnapshot:
+    return replace(
+        snapshot,
+        full_sets=tuple(each.view.index for each in sets if each.is_full),
+        tolerance_limits={s.view.index: (s.read_tolerance, s.write_tolerance) for s in sets},
     )

@@ -11,8 +11,9 @@ import msgspec
 from node.api.admin import models
 from node.app.status.interfaces import NodeStatusSource
 from node.app.status.reports import DriveReport, NodeReport
+from node.app.status.sets import SetState, measure_room
 from node.base.config.volumes import sites_by_node
-from node.cluster.quorum.cluster import DRIVES_ONLINE, Cluster
+from node.cluster.quorum.cluster import DRIVES_ONLINE
 from node.cluster.state.membership import PeerStatus
 from node.runtime.guard.breaker import BreakerState
 
@@ -140,7 +141,7 @@ def _describe_drive(
         scrub_age_s=max(now - report.scrubbed_s, 0.0) if report.scrubbed_s else None,
         scrubbing=report.scrubbing,
         scrub_faults=report.scrub_faults,
-        full=report.full,
+        full=report.total_bytes > 0 and not measure_room(report),
         problem=report.problem if alive else "",
         remedy=remedy,
         command=f"holdfast drive {remedy} {node}:{path}" if remedy else "",
@@ -158,24 +159,18 @@ def _set_index_by_drive(node: NodeStatusSource, name: str) -> dict[int, int]:
     }
 
 
-def describe_erasure_sets(cluster: Cluster) -> tuple[models.ErasureSet, ...]:
-    found = []
-    for view in cluster.views:
-        online = cluster.online_slots(view)
-        rebuilt = len(online - cluster.rebuilding_slots(view))
-        geometry = view.geometry
-        found.append(
-            models.ErasureSet(
-                index=view.index,
-                online=len(online),
-                rebuilding=len(online) - rebuilt,
-                n=view.n,
-                k=geometry.k,
-                write_quorum=geometry.write_quorum,
-                read_tolerance=rebuilt - max(geometry.k, view.read_quorum),
-                write_tolerance=rebuilt - geometry.write_quorum,
-                margin=rebuilt - geometry.k,
-                drives_per_node=view.drives_per_node,
-            )
-        )
-    return tuple(found)
+def describe_erasure_set(state: SetState) -> models.ErasureSet:
+    view = state.view
+    return models.ErasureSet(
+        index=view.index,
+        online=state.online,
+        rebuilding=state.rebuilding,
+        n=view.n,
+        k=view.geometry.k,
+        write_quorum=view.geometry.write_quorum,
+        read_tolerance=state.read_tolerance,
+        write_tolerance=state.write_tolerance,
+        margin=state.margin,
+        drives_per_node=view.drives_per_node,
+        shares_disk=state.shares_disk,
+    )

@@ -64,6 +64,8 @@ class DriveReport(msgspec.Struct, array_like=True, frozen=True):
     reclaimable_bytes: int | None = None
     delay_s: float | None = None
     saturated: bool = False
+    reserve_bytes: int | None = None  # None from older versions
+    file_system: str = ""  # equal for drives that share their space
 
 
 class ErasureSetScanReport(msgspec.Struct, array_like=True, frozen=True):
@@ -128,6 +130,7 @@ class NodeReport(msgspec.Struct, array_like=True, frozen=True):
     clock_s: float = 0.0  # its Unix time; 0 from older versions
     pending_alerts: tuple[Alert, ...] = ()
     jobs: tuple[ProgressReport, ...] | None = None  # None while the node starts
+    fewest_shards: dict[int, int] = {}  # of a queued key, by erasure set
 
     def list_runs(self, job: str) -> list[ProgressReport]:
         return [run for run in self.jobs or () if run.job == job]
@@ -223,6 +226,7 @@ class StatusExchange:
     def __init__(self, node: NodeStatusSource) -> None:
         self._node, self._core = node, node.core
         self.cached: dict[str, tuple[float, NodeReport]] = {}
+        self.file_systems: dict[bytes, str] = {}  # by local drive id
         self._repaired: list[tuple[float, int]] = []  # samples for the rate
         self._polled_at = self._viewed_at = -STATUS_REPORT_IDLE_INTERVAL_S
 
@@ -386,6 +390,8 @@ class StatusExchange:
             reclaimable_bytes=usage.reclaimable_bytes if usage.formatted else None,
             delay_s=drive.delay_s,
             saturated=drive.saturated,
+            reserve_bytes=usage.reserve_bytes,
+            file_system=self.file_systems.get(drive.drive_id, ""),
         )
 
     def build_local_report(self) -> NodeReport:
@@ -429,6 +435,7 @@ class StatusExchange:
             node.core.clock.now(),
             node.alerts.pending,
             jobs=runs,
+            fewest_shards=maintenance.repairs.count_fewest_shards(),
         )
 
     def is_any_drive_rebuilding(self) -> bool:
@@ -535,6 +542,7 @@ class StatusExchange:
                 f"{drive.path} cannot be accepted with its current contents: {error}"
             ) from error
         node.core.dispatcher.check_health_now(drive.drive_id)
+        node.maintenance.redundancy_scanner.request_scan()  # nothing has queued the lost writes
         return True
 
 

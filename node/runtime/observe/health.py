@@ -4,6 +4,9 @@ No peer is contacted, because a load balancer's probe must not wait for an offli
 
 In an erasure set of n drives with k data shards, writes need max(k, n // 2 + 1) drives, reads of records n - n // 2
 and reads of data k. Locks need more than half of the nodes.
+
+Only `check_cluster_accepts_uploads` fails when drives are full. Load balancers and restarts depend on the other checks,
+and a full cluster must stay reachable for the deletes that free it.
 """
 
 from __future__ import annotations
@@ -56,6 +59,9 @@ class ClusterSnapshot:
     identity_ready: bool = True
     not_ready_reason: str = ""
     refused_peers: tuple[str, ...] = ()  # why running peers are not `alive`
+    full_sets: tuple[int, ...] = ()
+    # The (read, write) tolerances by set that missing shards and full drives leave.
+    tolerance_limits: Mapping[int, tuple[int, int]] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         assert self.me in self.alive and self.alive <= set(self.nodes), (self.me, self.alive)
@@ -69,6 +75,8 @@ class SetHealth:
     online: int
     read_tolerance: int
     write_tolerance: int
+    read_quorum: int
+    write_quorum: int
 
 
 def evaluate_sets(
@@ -86,11 +94,14 @@ def _evaluate_set(
         for node, count in shape.drives.items()
         if node in snapshot.alive and node not in offline_nodes
     )
+    reads, writes = snapshot.tolerance_limits.get(shape.index, (shape.n, shape.n))
     return SetHealth(
         index=shape.index,
         online=online,
-        read_tolerance=online - shape.read_quorum,
-        write_tolerance=online - shape.write_quorum,
+        read_tolerance=min(online - shape.read_quorum, max(reads, 0)),
+        write_tolerance=min(online - shape.write_quorum, max(writes, 0)),
+        read_quorum=shape.read_quorum,
+        write_quorum=shape.write_quorum,
     )
 
 
@@ -136,6 +147,12 @@ class HealthChecks:
         offline_nodes = (snapshot.me,) if maintenance else ()
         reasons = _bootstrap_problems(snapshot) + _write_quorum_problems(snapshot, offline_nodes)
         return _build_result("healthy", snapshot, reasons, offline_nodes)
+
+    def check_cluster_accepts_uploads(self) -> HealthResult:
+        snapshot = self._snapshot()
+        reasons = _bootstrap_problems(snapshot) + _write_quorum_problems(snapshot, ())
+        reasons += [f"set {index} is full" for index in snapshot.full_sets]
+        return _build_result("healthy", snapshot, reasons)
 
     def check_cluster_read_quorum(self) -> HealthResult:
         snapshot = self._snapshot()
@@ -197,6 +214,9 @@ def _build_result(
                 "online": health.online,
                 "read_tolerance": health.read_tolerance,
                 "write_tolerance": health.write_tolerance,
+                "read_quorum": health.read_quorum,
+                "write_quorum": health.write_quorum,
+                "full": health.index in snapshot.full_sets,
             }
             for health in evaluate_sets(snapshot, without=offline_nodes)
         ],
@@ -207,9 +227,7 @@ def minio_quorum_headers(details: Mapping[str, Any]) -> dict[str, str]:
     """Returns the quorums in a health result as the response headers that MinIO's clients read."""
     sets = details.get("sets", ())
     return {
-        f"X-Minio-{kind.title()}-Quorum": str(
-            max(each["online"] - each[f"{kind}_tolerance"] for each in sets)
-        )
+        f"X-Minio-{kind.title()}-Quorum": str(max(each[f"{kind}_quorum"] for each in sets))
         for kind in ("read", "write")
         if sets
     }

@@ -94,6 +94,7 @@ _HOUSEKEEPING = (
     Schedule("rollback-check", limits.WATERMARK_STARTUP_INTERVAL_S, 10.0, label="vouch"),
     Schedule("rollback-recovery", 3.0, 120.0, label="rollback"),
     Schedule("usage", 10.0, 60.0),
+    Schedule("unreadable", 2.0, 20.0),
     Schedule("principal-ids", 1.0, 10.0, label="identity_refresh"),
     Schedule("outbox-overflow", limits.RESYNC_POLL_INTERVAL_S, DAY_S, label="resync"),
     Schedule("shard-pins", limits.SHARD_KEEP_INTERVAL_S, 10.0, label="readings"),

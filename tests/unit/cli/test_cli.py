@@ -660,7 +660,7 @@ def test_heal_shows_repair_and_rebuild_progress(node: str) -> None:
     repair = {"queue": 1234, "rate_per_s": 40.0, "eta_s": 31.0, "fills": [fill]}
     Node.answers = {"/admin/v1/heal": (200, repair)}
     shown = run("heal", "--console", node, **ROOT).stdout
-    assert "1,234 objects queued, 40.0/s, about 31 s left" in shown
+    assert "1,234 writes queued, 40.0/s, about 31 s left" in shown
     assert "rebuilding n1/d1: 5 of at most 9 keys" in shown and "no redundancy scan yet" in shown
     assert "blocked: too few drives answer" in shown
 

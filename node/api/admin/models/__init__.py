@@ -8,6 +8,8 @@ from node.api.admin.models.buckets import (
     Bucket,
     BucketList,
     BucketQuota,
+    IncompleteUpload,
+    IncompleteUploads,
     ListedObject,
     NewBucket,
     ObjectListing,
@@ -17,6 +19,7 @@ from node.api.admin.models.buckets import (
 from node.api.admin.models.cluster import (
     AcceptDriveRequest,
     BreakerName,
+    Capacity,
     ChangeName,
     ClusterStatus,
     Config,
@@ -36,6 +39,7 @@ from node.api.admin.models.cluster import (
     RebalanceProgress,
     ReleaseLockRequest,
     ReplaceNodeRequest,
+    RequiredAction,
     StopNodeRequest,
     SupportBundle,
     Upgrade,
@@ -113,5 +117,7 @@ from node.api.admin.models.repair import (
     RedundancyScan,
     RepairStatus,
     ScrubStatus,
+    UnreadableObject,
+    UnreadableObjects,
 )
 from node.api.admin.models.replication import DestinationBacklog, ReplicationStatus, ResyncProgress

@@ -32,6 +32,23 @@ class BucketList(ApiModel):
     next_after: str | None = None
 
 
+class IncompleteUpload(ApiModel):
+    """A multipart upload that is neither completed nor aborted. `active_s` is the time of its newest part."""
+
+    bucket: str
+    key: str
+    upload_id: str
+    size_bytes: int
+    active_s: float
+
+
+class IncompleteUploads(ApiModel):
+    """One page of uploads. Pass `next_after` as `after` to get the next page."""
+
+    uploads: tuple[IncompleteUpload, ...] = ()
+    next_after: str | None = None
+
+
 class NewBucket(ApiModel):
     name: str
 

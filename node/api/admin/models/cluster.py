@@ -19,7 +19,7 @@ class Drive(ApiModel):
     """The status of a drive. `state` is a `DriveState` in lower case, or "unknown" if its node is offline.
 
     `scrub_age_s` is the time since the last complete scrub, or since the drive was added. `full` means that it
-    recently rejected a write to protect its reserved space. `problem` explains why it is not in service, `remedy`
+    has no space left for uploads. `problem` explains why it is not in service, `remedy`
     names the action that fixes this, and `command` runs that action.
 
     `live_bytes` is the space of current data, and `reclaimable_bytes` that of deleted data which the drive will free.
@@ -73,7 +73,8 @@ class ErasureSet(ApiModel):
     missing.
 
     `margin` is the number of spare shards that a new object gets. It and the tolerances exclude the `rebuilding`
-    drives, which `online` includes.
+    drives, which `online` includes. `read_tolerance` is that of the least protected object. `shares_disk` means
+    that some of the drives are on one file system, and so fail together.
     """
 
     index: int
@@ -86,6 +87,25 @@ class ErasureSet(ApiModel):
     margin: int
     drives_per_node: int = 1
     rebuilding: int = 0
+    shares_disk: bool = False
+
+
+class Capacity(ApiModel):
+    """The object data that clients can still store, and how much of it gets all shards. `full`: uploads fail."""
+
+    free_bytes: int
+    protected_free_bytes: int
+    full: bool = False
+
+
+class RequiredAction(ApiModel):
+    """A problem that the cluster cannot fix by itself. A notice has its remedy, if any, in `problem`."""
+
+    kind: Literal[
+        "unreadable", "space", "node", "drive", "notice", "repair", "job", "alert", "writes"
+    ]
+    problem: str
+    remedy: str = ""
 
 
 PoolState = Literal["listed", "joining", "active", "draining", "empty"]
@@ -183,7 +203,10 @@ class Upgrade(ApiModel):
 
 
 class ClusterStatus(ApiModel):
-    """The status of the cluster as one node sees it. `holds` is the total usage, or None while that is unknown."""
+    """The status of the cluster as one node sees it. `holds` is the total usage, or None while that is unknown.
+
+    `write_ready` requires a write quorum and free space. `unreadable` counts up to 1,000 object versions.
+    """
 
     cluster_id: str
     node: str
@@ -200,6 +223,9 @@ class ClusterStatus(ApiModel):
     repair: RepairStatus = RepairStatus()
     lifecycle: LifecycleStatus = LifecycleStatus()
     holds: ClusterUsage | None = None
+    capacity: Capacity | None = None
+    unreadable: int = 0
+    actions: tuple[RequiredAction, ...] = ()
 
 
 class Lock(ApiModel):

@@ -83,7 +83,10 @@ class DriveRebuild(ApiModel):
 
 
 class RepairStatus(ApiModel):
-    """Cluster-wide repair status. `undecided` counts in-doubt writes. `census` is the newest redundancy scan."""
+    """Cluster-wide repair status. `undecided` counts in-doubt writes. `census` is the newest redundancy scan.
+
+    `queue` also counts deletions, parts and old versions. `problem` is set while repair is blocked.
+    """
 
     queue: int = 0
     oldest_s: float = 0.0
@@ -95,6 +98,29 @@ class RepairStatus(ApiModel):
     paused: bool = False
     fills: tuple[DriveRebuild, ...] = ()
     census: RedundancyScan | None = None
+    problem: str = ""
+
+
+class UnreadableObject(ApiModel):
+    """An object version that cannot be read. `version` is empty if it cannot be determined."""
+
+    bucket: str
+    key: str
+    version: str
+    reason: str
+
+
+class UnreadableObjects(ApiModel):
+    """One page of the damage found so far. Pass `next_after` as `after` to get the next page.
+
+    `gaps` says why the list is incomplete. `scanned_s` is the end of the last complete redundancy scan, or None if
+    there was none since the nodes started.
+    """
+
+    objects: tuple[UnreadableObject, ...] = ()
+    next_after: str | None = None
+    gaps: tuple[str, ...] = ()
+    scanned_s: float | None = None
 
 
 class LifecycleStatus(ApiModel):
@@ -114,10 +140,17 @@ class LifecycleStatus(ApiModel):
 
 
 class ClusterUsage(ApiModel):
-    """Logical usage of all buckets, including noncurrent versions."""
+    """Logical usage of all buckets, including the noncurrent (`older`) versions.
+
+    Incomplete multipart uploads are counted apart, and are None while they are unknown.
+    """
 
     objects: int
     size_bytes: int
+    older_versions: int = 0
+    older_bytes: int = 0
+    uploads: int | None = None
+    upload_bytes: int | None = None
 
 
 class PauseRepairRequest(ApiModel):

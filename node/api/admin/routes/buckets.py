@@ -86,6 +86,11 @@ def add_bucket_routes(router: APIRouter, services: RouteServices, access: Access
         buckets = await describe_buckets_with_usage(services, page.buckets, deadline)
         return models.BucketList(buckets=buckets, next_after=page.next_after)
 
+    @router.get("/uploads", dependencies=access.require_action("ListUploads"))
+    async def list_uploads(request: Request, after: str = "") -> models.IncompleteUploads:
+        """Lists the incomplete multipart uploads of all buckets. S3's AbortMultipartUpload removes one."""
+        return await services.view.list_uploads(after, deadline=get_request_deadline(request))
+
     @router.put("/buckets/{bucket}/quota", dependencies=access.require_action("SetBucketQuota"))
     async def put_quota(request: Request, bucket: str, wanted: models.BucketQuota) -> models.Bucket:
         """Sets a bucket's quota. Existing objects are kept even if they exceed it."""

@@ -15,6 +15,7 @@ from iam.model import MasterKey as StoredMasterKey
 from iam.model import canonical_id
 from node.api.admin import models
 from node.api.admin.access_control import AccessControl
+from node.api.admin.required_actions import list_required_actions
 from node.api.admin.routes.backup import add_backup_routes
 from node.api.admin.routes.buckets import add_bucket_routes
 from node.api.admin.routes.groups import add_group_routes, add_role_routes
@@ -59,7 +60,8 @@ def build_admin_router(services: RouteServices, access: AccessControl) -> APIRou
     return router
 
 
-def get_cluster_status(services: RouteServices) -> models.ClusterStatus:
+async def get_cluster_status(services: RouteServices) -> models.ClusterStatus:
+    await services.view.refresh_upload_usage()
     cluster = services.view.cluster_status()
     notices = list(cluster.notices)
     if cluster.ready:  # the identity service has started
@@ -69,7 +71,9 @@ def get_cluster_status(services: RouteServices) -> models.ClusterStatus:
             notices.append(
                 f"identities are {lag_s:.0f} s out of date: only the root user can authenticate"
             )
-    return cluster.model_copy(update={"notices": tuple(notices)})
+    cluster = cluster.model_copy(update={"notices": tuple(notices)})
+    actions = list_required_actions(cluster, services.view.list_alerts())
+    return cluster.model_copy(update={"actions": actions})
 
 
 # ---- the cluster ------------------------------------------------------------------------------------
@@ -79,7 +83,7 @@ def _add_status_routes(router: APIRouter, services: RouteServices, access: Acces
     @router.get("/cluster", dependencies=requires("GetCluster"))
     async def get_cluster() -> models.ClusterStatus:
         """Returns this node's view of nodes, drives, erasure sets, circuit breakers and repair."""
-        return get_cluster_status(services)
+        return await get_cluster_status(services)
 
     @router.get("/config", dependencies=requires("GetConfig"))
     async def get_config() -> models.Config:
@@ -165,6 +169,11 @@ def _add_repair_routes(router: APIRouter, services: RouteServices, access: Acces
     async def get_scan_progress() -> models.RedundancyScan:
         """Returns the progress of this node's redundancy scan and its last result."""
         return view.get_redundancy_scan_progress()
+
+    @router.get("/heal/unreadable", dependencies=requires("ListUnreadable"))
+    async def list_unreadable(request: Request, after: str = "") -> models.UnreadableObjects:
+        """Lists the object versions of all accounts that are known to be unreadable."""
+        return await view.list_unreadable(after, deadline=get_request_deadline(request))
 
     @router.post("/heal/scrub", dependencies=requires("StartScrub"))
     async def start_scrub(request: Request) -> models.ScrubStatus:

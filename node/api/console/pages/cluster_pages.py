@@ -52,6 +52,18 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
         title, text = found
         return pages.render(request, "manual.html", requester, text=text, title=title)
 
+    @router.page_route("/unreadable")
+    async def unreadable(request: Request, after: str = "") -> Response:
+        requester = await access.make_permission_dependency("ListUnreadable")(request)
+        found = await services.view.list_unreadable(after, deadline=get_request_deadline(request))
+        return pages.render(request, "unreadable.html", requester, found=found, after=after)
+
+    @router.page_route("/uploads")
+    async def uploads(request: Request, after: str = "") -> Response:
+        requester = await access.make_permission_dependency("ListUploads")(request)
+        found = await services.view.list_uploads(after, deadline=get_request_deadline(request))
+        return pages.render(request, "uploads.html", requester, found=found, after=after)
+
     @router.page_route("/load")
     async def metrics(request: Request, node: str = "", hours: bool = False) -> Response:
         """Renders the metrics page. Its script draws the charts from /admin/v1/history."""
@@ -97,7 +109,7 @@ def _add_auto_refresh_page(
 
 
 async def _load_health_page(services: RouteServices, request: Request, may: May) -> Values:
-    status = get_cluster_status(services)
+    status = await get_cluster_status(services)
     return {
         "status": status,
         "alerts": services.view.list_alerts(),

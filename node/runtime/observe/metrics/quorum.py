@@ -18,13 +18,19 @@ class QuorumMetrics:
         self._margin_wanted: dict[int, int] = {}
         self._online = GaugeFamily(r, "holdfast_set_drives_online", "Online drives.", ["set"])
         self._read_tolerance = GaugeFamily(
-            r, "holdfast_set_read_tolerance", "Further drive failures that reads tolerate. Reads fail below 0.",
-            ["set"],
+            r, "holdfast_set_read_tolerance",
+            "Further drive failures that the least protected object tolerates. Reads fail below 0.", ["set"],
         )  # fmt: skip
         self._write_tolerance = GaugeFamily(
             r, "holdfast_set_write_tolerance", "Further drive failures that writes tolerate. Writes fail below 0.",
             ["set"],
         )  # fmt: skip
+        self._full = GaugeFamily(
+            r, "holdfast_set_full", "1 if too few drives have space for uploads.", ["set"]
+        )
+        self._free = GaugeFamily(
+            r, "holdfast_free_bytes", "Object data that clients can still store."
+        )
         self._margins = HistogramFamily(
             r, "holdfast_stripe_margin", "Spare shards of acknowledged writes, beyond the number needed to read.",
             _MARGIN_BOUNDS, ["set"],
@@ -57,6 +63,12 @@ class QuorumMetrics:
         self._online.cell(name).value = float(online)
         self._read_tolerance.cell(name).value = float(read_tolerance)
         self._write_tolerance.cell(name).value = float(write_tolerance)
+
+    def set_full(self, set_index: int, is_full: bool) -> None:
+        self._full.cell(str(set_index)).value = float(is_full)
+
+    def set_free_bytes(self, size_bytes: int) -> None:
+        self._free.cell().value = float(size_bytes)
 
     def set_required_spare_shards(self, required_by_set: Mapping[int, int]) -> None:
         """Sets, per erasure set, the number of spare shards below which a write counts as at risk."""

@@ -11,6 +11,9 @@ class RepairMetrics:
     """Records the progress of repair, in-doubt write resolution and tombstone collection."""
 
     def __init__(self, r: CollectorRegistry) -> None:
+        self._unreadable = GaugeFamily(
+            r, "holdfast_unreadable_objects", "Versions known to be unreadable, up to 1,000."
+        )
         self._depth = GaugeFamily(r, "holdfast_repair_queue_depth", "Entries in the repair queue.")
         self._oldest = GaugeFamily(
             r, "holdfast_repair_oldest_seconds", "Age of the oldest entry in the repair queue."
@@ -45,6 +48,9 @@ class RepairMetrics:
         self._not_collected = CounterFamily(
             r, "holdfast_collect_lacking", "Tombstones kept because a drive was missing them."
         )
+
+    def set_unreadable_objects(self, n: int) -> None:
+        self._unreadable.cell().value = float(n)
 
     def set_repair_queue(self, depth: int, oldest_s: float) -> None:
         self._depth.cell().value = float(depth)

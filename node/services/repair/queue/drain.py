@@ -79,6 +79,7 @@ class RepairQueue:
         self.status = RepairStatus()
         self._groups: dict[tuple[int, Slots], QueueGroup] = {}
         self._is_counted = True
+        self._has_read_queue = False
         self._refreshed_at = 0.0
         # The state of the current pass.
         self._passes: dict[QueueGroup, _GroupPass] = {}
@@ -90,6 +91,21 @@ class RepairQueue:
     @property
     def is_paused(self) -> bool:
         return self._job.paused
+
+    def count_fewest_shards(self) -> dict[int, int]:
+        """Returns, for each set with entries on this node, the fewest shards that one of them has on usable drives."""
+        cluster, fewest = self._cluster, dict[int, int]()
+        if not (self._has_read_queue and self._is_counted):
+            for drive in self._drives.local_drives():
+                view = cluster.set_for_drive(drive.drive_id)
+                if view and drive.usage and drive.usage.repair_queue:
+                    fewest[view.index] = view.geometry.k  # unknown, so promise nothing
+        views = {group.view for group in self._groups.values()}
+        usable = {v: cluster.online_slots(v) - cluster.rebuilding_slots(v) for v in views}
+        for (index, missed), group in self._groups.items():
+            shards = len(usable[group.view].difference(missed))
+            fewest[index] = min(shards, fewest.get(index, shards))
+        return fewest
 
     async def run_once(self, until: float | None = None) -> bool:
         """Repairs what is due, up to `until`. Returns whether anything was repaired."""
@@ -159,6 +175,7 @@ class RepairQueue:
                 depth = max(depth, sum(group.count for group in summary.groups))
                 for reported in summary.groups:
                     found.setdefault((view, reported.missed), {})[drive_id] = reported
+        self._has_read_queue |= bool(replies)
         known, self._groups = self._groups, {}
         for (view, missed), by_drive in found.items():
             group = known.get((view.index, missed)) or QueueGroup(view, missed)

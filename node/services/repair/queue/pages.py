@@ -11,7 +11,7 @@ from collections.abc import Mapping
 
 import msgspec
 
-from node.base.errors import HoldfastError, PlacementChanged, QuorumLost
+from node.base.errors import HoldfastError, PlacementChanged, QuorumLost, Unavailable
 from node.base.limits import REPAIR_CONCURRENCY, REPAIR_DEADLINE_S
 from node.base.model.conditions import Condition
 from node.base.protocol import drive_ops
@@ -214,4 +214,5 @@ def _build_same_version_condition(record: Record) -> Condition:
 
 def _record_failure(outcome: PageOutcome, error: HoldfastError, entries: int) -> None:
     outcome.failed += entries
-    outcome.error = f"{type(error).__name__}: {error}"
+    is_full = isinstance(error, Unavailable) and error.drives_full
+    outcome.error = "drives are full" if is_full else f"{type(error).__name__}: {error}"

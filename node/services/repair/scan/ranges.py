@@ -16,6 +16,7 @@ import msgspec
 from node.base.errors import QuorumLost
 from node.base.limits import REDUNDANCY_SCAN_PAGE, REPAIR_DEADLINE_S
 from node.base.protocol import drive_ops
+from node.base.protocol.epoch import ZERO
 from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.slot_requests import run_ops_on_slots
 from node.services.jobs.job import JobHandle
@@ -150,8 +151,9 @@ class RangeScanner:
             wanted: dict[int, list[drive_ops.DriveOp]] = {}
             for counted in degraded[at : at + REDUNDANCY_SCAN_PAGE]:
                 missed = tuple(sorted(counted.find_missing_slots(view.n)))
-                entry = drive_ops.EnqueueRepair(counted.key, counted.epoch, missed)
-                for slot in counted.holders:
+                entry = drive_ops.EnqueueRepair(counted.key, counted.epoch or ZERO, missed)
+                # An entry without holders cannot be repaired, but it records the loss.
+                for slot in counted.holders or missed:
                     wanted.setdefault(slot, []).append(entry)
             async with self._job.step():
                 deadline = self._clock.monotonic() + REPAIR_DEADLINE_S

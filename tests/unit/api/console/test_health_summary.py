@@ -23,7 +23,7 @@ def test_offline_node_hung_drive_and_repair_are_listed() -> None:
     assert summary.problems == (
         "node4:9002 has been offline for 3 min",
         "node2:9002/data/disk2 is hung",
-        "1,234 objects being repaired, about 31 s left",
+        "1,234 writes queued for repair, about 31 s left",
     )
     assert summary.tolerance == "reads tolerate 3 drive failures; writes tolerate 2 drive failures"
 
@@ -75,8 +75,12 @@ def test_each_node_problem_is_listed(nodes: tuple[models.Node, ...], problem: st
 @pytest.mark.parametrize(
     ("repair", "problem"),
     [
-        (models.RepairStatus(queue=1), "1 object being repaired"),
-        (models.RepairStatus(queue=2, paused=True), "repair is paused with 2 objects queued"),
+        (models.RepairStatus(queue=1), "1 write queued for repair"),
+        (
+            models.RepairStatus(queue=2, problem="full"),
+            "repair is blocked with 2 writes queued: full",
+        ),
+        (models.RepairStatus(queue=2, paused=True), "repair is paused with 2 writes queued"),
         (models.RepairStatus(paused=True), "repair is paused"),
         (models.RepairStatus(undecided=3, undecided_oldest_s=60), "3 writes in doubt"),
     ],

@@ -1,0 +1,134 @@
+"""Decides what the owner has to do, for `holdfast status --check` and the console.
+
+What the cluster is fixing by itself, such as a rebuild that makes progress, is not listed.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+from node.api.admin.models import Alerts, ClusterStatus, Drive, RequiredAction
+from node.services.repair.unreadable import MAX_COUNTED
+
+STUCK_AFTER_S = 60.0
+FREE_SPACE = (
+    "delete objects, old versions or incomplete uploads (`holdfast bucket uploads`), or add space"
+)
+# The other alerts describe load or past events, or repeat what the status itself shows.
+ALERT_REMEDIES = {
+    "CertificateExpiring": "renew the certificate",
+    "ClockSkew": "synchronize the clocks of the nodes",
+    "DriveFull": FREE_SPACE,
+    "FailurePredicted": "check the hardware, and replace it if the warning stays",
+    "MemoryBeyondLimit": "raise HOLDFAST_MEMORY_LIMIT, or reduce the load",
+    "RepairBacklogOld": "run `holdfast jobs` to see what delays repair",
+    "ReplicationBehind": "run `holdfast replication status BUCKET`, and check the target",
+    "ScrubOverdue": "run `holdfast heal scrub`",
+    "VaultKeyRefused": "restore the key, or the node's permission to use it",
+    "VaultTokenExpiring": "give the node a new token",
+    "VaultUnavailable": "unseal Vault, or restore the connection to it",
+}
+
+
+def list_required_actions(status: ClusterStatus, alerts: Alerts) -> tuple[RequiredAction, ...]:
+    hardware = list(_list_hardware_actions(status))
+    found = [*_list_data_actions(status), *hardware]
+    found += (RequiredAction(kind="notice", problem=each) for each in list_other_notices(status))
+    found += _list_job_actions(status, is_explained=bool(hardware or status.unreadable))
+    is_drive_full = any(drive.full for node in status.nodes for drive in node.drives)
+    found += (
+        RequiredAction(kind="alert", problem=alert.summary, remedy=ALERT_REMEDIES[alert.name])
+        for alert in alerts.alerts
+        if alert.name in ALERT_REMEDIES and not (alert.name == "DriveFull" and is_drive_full)
+    )
+    if not found and not status.write_ready:
+        remedy = "wait for any rebuild (`holdfast heal status`); otherwise see `holdfast logs`"
+        found.append(RequiredAction(kind="writes", problem="writes are rejected", remedy=remedy))
+    return tuple(found)
+
+
+def list_other_notices(status: ClusterStatus) -> list[str]:
+    """Returns the notices, except those that repeat the state of a failed drive."""
+    failed = [f"{n.name}{d.path}: " for n in status.nodes for d in n.drives if _has_failed(d)]
+    return [notice for notice in status.notices if not any(name in notice for name in failed)]
+
+
+def _has_failed(drive: Drive) -> bool:
+    return drive.state not in ("online", "starting", "unknown")
+
+
+def _list_data_actions(status: ClusterStatus) -> Iterator[RequiredAction]:
+    if count := status.unreadable:
+        number = f"at least {count:,}" if count >= MAX_COUNTED else str(count)
+        yield RequiredAction(
+            kind="unreadable",
+            problem=f"{number} {'object' if count == 1 else 'objects'} cannot be read",
+            remedy="`holdfast heal unreadable` names each one and its remedy",
+        )
+    if status.capacity and status.capacity.full:
+        problem = "storage is full, so uploads are rejected; reads and deletes work"
+        yield RequiredAction(kind="space", problem=problem, remedy=FREE_SPACE)
+
+
+def _list_hardware_actions(status: ClusterStatus) -> Iterator[RequiredAction]:
+    full = []
+    for node in status.nodes:
+        if node.state in ("dead", "unknown"):
+            remedy = "start it, check its network, or replace it (`holdfast node replace`)"
+            yield RequiredAction(kind="node", problem=f"{node.name} is offline", remedy=remedy)
+            continue
+        for drive in node.drives:
+            name = f"{node.name}:{drive.path}"
+            if _has_failed(drive):
+                yield _describe_failed_drive(name, drive)
+            elif drive.full:
+                full.append(name)
+    if full and not (status.capacity and status.capacity.full):
+        problem = f"new objects get fewer shards, because drives are full ({', '.join(full)})"
+        yield RequiredAction(kind="space", problem=problem, remedy=FREE_SPACE)
+
+
+def _describe_failed_drive(name: str, drive: Drive) -> RequiredAction:
+    if drive.state == "unformatted":
+        return RequiredAction(
+            kind="drive",
+            problem=f"{name} is empty, and no disk is mounted there",
+            remedy="mount the disk (then restart the container, if any). To rebuild into this "
+            f"directory, which may be on the system disk, run `holdfast drive accept {name}`",
+        )
+    problem = f"{name} is {drive.state}"
+    if "`holdfast " in drive.problem:
+        remedy = re.sub(
+            r"(`holdfast drive (?:accept|rebuild))`", lambda m: f"{m[1]} {name}`", drive.problem
+        )
+        return RequiredAction(kind="drive", problem=problem, remedy=remedy)
+    return RequiredAction(
+        kind="drive",
+        problem=f"{problem} ({drive.problem})" if drive.problem else problem,
+        remedy="check the disk, its cable and its mount",
+    )
+
+
+def _list_job_actions(status: ClusterStatus, *, is_explained: bool) -> Iterator[RequiredAction]:
+    repair, move = status.repair, status.placement.move
+    if repair.paused:
+        remedy = "run `holdfast heal resume`"
+        yield RequiredAction(kind="repair", problem="repair is paused", remedy=remedy)
+    elif not is_explained:
+        stuck = [
+            f"the rebuild of {each.node}:{each.path} is blocked ({each.problem})"
+            for each in repair.fills
+            if each.problem
+        ]
+        if repair.problem and repair.oldest_s >= STUCK_AFTER_S and not repair.fills:
+            stuck.append(f"repair is blocked ({repair.problem})")
+        if repair.undecided and repair.undecided_oldest_s >= STUCK_AFTER_S:
+            stuck.append("interrupted writes stay in doubt")
+        remedy = "run `holdfast heal unreadable --scan`, and see `holdfast logs`"
+        yield from (RequiredAction(kind="repair", problem=each, remedy=remedy) for each in stuck)
+    blocked = {"lifecycle": status.lifecycle.problem, "rebalancing": move.problem if move else ""}
+    for job, problem in blocked.items():
+        if problem:
+            remedy = "see `holdfast jobs` and `holdfast logs`"
+            yield RequiredAction(kind="job", problem=f"{job} is blocked ({problem})", remedy=remedy)

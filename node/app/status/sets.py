@@ -1,0 +1,110 @@
+"""Computes what each erasure set tolerates and can still store, for the status, the health checks and the metrics.
+
+Every drive of a set gets a shard of the same size. Objects therefore get all shards until the fullest drive is full,
+and fewer from then on, until less than a write quorum of drives has space.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+from node.app.status.reports import DriveReport, NodeReport
+from node.base.config.drive_reserve import DEFAULT_RESERVE
+from node.base.limits import MIB
+from node.cluster.quorum.cluster import Cluster, SetView
+from node.runtime.observe.metrics.quorum import QuorumMetrics
+from node.services.repair.unreadable import STUCK_AFTER_S, count_drives_to_read
+
+HEADROOM_BYTES = MIB + MIB // 4  # a drive with less would refuse an object of ordinary size
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SetState:
+    """The state of an erasure set. A tolerance is negative only without a quorum."""
+
+    view: SetView
+    online: int
+    rebuilding: int
+    read_tolerance: int  # of the least protected object
+    write_tolerance: int
+    margin: int  # the spare shards of a new object
+    is_full: bool  # it has a write quorum, but too few of those drives have space
+    free_bytes: int
+    protected_free_bytes: int  # for objects that get all shards
+    key_share: float  # its fraction of new objects
+    shares_disk: bool
+
+
+def assess_sets(cluster: Cluster, reports: Mapping[str, NodeReport]) -> list[SetState]:
+    """Returns the state of each set, from heartbeats and the reports of the online nodes."""
+    drives = {(node, d.index): d for node, report in reports.items() for d in report.drives}
+    sharing = Counter(d.file_system for d in drives.values() if d.file_system)
+    weights = cluster.topology.weights
+    pools = {each.index: each.pool for each in cluster.topology.sets}
+    sets_in_pool = Counter(pools.values())
+    found = []
+    for view in cluster.views:
+        k, quorum, pool = view.geometry.k, view.geometry.write_quorum, pools[view.index]
+        online = cluster.online_slots(view)
+        usable = [view.slots[slot] for slot in online - cluster.rebuilding_slots(view)]
+        known = [d for s in usable if (d := drives.get((s.node, s.drive))) and d.total_bytes]
+        rooms = [measure_room(d, sharing[d.file_system] or 1) for d in known]
+        writable = len(usable) - rooms.count(0)
+        # A drive without a report yet is taken to be like the fullest one that has space.
+        rooms += [min(filter(None, rooms), default=0)] * (len(usable) - len(known))
+        rooms = sorted(rooms, reverse=True) + [0] * (view.n - len(rooms))
+        shards = min(report.fewest_shards.get(view.index, view.n) for report in reports.values())
+        file_systems = [d.file_system for d in known if d.file_system]
+        found.append(
+            SetState(
+                view=view,
+                online=len(online),
+                rebuilding=len(online) - len(usable),
+                read_tolerance=min(len(usable) - max(k, view.read_quorum), max(shards - k, 0)),
+                write_tolerance=min(len(usable) - quorum, max(writable - quorum, 0)),
+                margin=min(len(usable) - k, max(writable - k, 0)),
+                is_full=writable < quorum <= len(usable) and weights[pool] > 0,
+                free_bytes=k * rooms[quorum - 1],
+                protected_free_bytes=k * rooms[-1],
+                key_share=weights[pool] / sum(weights) / sets_in_pool[pool],
+                shares_disk=len(set(file_systems)) < len(file_systems),
+            )
+        )
+    return found
+
+
+def measure_room(drive: DriveReport, drives_on_file_system: int = 1) -> int:
+    """Returns the bytes of shards that a drive still accepts."""
+    reserve = drive.reserve_bytes
+    if reserve is None:
+        reserve = DEFAULT_RESERVE.reserved_bytes(drive.total_bytes)
+    room = (drive.free_bytes - reserve) // drives_on_file_system - HEADROOM_BYTES
+    return 0 if drive.full else max(room, 0)
+
+
+def sum_free_bytes(sets: Sequence[SetState]) -> tuple[int, int]:
+    """Returns what clients can store, in all and with all shards. Keys cannot avoid the set that fills first."""
+    filling = [each for each in sets if each.key_share]
+    return (
+        int(min((each.free_bytes / each.key_share for each in filling), default=0)),
+        int(min((each.protected_free_bytes / each.key_share for each in filling), default=0)),
+    )
+
+
+def update_set_metrics(metrics: QuorumMetrics, sets: Sequence[SetState]) -> None:
+    for each in sets:
+        index = each.view.index
+        metrics.record_set_health(index, each.online, each.read_tolerance, each.write_tolerance)
+        metrics.set_full(index, each.is_full)
+    metrics.set_free_bytes(sum_free_bytes(sets)[0])
+
+
+def may_have_unreadable_keys(cluster: Cluster, reports: Mapping[str, NodeReport]) -> bool:
+    needed = {view.index: count_drives_to_read(view) for view in cluster.views}
+    return any(
+        report.undecided_oldest_s >= STUCK_AFTER_S
+        or any(shards < needed.get(index, 0) for index, shards in report.fewest_shards.items())
+        for report in reports.values()
+    )

@@ -1,0 +1,49 @@
+"""`holdfast bucket uploads` and `abort-upload`: finds and removes incomplete multipart uploads."""
+
+from __future__ import annotations
+
+import time
+from typing import Annotated
+from urllib.parse import quote
+
+import typer
+
+from node.cli.admin_requests import AdminApi, AsJson, print_json
+from node.cli.client import RequestFailed
+from node.cli.declare.bucket_settings import BucketClient, bucket_path
+from node.cli.status_output import format_bytes, format_duration
+from node.cli.terminal_output import print_line
+
+
+def list_uploads(api: AdminApi, as_json: AsJson = False) -> None:
+    """List the incomplete multipart uploads of all buckets. They take space until they are completed or aborted."""
+    uploads = [each for page in api.iter_pages("/uploads") for each in page["uploads"]]
+    if as_json:
+        print_json({"uploads": uploads})
+        return
+    for each in uploads:
+        idle = format_duration(max(time.time() - each["active_s"], 0.0))
+        size, name = format_bytes(each["size_bytes"]), f"{each['bucket']}/{each['key']}"
+        print_line(f"{each['upload_id']}  {size:>10}  idle for {idle:<7}  {name}")
+    if uploads:
+        print_line("to free the space of one, run `holdfast bucket abort-upload ID`", err=True)
+    else:
+        print_line("there are no incomplete uploads")
+
+
+def abort_upload(
+    api: AdminApi,
+    upload_id: Annotated[str, typer.Argument(help="As shown by `holdfast bucket uploads`.")],
+) -> None:
+    """Abort an incomplete multipart upload and delete its parts. A client that is still uploading gets an error.
+
+    The lifecycle rule AbortIncompleteMultipartUpload does this automatically.
+    """
+    uploads = (each for page in api.iter_pages("/uploads") for each in page["uploads"])
+    found = next((each for each in uploads if each["upload_id"] == upload_id), None)
+    if found is None:
+        raise RequestFailed(f"there is no incomplete upload {upload_id}")
+    path = f"{bucket_path(found['bucket'])}/{quote(found['key'])}"
+    BucketClient(api.load_config()).request("DELETE", path, (("uploadId", upload_id),))
+    size = format_bytes(found["size_bytes"])
+    print_line(f"aborted the upload of {found['bucket']}/{found['key']} ({size})")

@@ -1,0 +1,145 @@
+"""The list of unreadable objects has exactly those whose GET fails."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+
+import pytest
+
+from node.base.errors import HoldfastError
+from node.base.protocol import drive_ops
+from node.services.repair import unreadable
+from node.storage_engine.catalog import row_format
+from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate
+from tests.unit.services.objects.shard_faults import corrupt_inline
+from tests.unit.services.repair.repairing import at
+
+
+async def fetch_page(world: InProcessCluster, after: bytes = b"") -> unreadable.UnreadablePage:
+    finder = world.node(1).maintenance.unreadable
+    return await at(world, 1, finder.list_page(after, 2, deadline=world.clock.monotonic() + 20))
+
+
+async def list_keys(world: InProcessCluster) -> list[str]:
+    keys, after = [], b""
+    while after is not None:
+        page = await fetch_page(world, after)
+        assert len(page.keys) <= 2 and not page.gaps
+        keys += [each.key.decode().removeprefix("bucket\0") for each in page.keys]
+        after = page.next_after
+    return keys
+
+
+async def is_readable(world: InProcessCluster, key: str) -> bool:
+    try:
+        await world.get(key)
+    except HoldfastError:
+        return False
+    return True
+
+
+async def put_and_damage(world: InProcessCluster, key: str, kind: str, slots: list[int]) -> None:
+    before = set(world.disk(0).files)
+    await world.put(key, make_data(600_000 if "file" in kind else 500))
+    await asyncio.sleep(1)
+    data_id = next(iter(world.disk(0).files.keys() - before), None)
+    for disk in map(world.disk, slots):
+        if kind == "missing file":
+            del disk.files[data_id]
+        elif kind == "corrupt file":
+            disk.files[data_id][-5] ^= 1
+        elif kind == "corrupt row":
+            disk.engine.write({row_format.REGISTER + b"bucket\0" + key.encode(): bytes(40)}, {})
+            disk.engine.sync_wal()
+        else:
+            corrupt_inline(world, disk, key)
+
+
+@pytest.mark.parametrize("finder", ["scrub", "scan", "read"])
+@pytest.mark.parametrize(("nodes", "drives"), [(1, 1), (1, 2), (1, 4), (3, 1)])
+def test_random_damage_is_listed_if_reads_fail(nodes: int, drives: int, finder: str) -> None:
+    kinds = {
+        "scrub": ["missing file", "corrupt file", "corrupt shard", "corrupt row"],
+        "scan": ["missing file", "corrupt row"],
+        "read": ["missing file", "corrupt file", "corrupt shard"],
+    }[finder]
+
+    async def scenario(world: InProcessCluster) -> None:
+        rng, n = random.Random(f"{nodes}/{drives}/{finder}"), nodes * drives
+        await world.bucket()
+        keys = []
+        for kind in sorted(kinds):
+            for count in range(n + 1):
+                keys.append(f"{kind} {count}")
+                await put_and_damage(world, keys[-1], kind, rng.sample(range(n), count))
+        assert await list_keys(world) == []
+        for number in range(1, nodes + 1):
+            jobs = world.node(number).maintenance
+            if finder == "scrub":
+                jobs.scrubber.request_scrub()
+                await at(world, number, jobs.scrubber.run_once())
+            elif finder == "scan":
+                jobs.redundancy_scanner.request_scan()
+                until = world.clock.monotonic() + 60
+                await at(world, number, jobs.redundancy_scanner.run_once(until))
+        for key in keys if finder == "read" else ():
+            await is_readable(world, key)
+        await asyncio.sleep(2)
+        await at(world, 1, world.node(1).maintenance.repairs.run_once())
+        world.power_off(1)
+        await world.power_on(1)
+        await asyncio.sleep(5)
+        world.publish_topology()
+        listed = await list_keys(world)
+        assert listed == [key for key in keys if not await is_readable(world, key)] != []
+        await world.put(listed[-1], b"restored")
+        assert await list_keys(world) == listed[:-1]
+
+    simulate(scenario, nodes=nodes, drives=drives)
+
+
+def test_an_in_doubt_write_is_listed_until_it_can_be_resolved() -> None:
+    async def scenario(world: InProcessCluster) -> None:
+        await world.bucket()
+        await world.put("key", b"old")
+        await asyncio.sleep(1)
+        for slot in (1, 2):
+            world.disk(slot).refuse = lambda op: (
+                drive_ops.DriveFault.NO_SPACE
+                if isinstance(op, drive_ops.Commit | drive_ops.Fence)
+                else None
+            )
+        world.power_off(3)
+        with pytest.raises(HoldfastError):
+            await world.put("key", b"new")
+        await asyncio.sleep(unreadable.STUCK_AFTER_S)
+        assert not await is_readable(world, "key")
+        assert [each.reason for each in (await fetch_page(world)).keys] == ["in doubt"]
+        for slot in (1, 2):
+            world.disk(slot).refuse = lambda op: None
+        await world.power_on(3)
+        assert (await fetch_page(world)).keys == [] and await is_readable(world, "key")
+
+    simulate(scenario, nodes=3, drives=1)
+
+
+def test_an_incomplete_list_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(unreadable, "MAX_SUSPECTS", 1)
+    monkeypatch.setattr(unreadable, "READ_ENTRIES", 1)
+
+    async def scenario(world: InProcessCluster) -> None:
+        await world.bucket()
+        for key in "ab":
+            await put_and_damage(world, key, "corrupt shard", [0, 1, 2])
+            await is_readable(world, key)
+        await asyncio.sleep(1)
+        page = await fetch_page(world)
+        assert len(page.keys) == 1 and page.gaps
+        world.power_off(2)
+        world.power_off(3)
+        await world.detect_failures()
+        page = await fetch_page(world)
+        assert not page.keys and page.gaps
+
+    simulate(scenario, nodes=3, drives=1)
