@@ -271,7 +271,8 @@ class WrongSecret(SecretError):
             "with the same HOLDFAST_CLUSTER_SECRET as the other nodes; if it was just "
             "changed, also set the previous one in HOLDFAST_CLUSTER_SECRET_PREVIOUS. Without a "
             "cluster secret, the root password is the secret, so set the previous password there, or in "
-            "MINIO_ROOT_PASSWORD_OLD on a node that uses MinIO's variables"
+            "MINIO_ROOT_PASSWORD_OLD on a node that uses MinIO's variables. If the secret was generated, "
+            "restore holdfast.env to a drive and restart the node"
         )
 
 

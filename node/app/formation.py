@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 
 from node.app.core import ProcessCore
 from node.cluster.rpc.server import CallContext
@@ -17,7 +17,12 @@ from node.runtime.observe.log import get_logger
 class ClusterFormation:
     """Holds the cluster bootstrap, the handshake with peers and the finalization of upgrades."""
 
-    def __init__(self, core: ProcessCore, get_check: Callable[[], RollbackCheck | None]) -> None:
+    def __init__(
+        self,
+        core: ProcessCore,
+        get_check: Callable[[], RollbackCheck | None],
+        prepare_drive: Callable[[str], Awaitable[str]],
+    ) -> None:
         self._peers = core.peers
         settings, machine = core.settings, core.machine
         self.format_files = RpcFormatFileClient(settings.node, core.dispatcher, core.peers)
@@ -29,6 +34,7 @@ class ClusterFormation:
             may_be_taken=lambda path: machine.files.run(machine.may_be_taken, path),
             peer_feature_level=lambda peer: core.membership.peer_heartbeat_value(peer, LEVEL),
             log=get_logger("holdfast.forming"),
+            prepare_drive=prepare_drive,
         )
         self.handshake = ClusterHandshake(settings.node, core.dispatcher, self.bootstrap, get_check)
         self.upgrade = UpgradeFinalizer(

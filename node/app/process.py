@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
 from node.app import worker_process
+from node.app.launch.prepare import Launch
 from node.app.name_log import log_name_changes
 from node.app.open_files import describe_low_open_file_limit
 from node.app.storage_node import Node, StaleIncarnationError
@@ -35,6 +36,7 @@ async def run_until_shutdown(
     shutdown: ShutdownSignal,
     fork_server: ForkServer | None = None,
     after_start: StartupTask | None = None,
+    launch: Launch | None = None,
 ) -> int:
     """Runs a node until SIGTERM, SIGINT or an operator stops it. Returns the exit code."""
     configure(settings.log_level, node=settings.node, log_format=settings.log_format)
@@ -51,7 +53,9 @@ async def run_until_shutdown(
     environment = None if fork_server is None else partial(_build_worker_launcher, fork_server)
     while True:
         try:
-            node = Node(settings, above=above, ending=shutdown, environment=environment)
+            node = Node(
+                settings, above=above, ending=shutdown, environment=environment, launch=launch
+            )
             await _run_node(node, shutdown, after_start)
             return 0
         except StaleIncarnationError as error:
@@ -106,6 +110,7 @@ def serve(
     settings: Settings,
     fork_server: ForkServer | None = None,
     after_start: StartupTask | None = None,
+    launch: Launch | None = None,
 ) -> None:
     """Implements `holdfast serve`. Exits the process with the node's exit code, or 1 on an exception.
 
@@ -117,7 +122,7 @@ def serve(
     async def run_and_exit() -> None:
         status, shutdown = 1, ShutdownSignal(_exit_on_shutdown_timeout)
         try:
-            status = await run_until_shutdown(settings, shutdown, fork_server, after_start)
+            status = await run_until_shutdown(settings, shutdown, fork_server, after_start, launch)
         except Exception:  # the process must exit so that a service manager can restart it
             traceback.print_exc()
         if fork_server is not None:

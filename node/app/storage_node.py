@@ -20,6 +20,8 @@ from node.app.engine import NodeEngine
 from node.app.formation import ClusterFormation
 from node.app.http_apps import HttpApps
 from node.app.jobs import build_main_process_jobs
+from node.app.launch.drive_keeper import DriveKeeper
+from node.app.launch.prepare import Launch
 from node.app.machine import Machine, build_real_machine
 from node.app.maintenance import Maintenance
 from node.app.no_workers import NoWorkers
@@ -78,6 +80,7 @@ class Node:
         above: int = 0,
         ending: ShutdownSignal | None = None,
         environment: Callable[[Sequence[DriveProcessClient]], WorkerLauncher] | None = None,
+        launch: Launch | None = None,
     ) -> None:
         """The new incarnation is greater than `above`, regardless of the clock. `environment` enables workers."""
         memory_bytes = settings.memory_limit_bytes // settings.workers
@@ -88,8 +91,11 @@ class Node:
         self.shutdown = ending or ShutdownSignal()
         self.engine: NodeEngine | None = None
         self.maintenance: Maintenance | None = None
+        self._keeper = DriveKeeper(launch or Launch(settings=settings), core)
         self.formation = ClusterFormation(
-            core, lambda: self.maintenance.rollback_check if self.maintenance else None
+            core,
+            lambda: self.maintenance.rollback_check if self.maintenance else None,
+            self._keeper.prepare_empty_drive,
         )
         self.peer_server = machine.peer_server(core.inbound.accept, self._on_heartbeat)
         self.certificate_monitor: CertificateMonitor | None = None
@@ -173,6 +179,9 @@ class Node:
 
     async def _start_engine(self) -> None:
         core, bootstrap = self.core, self.formation.bootstrap
+        if await self._keeper.wait_for_drives(bootstrap):
+            self.shutdown.request(restart=True)
+            return
         cluster = await bootstrap.run()
         topology = build_topology(core.settings, cluster)
         keks = await derive_node_keks(core.settings, topology.cluster_id, core.cpu)
@@ -188,6 +197,9 @@ class Node:
 
         # This calls it at once, which also applies changes made during key derivation.
         bootstrap.add_format_listener(apply_format)
+        core.spawn(
+            self._keeper.run(cluster.cluster_id, lambda: bool(engine.identity.replica.problem))
+        )
         engine.locks.start()
         engine.start(build_main_process_jobs(self, maintenance, self.status_exchange))
         core.log.info(

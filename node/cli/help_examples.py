@@ -14,6 +14,10 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
         "holdfast serve --config /etc/holdfast/holdfast.toml",
         "holdfast serve --volumes 'node{1...4}:9002/data/disk{1...4}' --node node1:9002",
     ),
+    "secrets separate": (
+        "holdfast secrets separate /data",
+        "holdfast secrets separate --env-file /etc/holdfast/holdfast.env",
+    ),
     "config": ("holdfast config", "holdfast config --config /etc/holdfast/holdfast.toml"),
     "config apply": (
         "holdfast config apply --dry-run cluster.toml",

@@ -19,7 +19,7 @@ from node.base.config.sources import get_os_environ, resolve_settings
 from node.base.config.volumes import node_names, parse_volumes, sites_by_node
 from node.base.errors import ConfigError
 from node.base.limits import MAX_NODE_DRIVES
-from node.cli import serve
+from node.cli import secrets, serve
 from node.cli.admin_requests import add_commands
 from node.cli.declare.apply import apply_config
 from node.cli.declare.export import export_config
@@ -48,6 +48,7 @@ _FILES = {
 def register_commands(app: typer.Typer) -> None:
     serve.register_commands(app)
     app.add_typer(_build_config_app(), name="config")
+    app.add_typer(secrets.app, name="secrets", no_args_is_help=True)
     app.command("plan")(plan_capacity)
     app.command("version")(print_version)
     app.command("healthcheck")(healthcheck)

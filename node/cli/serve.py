@@ -155,4 +155,4 @@ def _run_node(resolved: ResolvedSettings) -> None:
     from node.app.launch.announce import announce
 
     settings = launch.settings
-    process.serve(settings, process.start_fork_server(settings), partial(announce, launch))
+    process.serve(settings, process.start_fork_server(settings), partial(announce, launch), launch)

@@ -41,16 +41,25 @@ JOURNAL, SALVAGED = "journal", "salvaged"
 # Equals node.cluster.drives.format_file.VERSION, which drive processes do not import.
 FORMAT_VERSION = 3
 # The generated secrets of a single node (node.app.launch.stored_secrets).
-SECRETS_NAME = "holdfast.env"
+SECRETS_NAME, SPARE_SECRETS_NAME = "holdfast.env", "holdfast.env.copy"
 # Empty files that record which root credentials were used (node.app.launch.credential_history).
 DEFAULT_CREDENTIALS, CONFIGURED_CREDENTIALS = "root_is_default", "root_is_configured"
-CREDENTIAL_FILES = frozenset({SECRETS_NAME, DEFAULT_CREDENTIALS, CONFIGURED_CREDENTIALS})
+CREDENTIAL_FILES = frozenset(
+    {SECRETS_NAME, SPARE_SECRETS_NAME, DEFAULT_CREDENTIALS, CONFIGURED_CREDENTIALS}
+)
 _OWN_FILES = CREDENTIAL_FILES | {FORMAT_TEMPORARY, CHECK_NAME, RETIRED, f"{SECRETS_NAME}.new"}
 _FILE_NAMES = frozenset({FORMAT_NAME, IDENTITY_NAME})  # a folder of this name would be in the way
 OWN_NAMES = _OWN_FILES | _FILE_NAMES | {CATALOG, SHARDS, SEGMENTS, QUARANTINE, IDENTITY_LOG}
 OWN_NAMES |= {JOURNAL, SALVAGED}
-# File systems, version control and file managers leave these in an otherwise empty folder.
-_HARMLESS_NAMES = frozenset({"lost+found", ".gitkeep", ".gitignore", ".keep", ".DS_Store"})
+# File systems, NAS software, version control and file managers leave these in an otherwise empty folder.
+_HARMLESS_NAMES = frozenset(
+    {"lost+found", ".gitkeep", ".gitignore", ".keep", ".DS_Store"}
+    | {".zfs", ".snapshot", ".snapshots", ".snap", "aquota.user", "aquota.group"}
+    | {"@eaDir", "@tmp", "#recycle", "#snapshot", ".recycle"}
+    | {"@Recycle", "@Recently-Snapshot", ".@__thumb", ".streams"}
+    | {".fseventsd", ".Spotlight-V100", ".Trashes", ".TemporaryItems", ".AppleDouble"}
+    | {"$RECYCLE.BIN", "System Volume Information", "desktop.ini", "Thumbs.db"}
+)
 _CHECK_BYTES = 4096
 
 
@@ -202,7 +211,7 @@ def find_foreign_entry(path: str) -> str | None:
     A catalog or shards without format.json came from another cluster and must not be reused.
     """
     for name in sorted(os.listdir(path)):
-        if name in _OWN_FILES or name in _HARMLESS_NAMES:
+        if name in _OWN_FILES or name in _HARMLESS_NAMES or name.startswith(f"{SECRETS_NAME}."):
             continue
         is_marker = name.startswith(".")  # such as .minio.sys, even if it is empty
         if is_marker or name in _FILE_NAMES or not is_empty_folder(os.path.join(path, name)):

@@ -13,6 +13,7 @@ from urllib.parse import urlsplit
 import pytest
 from botocore.exceptions import ClientError
 
+from node.base.config.env_files import read_env_file
 from tests.cluster import growing_data as data
 from tests.cluster.dev_cluster import CREDENTIALS, DevCluster
 from tests.cluster.growing_clients import (
@@ -74,7 +75,8 @@ def test_documented_steps_lose_nothing_and_fail_no_request() -> None:
         old = Holdfast(servers, "data", **settings)
         target = "old=" + old.url.replace("://", "://{}:{}@".format(*ROOT_KEYS))
         old_id = json.loads(old.command("status", "--json"))["cluster_id"]
-        settings["HOLDFAST_ADOPTED_CLUSTER"] = f"{old_id}:{CREDENTIALS.password}"
+        secret = read_env_file(old.path / "holdfast.env")["HOLDFAST_CLUSTER_SECRET"]
+        settings["HOLDFAST_ADOPTED_CLUSTER"] = f"{old_id}:{secret}"
         cluster = servers.enter_context(
             DevCluster(drives=1, HOLDFAST_REPLICATION_TARGETS=target, **settings)
         )

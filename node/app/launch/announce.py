@@ -7,7 +7,6 @@ import contextlib
 import json
 import os
 import sys
-from collections.abc import Sequence
 from importlib.metadata import version
 from pathlib import Path
 
@@ -20,6 +19,7 @@ from node.app.storage_node import Node
 from node.base.config.options import build_local_url
 from node.base.errors import BucketAlreadyExists, HoldfastError
 from node.runtime.observe.log import is_text_format
+from node.runtime.system.file_systems import group_by_disk
 
 _FIRST_POLL_S, _LONGEST_POLL_S = 0.01, 1.0
 _CREATE_BUCKET_S = 20.0
@@ -54,15 +54,15 @@ async def _announce_single_node(launch: Launch, node: Node, s3_url: str, console
     if launch.is_minio_start:
         await _create_buckets_from_folders(node)
     parity = node.require_engine().topology.parity
-    is_one_device = await node.core.machine.files.run(_is_one_device, settings.local_drive_paths)
+    disks = await node.core.machine.files.run(group_by_disk, settings.local_drive_paths)
     if is_text_format(settings.log_format, sys.stderr):
-        _print(format_banner(launch, version("holdfast"), parity, is_one_device=is_one_device))
+        _print(format_banner(launch, version("holdfast"), parity, disks))
         return
     node.core.log.info(
         "node ready",
         s3=s3_url,
         console=console_url,
-        tolerates=describe_tolerance(settings, parity, is_one_device=is_one_device),
+        tolerates=describe_tolerance(parity, disks),
         compatibility="minio" if settings.minio_compatible else "aws",
     )
     if launch.is_first_start and launch.credentials_file:
@@ -106,13 +106,6 @@ async def _create_buckets_from_folders(node: Node) -> None:
             node.core.log.warning(
                 "folders were not turned into buckets", drive=path, reason=str(error)
             )
-
-
-def _is_one_device(paths: Sequence[str]) -> bool:
-    try:
-        return len({os.stat(path).st_dev for path in paths}) == 1
-    except OSError:
-        return False
 
 
 def _print(text: str) -> None:

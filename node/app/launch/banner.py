@@ -3,21 +3,22 @@
 from __future__ import annotations
 
 import shlex
+from collections.abc import Sequence
+from itertools import accumulate
 
 from erasure.geometry import compute_tolerance
 from node.app.launch.prepare import Launch
 from node.base.config.options import LOOPBACK_BY_WILDCARD, Address, build_local_url
-from node.base.config.settings import Settings
 
 
-def format_banner(launch: Launch, version: str, parity: int, *, is_one_device: bool) -> str:
+def format_banner(launch: Launch, version: str, parity: int, disks: Sequence[Sequence[str]]) -> str:
     settings = launch.settings
     s3 = build_local_url(settings.s3_listen, tls=settings.tls is not None)
     console = build_local_url(settings.console_listen, tls=settings.tls is not None)
     rows = [
         ("S3", s3 + _describe_reach(settings.s3_listen)),
         ("Console", console + _describe_reach(settings.console_listen)),
-        ("Tolerates", describe_tolerance(settings, parity, is_one_device=is_one_device)),
+        ("Tolerates", describe_tolerance(parity, disks)),
         *_describe_credentials(launch),
     ]
     if settings.minio_compatible:
@@ -37,17 +38,18 @@ def format_banner(launch: Launch, version: str, parity: int, *, is_one_device: b
     return "\n" + "\n".join(lines) + "\n\n"
 
 
-def describe_tolerance(settings: Settings, parity: int, *, is_one_device: bool) -> str:
-    drives = len(settings.local_drive_paths)
+def describe_tolerance(parity: int, disks: Sequence[Sequence[str]]) -> str:
+    """`disks` has the folders on each disk. The disks with the most are assumed to fail first."""
+    lost = list(accumulate(sorted(map(len, disks), reverse=True)))
+    drives = lost[-1]
     if drives == 1:
         return "power loss, but no drive failure: one drive has no redundancy"
-    if is_one_device:
-        return f"power loss, but no drive failure: the {drives} folders are on one file system"
     tolerance = compute_tolerance(1, drives, parity)
-    return (
-        f"power loss, and the failure of {tolerance.max_offline_drives_for_reads} of {drives} drives "
-        f"for reads and {tolerance.max_offline_drives_for_writes} for writes"
-    )
+    reads = sum(count <= tolerance.max_offline_drives_for_reads for count in lost)
+    writes = sum(count <= tolerance.max_offline_drives_for_writes for count in lost)
+    if not reads and lost[0] > 1:
+        return f"power loss, but no drive failure: {lost[0]} folders are on one disk or file system"
+    return f"power loss, and the failure of {reads} of {len(disks)} drives for reads and {writes} for writes"
 
 
 def _describe_reach(address: Address) -> str:

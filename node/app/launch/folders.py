@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import threading
 import time
+from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -12,7 +13,13 @@ from typing import TypeVar
 
 from node.base.errors import ConfigError
 from node.base.model.names import is_valid_bucket_name
-from node.cluster.drives.format_file import MAX_FORMAT_BYTES, FormatError, decode_format
+from node.cluster.drives.format_file import (
+    MAX_FORMAT_BYTES,
+    DriveFormat,
+    FormatError,
+    decode_format,
+)
+from node.runtime.system.file_systems import Mount, find_mount
 from node.storage_engine import layout
 
 _T = TypeVar("_T")
@@ -31,18 +38,38 @@ class Folder:
     is_formatted: bool = False
     problem: str = ""
     credential_files: frozenset[str] = frozenset()  # those of layout.CREDENTIAL_FILES that it has
+    is_missing: bool = False
+    format: DriveFormat | None = None  # unless it is damaged
+    mount: Mount | None = None
+
+    @property
+    def cluster_id(self) -> bytes:
+        return bytes.fromhex(self.format.cluster_id) if self.format else b""
 
 
-def check_folders(paths: Sequence[str]) -> tuple[Folder, ...]:
-    """Inspects the folders without changing them. Raises ConfigError if the node cannot start on them.
+def check_folders(folders: Sequence[Folder]) -> None:
+    """Raises ConfigError if the node cannot start on these folders.
 
     A new node needs every folder. An existing one starts with any usable drive and reports the others as offline.
     """
-    folders = inspect_folders(paths)
     problems = [folder.problem for folder in folders if folder.problem]
     if problems and not any(each.is_formatted and not each.problem for each in folders):
         raise ConfigError("\n".join(dict.fromkeys(problems)))
-    return folders
+
+
+def select_own_drives(folders: Sequence[Folder]) -> list[Folder]:
+    """Returns the formatted folders, except those of another cluster than most belong to."""
+    counts = Counter(folder.cluster_id for folder in folders if folder.format)
+    own = max(counts, key=counts.__getitem__, default=b"")
+    return [each for each in folders if each.is_formatted and each.cluster_id in (own, b"")]
+
+
+def read_drive_format(path: str) -> DriveFormat | None:
+    try:
+        with Path(path, layout.FORMAT_NAME).open("rb") as file:
+            return decode_format(file.read(MAX_FORMAT_BYTES + 1))
+    except (OSError, FormatError):
+        return None
 
 
 def create_missing_folders(folders: Sequence[Folder]) -> None:
@@ -70,12 +97,20 @@ def list_bucket_folders(path: str) -> list[str]:
     ]
 
 
-def inspect_folders(paths: Sequence[str]) -> tuple[Folder, ...]:
+def inspect_folders(paths: Sequence[str], *, wait: bool = False) -> tuple[Folder, ...]:
+    """Changes nothing. With `wait`, a hung mount blocks the caller instead of being reported."""
+
     def inspect(path: str) -> Folder:
         names = (each for each in layout.CREDENTIAL_FILES if os.path.exists(Path(path, each)))
-        return replace(_inspect(path), credential_files=frozenset(names))
+        return replace(
+            _inspect(path),
+            credential_files=frozenset(names),
+            is_missing=not os.path.exists(path),
+            format=read_drive_format(path),
+            mount=find_mount(path),
+        )
 
-    found = run_on_each_folder(paths, inspect)
+    found = {path: inspect(path) for path in paths} if wait else run_on_each_folder(paths, inspect)
     return tuple(
         found.get(path)
         or Folder(path=path, problem=f"{path} does not respond: check its drive and its mount")

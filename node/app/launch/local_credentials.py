@@ -13,17 +13,15 @@ import hashlib
 import os
 import socket
 import struct
-from pathlib import Path
 
 import msgspec
 
 from node.app.launch.folders import run_on_each_folder
 from node.app.launch.prepare import Launch
+from node.app.launch.secrets_file import CopyState, SecretsCopy, read_copies
 from node.app.launch.stored_secrets import MINIO_DEFAULT
-from node.base.config.env_files import read_env_file
 from node.base.config.options import Secret
 from node.base.limits import MAX_CONFIG_BYTES
-from node.storage_engine.layout import SECRETS_NAME
 
 _TIMEOUT_S = 10.0
 _PEER_CREDENTIALS = struct.Struct("iII")  # pid, uid, gid
@@ -68,15 +66,19 @@ def find_local_credentials(s3: str, console: str) -> tuple[str, Secret] | None:
     if location == CredentialLocation(MINIO_DEFAULT):
         return MINIO_DEFAULT, Secret(MINIO_DEFAULT)
 
+    def is_usable(copy: SecretsCopy) -> bool:
+        with contextlib.suppress(OSError):
+            return (
+                copy.state >= CopyState.UNCHECKED
+                and copy.values.get("root_user") == location.user
+                # Any user can bind the name, and must not be able to point at another user's file.
+                and node_uid in (os.geteuid(), copy.path.stat().st_uid)
+            )
+        return False
+
     def read_password(drive: str) -> str | None:
-        path = Path(drive, SECRETS_NAME)
-        with contextlib.suppress(OSError, ValueError):
-            # Any user can bind the name, and must not be able to point at another user's file.
-            if node_uid in (os.geteuid(), path.stat().st_uid):
-                variables = read_env_file(path)
-                if variables.get("HOLDFAST_ROOT_USER") == location.user:
-                    return variables.get("HOLDFAST_ROOT_PASSWORD")
-        return None
+        usable = filter(is_usable, read_copies(drive))
+        return next((copy.values.get("root_password") for copy in usable), None)
 
     for drive in location.drives:  # in the node's order, and past any drive that hangs
         if password := run_on_each_folder([drive], read_password).get(drive):

@@ -2,27 +2,41 @@
 
 from __future__ import annotations
 
-import contextlib
-from dataclasses import dataclass
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
 
-from node.app.launch import stored_secrets
-from node.app.launch.credential_history import check_fallback, record_credentials
-from node.app.launch.folders import check_folders, create_missing_folders, inspect_folders
+from node.app.launch import mount_checks, stored_secrets
+from node.app.launch.credential_history import check_fallback, choose_record
+from node.app.launch.drive_files import DriveFiles
+from node.app.launch.folders import (
+    Folder,
+    check_folders,
+    create_missing_folders,
+    inspect_folders,
+    select_own_drives,
+)
 from node.app.launch.memory import fit_to_available_memory
+from node.app.launch.stored_secrets import StoredSecrets
 from node.base.config.settings import Settings, build_settings, parse_setting_values
 from node.base.config.sources import ResolvedSettings
-from node.base.config.volumes import LOCAL_HOST
+from node.base.config.volumes import node_names
 from node.base.errors import ConfigError
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Launch:
-    """A node that is ready to start. `credentials_file` is set if its root credentials come from that file."""
+    """A node that is ready to start. `credentials_file` is set if its root credentials come from that file.
+
+    With `awaited_drives`, the node only reports them, and restarts when they appear.
+    """
 
     settings: Settings
     is_first_start: bool = False
     is_minio_start: bool = False
+    creates_folders: bool = False
     credentials_file: str = ""
+    drive_files: DriveFiles = field(default_factory=DriveFiles)
+    awaited_drives: tuple[str, ...] = ()
 
 
 def prepare_launch(resolved: ResolvedSettings) -> Launch:
@@ -31,40 +45,85 @@ def prepare_launch(resolved: ResolvedSettings) -> Launch:
     Only drives that are named on the command line or the MinIO way are created. A missing folder of
     HOLDFAST_VOLUMES is a drive that is not mounted yet, and the node waits for it.
     """
-    if not resolved.values["volumes"].entries and not resolved.is_minio_start:
-        return _prepare_configured_volumes(resolved)
+    creates_folders = bool(resolved.values["volumes"].entries) or resolved.is_minio_start
     volumes = parse_setting_values(resolved, [])["volumes"] or ()
-    stored = stored_secrets.StoredSecrets()
-    folders = None
-    if volumes and volumes[0].host == LOCAL_HOST:
-        folders = check_folders([volume.path for volume in volumes])
-        stored = stored_secrets.load_or_generate_secrets(resolved, folders)
-    completed = stored_secrets.apply_secrets(resolved, stored)
-    uses_file = completed.values["root_password"] != resolved.values["root_password"]
-    settings = build_settings(stored_secrets.apply_minio_default_credentials(completed))
-    settings = fit_to_available_memory(settings)
-    folders = folders or check_folders(settings.local_drive_paths)
-    if resolved.values["root_password"].text is None:
-        check_fallback(settings, folders, is_generated=uses_file)
-    create_missing_folders(folders)
-    settings = record_credentials(settings, stored, folders)
-    stored_secrets.write_missing_copies(stored, folders)
+    is_single = len(node_names(volumes)) == 1
+    if is_single and creates_folders:  # its credentials may be on the drives
+        folders = inspect_folders([volume.path for volume in volumes])
+    else:
+        folders = inspect_folders(_build_settings(resolved, StoredSecrets()).local_drive_paths)
+    # With a configured secret, the drives are not needed yet, and the cluster bootstrap waits for them.
+    needs_every_folder = not creates_folders and resolved.values["cluster_secret"].text is None
+    if is_single and (
+        awaited := list_awaited_drives(folders, needs_every_folder=needs_every_folder)
+    ):
+        unknown = stored_secrets.generate_secrets(replace(resolved, is_minio_start=False), folders)
+        settings = _build_settings(resolved, unknown)
+        return Launch(settings=settings, creates_folders=creates_folders, awaited_drives=awaited)
+    if creates_folders:
+        check_folders(folders)
+    is_new = not any(folder.is_formatted for folder in folders)
+    stored = StoredSecrets()
+    if is_single or not is_new:  # a single node may have got further pools
+        stored = stored_secrets.load_secrets(resolved, folders)
+    if is_single and is_new and not stored.values:
+        stored = stored_secrets.generate_secrets(resolved, folders)
+    settings = _build_settings(resolved, stored)
+    has_password = resolved.values["root_password"].text is not None
+    uses_file = not has_password and "root_password" in stored.values
+    if not has_password:
+        check_fallback(settings, stored, folders)
+    files = DriveFiles(
+        secrets=stored.values if stored.is_used_by(settings) else {},
+        record=choose_record(settings, stored, folders, has_default=creates_folders),
+        has_spare=len(folders) == 1,
+    )
+    if creates_folders:
+        create_missing_folders(folders)
+    warnings = (
+        *settings.warnings,
+        *_write_drive_files(files, folders),
+        *stored_secrets.list_secret_warnings(resolved, settings, stored),
+        *mount_checks.list_file_system_warnings(folders),
+    )
+    if is_single:
+        mount_checks.remember_mounts(folders)
     return Launch(
-        settings=settings,
-        is_first_start=not any(folder.is_formatted for folder in folders),
+        settings=replace(settings, warnings=warnings),
+        is_first_start=is_new,
         is_minio_start=resolved.is_minio_start,
         credentials_file=stored.path if uses_file else "",
+        drive_files=files,
     )
 
 
-def _prepare_configured_volumes(resolved: ResolvedSettings) -> Launch:
-    """This way of starting has no default credentials, but the same drives may later be started in another."""
-    settings = fit_to_available_memory(build_settings(resolved))
-    folders = inspect_folders(settings.local_drive_paths)
-    if not any(folder.credential_files for folder in folders):  # there are none to supersede
-        return Launch(settings=settings)
-    drives = [folder for folder in folders if folder.is_formatted or folder.credential_files]
-    stored = stored_secrets.StoredSecrets()
-    with contextlib.suppress(ConfigError):  # this start does not need the file
-        stored = stored_secrets.load_or_generate_secrets(resolved, drives)
-    return Launch(settings=record_credentials(settings, stored, drives))
+def list_awaited_drives(folders: Sequence[Folder], *, needs_every_folder: bool) -> tuple[str, ...]:
+    """Returns why a single node that sees none of its drives cannot assume that it is new."""
+    if any(folder.is_formatted for folder in folders):
+        return ()
+    reasons = []
+    for folder in folders:
+        reason = mount_checks.describe_missing_mount(folder)
+        if not reason and needs_every_folder:
+            missing = f"{folder.path} does not exist: mount the drive, or create the folder"
+            reason = missing if folder.is_missing else folder.problem
+        reasons.append(reason)
+    return tuple(filter(None, dict.fromkeys(reasons)))
+
+
+def _build_settings(resolved: ResolvedSettings, stored: StoredSecrets) -> Settings:
+    completed = stored_secrets.apply_secrets(resolved, stored)
+    settings = build_settings(stored_secrets.apply_minio_default_credentials(completed))
+    return fit_to_available_memory(replace(settings, retired_keks=stored.retired_keks))
+
+
+def _write_drive_files(files: DriveFiles, folders: Sequence[Folder]) -> list[str]:
+    """Returns warnings. A new node's secrets must be durable before its drives are formatted."""
+    drives = select_own_drives(folders)
+    paths = [folder.path for folder in drives or folders if not folder.problem]
+    repaired, errors = files.restore_all(paths)
+    if drives:
+        return [*(f"{path} was missing or damaged, and is repaired" for path in repaired), *errors]
+    if errors and files.secrets:
+        raise ConfigError("\n".join(errors))
+    return errors

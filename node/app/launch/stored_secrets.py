@@ -1,74 +1,132 @@
-"""Generates a single node's credentials at its first start, and keeps them in a file on each of its drives.
+"""Generates the secrets that a single node is not given at its first start, and finds them on its drives later.
 
-The file also has a cluster secret. Identities are encrypted with that, so the root password can be changed later.
+Identities are encrypted with the cluster secret, so the root password can be changed.
 """
 
 from __future__ import annotations
 
-import os
+import functools
 import secrets
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from node.app.launch.folders import Folder
-from node.base.config.env_files import read_env_file
-from node.base.config.options import BY_NAME
+from iam.secrets import derive_kek
+from node.app.launch.folders import Folder, run_on_each_folder, select_own_drives
+from node.app.launch.identity_keys import list_identity_kek_ids
+from node.app.launch.secrets_file import PASSWORD_KEK, CopyState, SecretsCopy, read_copies
+from node.base.config.options import BY_NAME, Secret
+from node.base.config.settings import Settings
 from node.base.config.sources import ResolvedSettings, SettingValue
 from node.base.errors import ConfigError
+from node.services.identity.directory_encryption import kek_id
 from node.storage_engine import layout
 
 _CREDENTIALS = ("root_user", "root_password")
-_NAMES = (*_CREDENTIALS, "cluster_secret")
 MINIO_DEFAULT = "minioadmin"
-_HEADER = (
-    "# The secrets of this node. Back them up: its users and keys cannot be read without them.\n"
-)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StoredSecrets:
-    """The contents of the file, by setting name. `path` is the copy that was read or will be written first."""
+    """The contents of the file, by setting name. `path` is the file of the first drive that has or will have them."""
 
     values: Mapping[str, str] = field(default_factory=dict, repr=False)
     path: str = ""
+    is_unchecked: bool = False  # as earlier releases wrote it
+
+    @property
+    def retired_keks(self) -> tuple[bytes, ...]:
+        return (bytes.fromhex(self.values[PASSWORD_KEK]),) if PASSWORD_KEK in self.values else ()
+
+    def is_used_by(self, settings: Settings) -> bool:
+        """Returns False if the configuration supersedes all of it, so that the operator may delete it."""
+        current = (settings.root_password, settings.cluster_secret)
+        return any(Secret(text) in current for text in self.values.values())
 
 
-def load_or_generate_secrets(
-    resolved: ResolvedSettings, folders: Sequence[Folder]
-) -> StoredSecrets:
-    """Returns the stored secrets, or new ones if a new node has no credentials. Writes nothing."""
-    errors = []
-    for folder in folders:
-        path = _file_path(folder)
-        if folder.problem or not path.exists():
-            continue
-        try:
-            variables = read_env_file(path)
-        except (OSError, ValueError) as error:
-            errors.append(f"{path} cannot be read ({error}): restore it from a backup")
-            continue
-        values = {name: variables.get(BY_NAME[name].env_variable, "") for name in _NAMES}
-        if any(values.values()):
-            return StoredSecrets(values={k: v for k, v in values.items() if v}, path=str(path))
-    if errors:
-        raise ConfigError("\n".join(errors))
-    if _has_credentials(resolved) or any(folder.is_formatted for folder in folders):
-        return StoredSecrets()
+def generate_cluster_secret() -> str:
+    return secrets.token_hex(32)
+
+
+def generate_secrets(resolved: ResolvedSettings, folders: Sequence[Folder]) -> StoredSecrets:
+    """Returns what a new node's configuration lacks. Writes nothing."""
     values = {}
-    if not resolved.is_minio_start:
-        values = {
-            "root_user": f"root-{secrets.token_hex(4)}",
-            "root_password": secrets.token_hex(20),
-        }
+    if not resolved.is_minio_start and not _has_credentials(resolved):
+        values["root_user"] = f"root-{secrets.token_hex(4)}"
+        values["root_password"] = secrets.token_hex(20)
     if resolved.values["cluster_secret"].text is None:
-        values["cluster_secret"] = secrets.token_hex(32)
-    return StoredSecrets(values=values, path=str(_file_path(folders[0])))
+        values["cluster_secret"] = generate_cluster_secret()
+    return StoredSecrets(values=values, path=str(Path(folders[0].path, layout.SECRETS_NAME)))
+
+
+def load_secrets(resolved: ResolvedSettings, folders: Sequence[Folder]) -> StoredSecrets:
+    """Returns the best copy. Raises ConfigError if the node needs one and all are damaged. Writes nothing."""
+    drives = select_own_drives(folders)
+    # Once there are drives, a file in a bare mount point or on another cluster's drive does not count.
+    paths = [folder.path for folder in drives or folders if folder.credential_files]
+    found = run_on_each_folder(paths, read_copies)
+    copies = [copy for path in paths for copy in found.get(path, ())]
+    if best := _choose_copy([copy for copy in copies if copy.values], drives):
+        return StoredSecrets(
+            values=best.values,
+            path=str(best.path.with_name(layout.SECRETS_NAME)),
+            is_unchecked=best.state is CopyState.UNCHECKED,
+        )
+    errors = [f"{copy.path} {copy.problem}" for copy in copies if copy.problem]
+    errors += [f"{path} does not respond" for path in paths if path not in found]
+    if errors and not (_has_credentials(resolved) and resolved.values["cluster_secret"].text):
+        remedy = (
+            f"No intact copy of the secrets was found: restore {layout.SECRETS_NAME} from a backup, or set its "
+            "variables. If you edited it, delete its checksum line"
+        )
+        raise ConfigError("\n".join([*errors, remedy]))
+    return StoredSecrets()
+
+
+def _choose_copy(copies: Sequence[SecretsCopy], drives: Sequence[Folder]) -> SecretsCopy | None:
+    """Prefers the secret that opens the identities, then a valid checksum, then the majority, then the longest."""
+
+    def rank(copy: SecretsCopy) -> tuple[int, ...]:
+        votes = sum(other.values == copy.values for other in copies)
+        return copy.state, votes, sum(map(len, copy.values.values()))
+
+    ranked = sorted(copies, key=rank, reverse=True)
+    usable = [copy for copy in ranked if copy.state is not CopyState.DAMAGED]
+    if usable and all(copy.values == usable[0].values for copy in usable):
+        return usable[0]  # deriving keys is slow
+    cluster_id = max((drive.cluster_id for drive in drives), default=b"")
+    if copies and cluster_id and (known := list_identity_kek_ids(drives)):
+        derive = functools.cache(derive_kek)
+        for copy in ranked:
+            secret = copy.values.get("cluster_secret")
+            if secret and kek_id(derive(secret, cluster_id)) in known:
+                return copy
+    return usable[0] if usable else None
+
+
+def list_secret_warnings(
+    resolved: ResolvedSettings, settings: Settings, stored: StoredSecrets
+) -> list[str]:
+    is_cluster = len(settings.node_names) > 1
+    if settings.cluster_secret is None:
+        argument = "--env-file FILE" if is_cluster else "FOLDER..."
+        return [
+            "there is no cluster secret, so users and encryption keys depend on the root password: run "
+            f"`holdfast secrets separate {argument}` before you change it (docs/operate/secrets.md)"
+        ]
+    if is_cluster and resolved.values["cluster_secret"].text is None:
+        return [f"set HOLDFAST_CLUSTER_SECRET on every node to the value in {stored.path}"]
+    if "cluster_secret" in stored.values and not stored.is_used_by(settings):
+        return [
+            "the drives still hold the previous cluster secret: when the node has been ready for a minute, delete "
+            f"{layout.SECRETS_NAME}* from every drive and restart it"
+        ]
+    return []
 
 
 def apply_secrets(resolved: ResolvedSettings, stored: StoredSecrets) -> ResolvedSettings:
     """Fills in the secrets that no other source provides."""
-    found = dict(stored.values)
+    found = {name: text for name, text in stored.values.items() if name != PASSWORD_KEK}
     if _has_credentials(resolved):
         found = {name: text for name, text in found.items() if name not in _CREDENTIALS}
     configured_secret = resolved.values["cluster_secret"].text
@@ -87,42 +145,6 @@ def apply_minio_default_credentials(resolved: ResolvedSettings) -> ResolvedSetti
     )
     filled = _fill_in(resolved, dict.fromkeys(_CREDENTIALS, MINIO_DEFAULT), "MinIO's default")
     return replace(filled, warnings=(*filled.warnings, warning))
-
-
-def write_missing_copies(stored: StoredSecrets, folders: Sequence[Folder]) -> None:
-    """Gives every drive a copy, so that the secrets survive whatever the objects survive.
-
-    A new node's copies must be durable before its drives are formatted. An existing node starts without them.
-    """
-    if not stored.values:
-        return
-    is_new = not any(folder.is_formatted for folder in folders)
-    lines = (f"{BY_NAME[name].env_variable}={text}\n" for name, text in stored.values.items())
-    data = (_HEADER + "".join(lines)).encode()
-    for folder in folders:
-        path = _file_path(folder)
-        if folder.problem or not (is_new or folder.is_formatted) or path.exists():
-            continue
-        try:
-            _write_private_file(path, data)
-        except OSError as error:
-            if is_new:
-                raise ConfigError(f"{path} cannot be written: {error.strerror}") from error
-
-
-def _write_private_file(path: Path, data: bytes) -> None:
-    temporary = path.with_name(f"{path.name}.new")
-    temporary.unlink(missing_ok=True)
-    with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
-        file.write(data)
-        file.flush()
-        os.fsync(file.fileno())
-    temporary.replace(path)
-    layout.sync_directory(str(path.parent))
-
-
-def _file_path(folder: Folder) -> Path:
-    return Path(folder.path, layout.SECRETS_NAME)
 
 
 def _has_credentials(resolved: ResolvedSettings) -> bool:

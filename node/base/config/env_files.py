@@ -13,8 +13,12 @@ _QUOTED = re.compile(r"""(["'])(.*?)\1(?:\s+#.*)?""")
 
 def read_env_file(path: Path) -> dict[str, str]:
     """Returns the variables. Raises OSError or ValueError, which never quotes a line: it may hold a secret."""
+    return parse_env_text(text_files.read(path))
+
+
+def parse_env_text(content: str) -> dict[str, str]:
     variables = {}
-    for number, line in enumerate(text_files.read(path).split("\n"), start=1):
+    for number, line in enumerate(content.split("\n"), start=1):
         text = line.strip()
         if not text or text.startswith("#"):
             continue

@@ -83,6 +83,7 @@ class Settings:
     root_password: Secret
     cluster_secret: Secret | None = None
     previous_cluster_secret: Secret | None = None
+    retired_keks: tuple[bytes, ...] = field(default=(), repr=False)  # from the stored secrets
     adopted_cluster: tuple[bytes, Secret] | None = None  # its id and cluster secret
     s3_listen: Address = ("0.0.0.0", 9000)
     console_listen: Address = ("0.0.0.0", 9001)

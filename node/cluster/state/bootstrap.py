@@ -79,10 +79,12 @@ class ClusterBootstrap:
         may_be_taken: Callable[[str], Awaitable[bool]],
         peer_feature_level: Callable[[str], int],
         log: Log,
+        prepare_drive: Callable[[str], Awaitable[str]] | None = None,
     ) -> None:
         """`may_be_taken(path)` returns whether an empty drive needs no acceptance (node.runtime.system.mounts).
 
-        `peer_feature_level(node)` returns 0 until that node has sent a heartbeat.
+        `peer_feature_level(node)` returns 0 until that node has sent a heartbeat. `prepare_drive(path)` writes the
+        other files that a replacement drive needs, and returns the error or "".
         """
         self._settings = settings
         self._formats = MultiDriveFormatClient(access, clock)
@@ -91,6 +93,7 @@ class ClusterBootstrap:
         self._may_be_taken = may_be_taken
         self._peer_feature_level = peer_feature_level
         self._log = log
+        self._prepare_drive = prepare_drive
         drives = configured_drives(settings)
         self._local_drives = [drive for drive in drives if drive.node == settings.node]
         self._peer_drives = [drive for drive in drives if drive.node != settings.node]
@@ -226,6 +229,10 @@ class ClusterBootstrap:
             return None
         # A node that missed the second round marks its own drives formed when it sees a formed one.
         self._log.info("cluster bootstrap finished", cluster_id=plan.cluster_id, drives=len(every))
+        self._log.warning(
+            "new, empty store created; if you expected data, stop the node and mount its drives",
+            drives=_truncate_reasons(self._settings.local_drive_paths),
+        )
         await self._probe_local_drives(plan)
         return plan.merge(plan.copy_for_drive(plan.node, plan.drive, BootstrapState.FORMED))
 
@@ -434,7 +441,9 @@ class ClusterBootstrap:
         """Gives an empty drive a new id. Returns the updated format, or the old one if the write failed."""
         drive_id = self._rng.bytes(ID_BYTES).hex()
         fresh = cluster.replace_drive(probe.node, probe.drive, drive_id)
-        (failed,) = await self._formats.write(fresh, [probe], BootstrapState.FORMED)
+        failed = await self._prepare_drive(probe.path) if self._prepare_drive else ""
+        if not failed:
+            (failed,) = await self._formats.write(fresh, [probe], BootstrapState.FORMED)
         if failed:
             self._log.warning("empty drive enrollment failed", reason=failed)
             return cluster

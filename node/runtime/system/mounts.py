@@ -9,10 +9,11 @@ from __future__ import annotations
 import os
 import re
 
+from node.runtime.system.file_systems import find_mount
 from node.storage_engine.layout import is_rebuild_interrupted
 
 # Docker and Podman create this directory for a named volume, so it is not the mount point of a missing disk.
-_NAMED_VOLUME = re.compile(rb".*/volumes/[^/]+/_data")
+_NAMED_VOLUME = re.compile(r".*/volumes/[^/]+/_data")
 
 
 def may_auto_format_drive(path: str) -> bool:
@@ -24,15 +25,9 @@ def _is_dedicated_mount(path: str) -> bool:
     """Returns whether a whole file system or a named volume is mounted at the path; False on error."""
     try:
         is_own_device = os.stat(path).st_dev != os.stat(os.path.join(path, os.pardir)).st_dev
-        root = _find_mount_root(os.fsencode(os.path.realpath(path)))
     except OSError:
         return False
-    return (is_own_device and root == b"/") or _NAMED_VOLUME.fullmatch(root) is not None
-
-
-def _find_mount_root(mount_point: bytes) -> bytes:
-    """Returns the root of the topmost mount at the path, or b"" if there is none."""
-    escaped = re.sub(rb"[ \t\n\\]", lambda match: b"\\%03o" % ord(match[0]), mount_point)
-    with open("/proc/self/mountinfo", "rb") as table:
-        rows = [line.split(b" ") for line in table]
-    return next((row[3] for row in reversed(rows) if row[4] == escaped), b"")
+    mount = find_mount(path)
+    if mount is None or mount.point != os.path.realpath(path):
+        return False
+    return (is_own_device and mount.root == "/") or _NAMED_VOLUME.fullmatch(mount.root) is not None

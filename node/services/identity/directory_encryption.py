@@ -69,6 +69,7 @@ class KeyEncryptionKeys:
     own: tuple[bytes, ...]
     first: Callable[[], Awaitable[bytes]] | None = None
     adopted: tuple[bytes, ...] = ()  # of a replaced cluster; they only verify its sessions
+    retired: tuple[bytes, ...] = ()  # they only open a document, which is then wrapped with `own`
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,15 +112,16 @@ def kek_id(kek: bytes) -> bytes:
     return hmac.digest(kek, b"holdfast kek id 1", "sha256")[:8]
 
 
-def read_current_kek_id(local_copy: bytes) -> bytes:
-    """Returns the id of the KEK that was current when a local copy was written. Raises CorruptDirectory."""
-    return _decode_directory(_decode_local_copy(local_copy).document).wraps[0].kek_id
+def read_kek_ids(local_copy: bytes) -> tuple[bytes, ...]:
+    """Returns the ids of the KEKs that open a local copy, its writer's current one first. Raises CorruptDirectory."""
+    wraps = _decode_directory(_decode_local_copy(local_copy).document).wraps
+    return tuple(wrap.kek_id for wrap in wraps)
 
 
 class DirectoryCipher:
     def __init__(self, keks: KeyEncryptionKeys, cluster_id: bytes, rng: Rng) -> None:
         self._own = {kek_id(kek): kek for kek in keks.own}
-        self._all = dict(self._own)
+        self._all = {kek_id(kek): kek for kek in (*keks.own, *keks.retired)}
         self._first = keks.first
         self._current = kek_id(keks.own[0])
         self._cluster_id = cluster_id

@@ -347,6 +347,7 @@ async def derive_node_keks(
     keks = await derive_keks(
         current, previous, settings.root_password.value, cluster_id, cpu, snapshot
     )
+    keks = replace(keks, retired=settings.retired_keks)
     if settings.adopted_cluster is None:
         return keks
     adopted_id, secret = settings.adopted_cluster

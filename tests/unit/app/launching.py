@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from pathlib import Path
 
 from node.app.launch.prepare import prepare_launch
 from node.base.config.minio_arguments import MinioArguments
@@ -24,6 +25,13 @@ def mark_formatted(launch):
         os.mkdir(f"{path}/catalog")
         open(f"{path}/format.json", "w").close()
     return launch.settings
+
+
+def remove_checksums():
+    """Leaves the secrets in the current folder's drives as earlier releases wrote them."""
+    for file in Path().glob("*/holdfast.env"):
+        file.write_text(file.read_text().split("\n", 2)[2])
+        file.with_name("holdfast.env.copy").unlink(missing_ok=True)
 
 
 def snapshot(root):

@@ -16,7 +16,7 @@ from node.app.launch import credential_history
 from node.base.errors import ConfigError
 from node.services.identity.directory_encryption import DirectoryCipher, KeyEncryptionKeys
 from tests.fakes.virtual_time import SeededRng
-from tests.unit.app.launching import OWN, mark_formatted, serve, server, snapshot
+from tests.unit.app.launching import OWN, mark_formatted, remove_checksums, serve, server, snapshot
 
 SECRET = {"HOLDFAST_CLUSTER_SECRET": "a-long-cluster-secret-0123456789"}
 DEFAULT = {"MINIO_ROOT_USER": "minioadmin", "MINIO_ROOT_PASSWORD": "minioadmin"}
@@ -106,10 +106,18 @@ def test_passing_the_generated_credentials_does_not_replace_them():
 def test_a_node_of_0_2_keeps_the_default_until_it_starts_with_a_password(upgraded_with):
     mark_formatted(server("data"))
     os.unlink("data/root_is_default")
+    remove_checksums()
     user = server("data", **upgraded_with).settings.root_user
     assert user == ("operator" if upgraded_with else "minioadmin")
     server("data", **OWN)
     with pytest.raises(ConfigError):
+        server("data")
+
+
+def test_a_generated_secret_does_not_bring_the_default_back_if_the_record_is_lost():
+    mark_formatted(server("data", **OWN))
+    os.unlink("data/root_is_configured")
+    with pytest.raises(ConfigError, match="ROOT_USER"):
         server("data")
 
 

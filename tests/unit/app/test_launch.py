@@ -34,11 +34,11 @@ def test_credentials_are_shown_until_a_start_has_formatted_the_drives():
     first = serve("data")
     password = first.settings.root_password.value
     assert failed.settings.root_password.value == password
-    assert password in format_banner(first, "1", 0, is_one_device=True)
+    assert password in format_banner(first, "1", 0, [["data"]])
     mark_formatted(first)
     later = serve("data")
     assert later.settings.root_password.value == password
-    assert password not in format_banner(later, "1", 0, is_one_device=True)
+    assert password not in format_banner(later, "1", 0, [["data"]])
 
 
 def test_a_lost_or_damaged_copy_does_not_lose_the_credentials(tmp_path):
@@ -51,6 +51,7 @@ def test_a_lost_or_damaged_copy_does_not_lose_the_credentials(tmp_path):
 
 def test_a_damaged_only_copy_is_never_replaced(tmp_path):
     mark_formatted(serve("data"))
+    (tmp_path / "data/holdfast.env.copy").unlink()
     (tmp_path / "data/holdfast.env").write_bytes(b"\xff\x00\x01")
     with pytest.raises(ConfigError, match="backup"):
         serve("data")
@@ -70,8 +71,8 @@ def test_configured_credentials_are_neither_stored_nor_replaced_when_they_are_mi
     tmp_path, start
 ):
     first = start("data", **OWN)
-    assert list((tmp_path / "data").iterdir()) == []
-    assert OWN["HOLDFAST_ROOT_PASSWORD"] not in format_banner(first, "1", 0, is_one_device=True)
+    assert not any("operator" in file.read_text() for file in (tmp_path / "data").iterdir())
+    assert OWN["HOLDFAST_ROOT_PASSWORD"] not in format_banner(first, "1", 0, [["data"]])
     mark_formatted(first)
     with pytest.raises(ConfigError, match="HOLDFAST_ROOT_USER is not set"):
         start("data")
@@ -123,7 +124,9 @@ def test_an_invalid_setting_creates_nothing(tmp_path):
 
 
 def test_leftovers_without_data_do_not_prevent_the_first_start(tmp_path):
-    for name in ("lost+found", "photos", "disk1", "catalog", "Not A Bucket"):
+    for name in ("lost+found", "@eaDir/@tmp", "#recycle/old", ".zfs/snapshot", ".snapshot"):
+        (tmp_path / "data" / name).mkdir(parents=True)
+    for name in ("photos", "disk1", "catalog", "Not A Bucket"):
         (tmp_path / "data" / name).mkdir(parents=True)
     (tmp_path / "data/.gitkeep").touch()
     (tmp_path / "data/holdfast.env.new").write_text("HOLDFAST_ROOT_US")  # the power failed here
@@ -159,12 +162,14 @@ def test_the_volumes_setting_creates_nothing_because_a_drive_may_not_be_mounted_
 
 
 @pytest.mark.parametrize(
-    ("argument", "parity", "is_one_device", "tolerance"),
+    ("disks", "parity", "tolerance"),
     [
-        ("data", 0, True, "no drive failure"),
-        ("disk{1...4}", 2, True, "no drive failure"),
-        ("disk{1...4}", 2, False, "2 of 4 drives for reads and 1 for writes"),
+        ("a", 0, "no drive failure"),
+        ("abcd", 2, "no drive failure"),
+        ("a bcd", 2, "no drive failure"),
+        ("a b cd", 2, "1 of 3 drives for reads and 0 for writes"),
+        ("a b c d", 2, "2 of 4 drives for reads and 1 for writes"),
     ],
 )
-def test_the_banner_states_the_true_tolerance(argument, parity, is_one_device, tolerance):
-    assert tolerance in format_banner(serve(argument), "1", parity, is_one_device=is_one_device)
+def test_the_banner_states_the_true_tolerance(disks, parity, tolerance):
+    assert tolerance in format_banner(serve("data"), "1", parity, disks.split())

@@ -1,0 +1,80 @@
+"""Continues the launch's care for the drives' folders while the node runs."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+from node.app.core import ProcessCore
+from node.app.launch.folders import inspect_folders, read_drive_format
+from node.app.launch.prepare import Launch, list_awaited_drives
+from node.base.limits import BOOTSTRAP_TIMEOUT_S
+from node.cluster.state.bootstrap import ClusterBootstrap
+
+CHECK_INTERVAL_S = 15.0
+_MOUNT_POLL_S = 1.0
+
+
+class DriveKeeper:
+    def __init__(self, launch: Launch, core: ProcessCore) -> None:
+        self._launch = launch
+        self._files = launch.drive_files
+        self._core = core
+        self._errors: dict[str, str] = {}  # the last one of each drive
+
+    async def wait_for_drives(self, bootstrap: ClusterBootstrap) -> bool:
+        """Waits for as long as the drives are missing, and returns whether they were.
+
+        The node must then restart, because its secrets come from those drives.
+        """
+        core, awaited = self._core, self._launch.awaited_drives
+        while awaited:
+            if awaited != bootstrap.waiting_for:
+                bootstrap.waiting_for = awaited
+                core.log.warning("waiting for drives", awaited=awaited)
+            await core.clock.sleep(_MOUNT_POLL_S)
+            awaited = await core.machine.files.run(self._list_awaited_drives)
+        return bool(self._launch.awaited_drives)
+
+    def _list_awaited_drives(self) -> tuple[str, ...]:
+        # Without a timeout, a hung mount blocks one thread instead of one for each poll.
+        folders = inspect_folders(self._core.settings.local_drive_paths, wait=True)
+        return list_awaited_drives(folders, needs_every_folder=not self._launch.creates_folders)
+
+    async def prepare_empty_drive(self, path: str) -> str:
+        """Gives a replacement drive its files before it joins. Returns the error, or ""."""
+        if not (self._files.secrets or self._files.record):
+            return ""
+        try:
+            async with asyncio.timeout(BOOTSTRAP_TIMEOUT_S):
+                await self._core.machine.files.run(self._files.restore, path)
+        except OSError as error:
+            return self._files.describe_error(path, error)
+        return ""
+
+    async def run(self, cluster_id: str, is_secret_wrong: Callable[[], bool]) -> None:
+        """Repairs the files from memory. A wrong secret is not spread: the operator may be restoring the right one."""
+        while self._files.secrets or self._files.record:
+            await self._core.clock.sleep(CHECK_INTERVAL_S)
+            if not is_secret_wrong():
+                paths = self._core.settings.local_drive_paths
+                await asyncio.gather(*(self._check_drive(path, cluster_id) for path in paths))
+
+    async def _check_drive(self, path: str, cluster_id: str) -> None:
+        try:
+            async with asyncio.timeout(CHECK_INTERVAL_S):
+                repaired = await self._core.machine.files.run(self._repair, path, cluster_id)
+        except OSError as error:
+            reason = self._files.describe_error(path, error)
+            if self._errors.get(path) != reason:
+                self._errors[path] = reason
+                self._core.log.warning("secrets file not repaired", reason=reason)
+            return
+        self._errors.pop(path, None)
+        for file in repaired:
+            self._core.log.warning("secrets file repaired", file=file)
+
+    def _repair(self, path: str, cluster_id: str) -> list[str]:
+        """Leaves a bare mount point and another cluster's drive alone."""
+        found = read_drive_format(path)
+        return self._files.restore(path) if found and found.cluster_id == cluster_id else []

@@ -1,0 +1,64 @@
+"""Checks the mounts under a node's folders.
+
+With no drive mounted, an existing node looks like a new one. Only something outside the drives can tell them apart:
+/etc/fstab, or the record that an earlier start left in the user's state directory. A container has neither.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Sequence
+from pathlib import Path
+from urllib.parse import quote
+
+from node.app.launch.folders import Folder, run_on_each_folder
+from node.base.config.sources import get_os_environ
+from node.runtime.system.file_systems import read_table
+
+FSTAB = "/etc/fstab"
+
+
+def describe_missing_mount(folder: Folder) -> str:
+    """Returns the cause and the remedy if the folder should be on a file system that is not mounted, or ""."""
+    if folder.mount is None:
+        return ""
+    listed = {Path(row[1]) for row in read_table(FSTAB) if row[1:] and not row[0].startswith("#")}
+    real = Path(os.path.realpath(folder.path))
+    for point in (real, *real.parents):
+        if str(point) == folder.mount.point:
+            break
+        if point in listed:
+            return f"{point} is not mounted: mount it, or remove it from {FSTAB} to create a new, empty store there"
+        if os.path.exists(record := _record_path(str(point))):
+            return f"{point} is no longer mounted: mount it, or delete {record} to create a new, empty store there"
+    return ""
+
+
+def remember_mounts(drives: Sequence[Folder]) -> None:
+    """Records the drives' mount points, if this user has a writable state directory elsewhere."""
+    points = sorted({drive.mount.point for drive in drives if drive.mount} - {"/"})
+    excluded = [*points, *(drive.path for drive in drives)]
+
+    def remember(point: str) -> None:
+        record = Path(os.path.realpath(_record_path(point)))
+        with contextlib.suppress(OSError):
+            if not any(map(record.is_relative_to, excluded)) and not record.exists():
+                record.parent.mkdir(parents=True, exist_ok=True)
+                record.touch()
+
+    run_on_each_folder(points, remember)
+
+
+def _record_path(point: str) -> Path:
+    state = get_os_environ().get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")
+    return Path("/", state, "holdfast/mounts", quote(os.fsencode(point), safe=""))
+
+
+def list_file_system_warnings(folders: Sequence[Folder]) -> list[str]:
+    mounts = (each.mount for each in folders if each.mount and each.mount.may_ignore_syncs)
+    return [
+        f"{mount.point} is a FUSE or network file system ({mount.kind}), which may ignore syncs. A power loss can "
+        "then lose acknowledged writes or leave the drive unreadable: use a local file system, such as ext4 or XFS"
+        for mount in dict.fromkeys(mounts)
+    ]

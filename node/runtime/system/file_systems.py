@@ -1,0 +1,95 @@
+"""Finds the file system and the disks that hold a folder. Every function may block on a hung mount."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+MOUNT_TABLE = "/proc/self/mountinfo"
+SYSFS = "/sys"
+_NETWORK_KINDS = frozenset(
+    {"nfs", "nfs4", "cifs", "smb3", "ceph", "afs", "lustre", "9p", "virtiofs", "vboxsf", "drvfs"}
+)
+
+
+class Mount(NamedTuple):
+    """A row of the mount table. `root` is the mounted folder's path within its file system."""
+
+    device: str  # MAJOR:MINOR. Unlike st_dev, it is the same for all subvolumes of a btrfs
+    root: str
+    point: str
+    kind: str
+    source: str
+
+    @property
+    def may_ignore_syncs(self) -> bool:
+        return self.kind.partition(".")[0] in ("fuse", "fuseblk") or self.kind in _NETWORK_KINDS
+
+
+def read_table(path: str) -> list[list[str]]:
+    """Returns the fields of each line of a mount table or an fstab, or nothing if it cannot be read."""
+    try:
+        lines = Path(path).read_bytes().split(b"\n")
+    except OSError:
+        return []
+
+    def decode(field: bytes) -> str:
+        return os.fsdecode(re.sub(rb"\\([0-3][0-7]{2})", lambda m: bytes([int(m[1], 8)]), field))
+
+    return [list(map(decode, line.split())) for line in lines if line.strip()]
+
+
+def find_mount(path: str) -> Mount | None:
+    """Returns the mount that holds the path, which need not exist, or None without a mount table."""
+    mounts = {}
+    for row in read_table(MOUNT_TABLE):  # a later mount hides an earlier one
+        kind, source = row[row.index("-", 6) + 1 :][:2]
+        mounts[row[4]] = Mount(row[2], row[3], row[4], kind, source)
+    real = Path(os.path.realpath(path))
+    return next((mounts[each] for each in map(str, (real, *real.parents)) if each in mounts), None)
+
+
+def identify_file_system(path: str) -> str:
+    """Returns an id that is equal for folders that share their free space."""
+    mount = find_mount(path)
+    if mount is None:
+        return ""
+    return f"zfs:{mount.source.partition('/')[0]}" if mount.kind == "zfs" else mount.device
+
+
+def group_by_disk(paths: Sequence[str]) -> tuple[tuple[str, ...], ...]:
+    """Groups the folders that can fail together, because they share a file system, a ZFS pool or a disk."""
+    groups: list[tuple[set[str], set[str]]] = []
+    for path in paths:
+        disks, members = {identify_file_system(path), *_list_disks(path)}, {path}
+        for other in [group for group in groups if group[0] & disks]:
+            groups.remove(other)
+            disks |= other[0]
+            members |= other[1]
+        groups.append((disks, members))
+    return tuple(tuple(path for path in paths if path in members) for _, members in groups)
+
+
+def _list_disks(path: str) -> list[str]:
+    mount = find_mount(path)
+    if mount is None:
+        return []
+    if mount.kind == "btrfs":  # its device number is not that of a block device
+        name = os.path.basename(os.path.realpath(mount.source))
+        return _list_disks_below(Path(SYSFS, "class/block", name))
+    return _list_disks_below(Path(SYSFS, "dev/block", mount.device))
+
+
+def _list_disks_below(device: Path) -> list[str]:
+    """Follows partitions, LVM, LUKS and software RAID down to whole disks."""
+    try:
+        device = device.resolve(strict=True)
+        if (device / "partition").exists():
+            device = device.parent
+        lower = [disk for each in device.glob("slaves/*") for disk in _list_disks_below(each)]
+    except OSError:
+        return []
+    return lower or [device.name]

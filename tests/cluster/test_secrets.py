@@ -1,0 +1,78 @@
+"""A real node keeps its users and encrypted objects through the procedures of docs/operate/secrets.md."""
+
+from __future__ import annotations
+
+import pytest
+
+from node.services.identity.directory_encryption import read_kek_ids
+from tests.servers.holdfast import PASSWORD, PROGRAM, USER, Holdfast
+from tests.servers.process import Servers, until
+
+pytestmark = pytest.mark.light
+
+
+@pytest.fixture
+def servers():
+    with Servers() as started:
+        yield started
+
+
+def fill(node):
+    node.iam.create_user(UserName="alice")
+    node.s3.create_bucket(Bucket="data")
+    node.s3.put_object(Bucket="data", Key="key", Body=b"text", ServerSideEncryption="AES256")
+
+
+def check(node):
+    keys = USER, node.env["HOLDFAST_ROOT_PASSWORD"]
+    assert node.client("s3", keys).get_object(Bucket="data", Key="key")["Body"].read() == b"text"
+    assert node.client("iam", keys).get_user(UserName="alice")["User"]["UserName"] == "alice"
+
+
+def test_secrets_follow_a_replaced_drive_are_repaired_and_are_found_on_late_drives(servers):
+    node = Holdfast(servers, drives=2)
+    fill(node)
+    assert "new, empty store" in node.log()
+    first, second = node.dir / "disk1", node.dir / "disk2"
+    good = (first / "holdfast.env").read_bytes()
+    node.stop()
+    second.rename(servers.dir / "failed")
+    second.mkdir()
+    node.dir.rename(servers.dir / "unmounted")
+
+    node.process = servers.start(node.name, [PROGRAM, "serve"], **node.env)
+    until("the node to wait", lambda: "waiting for drives" in node.log())
+    (servers.dir / "unmounted").rename(node.dir)
+    until("the restart", lambda: "node serving" in node.log().partition("waiting for drives")[2])
+    assert not (second / "holdfast.env").exists()
+    (first / "holdfast.env").write_bytes(good[:-9])
+    node.command("drive", "accept", f"{node.env['HOLDFAST_NODE']}:{second}")
+    assert (second / "holdfast.env").read_bytes() == good
+    assert (second / "root_is_configured").exists()
+    until("the repair", lambda: (first / "holdfast.env").read_bytes() == good)
+    until("the copy of the identities", (second / "identity").exists)
+    check(node)
+
+
+def test_a_secret_is_separated_from_the_password_and_then_moved_off_the_drive(servers):
+    # This leaves the drive as earlier releases did without a secret.
+    node = Holdfast(servers, "data", HOLDFAST_CLUSTER_SECRET=PASSWORD)
+    fill(node)
+    node.command("secrets", "separate", "data")
+    node.iam.create_user(UserName="bob")  # still under the password
+    copy = node.path / "identity"
+
+    def restart_and_wait_for_rewrap(**env):
+        node.stop()
+        before = read_kek_ids(copy.read_bytes())
+        node.restart(**env)
+        check(node)
+        until("the new secret to be used", lambda: read_kek_ids(copy.read_bytes()) != before)
+
+    restart_and_wait_for_rewrap(HOLDFAST_CLUSTER_SECRET=None, HOLDFAST_ROOT_PASSWORD="new-password")
+    restart_and_wait_for_rewrap(HOLDFAST_CLUSTER_SECRET="a-secret-that-no-drive-has")
+    for file in node.path.glob("holdfast.env*"):
+        file.unlink()
+    node.restart()
+    check(node)
+    assert not list(node.path.glob("holdfast.env*"))

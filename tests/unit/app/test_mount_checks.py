@@ -1,0 +1,94 @@
+"""What a starting node concludes from the mount table, /etc/fstab and sysfs."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from node.app.launch import mount_checks
+from node.runtime.system import file_systems
+from tests.unit.app.launching import OWN, mark_formatted, serve, server
+
+
+@pytest.fixture
+def set_mounts(tmp_path, monkeypatch):
+    """Returns a function that replaces the mount table with `folder="DEVICE KIND SOURCE"`."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("XDG_STATE_HOME", f"{tmp_path}/state")
+    monkeypatch.setattr(mount_checks, "FSTAB", "fstab")
+    monkeypatch.setattr(file_systems, "MOUNT_TABLE", "mountinfo")
+    monkeypatch.setattr(file_systems, "SYSFS", "sys")
+
+    def write(**mounts):
+        lines = ["1 0 9:9 / / rw shared:1 - ext4 /dev/root rw\n"]
+        for name, text in mounts.items():
+            device, rest = text.split(" ", 1)
+            lines.append(f"2 1 {device} / {tmp_path}/{name} rw - {rest} rw\n")
+        Path("mountinfo").write_text("".join(lines))
+
+    write()
+    return write
+
+
+@pytest.mark.parametrize("start", [serve, server])
+def test_a_node_waits_for_a_mount_in_fstab(tmp_path, set_mounts, start):
+    Path("fstab").write_text(f"#old {tmp_path}/free\nLABEL=x {tmp_path}/my\\040disk/ xfs nofail\n")
+    waiting = start("my disk/data")
+    assert waiting.awaited_drives and waiting.settings.root_user != "minioadmin"
+    assert not Path("my disk").exists()
+    assert start("free").is_first_start
+    set_mounts(**{"my\\040disk": "8:1 xfs /dev/sda1"})
+    assert start("my disk/data").is_first_start
+
+
+def test_a_node_waits_for_a_mount_that_it_has_used_until_the_record_is_deleted(set_mounts):
+    set_mounts(disk="8:1 xfs /dev/sda1")
+    for _ in range(2):  # deleting the folder on a mounted disk starts afresh
+        launch = serve("disk/data", **OWN)
+        assert launch.is_first_start
+        mark_formatted(launch)
+        shutil.rmtree("disk/data")
+    set_mounts()
+    (reason,) = serve("disk/data", **OWN).awaited_drives
+    Path(reason.partition("or delete ")[2].split()[0]).unlink()
+    assert serve("disk/data", **OWN).is_first_start
+
+
+@pytest.mark.parametrize(
+    ("kind", "warnings"),
+    [("fuse.mergerfs", 1), ("fuseblk", 1), ("nfs4", 1), ("cifs", 1), ("zfs", 0)],
+)
+def test_file_systems_that_may_ignore_syncs_get_one_warning(set_mounts, kind, warnings):
+    set_mounts(pool=f"0:50 {kind} source")
+    assert len(serve("pool/disk{1...2}").settings.warnings) == warnings
+
+
+def test_subvolumes_datasets_partitions_and_logical_volumes_share_their_disk(tmp_path, set_mounts):
+    devices = {
+        "8:1": "sda/sda1",
+        "8:2": "sda/sda2",
+        "8:3": "sda/sda3",
+        "8:16": "sdb",
+        "253:0": "dm-0",
+    }
+    links = {"devices/dm-0/slaves/sda2": "sda/sda2", "class/block/sda3": "sda/sda3"}
+    for link, name in (links | {f"dev/block/{n}": name for n, name in devices.items()}).items():
+        device = tmp_path / "sys/devices" / name
+        for folder in (device, Path("sys", link).parent):
+            folder.mkdir(parents=True, exist_ok=True)
+        Path("sys", link).symlink_to(device)
+        if "/" in name:
+            (device / "partition").touch()
+    set_mounts(
+        a="8:1 ext4 /dev/sda1",
+        b="253:0 xfs /dev/mapper/lv",
+        c="0:40 btrfs /dev/sda3",
+        d="8:16 xfs /dev/sdb",
+        e="0:41 zfs tank/e",
+        f="0:42 zfs tank",
+        g="0:43 zfs other/g",
+    )
+    groups = file_systems.group_by_disk(["a", "d", "b", "c/1", "c/2", "e", "f", "g"])
+    assert sorted(groups) == [("a", "b", "c/1", "c/2"), ("d",), ("e", "f"), ("g",)]
