@@ -4,12 +4,17 @@ from __future__ import annotations
 
 import sys
 
+from tests.crash.drive_loss import Case, run_case
 from tests.crash.points import CrashPoint, Victim
 from tests.crash.run import crash_once, crash_twice, record_events
 from tests.crash.scenarios import SCENARIOS
 
 
 def main(wanted: str) -> None:
+    if "/" in wanted:
+        run_case(Case.parse(wanted))
+        print("no violation")
+        return
     name, _, text = wanted.partition("@")
     scenario = SCENARIOS[name]
     if text:

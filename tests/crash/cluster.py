@@ -30,8 +30,9 @@ class EventCounter:
 
     def __init__(self, world: CrashCluster, number: int, point: CrashPoint | None = None) -> None:
         self._world = world
-        self.name = world.names[number - 1]
-        self.number = number
+        self.name = world.node(number).name
+        self.number = world.names.index(self.name) + 1
+        self.cuts_power = True  # otherwise the point only calls `on_cut`
         self.point = point
         self.counting = False
         self.cut = False
@@ -75,9 +76,10 @@ class EventCounter:
         if not self.cut:
             self.cut = True
             assert self.point is not None
-            self._world.cut_power(self.number, self.point)
+            if self.cuts_power:
+                self._world.cut_power(self.number, self.point)
             self.on_cut()
-        return False
+        return not self.cuts_power
 
 
 class _DriveWatch:
@@ -167,6 +169,10 @@ class CrashCluster(InProcessCluster):
         self._fate = (Unsynced.LOST, random.Random(0))
         self.on_send = self._sent
         self.on_receive = self._received
+
+    def node(self, number: int) -> FakeNode:
+        """Scenarios name four nodes. In a smaller cluster, the numbers wrap around."""
+        return super().node((number - 1) % len(self.names) + 1)
 
     def fate_of(self) -> tuple[Unsynced, random.Random]:
         return self._fate

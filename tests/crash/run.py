@@ -89,7 +89,7 @@ async def recover_and_check(
     """Restarts the nodes, runs repair and checks all invariants."""
     checkers.check_duration(outcome.took_s, REQUEST_TIMEOUT_S)
     if seen is None:
-        seen = _expected(scenario, point, outcome)
+        seen = expect_states(scenario, point, outcome)
     if point is not None and point.restart is RestartTiming.LATE and world.online():
         await checkers.observe_state(world, scenario, seen, "before the restart")
     if scenario.retry is not None and not outcome.acknowledged:
@@ -97,7 +97,7 @@ async def recover_and_check(
             await world.power_on_all()
         await scenario.retry(world)
         outcome = Outcome(acknowledged=True)
-        seen = _expected(scenario, point, outcome)
+        seen = expect_states(scenario, point, outcome)
     await world.power_on_all()
     await checkers.observe_state(world, scenario, seen, "with every node back")
     await world.repair_all()
@@ -117,7 +117,7 @@ async def recover_and_check(
     checkers.check_no_orphaned_parts(world)
 
 
-def _expected(
+def expect_states(
     scenario: Scenario, point: CrashPoint | None, outcome: Outcome, *, two: bool = False
 ) -> checkers.Observations:
     if outcome.acknowledged:
@@ -151,7 +151,7 @@ def record_events(scenario: Scenario, victim: Victim) -> list[Event]:
             raise AssertionError("the scenario fails without faults") from outcome.error
         found.extend(counter.events)
 
-    _simulate(run, scenario)
+    simulate_scenario(run, scenario)
     return found
 
 
@@ -169,7 +169,7 @@ def crash_once(scenario: Scenario, point: CrashPoint | None, trace: Any = None) 
         await recover_and_check(world, scenario, point, outcome)
 
     try:
-        _simulate(run, scenario)
+        simulate_scenario(run, scenario)
     except BaseException as error:
         error.add_note(f"replay: python -m tests.crash {scenario.name}@{point}")
         raise
@@ -194,7 +194,7 @@ def crash_twice(
         counter.on_cut = lambda: setattr(other, "counting", True)
         outcome = await run_scenario(world, scenario, counter)
         assert counter.cut, "the scenario has no such point"
-        seen = _expected(scenario, first, outcome, two=True)
+        seen = expect_states(scenario, first, outcome, two=True)
         if first.restart is RestartTiming.EARLY:
             await _tolerant(world.power_on_all())
         for number in world.online():
@@ -208,7 +208,7 @@ def crash_twice(
         await recover_and_check(world, scenario, None, outcome, seen)
 
     try:
-        _simulate(run, scenario)
+        simulate_scenario(run, scenario)
     except BaseException as error:
         error.add_note(f"replay: python -m tests.crash {scenario.name}@{first}+{second}")
         raise
@@ -233,7 +233,7 @@ async def _tolerant(work: Awaitable[object]) -> None:
             raise
 
 
-def _simulate(run: Any, scenario: Scenario) -> None:
+def simulate_scenario(run: Any, scenario: Scenario) -> None:
     # Garbage collection during each of the thousands of short runs would be wasted.
     collecting = gc.isenabled()
     gc.disable()

@@ -1,4 +1,4 @@
-"""Decides in-doubt writes whose outcome depends on the votes of lost drives (decision 0044).
+"""Decides in-doubt writes whose outcome depends on the votes of lost drives (decision 0045).
 
 Neither a commit nor an abort can be proven for such a write, so its key would return 503 and block the rebuild
 forever. The write may have been acknowledged, so it is kept whenever it can be read.
@@ -111,9 +111,12 @@ async def _ask_survivors(
     ops = dict.fromkeys(range(view.n), (op,))
     replies = await run_ops_awaiting_slow_drives(cluster, view, ops, deadline=deadline)
     states = {s: reply for s, (reply,) in replies.items() if isinstance(reply, drive_ops.KeyState)}
+    # A drive that waits for its rollback check gives the same reply, but is not online.
+    replacements = cluster.rebuilding_slots(view) & cluster.online_slots(view)
     replaced = sum(
         isinstance(reply, drive_ops.Failed) and reply.fault == drive_ops.DriveFault.REBUILDING
-        for (reply,) in replies.values()
+        for slot, (reply,) in replies.items()
+        if slot in replacements
     )
     is_complete = replaced and len(states) + replaced == view.n
     return states if is_complete and len(states) >= view.read_quorum else {}

@@ -46,6 +46,7 @@ class ShardFileRebuilder:
         self._drives = dispatcher
         self._arena = arena
         self._running_pieces = asyncio.Semaphore(PIECE_CONCURRENCY)
+        self._running_files: set[bytes] = set()
 
     async def rebuild(
         self,
@@ -67,9 +68,17 @@ class ShardFileRebuilder:
                 break
             if number and step is not None:
                 await step.renew()
-            complete &= await self._rebuild_part(
-                version.view, record, part, complete, holders, step
-            )
+            if step is not None and part.data_id in self._running_files:
+                # Records share files, and two writers of one file make each other fail. Waiting would hold a step
+                # that the other one needs, so the job retries this key instead.
+                return set()
+            self._running_files.add(part.data_id)
+            try:
+                complete &= await self._rebuild_part(
+                    version.view, record, part, complete, holders, step
+                )
+            finally:
+                self._running_files.discard(part.data_id)
         return complete
 
     async def _rebuild_part(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from erasure.stripe import StripeLayout
 from node.base.protocol import drive_ops
 from node.base.protocol import epoch as ep
 from node.base.protocol import record as rec
@@ -90,7 +91,7 @@ class ScanOps:
         ):
             return drive_ops.CatalogEntry(key, register.highest, b"", False, 0, False)
         data = [
-            (data_id, self._catalog.shard_file_size(data_id))
+            (data_id, self._catalog.shard_file_size(data_id) or _expected_size(record, data_id))
             for data_id in sorted(shard_file_ids(record))
         ]
         decided = newest.epoch not in self._catalog.in_doubt.get(key, ())
@@ -158,3 +159,9 @@ def _hash_register_rows(rows: Iterable[tuple[bytes, bytes]], limit: int) -> byte
 
 def _is_tombstone(entry: RegisterEntry) -> bool:
     return rec.is_tombstone(entry.payload.record)
+
+
+def _expected_size(record: rec.Record, data_id: bytes) -> int:
+    """Returns the size of a file that this drive never received. A scan checks the other drives' files against it."""
+    part = next(part for part in record.parts if part.data_id == data_id)
+    return StripeLayout(part.size, record.k, part.stripe_bytes).shard_file_bytes

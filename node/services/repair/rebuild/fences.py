@@ -42,8 +42,11 @@ def check_rebuild_quorum(
     others = set(responders) - {min(targets)}
     for count, needed in ((len(others), quorum), (len(others & intact), min(quorum, len(intact)))):
         if count < needed:
+            # With fewer than k drives left, a further replacement would give up data.
+            is_readable = len(others & intact) >= view.geometry.k
+            remedy = "; reconnect the missing drives, or replace failed ones" if is_readable else ""
             raise QuorumLost(
-                f"no quorum for the rebuild: {count} drives responded, {needed} needed"
+                f"no quorum for the rebuild: {count} drives responded, {needed} needed{remedy}"
             )
 
 

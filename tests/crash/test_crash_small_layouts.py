@@ -1,0 +1,38 @@
+"""Cuts the power or fails drives in the middle of each request, on the layouts of small installations."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+from tests.crash.drive_loss import REQUESTS, Case, list_cases, run_case
+from tests.small_layouts import SMALL_LAYOUTS, Layout
+
+pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
+
+REGRESSIONS = {
+    "an object and its part rebuilt the same file": "complete/1x2/drives/coordinator:drive:15:before:kept:early",
+}
+
+
+@pytest.mark.parametrize("layout", SMALL_LAYOUTS, ids=str)
+def test_sample_of_moments(layout: Layout) -> None:
+    rng = random.Random(str(layout))
+    for name, count in [("overwrite-inline", 24), *((name, 4) for name in rng.sample(REQUESTS, 9))]:
+        cases = list(list_cases(name, layout))
+        for case in rng.sample(cases, min(count, len(cases))):
+            run_case(case)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("name", REQUESTS)
+@pytest.mark.parametrize("layout", SMALL_LAYOUTS, ids=str)
+def test_every_moment(layout: Layout, name: str) -> None:
+    for case in list_cases(name, layout):
+        run_case(case)
+
+
+@pytest.mark.parametrize("bug", REGRESSIONS)
+def test_regression(bug: str) -> None:
+    run_case(Case.parse(REGRESSIONS[bug]))
