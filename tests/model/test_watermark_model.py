@@ -7,8 +7,9 @@ import pytest
 from tests.model.watermark_model import RULES, Model, explore
 
 
-def test_the_rules_hold() -> None:
-    _, whole, why, steps = explore(Model(writes=1, power_offs=2))
+@pytest.mark.parametrize("nodes", [2, 3])
+def test_the_rules_hold(nodes: int) -> None:
+    _, whole, why, steps = explore(Model(nodes=nodes, writes=1, power_offs=2))
     assert whole and not why, "\n".join([why, *steps])
 
 

@@ -12,7 +12,8 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from tests.sim.scenario import Result, run_seed
+from tests.sim.scenario import Result, plan_small_layout, run_seed
+from tests.small_layouts import Layout
 
 LOG_LINES_SHOWN = 400
 REPLAY = "make sim SEED={}"
@@ -121,9 +122,15 @@ def main(argv: list[str] | None = None) -> int:
     parser.add_argument("--seed", type=int, help="run this seed and print its log")
     parser.add_argument("--from", dest="first", type=int, help="seeds from this one on")
     parser.add_argument("--jobs", type=int, default=0, help="processes (0: one a core)")
+    parser.add_argument("--layout", type=Layout.parse, help="with --seed: nodes x drives, as 1x2")
     args = parser.parse_args(argv)
+    if args.layout and args.seed is None:
+        parser.error("--layout needs --seed")
     if args.seed is not None:
-        result = run_seed(args.seed)
+        if args.layout:
+            result = run_seed(args.seed, plan_small_layout(args.seed, args.layout))
+        else:
+            result = run_seed(args.seed)
         print(format_log(result))
         report = Report(real_s=result.real_s)
         report.add(result)

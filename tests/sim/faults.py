@@ -18,6 +18,7 @@ from node.base.protocol import drive_ops
 from node.cluster.drives.dispatcher import peek_operation_name
 from tests.sim.filesystem import SimDisk
 from tests.sim.loop import SimProcess
+from tests.small_layouts import SMALL_LAYOUTS, Layout
 
 if TYPE_CHECKING:
     from tests.sim.drive import SimDrive
@@ -101,7 +102,7 @@ async def power_off_two_nodes(faults: FaultInjector) -> None:
 
 
 async def rolling_power_off(faults: FaultInjector) -> None:
-    for number in faults.rng.sample(list(faults.world.boxes), 4):
+    for number in faults.rng.sample(list(faults.world.boxes), len(faults.world.boxes)):
         faults.cut_power(number)
         await faults.pause(0.2, 5)
         faults.restore_power(number)
@@ -206,7 +207,7 @@ async def delay_commits(faults: FaultInjector) -> None:
     """Delays one node's messages to some others, while no lock keeps competing writers out."""
     world, network = faults.world, faults.world.network
     number = faults.node()
-    late = faults.rng.sample(faults.others(number), faults.rng.randrange(1, 4))
+    late = faults.rng.sample(faults.others(number), faults.rng.randrange(1, len(world.boxes)))
     faults.note("late commits", f"{faults.name(number)} to {' '.join(map(faults.name, late))}")
     until = world.now + faults.rng.uniform(3, 8)
     while world.now < until:
@@ -303,7 +304,9 @@ async def break_connections(faults: FaultInjector) -> None:
 
 async def staggered_isolation(faults: FaultInjector) -> None:
     """Isolates nodes one after the other, and reconnects them in another order."""
-    chosen = faults.rng.sample(list(faults.world.boxes), faults.rng.randrange(2, 5))
+    chosen = faults.rng.sample(
+        list(faults.world.boxes), faults.rng.randrange(2, len(faults.world.boxes) + 1)
+    )
     faults.note("swizzle", " ".join(map(faults.name, chosen)))
     network = faults.world.network
     for number in chosen:
@@ -456,3 +459,15 @@ NEMESES: dict[str, tuple[Nemesis, int]] = {
     "late commits": (delay_commits, 2),
 }
 WORKER_NEMESES: dict[str, tuple[Nemesis, int]] = {"killed workers": (kill_workers, 12)}
+# Only peers detect an older copy of a drive.
+_NEED_PEERS = {"two nodes off", "isolated", "isolated for long", "one way", "clogged", "swizzle"}
+_NEED_PEERS |= {"broken connections", "late commits", "older copy"}
+
+
+def is_applicable(name: str, layout: Layout) -> bool:
+    if name in _NEED_PEERS and layout.nodes == 1:
+        return False
+    # A small layout loses all its parity after the storm, so no damage may remain undetected until then.
+    if name == "bit rot":
+        return layout not in SMALL_LAYOUTS
+    return name != "wiped drive" or layout.parity > 0

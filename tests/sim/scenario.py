@@ -1,9 +1,10 @@
 """Runs one seed: a client workload under random faults, then recovery and verification.
 
-1. Four nodes bootstrap, and a bucket is created.
+1. The nodes bootstrap, and a bucket is created.
 2. In the fault phase ("storm"), clients send a mix of requests while nemeses inject faults.
 3. Faults stop. Within `CALM_S` the cluster must be healthy and every object fully redundant.
 4. Every key is read from every node, and the listings must agree.
+5. A small layout then loses drives (tests.sim.drive_loss), repeats steps 3 and 4, and must accept writes.
 
 Every key's history must be linearizable (tests.sim.history), bodies must be exact, and no request may exceed its
 timeout or fail with an internal error.
@@ -15,6 +16,7 @@ import asyncio
 import contextlib
 import time
 from collections import Counter
+from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
 from hashlib import md5
 from random import Random
@@ -25,7 +27,8 @@ from node.base.limits import COLLECT_GRACE_S
 from node.services.repair import completion_check
 from tests.fakes.virtual_loop import START_S
 from tests.sim.client import Response
-from tests.sim.faults import NEMESES, WORKER_NEMESES, FaultInjector
+from tests.sim.drive_loss import lose_and_replace_drives
+from tests.sim.faults import NEMESES, WORKER_NEMESES, FaultInjector, is_applicable
 from tests.sim.history import (
     ABSENT,
     Kind,
@@ -41,6 +44,7 @@ from tests.sim.rule_switches import disable_rule
 from tests.sim.saturation_faults import saturate
 from tests.sim.scripted_faults import GUIDED
 from tests.sim.world import SimulatedCluster, simulate
+from tests.small_layouts import SMALL_LAYOUTS, Layout
 
 BUCKET = "bucket"
 CALM_S = 240.0
@@ -84,6 +88,17 @@ class Plan:
     guided: str = ""  # a key of GUIDED, run instead of random faults
     workers: int = 1  # worker processes per node
     calm_s: float = CALM_S  # time allowed for recovery
+    nodes: int = 4
+    drives: int = 4  # per node
+
+    @property
+    def layout(self) -> Layout:
+        return Layout(self.nodes, self.drives)
+
+
+def plan_small_layout(seed: int, layout: Layout) -> Plan:
+    workers = 2 if seed % 4 == 3 else 1
+    return Plan(nodes=layout.nodes, drives=layout.drives, storm_s=15.0, clients=6, workers=workers)
 
 
 @dataclass(slots=True, kw_only=True)
@@ -116,6 +131,16 @@ class Workload:
         self.etags: dict[str, int] = {}
         self.values = 0
         self.storming = True
+
+    @contextlib.asynccontextmanager
+    async def run_clients(self, name: str) -> AsyncIterator[None]:
+        self.storming = True
+        clients = [
+            asyncio.ensure_future(self.client(f"{name}{n}")) for n in range(self.plan.clients)
+        ]
+        yield
+        self.storming = False
+        await asyncio.gather(*clients)
 
     async def client(self, name: str) -> None:
         rng = Random(f"{self.world.seed}/{name}")
@@ -348,7 +373,7 @@ class Workload:
             )
         return found
 
-    async def read_everything(self) -> None:
+    async def read_everything(self, when: str = "after recovery") -> None:
         """Reads every key and the listing from every node."""
         for node in self.world.boxes:
             there = set()
@@ -356,7 +381,7 @@ class Workload:
                 response = await self.read(f"final{node}", node, key)
                 if response.status not in (200, 404):
                     self.world.add_anomaly(
-                        f"get {key} at node {node} after recovery: {response.status} "
+                        f"get {key} at node {node} {when}: {response.status} "
                         f"{response.error} {response.body[:200]!r}"
                     )
                 elif response.status == 200:
@@ -364,6 +389,13 @@ class Workload:
             listed = await self.listing(f"final{node}", node)
             if listed is None or set(listed) != there:
                 self.world.add_anomaly(f"node {node} lists {listed}, GETs show {sorted(there)}")
+
+    async def write_everything(self) -> None:
+        """Overwrites every key, through the nodes in turn."""
+        for number, (key, history) in enumerate(self.history.items()):
+            await self.write("final", number % len(self.world.boxes) + 1, key)
+            if history[-1].outcome is not Outcome.DONE:
+                self.world.add_anomaly(f"put {key} failed after recovery")
 
     def has_violation(self) -> bool:
         return any(check_linearizable(history).fine is False for history in self.history.values())
@@ -387,6 +419,7 @@ async def inject_faults(world: SimulatedCluster, plan: Plan) -> None:
     await faults.pause(1, 3)  # so that there are acknowledged writes to lose
     every = NEMESES if plan.workers == 1 else NEMESES | WORKER_NEMESES
     names = plan.nemeses if plan.nemeses is not None else tuple(every)
+    names = tuple(name for name in names if is_applicable(name, plan.layout))
     if names:
         weights = [every[name][1] for name in names]
         until = world.now + plan.storm_s
@@ -435,24 +468,31 @@ async def _storm_and_calm(world: SimulatedCluster, plan: Plan, work: Workload) -
     else:
         await _storm(world, plan, work)
     # A negative control ends as soon as its anomaly is certain.
-    if not (plan.without and (world.anomalies or work.has_violation())):
-        try:
-            await world.wait_healthy(plan.calm_s)
-        except TimeoutError as error:
-            world.add_anomaly(f"not healthy within {plan.calm_s:.0f} s: {error}")
-        else:
-            await check_redundancy(world)
-            await work.read_everything()
+    if plan.without and (world.anomalies or work.has_violation()):
+        return
+    await _check_recovery(world, plan, work)
+    if plan.layout in SMALL_LAYOUTS and not world.anomalies:
+        await lose_and_replace_drives(work)
+        await _check_recovery(world, plan, work)
+        await work.write_everything()
+
+
+async def _check_recovery(world: SimulatedCluster, plan: Plan, work: Workload) -> None:
+    try:
+        await world.wait_healthy(plan.calm_s)
+    except TimeoutError as error:
+        world.add_anomaly(f"not healthy within {plan.calm_s:.0f} s: {error}")
+    else:
+        await check_redundancy(world)
+        await work.read_everything()
 
 
 async def _storm(world: SimulatedCluster, plan: Plan, work: Workload) -> None:
     watches = [asyncio.ensure_future(LeaseMonitor(world).run())]
     if plan.collect:
         watches.append(asyncio.ensure_future(collect_tombstones(world, work.is_deleting)))
-    clients = [asyncio.ensure_future(work.client(f"client{n}")) for n in range(plan.clients)]
-    await inject_faults(world, plan)
-    work.storming = False
-    await asyncio.gather(*clients)
+    async with work.run_clients("client"):
+        await inject_faults(world, plan)
     for watch in watches:
         watch.cancel()
     await asyncio.gather(*watches, return_exceptions=True)
@@ -484,7 +524,7 @@ def run_seed(seed: int, plan: Plan | None = None) -> Result:
     small_keys = completion_check.SMALL_CLUSTER_KEYS * (seed % 2)
     try:
         with mock.patch.object(completion_check, "SMALL_CLUSTER_KEYS", small_keys):
-            simulate(whole, seed=seed, workers=plan.workers)
+            simulate(whole, seed=seed, workers=plan.workers, nodes=plan.nodes, drives=plan.drives)
     except Exception as error:
         result.anomalies.append(f"run failed: {type(error).__name__}: {error}")
     result.real_s = time.perf_counter() - began
