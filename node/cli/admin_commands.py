@@ -37,6 +37,7 @@ from node.cli.heal import build_heal_app
 from node.cli.jobs import build_jobs_app
 from node.cli.logs import show_logs, show_recent_requests
 from node.cli.rewrap import rewrap_objects, show_key_usage
+from node.cli.salvage import salvage_drive
 from node.cli.status_output import format_action, print_drives, print_status
 from node.cli.support_bundle import write_support_bundle
 from node.cli.terminal_output import make_plain_console, print_line
@@ -89,11 +90,13 @@ def register_commands(app: typer.Typer) -> None:
         ("policy", "Manage policies and attach them to users and groups.", _POLICY),
         ("encryption", "Manage the master keys for server-side encryption.", _ENCRYPTION),
         ("locks", "List and release locks.", _LOCKS),
-        ("drive", "List, accept and rebuild drives.", _DRIVE),
+        ("drive", "List, accept, rebuild and salvage drives.", _DRIVE),
     )
     for name, text, commands in command_groups:
         group = typer.Typer(no_args_is_help=True, help=text, pretty_exceptions_enable=False)
         add_commands(group, commands)
+        if name == "drive":
+            group.command("salvage")(salvage_drive)  # needs no connection
         app.add_typer(group, name=name)
 
 

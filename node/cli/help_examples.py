@@ -170,6 +170,7 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "drive list": ("holdfast drive list", "holdfast drive list --json"),
     "drive accept": ("holdfast drive accept node2:9002/data/disk3",),
     "drive rebuild": ("holdfast drive rebuild node2:9002/data/disk3",),
+    "drive salvage": ("holdfast drive salvage /data",),
     "chaos run": (
         "holdfast chaos run power-off",
         "holdfast chaos run all --against lab --out var/chaos",

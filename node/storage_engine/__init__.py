@@ -10,6 +10,7 @@ Operations that arrive together form one atomic batch, and a write is acknowledg
 - catalog/: the commit protocol's registers, scans, repair queue, usage counters and index of the segments
 - segment_files, segments/: the segment files, their recovery after a crash, and their compaction
 - shards/: writing, reading, verifying and deleting shard files
+- salvage/: the journal of a drive without parity, and the recovery of its catalog
 - layout: the drive's directory, format.json and free space
 - ack_record, sync_failure_recovery: detection of lost writes after a failed sync
 - message_reader, worker_handoff, vectored_io, errors: socket framing, system calls and errors

@@ -23,6 +23,7 @@ from node.storage_engine.catalog.rocksdb import CatalogLockedError, RocksDatabas
 from node.storage_engine.catalog.segment_store import choose_segment_size
 from node.storage_engine.catalog.watermarks import mark_rolled_back, rolled_back_error
 from node.storage_engine.errors import DriveError
+from node.storage_engine.salvage.journaled_database import prepare_journaled_database
 from node.storage_engine.segment_files import SegmentDirectory
 from node.storage_engine.segments.recovery import recover_segments
 
@@ -82,6 +83,11 @@ def open_drive(
         space = layout.FreeSpace(path, options.reserve)
         ballast = BallastFile(catalog_path, space)
         ballast.adjust_size()
+        open_database = (
+            prepare_journaled_database(path, drive_id, space, log)
+            if options.no_parity
+            else RocksDatabase
+        )
         layout.create_shard_directories(path)
         if not options.relaxed:
             layout.run_health_check(path)
@@ -89,7 +95,7 @@ def open_drive(
             sync_failure_recovery.evict_page_cache(catalog_path)
         sizes = choose_sizes_for_full_drive(space)
         engine = ballast.shrink_until_catalog_opens(
-            lambda: RocksDatabase(catalog_path, options.cache_bytes, sizes)
+            lambda: open_database(catalog_path, options.cache_bytes, sizes)
         )
         if is_new:  # a default ACL overrides the umask
             layout.make_drive_private(path)

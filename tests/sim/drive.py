@@ -656,6 +656,9 @@ def patch_storage_engine(room: SimDrives) -> Iterator[SimDrives]:
         stack.enter_context(mock.patch.object(store, "print", room.print_line, create=True))
         for module in (drive_opening, server):
             stack.enter_context(mock.patch.object(module, "RocksDatabase", SimEngine))
+        stack.enter_context(
+            mock.patch.object(drive_opening, "prepare_journaled_database", lambda *_: SimEngine)
+        )
         stack.enter_context(mock.patch.object(store, "WalFlusher", SimSyncer))
         stack.enter_context(mock.patch.object(store, "CatalogReclaimer", SimReclaimer))
         before, _room = _room, room

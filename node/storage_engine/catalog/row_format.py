@@ -16,6 +16,7 @@
     C bucket       the counters of a recount in progress (node.storage_engine.catalog.usage_recount)
     e segment      a segment's byte counters (node.storage_engine.catalog.segment_table)
     i segment offset     reverse index: the length, epoch and key of a live shard in a segment
+    j number       the keys of a batch that the journal may lack (node.storage_engine.salvage.journal)
     m name         metadata: catalog format, floor, clean shutdown, synced mark
     (shards) key epoch   inline shards too large to embed, in a column family with blob files
 
@@ -54,6 +55,7 @@ BUCKET_INDEX, RECOUNTED = b"B", b"C"
 RELEASED, GARBAGE = b"x", b"g"
 SEGMENT, SEGMENT_INDEX = b"e", b"i"
 REPAIR_INDEX = b"h"
+JOURNAL_NOTE = b"j"
 REPAIR_GROUP, _REPAIR_POSITION = REPAIR_INDEX + b"\0", REPAIR_INDEX + b"\1"
 ROW_FORMAT = META + b"format"
 ROW_FLOOR = META + b"floor"

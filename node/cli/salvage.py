@@ -1,0 +1,94 @@
+"""Implements `holdfast drive salvage`, which works on a drive's files instead of calling a node."""
+
+from __future__ import annotations
+
+import json
+import math
+import os
+import time
+from itertools import islice
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from node.base.errors import ConfigError
+from node.base.limits import MIB
+from node.cli.terminal_output import print_line
+
+_PROGRESS_EVERY_S = 2.0
+_LOSSES_SHOWN = 20
+
+
+class _ProgressLines:
+    """Prints a line when a step begins, and then every few seconds."""
+
+    def __init__(self) -> None:
+        self._step = ""
+        self._next_s = 0.0
+
+    def __call__(self, step: str, done: int, total: int) -> None:
+        if step != self._step:
+            print_line(f"{step}...", err=True)
+        elif time.monotonic() >= self._next_s:
+            print_line(f"  {done:,} of {total:,}" if total else f"  {done:,}", err=True)
+        else:
+            return
+        self._step, self._next_s = step, time.monotonic() + _PROGRESS_EVERY_S
+
+
+def salvage_drive(
+    path: Annotated[Path, typer.Argument(help="The drive's folder.", show_default=False)],
+) -> None:
+    """Recover the damaged or lost metadata database (catalog) of a drive without parity. Stop the node first.
+
+    The damaged files are moved to salvaged/ on the drive, and stay there until you delete them.
+
+    It is safe to interrupt the command and to run it again.
+
+    Exits with code 1 if the drive works again but something may be missing, and with code 2 if it was not salvaged.
+    """
+    from node.storage_engine.salvage import procedure, switch  # loads RocksDB
+
+    umask = os.umask(0o077)
+    try:
+        result = procedure.salvage_drive(path.absolute(), _ProgressLines())
+    except procedure.SalvageError as error:
+        raise ConfigError(str(error)) from error
+    finally:
+        os.umask(umask)
+    if result is None:
+        print_line(f"The catalog of {path} is intact, so there is nothing to salvage.")
+        if earlier := switch.find_latest_folder(path):
+            print_line(f"The report of the last salvage is in {earlier}.")
+        return
+    summary, folder = result
+    print_line(f"Object versions recovered: {summary.versions:,}")
+    if summary.is_exact:
+        print_line("The new catalog has every acknowledged write and deletion.")
+    else:
+        print_line(
+            "The drive had no complete journal. Objects may be missing or outdated, including "
+            "some that cannot be named. Deleted objects, users and access keys, and earlier "
+            "bucket settings, may have returned: check them before clients connect."
+        )
+    if summary.losses:
+        _print_losses(folder / procedure.LOSSES_NAME, summary.losses)
+    if summary.unnamed_bytes:
+        print_line(
+            f"{folder / switch.UNNAMED} keeps {math.ceil(summary.unnamed_bytes / MIB):,} MiB of "
+            "data without a name, from lost or deleted objects."
+        )
+    print_line(
+        f"Start the node. When you have checked your data, delete the originals in {folder}."
+    )
+    if summary.losses or not summary.is_exact:
+        raise typer.Exit(1)
+
+
+def _print_losses(file: Path, count: int) -> None:
+    print_line(f"Not recovered: {count:,}, all listed in {file}")
+    with file.open("rb") as lines:
+        for loss in map(json.loads, islice(lines, _LOSSES_SHOWN)):
+            version = f" (version {loss['version_id']})" if "version_id" in loss else ""
+            print_line(f"  {loss['bucket']}/{loss.get('key', '')}{version}: {loss['problem']}")

@@ -1,0 +1,209 @@
+"""Salvages a drive without parity: builds a new catalog beside the damaged one, and then switches to it."""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import shutil
+from collections.abc import Iterator
+from itertools import chain
+from pathlib import Path
+
+import msgspec
+
+from node.base.limits import MIB
+from node.storage_engine import layout
+from node.storage_engine.catalog import ballast, row_format
+from node.storage_engine.catalog.catalog import Catalog
+from node.storage_engine.catalog.compaction_plan import CatalogSizes
+from node.storage_engine.catalog.rocksdb import SHARDS, RocksDatabase
+from node.storage_engine.errors import DriveError
+from node.storage_engine.salvage import inventory, switch
+from node.storage_engine.salvage.catalog_remains import list_catalog_files, open_view
+from node.storage_engine.salvage.journal_files import JournalDirectory
+from node.storage_engine.salvage.recovered_rows import (
+    JournalSurvey,
+    Progress,
+    RowRecovery,
+    scan_kind,
+    survey_journal,
+)
+from node.storage_engine.salvage.reindex import reindex_catalog
+
+LOSSES_NAME = "lost.jsonl"
+_SUMMARY_NAME = "summary.json"
+_DRIVE_PROCESS = b"node.runtime.drive_process"
+
+
+class SalvageError(Exception):
+    """A salvage that was refused or has failed. The message is for the operator."""
+
+
+class Summary(msgspec.Struct, kw_only=True):
+    is_exact: bool  # the new catalog has every acknowledged write
+    versions: int = 0  # of objects, with their data
+    losses: int = 0
+    unnamed_bytes: int = 0
+
+
+def salvage_drive(drive: Path, progress: Progress) -> tuple[Summary, Path] | None:
+    """Returns the result and the folder with the originals, or None if the catalog is intact. Raises SalvageError."""
+    try:
+        drive_id = _identify(drive)
+        with _lock(drive):
+            folder = switch.find_interrupted_switch(drive) or _prepare(drive, drive_id, progress)
+            if folder is None:
+                return None
+            switch.switch_to_new_catalog(drive, folder)
+            return msgspec.json.decode((folder / _SUMMARY_NAME).read_bytes(), type=Summary), folder
+    except (OSError, DriveError) as error:
+        raise SalvageError(
+            f"cannot salvage {drive}: {error}. No data was deleted. Correct that, or copy the "
+            "folder to another disk with `cp -a`, and run the command again"
+        ) from error
+
+
+def _identify(drive: Path) -> bytes:
+    if not (drive / layout.FORMAT_NAME).is_file():
+        raise SalvageError(
+            f"{drive} has no {layout.FORMAT_NAME}: give the folder of a mounted drive"
+        )
+    data = layout.read_format(str(drive))
+    drive_id = layout.parse_drive_id(data)
+    layout.check_format_version(data)
+    if not layout.is_only_drive_of_set(data):
+        raise SalvageError(
+            f"{drive} belongs to an erasure set with parity: start the node, and rebuild the "
+            "drive from the others with `holdfast drive rebuild`"
+        )
+    return drive_id
+
+
+@contextlib.contextmanager
+def _lock(drive: Path) -> Iterator[None]:
+    in_use = SalvageError(f"{drive} is in use: stop the node, or wait for the other salvage")
+    descriptor = os.open(drive, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise in_use from None
+        if _has_drive_process(drive):
+            raise in_use
+        yield
+    finally:
+        os.close(descriptor)
+
+
+def _has_drive_process(drive: Path) -> bool:
+    """The process of an offline drive holds no lock, so that the drive can be unmounted."""
+    for pid in filter(str.isdecimal, os.listdir("/proc")):
+        with contextlib.suppress(OSError, ValueError, IndexError):
+            words = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
+            path = os.fsdecode(words[words.index(_DRIVE_PROCESS) + 1])
+            if drive.samefile(f"/proc/{pid}/root/{path}"):
+                return True
+    return False
+
+
+def _prepare(drive: Path, drive_id: bytes, progress: Progress) -> Path | None:
+    """Returns a folder with the new catalog, or None if none is needed."""
+    journal = JournalDirectory(str(drive), drive_id)
+    synced = 0
+    survey = survey_journal(journal, synced, progress)
+    _check_space(drive, 0)
+    work = switch.create_work_folder(drive)
+    try:
+        if _is_intact(drive, drive_id, work, max(synced, survey.last.sequence), progress):
+            return None
+        needed_bytes = sum(map(journal.measure_file, journal.list_numbers()))
+        if not survey.is_complete:
+            files = list_catalog_files(drive / layout.CATALOG)
+            needed_bytes += 2 * sum(file.stat().st_size for file in files)
+        sizes = CatalogSizes.fit_into(_check_space(drive, needed_bytes))
+        engine = RocksDatabase(str(work / switch.NEW_CATALOG), sizes=sizes)
+        try:
+            summary = _fill_catalog(engine, drive, work, journal, survey, progress)
+            engine.sync_wal()
+            engine.row_files.flush()
+            engine.shard_files.flush()
+        finally:
+            with contextlib.suppress(Exception):  # it would hide the reason for a failure
+                engine.close()
+        (work / _SUMMARY_NAME).write_bytes(msgspec.json.encode(summary))
+        return switch.seal_work_folder(drive, work)
+    finally:
+        switch.remove_work_folder(drive)
+
+
+def _check_space(drive: Path, needed_bytes: int) -> int:
+    """Returns the free space beyond what is needed, which includes the ballast file's."""
+    (drive / layout.CATALOG / ballast.NAME).unlink(missing_ok=True)
+    free_bytes = shutil.disk_usage(drive).free
+    if free_bytes < needed_bytes + MIB:
+        raise SalvageError(
+            f"the salvage needs {needed_bytes // MIB + 2} MiB on {drive}, which has "
+            f"{free_bytes // MIB} MiB free: delete other programs' files, or copy the folder to "
+            "a larger disk with `cp -a` and salvage the copy"
+        )
+    return free_bytes - needed_bytes
+
+
+def _is_intact(drive: Path, drive_id: bytes, work: Path, synced: int, progress: Progress) -> bool:
+    with open_view(drive / layout.CATALOG, work / "strict", is_strict=True) as view:
+        if view is None or view.sequence < synced or not view.lacks(row_format.ROW_ROLLED_BACK):
+            return False
+        is_own = False
+        for done, (row, value) in enumerate(chain(view.scan(), view.scan(SHARDS)), 1):
+            is_own |= row == row_format.ROW_DRIVE and value.startswith(drive_id)
+            progress("Verifying rows of the catalog", done, 0)
+            if view.is_damaged:
+                break
+        return is_own and not view.is_damaged
+
+
+def _fill_catalog(
+    engine: RocksDatabase,
+    drive: Path,
+    work: Path,
+    journal: JournalDirectory,
+    survey: JournalSurvey,
+    progress: Progress,
+) -> Summary:
+    recovery = RowRecovery(engine, journal, survey, progress)
+    if survey.is_complete:
+        recovery.replay_journal()
+    else:
+        recovery.merge_all_sources(drive / layout.CATALOG, work)
+        if not any(scan_kind(engine, row_format.REGISTER)):
+            raise SalvageError(
+                f"{drive} has no readable catalog and no journal, and its other files hold no "
+                "names. It was left as it is: restore it from a backup"
+            )
+    summary = Summary(is_exact=survey.is_complete and not engine.get(row_format.ROW_ROLLED_BACK))
+    with (work / LOSSES_NAME).open("wb") as losses:
+
+        def report(loss: inventory.Loss) -> None:
+            summary.losses += 1
+            losses.write(msgspec.json.encode(loss) + b"\n")
+
+        checker = inventory.Inventory(engine, drive, report)
+        summary.versions = checker.check_objects(progress, read_segments=not summary.is_exact)
+        if not summary.is_exact:
+            checker.find_lost_records()
+    if not summary.is_exact:
+        catalog = reindex_catalog(engine, str(drive), journal.drive_id, progress)
+        summary.unnamed_bytes = _keep_unnamed_data(catalog, drive, work)
+    engine.write({row_format.ROW_CLEAN: None}, {})
+    return summary
+
+
+def _keep_unnamed_data(catalog: Catalog, drive: Path, work: Path) -> int:
+    (work / switch.UNNAMED).mkdir()
+    size_bytes = inventory.copy_unnamed_ranges(catalog, drive, work / switch.UNNAMED)
+    with (work / switch.UNNAMED_LIST).open("wb") as listed:
+        for file in inventory.find_unnamed_files(catalog, drive):
+            size_bytes += file.stat().st_size
+            listed.write(bytes(file.relative_to(drive)) + b"\n")
+    return size_bytes

@@ -1,0 +1,99 @@
+"""Puts a finished new catalog in the place of the damaged one, in steps that can be repeated after a power failure.
+
+The new catalog is built in salvaged/unfinished, which holds only copies. That folder gets a number when it is
+durable. The damaged catalog moves into it first and the new one out of it last, so no node opens the drive in between.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import tempfile
+from pathlib import Path
+
+from node.storage_engine import layout
+
+NEW_CATALOG = "new-catalog"
+UNNAMED = "unnamed"  # data that no recovered record refers to
+UNNAMED_LIST = "unnamed.txt"  # the files that move there, relative to the drive
+_UNFINISHED = "unfinished"
+_ORIGINALS = (layout.CATALOG, layout.JOURNAL)
+
+
+def find_latest_folder(drive: Path) -> Path | None:
+    folders = [each for each in drive.glob(f"{layout.SALVAGED}/*") if each.name.isdecimal()]
+    return max(folders, key=lambda each: int(each.name), default=None)
+
+
+def find_interrupted_switch(drive: Path) -> Path | None:
+    """Returns the folder of a switch that has begun. One that has not is undone, as the drive may have changed."""
+    folder = find_latest_folder(drive)
+    if folder is None or not (folder / NEW_CATALOG).exists():
+        return None
+    if any((folder / name).exists() for name in _ORIGINALS):
+        return folder
+    _move(folder, folder.with_name(_UNFINISHED))
+    return None
+
+
+def create_work_folder(drive: Path) -> Path:
+    remove_work_folder(drive)
+    (drive / layout.SALVAGED).mkdir(0o700, exist_ok=True)
+    work = drive / layout.SALVAGED / _UNFINISHED
+    work.mkdir(0o700)
+    return work
+
+
+def remove_work_folder(drive: Path) -> None:
+    shutil.rmtree(drive / layout.SALVAGED / _UNFINISHED, ignore_errors=True)
+    if layout.is_empty_folder(str(drive / layout.SALVAGED)):
+        (drive / layout.SALVAGED).rmdir()
+
+
+def seal_work_folder(drive: Path, work: Path) -> Path:
+    """Makes the folder durable and gives it to the drive's owner. Returns its new path."""
+    owner = (drive / layout.FORMAT_NAME).stat()
+    for path in (*work.rglob("*"), work, work.parent):
+        descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW)
+        try:
+            if os.geteuid() == 0 and os.fstat(descriptor).st_uid != owner.st_uid:
+                os.fchown(descriptor, owner.st_uid, owner.st_gid)
+            os.fsync(descriptor)
+        finally:
+            os.close(descriptor)
+    layout.sync_directory(str(drive))
+    latest = find_latest_folder(drive)
+    folder = work.with_name(str(int(latest.name) + 1 if latest else 1))
+    _move(work, folder)
+    return folder
+
+
+def switch_to_new_catalog(drive: Path, folder: Path) -> None:
+    for name in _ORIGINALS:
+        if os.path.lexists(drive / name):
+            # A node that was started after an interruption may have created the entry again.
+            is_taken = os.path.lexists(folder / name)
+            _move(drive / name, Path(tempfile.mkdtemp(dir=folder) if is_taken else folder, name))
+    if (folder / UNNAMED_LIST).exists():
+        (folder / layout.CATALOG).mkdir(exist_ok=True)  # shows that the switch has begun
+        layout.sync_directory(str(folder))
+        _move_unnamed_files(drive, folder)
+    _move(folder / NEW_CATALOG, drive / layout.CATALOG)
+
+
+def _move_unnamed_files(drive: Path, folder: Path) -> None:
+    sources = set()
+    with (folder / UNNAMED_LIST).open("rb") as lines:
+        for line in lines:
+            name = os.fsdecode(line.removesuffix(b"\n"))
+            if (drive / name).exists():
+                (drive / name).rename(folder / UNNAMED / name.replace("/", "-"))
+                sources.add((drive / name).parent)
+    for changed in (folder / UNNAMED, *sources):
+        layout.sync_directory(str(changed))
+
+
+def _move(source: Path, target: Path) -> None:
+    source.rename(target)
+    layout.sync_directory(str(target.parent))
+    layout.sync_directory(str(source.parent))
