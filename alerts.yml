@@ -377,6 +377,21 @@ groups:
           remediation: Check power, network and processes of the nodes, then Prometheus' list of targets.
           runbook: docs/ALERTS.md#allnodesdown
 
+      # Fault: a single node starts while its only drive is not mounted. A node exports no erasure sets until it serves.
+      - alert: NodeNotServing
+        expr: >-
+          count by (instance) (holdfast_clock_timestamp_seconds)
+          unless count by (instance) (holdfast_set_drives_online)
+        for: 2m
+        labels: {severity: critical, component: node}
+        annotations:
+          summary: "{{ $labels.instance }} cannot start serving"
+          description: The node is waiting for its drives or peers. Its requests fail with 503.
+          remediation: >-
+            Mount the node's drives and start its peers; its log names what is missing or damaged. Do not erase a
+            drive. If the node has exited, start it again.
+          runbook: docs/ALERTS.md#nodenotserving
+
       # Fault: one of four nodes loses power: three lock servers are left, and three is the quorum.
       - alert: LockHealthDegraded
         expr: >-

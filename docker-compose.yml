@@ -19,6 +19,7 @@ x-node: &node
     HOLDFAST_FEATURE_LEVEL: ${HOLDFAST_FEATURE_LEVEL:-}
     HOLDFAST_PEER_TRANSPORT: ${HOLDFAST_PEER_TRANSPORT:-auto} # grpc sends all peer traffic over gRPC
     HOLDFAST_WORKERS: ${HOLDFAST_WORKERS:-1} # four nodes share the cores of one machine
+    HOLDFAST_ALERT_URLS: ${HOLDFAST_ALERT_URLS:-}
     HOLDFAST_LOG_LEVEL: ${HOLDFAST_LOG_LEVEL:-info}
   healthcheck:
     test: [CMD, holdfast, healthcheck]

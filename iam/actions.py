@@ -116,7 +116,7 @@ _ACTIONS = {
     ListBuckets ListJobs ListKeys ListLocks ListMasterKeys ListPolicies ListPools ListUnreadable ListUploads
     ListUsers PauseRepair PutPolicy
     RebuildDrive ReleaseLock RemovePool ReplaceNode RestartNode RotateMasterKey SetBucketQuota StartCensus
-    StartMigration StartResync StartScrub StopNode UpdateJob UpdateKey UpdateUser
+    StartMigration StartResync StartScrub StopNode TestAlerts UpdateJob UpdateKey UpdateUser
     """,
 }
 KNOWN = {

@@ -1284,3 +1284,34 @@ tests:
       - expr: 'count(ALERTS{alertname="AllNodesDown"})'
         eval_time: 4m
         exp_samples: []
+
+  - name: "NodeNotServing fires: the drive is mounted five minutes after the start"
+    interval: 15s
+    input_series:
+      - series: 'holdfast_clock_timestamp_seconds{instance="node1:9000",job="holdfast"}'
+        values: '0+15x40'
+      - series: 'holdfast_set_drives_online{instance="node1:9000",job="holdfast",set="0"}'
+        values: '_x20 1x20'
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="NodeNotServing",alertstate="firing"})'
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{}', value: 1}
+      - expr: 'count(ALERTS{alertname="NodeNotServing",alertstate="firing"})'
+        eval_time: 7m
+        exp_samples: []
+
+  - name: "NodeNotServing does not fire: the start takes a minute"
+    interval: 15s
+    input_series:
+      - series: 'holdfast_clock_timestamp_seconds{instance="node1:9000",job="holdfast"}'
+        values: '0+15x40'
+      - series: 'holdfast_set_drives_online{instance="node1:9000",job="holdfast",set="0"}'
+        values: '_x4 1x36'
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="NodeNotServing",alertstate="firing"})'
+        eval_time: 3m
+        exp_samples: []
+      - expr: 'count(ALERTS{alertname="NodeNotServing",alertstate="firing"})'
+        eval_time: 7m
+        exp_samples: []

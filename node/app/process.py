@@ -12,6 +12,7 @@ from functools import partial
 from node.app import worker_process
 from node.app.launch.prepare import Launch
 from node.app.name_log import log_name_changes
+from node.app.notifications.failed_start import report_failed_start
 from node.app.open_files import describe_low_open_file_limit
 from node.app.storage_node import Node, StaleIncarnationError
 from node.app.workers.fork_server import ForkServer
@@ -63,6 +64,11 @@ async def run_until_shutdown(
             above = error.current
         except (ConfigError, FormatError) as error:
             log.error("node cannot run", reason=str(error))
+            # A port is usually taken by the same node, which is serving.
+            if (urls := settings.alert_urls) and not isinstance(error, CannotListen):
+                drives = settings.local_drive_paths
+                for problem in await report_failed_start(urls, settings.node, drives, str(error)):
+                    log.warning("alert target failed", reason=problem)
             # A port may become free, so a service manager should retry. A bad configuration needs an operator.
             return 1 if isinstance(error, CannotListen) else 2
 

@@ -25,6 +25,7 @@ from node.app.launch.prepare import Launch
 from node.app.machine import Machine, build_real_machine
 from node.app.maintenance import Maintenance
 from node.app.no_workers import NoWorkers
+from node.app.notifications.notifier import AlertNotifier
 from node.app.state_log import (
     log_drive_fullness_change,
     log_drive_state_change,
@@ -104,6 +105,7 @@ class Node:
         self.health = HealthChecks(self._health_snapshot)
         self.history = MetricsHistory(core.metrics, core.clock)
         self.alerts = AlertMonitor(settings.node, core.metrics, core.clock)
+        self.notifier = AlertNotifier(core, self.alerts, self._get_waiting_reason)
         self.status_exchange: StatusExchange = StatusExchange(self)
         self.event_feed = feed = EventFeed(self._announce_event_filters)
         self._listeners = EventListeners(
@@ -124,6 +126,9 @@ class Node:
             cause = build_health_snapshot(self).not_ready_reason if explain else ""
             raise NodeNotReady(f"the node is {cause or 'waiting for its cluster'}")
         return self.engine
+
+    def _get_waiting_reason(self) -> str:
+        return "" if self.engine else build_health_snapshot(self).not_ready_reason
 
     # ---- startup and shutdown -------------------------------------------------------------------
     async def start(self) -> None:
@@ -154,6 +159,8 @@ class Node:
             core.spawn(self.certificate_monitor.run())
         if self.audit is not None:
             core.spawn(self.audit.run())
+        if settings.alert_urls:
+            core.spawn(self.notifier.run())
 
     def _register_callbacks(self) -> None:
         core, drives, log = self.core, self.core.dispatcher, self.core.log
@@ -214,7 +221,7 @@ class Node:
     async def stop(self) -> None:
         """Drains requests and releases locks, within a time limit."""
         self._listeners.close()
-        await self.core.drain(self._workers.stop(DRAIN_S + UNLOCK_FLUSH_S))
+        await self.core.drain(self._workers.stop(DRAIN_S + UNLOCK_FLUSH_S), self.notifier.stop())
         if self.audit is not None:
             await self.audit.stop()
         if self.maintenance is not None:

@@ -13,6 +13,7 @@ from node.base.config import text_files
 from node.base.errors import ConfigError
 from node.cli import (
     access_keys,
+    alerts,
     backup,
     buckets,
     groups,
@@ -89,6 +90,7 @@ def register_commands(app: typer.Typer) -> None:
         ("key", "Manage the access keys of users.", access_keys.COMMANDS),
         ("policy", "Manage policies and attach them to users and groups.", _POLICY),
         ("encryption", "Manage the master keys for server-side encryption.", _ENCRYPTION),
+        ("alerts", "Test the delivery of alerts to e-mail, chat and webhooks.", alerts.COMMANDS),
         ("locks", "List and release locks.", _LOCKS),
         ("drive", "List, accept, rebuild and salvage drives.", _DRIVE),
     )

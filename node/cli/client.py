@@ -54,6 +54,7 @@ class ClientConfig:
     region: str
     ca: str = ""  # PEM file of CAs to trust in addition to the system's
     verify_tls: bool = True
+    timeout_s: float | None = None  # for requests that may be silent for longer than TIMEOUT_S
 
 
 def load_client_config(
@@ -193,7 +194,8 @@ def send_signed_request(
         context = (
             _load_tls_context(access.ca) if access.verify_tls else ssl._create_unverified_context()
         )
-    return _send_request(endpoint, method, target, headers, data, TIMEOUT_S, context)
+    timeout_s = access.timeout_s or TIMEOUT_S
+    return _send_request(endpoint, method, target, headers, data, timeout_s, context)
 
 
 @cache

@@ -55,6 +55,7 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "logs": ("holdfast logs --level error", "holdfast logs --node node3:9002 --follow"),
     "trace": ("holdfast trace --failed --slow", "holdfast trace --node node3:9002 --follow"),
     "support": ("holdfast support", "holdfast support /tmp/report.tar.gz"),
+    "alerts test": ("holdfast alerts test",),
     "bucket list": ("holdfast bucket list", "holdfast bucket list --json"),
     "bucket uploads": ("holdfast bucket uploads",),
     "bucket abort-upload": ("holdfast bucket abort-upload UPLOAD_ID",),

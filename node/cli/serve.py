@@ -13,8 +13,10 @@ import typer
 
 from node.base.config.file_modes import use_private_umask
 from node.base.config.minio_arguments import MinioArguments
+from node.base.config.settings import InvalidConfig
 from node.base.config.sources import ResolvedSettings, get_os_environ, resolve_settings
 from node.base.errors import ConfigError
+from node.cli.terminal_output import print_line
 
 _GO_FLAG = re.compile(r"^-[a-z]{2}")
 _GLOBAL_FLAGS_WITH_VALUE = ("--certs-dir", "-S", "--config-dir", "-C")
@@ -150,7 +152,15 @@ def _run_node(resolved: ResolvedSettings) -> None:
     # These are imported late, so that errors appear and other commands start quickly.
     from node.app.launch.prepare import prepare_launch
 
-    launch = prepare_launch(resolved)
+    try:
+        launch = prepare_launch(resolved)
+    except ConfigError as error:
+        if resolved.values["alert_urls"].text and not isinstance(error, InvalidConfig):
+            from node.app.notifications.failed_start import report_refused_launch
+
+            for problem in report_refused_launch(resolved, str(error)):
+                print_line(f"holdfast: {problem}", err=True)
+        raise
     from node.app import process
     from node.app.launch.announce import announce
 

@@ -293,6 +293,9 @@ class FakeClusterView:
         self.asked.append(("history", (node, coarse)))
         return self.past
 
+    async def send_test_alert(self) -> dict[str, str]:
+        return {"1 (json)": ""}
+
     def list_alerts(self) -> models.Alerts:
         return self.active
 

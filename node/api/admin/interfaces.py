@@ -235,6 +235,9 @@ class ClusterView(Protocol):
     def list_alerts(self) -> Alerts:
         """Returns the alerts of all online nodes, without runbooks."""
 
+    async def send_test_alert(self) -> dict[str, str]:
+        """Returns the error of each of this node's alert targets, which is "" if it accepted the message."""
+
     def list_settings(self) -> tuple[ConfigValue, ...]:
         """Returns the effective settings and their sources, with secrets masked."""
 

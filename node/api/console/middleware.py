@@ -75,6 +75,8 @@ def select_request_limits_policy(method: str, path: str) -> str:
             return "transfer"
     if path in _ARCHIVES or path == "/admin/v1/identities/apply":
         return "archive"
+    if path == "/admin/v1/alerts/test":
+        return "alert_test"
     if path == "/admin/v1/heal/census" and method in _SAFE_METHODS:
         return "census"
     return "DEFAULT" if method in _SAFE_METHODS else "change"

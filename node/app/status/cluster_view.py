@@ -396,6 +396,9 @@ class ClusterAdminService:
         )
         return alert_status.merge_alerts(online, silent)
 
+    async def send_test_alert(self) -> dict[str, str]:
+        return await self._node.notifier.send_test_message()
+
     def _reason_alerts_are_unknown(self, name: str, reports: Mapping[str, NodeReport]) -> str:
         """Returns why a node's current alerts are unknown, or "" if they are known."""
         membership = self._core.membership

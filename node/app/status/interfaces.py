@@ -9,6 +9,7 @@ from node.app.core import ProcessCore
 from node.app.engine import NodeEngine
 from node.app.formation import ClusterFormation
 from node.app.maintenance import Maintenance
+from node.app.notifications.notifier import AlertNotifier
 from node.runtime.observe.alerts import AlertMonitor
 from node.runtime.observe.health import HealthChecks
 from node.runtime.observe.metrics_history import MetricsHistory
@@ -26,6 +27,7 @@ class NodeStatusSource(Protocol):
     health: HealthChecks
     history: MetricsHistory
     alerts: AlertMonitor
+    notifier: AlertNotifier
     certificate_monitor: CertificateMonitor | None
 
     def require_engine(self, *, explain: bool = False) -> NodeEngine: ...

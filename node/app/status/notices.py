@@ -32,6 +32,7 @@ def collect_operator_notices(
         ]
     found += node.formation.upgrade.list_warnings()
     found += node.core.metrics.list_warnings()
+    found += node.notifier.list_notices()
     token = None if node.maintenance is None else node.maintenance.vault_token
     if token is not None and token.notice:
         found.append(token.notice)

@@ -12,6 +12,7 @@ from collections.abc import Callable
 
 import msgspec
 
+from node.app.notifications.notifier import AlertSyncRequest
 from node.app.status import safe_shutdown, support_bundle
 from node.app.status.interfaces import NodeStatusSource
 from node.app.status.safe_shutdown import ReadinessRequest, StopNodeRequest
@@ -208,6 +209,7 @@ _level_decoder = msgspec.json.Decoder(_LogLevel)
 AdminRequest = (
     PauseRepairRequest
     | ActivateDriveRequest
+    | AlertSyncRequest
     | ReadLogRequest
     | ReadTraceRequest
     | MetricsHistoryRequest
@@ -281,6 +283,8 @@ class StatusExchange:
             raise ClientError(f"unknown admin request: {error}") from error
         if isinstance(admin_request, ReadLogRequest):
             return _encode(self.read_log(admin_request))
+        if isinstance(admin_request, AlertSyncRequest):
+            return _encode(self._node.notifier.handle_request(admin_request))
         if isinstance(admin_request, ReadTraceRequest):
             return _encode(self.read_request_trace(admin_request))
         if isinstance(admin_request, SupportBundleRequest):

@@ -91,8 +91,11 @@ def _find_secrets(value: Any) -> Iterator[str]:
     if isinstance(value, Secret):
         yield value.value
         if "://" in value.value:  # a webhook URL: its password and path are secret too
-            parts = urlsplit(value.value)
-            behind = value.value.partition(parts.netloc)[2].strip("/")
+            try:
+                parts = urlsplit(value.value)
+            except ValueError:  # Apprise allows more, such as a bracket in a password
+                return
+            behind = value.value.partition(f"//{parts.netloc}")[2].strip("/")
             yield from (p for p in (parts.password, behind) if p and len(p) >= _SHORTEST)
     elif isinstance(value, dict):
         yield from _find_secrets(list(value.values()))

@@ -20,6 +20,7 @@ from node.base.limits import MIB, MIN_MEMORY_BYTES, MIN_PASSWORD_CHARACTERS
 
 MIN_USER_CHARACTERS = 3
 MIN_CLUSTER_SECRET_CHARACTERS = 16
+MAX_ALERT_URLS = 8  # each delivery is a process
 PREFIX = "HOLDFAST_"
 
 Address = tuple[str, int]
@@ -207,6 +208,21 @@ def _parse_webhook_tokens(text: str) -> dict[str, Secret]:
             )
         found[name] = Secret(unquote(encoded))
     return found
+
+
+def _parse_alert_urls(text: str) -> tuple[Secret, ...]:
+    """Checks only the form of the list, because loading Apprise would slow down every start."""
+    urls = text.split()
+    if re.search(r"[,;]\s*[A-Za-z0-9]+://", text):
+        raise ValueError("separate the URLs with spaces, not with commas or semicolons")
+    if len(urls) > MAX_ALERT_URLS:
+        raise ValueError(f"at most {MAX_ALERT_URLS} URLs are allowed")
+    for number, url in enumerate(urls, 1):
+        if not url.isprintable() or not re.fullmatch(r"[A-Za-z0-9]{1,32}://\S*", url):
+            raise ValueError(
+                f"entry {number} is not an Apprise URL, such as jsons://host/path; write a space as %20"
+            )
+    return tuple(map(Secret, dict.fromkeys(urls)))
 
 
 def _parse_cors_origins(text: str) -> tuple[str, ...]:
@@ -416,6 +432,8 @@ OPTIONS: tuple[Option, ...] = (
            help="length of a day in seconds for lifecycle rules and inventories; change it only in tests"),
     Option(name="guard", parse=_make_choice_parser("on", "off"), default="on",
            help="off: disables circuit breakers, timeouts and retries; only for measuring their overhead"),
+    Option(name="alert_urls", parse=_parse_alert_urls, secret=True, from_file=True,
+           help="Apprise URLs that receive alerts by e-mail, chat or webhook, separated by spaces"),
     Option(name="webhooks", parse=_parse_webhooks, secret=True, from_file=True,
            help="destinations for event notifications, such as audit=https://user:password@host/path"),
     Option(name="webhook_tokens", parse=_parse_webhook_tokens, secret=True, from_file=True,

@@ -99,6 +99,7 @@ class Settings:
     domains: tuple[str, ...] = ()
     website_domain: str | None = None
     s3_url: str | None = None
+    alert_urls: tuple[Secret, ...] = ()
     webhooks: Mapping[str, Secret] = field(default_factory=dict)  # URL by name
     webhook_tokens: Mapping[str, Secret] = field(default_factory=dict)  # by webhook name
     replication_targets: Mapping[str, RemoteTargetConfig] = field(default_factory=dict)  # by name
@@ -234,6 +235,7 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
         domains=parsed["domain"] or (),
         website_domain=parsed["website_domain"],
         s3_url=parsed["s3_url"],
+        alert_urls=parsed["alert_urls"] or (),
         webhooks=parsed["webhooks"] or {},
         webhook_tokens=parsed["webhook_tokens"] or {},
         replication_targets=parsed["replication_targets"] or {},

@@ -215,6 +215,7 @@ ADMIN: dict[str, RetryPolicy] = {
         idempotent=False,
         waits_for_quorum=True,
     ),
+    "alert_test": RetryPolicy(60.0, 60.0, max_running=1, max_waiting=4, idempotent=False),
     "census": RetryPolicy(60.0, 60.0, max_running=2, max_waiting=4),
     "query": RetryPolicy(
         15.0, 15.0, max_running=256, max_waiting=256, idempotent=False, waits_for_quorum=True

@@ -20,6 +20,7 @@ from node.runtime.observe.promql import PromQuery, parse_duration
 from node.runtime.observe.samples import FINE_S, Labels, SampleWindow, collect_samples
 
 EVALUATION_INTERVAL_S = 15.0
+NODE_NOT_SERVING = "NodeNotServing"
 _PROMETHEUS_ONLY = "AllNodesDown"  # a node cannot report that no node is running
 # The one template block that summaries may use. It adds the positive value of a gauge with the alert's labels.
 _GAUGE_BLOCK = re.compile(
@@ -36,6 +37,7 @@ class AlertRule(NamedTuple):
     hold_s: float
     summary: str
     query: PromQuery
+    remedy: str
 
 
 @cache
@@ -48,6 +50,7 @@ def load_alert_rules() -> tuple[AlertRule, ...]:
             parse_duration(rule.get("for", "0s")),
             rule["annotations"]["summary"],
             PromQuery(rule["expr"]),
+            rule["annotations"]["remediation"],
         )
         for group in document["groups"]
         for rule in group["rules"]
@@ -62,6 +65,28 @@ class Alert(msgspec.Struct, array_like=True, frozen=True):
     severity: str
     summary: str
     since_s: float
+    key: str = (
+        ""  # the same while measured values change, and on all nodes that see the same problem
+    )
+    drive: str = ""
+    cause: str = ""  # only in notifications
+
+
+def build_not_serving_alert(node: str, since_s: float, cause: str) -> Alert:
+    """Returns the alert of a node that exits before it can evaluate any rule."""
+    rule = next(each for each in load_alert_rules() if each.name == NODE_NOT_SERVING)
+    fields = {"instance": node}
+    summary, key = _fill_template(rule.summary, fields), _build_key(rule, fields)
+    return Alert(rule.name, rule.severity, summary, since_s, key, cause=cause)
+
+
+def _build_key(rule: AlertRule, fields: dict[str, str]) -> str:
+    subject = _fill_template(_GAUGE_BLOCK.sub("", rule.summary), fields)
+    return f"{rule.name} {rule.severity} {subject}"
+
+
+def _fill_template(text: str, fields: dict[str, str]) -> str:
+    return re.sub(r"{{ \$(?:labels\.)?(\w+) }}", lambda m: fields.get(m[1], ""), text)
 
 
 class EvaluationResult(NamedTuple):
@@ -96,14 +121,16 @@ class RuleEvaluator:
         for (rule, labels), value in results.items():
             age_s = now - self._since[rule, labels]
             summary = self._render_summary(rule, labels, value)
-            alert = Alert(rule.name, rule.severity, summary, self.window.time_s - age_s)
+            fields = dict(labels, instance=self._instance)
+            key, drive = _build_key(rule, fields), fields.get("drive", "")
+            alert = Alert(rule.name, rule.severity, summary, self.window.time_s - age_s, key, drive)
             (firing if age_s >= rule.hold_s else pending).append(alert)
         return EvaluationResult(tuple(firing), tuple(pending))
 
     def _render_summary(self, rule: AlertRule, labels: Labels, value: float) -> str:
         fields = dict(labels, instance=self._instance, value=f"{value:.0f}")
         text = _GAUGE_BLOCK.sub(lambda block: self._render_gauge_block(block, labels), rule.summary)
-        return re.sub(r"{{ \$(?:labels\.)?(\w+) }}", lambda m: fields.get(m[1], ""), text)
+        return _fill_template(text, fields)
 
     def _render_gauge_block(self, block: re.Match[str], labels: Labels) -> str:
         for series, value in PromQuery(block["metric"]).evaluate(self.window).items():

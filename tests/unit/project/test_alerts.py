@@ -32,6 +32,7 @@ SPECIFIED = {
 }
 ADDITIONAL = {
     "AllNodesDown": {"critical"},
+    "NodeNotServing": {"critical"},
     "CertificateExpiring": {"warning"},
     "VaultUnavailable": {"critical"},
     "VaultTokenExpiring": {"warning"},

@@ -106,7 +106,15 @@ from node.api.admin.models.migrations import (
     SourceBuckets,
     UnmigratedSetting,
 )
-from node.api.admin.models.monitoring import Alert, Alerts, MetricsHistory, Severity, UnreportedNode
+from node.api.admin.models.monitoring import (
+    Alert,
+    Alerts,
+    AlertTarget,
+    AlertTestResult,
+    MetricsHistory,
+    Severity,
+    UnreportedNode,
+)
 from node.api.admin.models.repair import (
     ClusterUsage,
     DriveRebuild,

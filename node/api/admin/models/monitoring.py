@@ -55,3 +55,16 @@ class Alerts(ApiModel):
     alerts: tuple[Alert, ...] = ()
     pending: tuple[Alert, ...] = ()
     silent: tuple[UnreportedNode, ...] = ()
+
+
+class AlertTarget(ApiModel):
+    """An entry of HOLDFAST_ALERT_URLS, named by position and scheme. `error` is empty if it accepted the message."""
+
+    name: str
+    error: str
+
+
+class AlertTestResult(ApiModel):
+    """The result of a test message for each target."""
+
+    targets: tuple[AlertTarget, ...]

@@ -110,6 +110,13 @@ def _add_monitoring_routes(
         """Returns the alerts of alerts.yml, which each node evaluates against its own metrics."""
         return list_active_alerts(services)
 
+    @router.post("/alerts/test", dependencies=requires("TestAlerts"))
+    async def send_test_alert() -> models.AlertTestResult:
+        """Sends a test message from this node to each target in HOLDFAST_ALERT_URLS."""
+        errors = await view.send_test_alert()
+        targets = (models.AlertTarget(name=name, error=error) for name, error in errors.items())
+        return models.AlertTestResult(targets=tuple(targets))
+
     @router.get("/history", dependencies=requires("GetCluster"))
     async def get_history(
         request: Request, node: str = "", hours: bool = False

@@ -1,0 +1,1 @@
+"""Sends the built-in alerts to e-mail, chat and webhooks."""

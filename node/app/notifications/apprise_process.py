@@ -1,0 +1,78 @@
+"""The process that sends one message to one target. It reads a JSON request, and prints why it failed, if it did.
+
+Apprise's own messages may quote any part of a URL, so a reason is built only from status codes and exception types.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import os
+import re
+import signal
+import smtplib
+import socket
+import ssl
+import sys
+from typing import Any
+
+import apprise
+
+
+class _FailureRecorder(logging.Handler):
+    """Apprise raises no delivery errors, but logs a warning while it handles one."""
+
+    reason = ""
+
+    def emit(self, record: logging.LogRecord) -> None:
+        if error := sys.exception():
+            self.reason = _describe_error(error)
+        elif status := re.search(r"\berror=(\d{3})\.?$", record.getMessage()):
+            self.reason = f"HTTP status {status[1]}"
+
+
+def _describe_error(error: BaseException) -> str:
+    while cause := error.__cause__ or error.__context__:
+        error = cause
+    match error:
+        case smtplib.SMTPAuthenticationError():
+            return "the mail server refused the user or password"
+        case smtplib.SMTPRecipientsRefused():
+            return "the mail server refused the recipient"
+        case smtplib.SMTPResponseException():
+            return f"SMTP status {error.smtp_code}"
+        case ssl.SSLCertVerificationError():
+            return "the server's certificate is not trusted"
+        case ssl.SSLError():
+            return "the TLS handshake failed"
+        case socket.gaierror():
+            return "the host name cannot be resolved"
+        case TimeoutError():
+            return "timed out"
+        case OSError(errno=int(number)):
+            return os.strerror(number).lower()
+    return type(error).__name__
+
+
+def _send(url: str, message: dict[str, Any] | None) -> str:
+    service = apprise.Apprise.instantiate(url, asset=apprise.AppriseAsset(app_id="Holdfast"))
+    if service is None:
+        return "Apprise does not accept the URL (a plain webhook is json://HOST/PATH, or jsons:// with TLS)"
+    if message is None:
+        return ""
+    if service.overflow_mode == apprise.OverflowMode.UPSTREAM:
+        service.overflow_mode = apprise.OverflowMode.SPLIT  # chat services refuse long messages
+    recorder = _FailureRecorder(logging.WARNING)
+    logging.getLogger("apprise").addHandler(recorder)
+    sent = apprise.Apprise(service).notify(
+        message["body"], message["title"], message["kind"], body_format=apprise.NotifyFormat.TEXT
+    )
+    return "" if sent else recorder.reason or "the service refused the message"
+
+
+if __name__ == "__main__":
+    request = json.load(sys.stdin.buffer)
+    signal.alarm(request["lifetime_s"])  # ends this process even if the node is killed
+    output, sys.stdout = sys.stdout, sys.stderr
+    output.write(_send(request["url"], request["message"]))
+    output.flush()

@@ -1,0 +1,78 @@
+"""Writes the plain text of notifications."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Iterable, Sequence
+from datetime import UTC, datetime
+
+import msgspec
+
+from node.app.notifications.ledger import Incident
+from node.base.escaping import escape_line
+from node.runtime.observe.alerts import load_alert_rules
+
+MAX_INCIDENTS = 20  # in one message; the others follow in the next
+_KINDS = {"critical": "failure", "warning": "warning", "info": "info"}
+
+
+class Message(msgspec.Struct, frozen=True):
+    title: str
+    body: str
+    kind: str  # Apprise's notification type
+
+
+def select_most_urgent(incidents: Iterable[Incident]) -> list[Incident]:
+    def rank(incident: Incident) -> tuple[object, ...]:
+        severity = incident.alert.severity
+        return (
+            not incident.is_firing,
+            severity != "critical",
+            severity == "info",
+            incident.alert.key,
+        )
+
+    return sorted(incidents, key=rank)[:MAX_INCIDENTS]
+
+
+def build_message(incidents: Sequence[Incident], notices: Iterable[str] = ()) -> Message:
+    """The first incident determines the title."""
+    first = incidents[0]
+    state = first.alert.severity if first.is_firing else "resolved"
+    more = f" (and {len(incidents) - 1} more)" if len(incidents) > 1 else ""
+    return Message(
+        _build_title(f"{state}: {first.alert.summary}{more}"),
+        "\n\n".join([*map(_describe, incidents), *(f"Note: {each}" for each in notices)]),
+        _KINDS.get(state, "success"),
+    )
+
+
+def build_test_message(node: str) -> Message:
+    body = f"The node {node} can send alerts to this target. No action is needed."
+    return Message(_build_title("test message"), body, "info")
+
+
+def _build_title(text: str) -> str:
+    return escape_line(f"[Holdfast on {socket.gethostname()}] {text}")
+
+
+def _describe(incident: Incident) -> str:
+    alert = incident.alert
+    state, period, remedy = "FIRING", f"Since {_format_time(alert.since_s)}", "Remedy"
+    if not incident.is_firing:
+        # This may be the only message that a target gets, and some alerts end while their damage remains.
+        state, remedy = "RESOLVED", "Remedy, if still needed"
+        period = f"From {_format_time(alert.since_s)} to {_format_time(incident.changed_ms / 1000)}"
+    rules = (r for r in load_alert_rules() if (r.name, r.severity) == (alert.name, alert.severity))
+    lines = [
+        f"{state} {alert.name} ({alert.severity}): {alert.summary}",
+        f"{period}, reported by {', '.join(incident.nodes)}",
+        *([f"Cause: {alert.cause}"] if alert.cause else []),
+        *(f"{remedy}: {rule.remedy}" for rule in rules),
+        f"Runbook: /manual/ALERTS#{alert.name.lower()} in the console",
+    ]
+    return "\n".join(map(escape_line, lines))
+
+
+def _format_time(seconds: float) -> str:
+    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%d %H:%M} UTC"

@@ -1,0 +1,34 @@
+"""`holdfast alerts`: tests the delivery of alerts."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import typer
+
+from node.cli.admin_requests import AdminApi, AsJson, Command, get_response_list, print_json
+from node.cli.client import AdminClient
+from node.cli.terminal_output import print_line
+
+_TIMEOUT_S = 70.0  # longer than the node waits for a target
+
+
+def _send_test_message(api: AdminApi, as_json: AsJson = False) -> None:
+    """Make a node send a test message to each target in its HOLDFAST_ALERT_URLS. Exits with code 1 if any fails.
+
+    Targets are named by their position and scheme, because URLs contain passwords. Any node of a cluster can become
+    the sender, so test each one with --endpoint.
+    """
+    client = AdminClient(replace(api.load_config(), timeout_s=_TIMEOUT_S))
+    response = client.request("POST", "/admin/v1/alerts/test")
+    targets = get_response_list(response, "targets")
+    if as_json:
+        print_json(response)
+    else:
+        for target in targets:
+            result = f"failed: {target['error']}" if target["error"] else "sent"
+            print_line(f"target {target['name']}: {result}")
+    raise typer.Exit(1 if any(target["error"] for target in targets) else 0)
+
+
+COMMANDS: dict[str, Command] = {"test": _send_test_message}

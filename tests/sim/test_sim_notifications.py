@@ -1,0 +1,192 @@
+"""Each target learns once that an alert fires, and once that it resolves. Only the call of Apprise is replaced."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import re
+from collections import Counter, defaultdict
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from node.app.notifications import delivery
+from node.app.notifications.messages import Message
+from node.base.config.options import Secret
+from tests.sim.saturation import hang_drive
+from tests.sim.world import SimulatedCluster, simulate
+
+pytestmark = pytest.mark.system
+MAIL, CHAT = "mailto://owner", "json://chat"
+ONCE = ["FIRING", "RESOLVED"]
+
+
+class Targets:
+    def __init__(self) -> None:
+        self.text = {MAIL: "", CHAT: ""}
+        self.attempts: Counter[str] = Counter()
+        self.hung: set[str] = set()
+        self.response_s = 0.0
+
+    async def send(self, url: Secret, message: Message | None) -> str:
+        if message is None:
+            return ""
+        self.attempts[url.value] += 1
+        if url.value in self.hung:
+            await asyncio.sleep(delivery.SEND_TIMEOUT_S)
+            return "timed out"
+        self.text[url.value] += message.body + "\n"
+        await asyncio.sleep(self.response_s)
+        return ""
+
+    def history(self, url: str = MAIL) -> defaultdict[str, list[str]]:
+        found = defaultdict(list)
+        for state, name in re.findall(r"^(FIRING|RESOLVED) (\w+)", self.text[url], re.M):
+            found[name].append(state)
+        return found
+
+    async def wait_for(self, world: SimulatedCluster, text: str, url: str = MAIL) -> None:
+        await world.until(lambda: text in self.text[url], 600)
+
+
+@pytest.fixture
+def targets(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Targets:
+    found, settings, urls = Targets(), SimulatedCluster.settings, (Secret(MAIL), Secret(CHAT))
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    monkeypatch.setattr(delivery, "send_message", found.send)
+    monkeypatch.setattr(
+        SimulatedCluster, "settings", lambda *given: replace(settings(*given), alert_urls=urls)
+    )
+    return found
+
+
+def fail_io(_operation: str, path: str) -> None:
+    raise OSError(errno.EIO, "Input/output error", path)
+
+
+@pytest.mark.parametrize("drives", [1, 2])
+def test_a_healthy_node_is_silent_and_a_failed_drive_is_reported_once(targets, drives) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
+        await world.start()
+        for path in ("/photos", *(f"/photos/{n}" for n in range(7))):
+            assert (await world.client.request(1, "PUT", path)).status == 200
+            await asyncio.sleep(45)
+        assert not targets.attempts and not world.boxes[1].node.alerts.pending
+        disk = world.drive(1, 1).disk
+        working, disk.before = disk.before, fail_io
+        await targets.wait_for(world, "FIRING WriteQuorumLost")
+        await asyncio.sleep(1)
+        world.kill(1)
+        await asyncio.sleep(240)
+        assert targets.history()["DriveOffline"] == ["FIRING"]
+        assert drives == 2 or targets.history()["NodeNotServing"] == ["FIRING"]
+        disk.before = working
+        world.kill(1)
+        await asyncio.sleep(240)
+
+    simulate(scenario, seed=1, nodes=1, drives=drives)
+    assert all(states == ONCE for states in targets.history().values()), targets.text[MAIL]
+    assert re.search(r"Cause: .*Input/output error.*\nRemedy: ", targets.text[MAIL])
+
+
+@pytest.mark.parametrize("drives", [1, 2])
+def test_corrupt_data_and_a_full_drive_are_reported(targets, drives) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
+        await world.start()
+        await world.client.request(1, "PUT", "/photos")
+        await world.client.request(1, "PUT", "/photos/cat", body=world.rng.randbytes(1 << 21))
+        await asyncio.sleep(20)
+        for drive in world.boxes[1].drives:
+            for path, inode in drive.disk.files():
+                if "shards/" in path:
+                    drive.disk.write(inode, b"damage", 5000)
+        await world.client.request(1, "GET", "/photos/cat")
+        await targets.wait_for(world, "FIRING DataCorrupt")
+        disk = world.drive(1, 1).disk
+        disk.used_bytes = disk.size_bytes - 4096
+        await targets.wait_for(world, "FIRING DriveFull (critical)")
+
+    simulate(scenario, seed=1, nodes=1, drives=drives)
+    expected = {"DataCorrupt": 1, "DriveFull": 1, "RottenBlocksFound": drives}
+    assert {name: len(targets.history()[name]) for name in expected} == expected
+
+
+def test_a_hung_target_is_shown_and_retried_and_affects_no_other(targets) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
+        await world.start()
+        notifier, disk = world.boxes[1].node.notifier, world.drive(1, 1).disk
+        targets.hung.add(MAIL)
+        disk.used_bytes = int(disk.size_bytes * 0.96)
+        await targets.wait_for(world, "FIRING DriveFull", CHAT)
+        disk.used_bytes = 0
+        await asyncio.sleep(400)
+        assert targets.attempts[MAIL] == 4
+        (notice,) = notifier.list_notices()
+        assert "1 (mailto)" in notice and notice in targets.text[CHAT]
+        targets.hung.clear()
+        await targets.wait_for(world, "RESOLVED DriveFull")
+        await asyncio.sleep(30)
+        assert not notifier.list_notices()
+
+    assert simulate(scenario, seed=1, nodes=1, drives=1).anomalies == []
+    assert targets.history(CHAT)["DriveFull"] == ONCE
+    assert targets.history(MAIL)["DriveFull"] == ["RESOLVED"]
+
+
+def test_the_survivor_reports_that_the_sender_and_the_quorum_are_lost(targets) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
+        await world.start()
+        world.drive(1, 1).disk.used_bytes = int(world.drive(1, 1).disk.size_bytes * 0.96)
+        await targets.wait_for(world, "FIRING DriveFull")
+        await asyncio.sleep(1)
+        world.power_off(1)
+        await targets.wait_for(world, "FIRING WriteQuorumLost")
+        await asyncio.sleep(100)
+        world.power_on(1)
+        await targets.wait_for(world, "RESOLVED WriteQuorumLost")
+
+    assert simulate(scenario, seed=1, nodes=2, drives=1).anomalies == []
+    assert targets.history()["WriteQuorumLost"] == ONCE
+    assert targets.history()["DriveFull"] == ["FIRING"]  # it stayed full while its node was off
+
+
+def test_a_returning_sender_waits_for_the_delivery_of_its_substitute(targets) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
+        await world.start()
+        targets.response_s = delivery.SEND_TIMEOUT_S - 1
+        world.kill(1, None)
+        await targets.wait_for(world, "FIRING WriteQuorumLost")
+        world.power_off(1)
+        world.power_on(1)
+        await asyncio.sleep(80)
+
+    simulate(scenario, seed=1, nodes=2, drives=1)
+    assert targets.history()["WriteQuorumLost"] == ["FIRING"]
+
+
+@pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(n, marks=pytest.mark.full) for n in range(1, 9))]
+)
+def test_random_power_cuts_neither_repeat_nor_lose_a_message(targets, seed) -> None:
+    async def cut_power_twice(world: SimulatedCluster) -> None:
+        for _ in range(2):
+            await asyncio.sleep(world.rng.uniform(5, 100))
+            victims = world.rng.sample([1, 2, 3], world.rng.randint(1, 3))
+            for number in victims:
+                world.power_off(number)
+            await asyncio.sleep(world.rng.uniform(1, 40))
+            for number in victims:
+                world.power_on(number)
+
+    async def scenario(world: SimulatedCluster) -> None:
+        await world.start()
+        with hang_drive(world.drive(world.rng.randint(1, 3), 1)):
+            await cut_power_twice(world)
+            await targets.wait_for(world, "FIRING DriveOffline")
+        await cut_power_twice(world)
+        await targets.wait_for(world, "RESOLVED DriveOffline")
+        await asyncio.sleep(45)
+
+    simulate(scenario, seed=seed, nodes=3, drives=2)
+    assert targets.history(MAIL)["DriveOffline"] == targets.history(CHAT)["DriveOffline"] == ONCE
