@@ -147,7 +147,7 @@ groups:
           description: >-
             At least one node reaches too few drives of set {{ $labels.set }} (tolerance {{ $value }}). Writes fail with
             503 and resume automatically.
-          remediation: Restore nodes or drives of this set.
+          remediation: Bring back the nodes or drives that `holdfast status` shows as offline. Writes then resume.
           runbook: docs/ALERTS.md#writequorumlost
 
       # Fault: three of four nodes lose power.
@@ -204,9 +204,11 @@ groups:
         annotations:
           summary: "Corrupt blocks on {{ $labels.drive }}"
           description: >-
-            {{ $labels.instance }} found checksum errors on {{ $labels.drive }}. Clients received correct data from
-            other shards, and the corrupt shards are queued for repair.
-          remediation: Monitor the drive, and replace it if this recurs.
+            {{ $labels.instance }} found checksum errors on {{ $labels.drive }}. If enough other shards are intact,
+            clients receive correct data and the corrupt shards are repaired.
+          remediation: >-
+            Run `holdfast heal scrub` to find other damage, and replace the drive if this recurs. Without parity, as on
+            a single drive, nothing is repaired: restore the damaged objects from a backup.
           runbook: docs/ALERTS.md#rottenblocksfound
 
       # Fault: more shards of one object are altered than its parity can replace, then the object is read.
@@ -258,8 +260,9 @@ groups:
             Its state is {{ $value }} (1 starting, 2 unformatted, 3 foreign, 4 wrong, 5 corrupt, 6 condemned, 7 hung, 8
             offline). Requests continue without it.
           remediation: >-
-            Check the drive in the console and the kernel log. Drives that hang together share a cause, such as a
-            controller or a hypervisor, and need no replacement.
+            Check that the drive is mounted, and read `holdfast status` and the kernel log. Replace a failed drive, but
+            never erase one that may hold the only copy. Drives that hang together share a cause, such as a controller
+            or a hypervisor, and need no replacement.
           runbook: docs/ALERTS.md#driveoffline
 
       # Fault: all drives are limited to 5 MB/s while clients upload for a quarter of an hour. A saturated drive's queue

@@ -130,9 +130,15 @@ class Clock:
         return self.now_s
 
 
+def make_serving_metrics(clock: Any) -> Metrics:
+    metrics = Metrics(clock=clock)
+    metrics.quorum.record_set_health(0, 4, 2, 1)
+    return metrics
+
+
 def test_alert_fires_and_resolves_from_local_metrics() -> None:
     clock = Clock()
-    metrics = Metrics(clock=clock)  # type: ignore[arg-type]
+    metrics = make_serving_metrics(clock)
     alerts = AlertMonitor("node1:9002", metrics, clock)  # type: ignore[arg-type]
     metrics.drives.set_drive_state("/data/disk1", 0)
     metrics.drives.set_drive_state("/data/disk2", 7)
@@ -159,7 +165,7 @@ def test_alert_fires_and_resolves_from_local_metrics() -> None:
 def test_full_drive_alert_says_how_much_will_be_freed() -> None:
     """The expected summaries are the ones that promtool checks."""
     clock = Clock()
-    metrics = Metrics(clock=clock)  # type: ignore[arg-type]
+    metrics = make_serving_metrics(clock)
     alerts = AlertMonitor("node1:9000", metrics, clock)  # type: ignore[arg-type]
     for drive, reclaimable in (("/data/disk1", 3 << 19), ("/data/disk2", 0)):
         metrics.drives.set_drive_usage(drive, 1000, 100, 0)
@@ -174,7 +180,7 @@ def test_full_drive_alert_says_how_much_will_be_freed() -> None:
 
 def test_clock_skew_is_detected_from_peer_time() -> None:
     clock = Clock()
-    alerts = AlertMonitor("node1:9002", Metrics(clock=clock), clock)  # type: ignore[arg-type]
+    alerts = AlertMonitor("node1:9002", make_serving_metrics(clock), clock)  # type: ignore[arg-type]
     for _ in range(22):
         alerts.evaluate_if_due(lambda: clock.now_s + 60)
         clock.now_s += 15
