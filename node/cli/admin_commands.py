@@ -66,7 +66,7 @@ def register_commands(app: typer.Typer) -> None:
     command_groups = (
         (
             "bucket",
-            "Create, list and delete buckets, set quotas and import settings.",
+            "Create, list, rewind and delete buckets, set quotas and import settings.",
             buckets.COMMANDS,
         ),
         ("iam", "Import identities from MinIO or RustFS, and audit policies.", identities.COMMANDS),

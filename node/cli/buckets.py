@@ -16,6 +16,7 @@ from node.cli.archive_import import DryRun, Partial, import_archive
 from node.cli.bucket_emptying import empty_bucket
 from node.cli.client import RequestFailed
 from node.cli.declare.bucket_settings import BucketClient
+from node.cli.rewind.command import rewind_bucket
 from node.cli.status_output import format_bytes
 from node.cli.terminal_output import make_plain_console, make_table, make_text, print_line
 from node.cli.uploads import abort_upload, list_uploads
@@ -210,5 +211,6 @@ COMMANDS: dict[str, Command] = {
     "quota": _set_quota,
     "uploads": list_uploads,
     "abort-upload": abort_upload,
+    "rewind": rewind_bucket,
     "import": _import_buckets,
 }

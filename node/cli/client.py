@@ -158,7 +158,7 @@ def _reject_console_as_s3_endpoint(config: ClientConfig) -> None:
     """Raises RequestFailed if the S3 endpoint is a console, which rejects an unsigned request in JSON."""
     try:
         status, content = _send_request(
-            config.s3, "GET", "/admin/v1/cluster", {}, b"", 2.0, _load_tls_context(config.ca)
+            config.s3, "GET", "/admin/v1/cluster", {}, b"", 2.0, load_tls_context(config.ca)
         )
     except RequestFailed:
         return
@@ -192,14 +192,14 @@ def send_signed_request(
     context = None
     if urlsplit(endpoint).scheme == "https":
         context = (
-            _load_tls_context(access.ca) if access.verify_tls else ssl._create_unverified_context()
+            load_tls_context(access.ca) if access.verify_tls else ssl._create_unverified_context()
         )
     timeout_s = access.timeout_s or TIMEOUT_S
     return _send_request(endpoint, method, target, headers, data, timeout_s, context)
 
 
 @cache
-def _load_tls_context(ca: str) -> ssl.SSLContext:
+def load_tls_context(ca: str) -> ssl.SSLContext:
     """Returns a TLS context. It is cached, because creating one takes longer than a request."""
     context = ssl.create_default_context()
     if ca:

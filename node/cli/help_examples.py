@@ -74,6 +74,9 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
         "holdfast bucket quota photos 10GiB --objects 100000",
         "holdfast bucket quota photos 0",
     ),
+    "bucket rewind": (
+        "holdfast bucket rewind photos --prefix 2025/ --to 2026-03-01T14:30Z --dry-run",
+    ),
     "bucket import": (
         "holdfast bucket import --dry-run cluster-metadata.zip",
         "holdfast bucket import cluster-metadata.zip",

@@ -11,6 +11,7 @@ import pytest
 
 from node.base.config.options import RemoteTargetConfig, Secret
 from node.base.limits import MIB
+from tests.cluster.dev_cluster import run_cli
 from tests.conformance.one_node import OneNode, expect_error, run_one_node
 from tests.contract.migration.harness import ClusterWithTargets
 
@@ -80,6 +81,24 @@ def test_transition_preserves_parts_and_encryption(node: OneNode) -> None:
         s3.get_object(**parts, Range="bytes=5000000-5300000")["Body"].read()
         == (DATA + DATA[:70_000])[5_000_000:5_300_001]
     )
+
+
+def test_a_rewind_brings_a_cold_version_back(node: OneNode) -> None:
+    s3, bucket = node.owner, node.bucket()
+    at = {"Bucket": bucket, "Key": "old/film"}
+    s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    s3.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": [RULE]})
+    s3.put_object(**at, Body=DATA)
+    moment = s3.list_object_versions(Bucket=bucket)["Versions"][0]["LastModified"]
+    until(node, lambda: s3.head_object(**at).get("StorageClass") == "COLD")
+    s3.delete_object(**at)
+    user, password = node.keys["owner"]
+    settings = {"HOLDFAST_ROOT_USER": user, "HOLDFAST_ROOT_PASSWORD": password}
+    done = run_cli(
+        settings, "bucket", "rewind", bucket, "--to", str(moment), "--endpoint", node.url
+    )
+    assert done.returncode == 0, done
+    assert s3.get_object(**at)["Body"].read() == DATA
 
 
 def test_storage_class_is_reported_and_object_can_be_restored(node: OneNode) -> None:
