@@ -18,9 +18,11 @@ from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.ballast import BallastFile
 from node.storage_engine.catalog.catalog import Catalog
+from node.storage_engine.catalog.integrity import verify_catalog
 from node.storage_engine.catalog.reclaimer import choose_sizes_for_full_drive
 from node.storage_engine.catalog.rocksdb import CatalogLockedError, RocksDatabase
 from node.storage_engine.catalog.segment_store import choose_segment_size
+from node.storage_engine.catalog.synced_sequence import read_synced_sequence
 from node.storage_engine.catalog.watermarks import mark_rolled_back, rolled_back_error
 from node.storage_engine.errors import DriveError
 from node.storage_engine.salvage.journaled_database import prepare_journaled_database
@@ -75,10 +77,7 @@ def open_drive(
         is_new = not RocksDatabase.exists(catalog_path)
         if is_new and not fresh:
             # A new catalog under the same drive id would have lost every promise.
-            raise DriveError(
-                DriveFault.CORRUPT,
-                "its catalog is missing: restore it, or rebuild the drive with `holdfast drive rebuild`",
-            )
+            raise DriveError(DriveFault.CORRUPT, "its catalog is missing")
         ack_record.bind_to_drive(drive_id, empty=is_new)
         space = layout.FreeSpace(path, options.reserve)
         ballast = BallastFile(catalog_path, space)
@@ -93,6 +92,9 @@ def open_drive(
             layout.run_health_check(path)
         if ack_record.has_sync_failure:
             sync_failure_recovery.evict_page_cache(catalog_path)
+        if not is_new:
+            synced = read_synced_sequence(catalog_path)
+            ballast.shrink_until_catalog_opens(lambda: verify_catalog(catalog_path, synced))
         sizes = choose_sizes_for_full_drive(space)
         engine = ballast.shrink_until_catalog_opens(
             lambda: open_database(catalog_path, options.cache_bytes, sizes)
@@ -112,6 +114,7 @@ def open_drive(
                 slot=slot,
                 new_cluster=new_cluster,
                 fresh=fresh,
+                no_parity=options.no_parity,
             )
             catalog.segments.segment_bytes = choose_segment_size(space.total_bytes)
             if lost := recover_segments(catalog, after_sync_failure=ack_record.has_sync_failure):
@@ -137,7 +140,8 @@ def open_drive(
 
 def _verify_recent_files(path: str, catalog: Catalog, ack_record: AckRecord) -> int:
     """Verifies recent files after a failed sync (see `sync_failure_recovery`), and returns how many are corrupt."""
-    recent = ack_record.files_synced_near_failure(RECHECK_WINDOW_S)
+    # Without parity a corrupt file stays in place, where its intact blocks can still be read.
+    recent = [] if catalog.no_parity else ack_record.files_synced_near_failure(RECHECK_WINDOW_S)
     files = filter(catalog.is_file_referenced, recent)
     path_of = partial(layout.shard_file_path, path)
     failed = sync_failure_recovery.quarantine_corrupt_files(path, files, path_of)

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import errno
+import shlex
 
 from node.base.protocol.drive_ops import DriveFault, Failed
+
+CATALOG_DAMAGE = frozenset({DriveFault.CORRUPT, DriveFault.ROLLED_BACK})
 
 
 class DriveError(Exception):
@@ -18,6 +21,28 @@ class DriveError(Exception):
 
     def to_reply(self) -> Failed:
         return Failed(str(self.fault), self.detail)
+
+
+class UnsupportedCatalogError(DriveError):
+    """The catalog is intact but from a newer release, so no remedy for damage applies."""
+
+
+def add_remedy(error: DriveError, path: str, *, no_parity: bool) -> DriveError:
+    """Adds what the operator should do to an error that reports a damaged catalog. Returns others unchanged."""
+    fault = error.fault
+    if fault not in CATALOG_DAMAGE or isinstance(error, UnsupportedCatalogError):
+        return error
+    if no_parity:
+        fault = DriveFault.CORRUPT  # the node would try to rebuild a rolled-back drive
+        remedy = (
+            "no other drive has its data: keep its files, stop the node and run "
+            f"`holdfast drive salvage {shlex.quote(path)}`"
+        )
+    elif fault is DriveFault.ROLLED_BACK:
+        remedy = "it will be rebuilt as soon as the other drives of its erasure set allow it"
+    else:
+        remedy = "rebuild the drive with `holdfast drive rebuild`"
+    return DriveError(fault, f"{error.detail}; {remedy}", condemns=error.condemns)
 
 
 def from_os_error(error: OSError, action: str, *, writing: bool) -> DriveError:

@@ -78,8 +78,8 @@ def parse_drive_id(data: bytes) -> bytes:
     except (msgspec.MsgspecError, ValueError) as error:
         raise DriveError(
             DriveFault.CORRUPT,
-            f"{FORMAT_NAME} is damaged ({error}): restore it, or rebuild the drive with "
-            "`holdfast drive rebuild`",
+            f"{FORMAT_NAME} is damaged ({error}): restore it or, if its erasure set has "
+            "other drives, run `holdfast drive rebuild`",
         ) from error
     return drive_id
 
@@ -229,10 +229,10 @@ def is_empty_folder(path: str) -> bool:
 
 def write_format(path: str, data: bytes) -> None:
     """Writes format.json atomically and durably."""
-    _write_atomically(path, FORMAT_NAME, data)
+    write_atomically(path, FORMAT_NAME, data)
 
 
-def _write_atomically(path: str, name: str, data: bytes) -> None:
+def write_atomically(path: str, name: str, data: bytes) -> None:
     temporary = os.path.join(path, f"{name}.new")
     try:
         with open(temporary, "wb") as file:
@@ -292,7 +292,7 @@ class IamDataFile:
                 sync_directory(self._path)
             except OSError as error:
                 raise from_os_error(error, f"creating {IDENTITY_LOG}", writing=True) from error
-            _write_atomically(self._log_path, _check_log_segment_name(op.name), op.data)
+            write_atomically(self._log_path, _check_log_segment_name(op.name), op.data)
         return drive_ops.Done()
 
     def delete_segments(self, names: tuple[str, ...]) -> drive_ops.Done:
@@ -309,7 +309,7 @@ class IamDataFile:
         with self._lock:
             if op.version >= self._version:
                 space.reserve_space(len(op.data))
-                _write_atomically(self._path, IDENTITY_NAME, op.data)
+                write_atomically(self._path, IDENTITY_NAME, op.data)
                 self._version = op.version
         return drive_ops.Done()
 

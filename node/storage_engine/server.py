@@ -14,6 +14,7 @@ import mmap
 import os
 import select
 import socket
+import sys
 import threading
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
@@ -22,13 +23,13 @@ import msgspec
 
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
-from node.storage_engine import layout
+from node.storage_engine import format_copy, layout
 from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog.rocksdb import RocksDatabase
 from node.storage_engine.catalog.wal_flusher import EncodedReply
 from node.storage_engine.catalog.watermarks import accept_lost_writes
 from node.storage_engine.drive_opening import DriveOptions
-from node.storage_engine.errors import DriveError
+from node.storage_engine.errors import CATALOG_DAMAGE, DriveError, add_remedy
 from node.storage_engine.message_reader import HEAD, Message, MessageReader
 from node.storage_engine.store import DriveStore, ReplyChannel
 
@@ -43,7 +44,6 @@ _DIRECTORY_OPS = frozenset(
     }
 )
 _CLOSE_S = 2.0
-_DAMAGED = frozenset({DriveFault.CORRUPT, DriveFault.ROLLED_BACK})
 
 
 class DriveServer:
@@ -138,8 +138,11 @@ class DriveServer:
             op, drive_ops.RetireContents | drive_ops.AcceptRollback
         ):
             raise DriveError(self._fault_to_report(), self.condemned.detail)
-        if self.store is None and isinstance(op, drive_ops.HealthCheck | drive_ops.FormatRead):
-            self.try_open_drive()
+        if isinstance(op, drive_ops.HealthCheck | drive_ops.FormatRead):
+            if self.store is None:
+                self.try_open_drive()
+            else:
+                self._restore_format()
         store = self.store
         if store is None or type(op) in _DIRECTORY_OPS:
             return self._handle_format_or_recovery_op(drive_id, op)
@@ -165,17 +168,20 @@ class DriveServer:
 
     def _mark_drive_failed(self, error: DriveError) -> None:
         if self.condemned is None:
-            self.condemned = error
+            self.condemned = self._add_remedy(error)
             self._ack_record.record_sync_failure()
+
+    def _add_remedy(self, error: DriveError) -> DriveError:
+        return add_remedy(error, self._options.path, no_parity=self._options.no_parity)
 
     def _fault_to_report(self) -> DriveFault:
         """Returns the fault that a condemned drive reports. Catalog damage is kept: a restart would not fix it."""
-        damaged = self.condemned is not None and self.condemned.fault in _DAMAGED
+        damaged = self.condemned is not None and self.condemned.fault in CATALOG_DAMAGE
         return self.condemned.fault if self.condemned and damaged else DriveFault.CONDEMNED
 
     def _close_if_damaged(self) -> None:
         """Closes a store whose catalog is damaged, so that the drive can be rebuilt."""
-        damage = self.condemned if self._fault_to_report() in _DAMAGED else None
+        damage = self.condemned if self._fault_to_report() in CATALOG_DAMAGE else None
         if self.store is None or (damage := damage or self.store.corruption_error) is None:
             return
         store, self.store = self.store, None
@@ -187,13 +193,19 @@ class DriveServer:
     def try_open_drive(self, *, fresh: bool = False) -> None:
         """Opens the drive if it is formatted, and otherwise records why not."""
         try:
+            self._restore_format()
             data = layout.read_format(self._options.path)
             if not data:
                 raise DriveError(DriveFault.UNFORMATTED)
             drive_id = layout.parse_drive_id(data)
             layout.check_format_version(data)
+        except DriveError as error:
+            self._closed = error
+            return
+        self._options = replace(self._options, no_parity=layout.is_only_drive_of_set(data))
+        try:
             self.store = DriveStore(
-                replace(self._options, no_parity=layout.is_only_drive_of_set(data)),
+                self._options,
                 drive_id,
                 self._arena,
                 self._replies,
@@ -203,7 +215,14 @@ class DriveServer:
                 fresh=fresh or not layout.is_cluster_bootstrapped(data),
             )
         except DriveError as error:
-            self._closed = error
+            self._closed = self._add_remedy(error)
+        else:
+            format_copy.save_format_copy(self._options.path, data)
+
+    def _restore_format(self) -> None:
+        if format_copy.restore_format(path := self._options.path):
+            message = f"drive {path}: format.json was damaged or missing; restored it from its copy"
+            print(message, file=sys.stderr, flush=True)
 
     def _handle_format_or_recovery_op(
         self, drive_id: bytes, op: drive_ops.DriveOp
@@ -213,9 +232,11 @@ class DriveServer:
                 return drive_ops.FileContents(layout.read_format(self._options.path))
             case drive_ops.FormatWrite():
                 return self._write_format(drive_id, op.data)
+            case drive_ops.RetireContents() | drive_ops.AcceptRollback() if self._options.no_parity:
+                raise DriveError(DriveFault.BAD_REQUEST, "no other drive has this drive's data")
             case drive_ops.RetireContents():
                 self._close_if_damaged()
-                if self.store is not None or self._closed.fault not in _DAMAGED:
+                if self.store is not None or self._closed.fault not in CATALOG_DAMAGE:
                     why = "it can be opened" if self.store is not None else str(self._closed)
                     raise DriveError(DriveFault.BAD_REQUEST, f"not a damaged drive: {why}")
                 layout.move_drive_data_aside(self._options.path)
@@ -269,7 +290,10 @@ class DriveServer:
             with contextlib.suppress(Exception):
                 gone.close(_CLOSE_S)
         if there != data:
+            format_copy.remove_format_copy(path)
             layout.write_format(path, data)
+            if self.store is not None:
+                format_copy.save_format_copy(path, data)
         if self.store is None:
             self.try_open_drive(fresh=not there)
         if self.store is None:

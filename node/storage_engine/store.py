@@ -23,7 +23,7 @@ from node.storage_engine.catalog.reclaimer import CatalogReclaimer
 from node.storage_engine.catalog.wal_flusher import EncodedReply, WalFlusher
 from node.storage_engine.catalog.watermarks import WatermarkStore
 from node.storage_engine.drive_opening import DriveOptions, open_drive
-from node.storage_engine.errors import DriveError
+from node.storage_engine.errors import DriveError, add_remedy
 from node.storage_engine.segments.maintenance import DriveHooks, SegmentMaintenance
 from node.storage_engine.shards import direct_io, orphan_sweep
 from node.storage_engine.shards.file_reclaimer import FileReclaimer
@@ -199,11 +199,13 @@ class DriveStore:
             case drive_ops.IdentityLogDelete():
                 self.files.submit_io(partial(self._identity.delete_segments, op.names), finish)
             case drive_ops.HealthCheck():
-                self._reclaim_space()
+                if may_delete := self._is_catalog_trusted():
+                    self._reclaim_space()
                 threading.Thread(
                     target=self._run_health_check, args=(finish,), name="check", daemon=True
                 ).start()
-                self._run_housekeeping()
+                if may_delete:
+                    self._run_housekeeping()
                 self._maintenance.wake()
             case _:
                 raise DriveError(
@@ -253,16 +255,17 @@ class DriveStore:
         self._file_reclaimer.pin(op.data_ids)
         return drive_ops.Done(), False
 
+    def _is_catalog_trusted(self) -> bool:
+        """Returns False if the catalog is damaged or may be outdated, so that nothing is known to be garbage."""
+        return self._ack_record.has_passed_rollback_check and not self.catalog.engine.damage
+
     def _reclaim_space(self) -> None:
         """Continues to free deleted data. Every health check calls this, so it needs no other traffic."""
-        if not self._ack_record.has_passed_rollback_check:
-            return  # the catalog may be outdated
         self._file_reclaimer.unlink_due_files()
         if self._space.is_low():
             self._file_reclaimer.start_quarantine_purge()
-        if self.corruption_error is None:
-            self.catalog.file_space.count_next_page(self.catalog.usage.counted_s)
-            self._reclaimer.start_if_idle()
+        self.catalog.file_space.count_next_page(self.catalog.usage.counted_s)
+        self._reclaimer.start_if_idle()
 
     def _measure_space(self) -> tuple[int, int]:
         """Returns the drive's (live, reclaimable) bytes, from counters."""
@@ -290,7 +293,8 @@ class DriveStore:
         self._next_housekeeping = now + limits.DRIVE_HOUSEKEEPING_S
         for data_id in self.files.list_idle_open_files(limits.DRIVE_STAGE_IDLE_S):
             self.files.discard_staged(data_id, lambda _: None)
-        layout.quarantine_old_data(self._options.path, time.time() - DRIVE_RETIRED_KEEP_S)
+        if not self._options.no_parity:
+            layout.quarantine_old_data(self._options.path, time.time() - DRIVE_RETIRED_KEEP_S)
         old = time.time() - limits.DRIVE_STAGED_KEEP_S
         for data_id, staged in list(self.catalog.staged.items()):
             if staged.since_s < old:
@@ -355,14 +359,12 @@ class DriveStore:
 
     @property
     def corruption_error(self) -> DriveError | None:
-        """Returns an error if part of the catalog is unreadable. The rest is served until the drive is rebuilt."""
+        """Returns an error if part of the catalog is unreadable. The rest is still served."""
         damage = self.catalog.engine.damage
         if not damage:
             return None
-        return DriveError(
-            DriveFault.CORRUPT,
-            f"part of the catalog is unreadable; rebuild the drive with `holdfast drive rebuild` ({damage})",
-        )
+        error = DriveError(DriveFault.CORRUPT, f"part of the catalog is unreadable ({damage})")
+        return add_remedy(error, self._options.path, no_parity=self._options.no_parity)
 
     def _check_health_and_usage(self) -> drive_ops.DriveHealthReport:
         if (damage := self.corruption_error) is not None:
@@ -382,6 +384,7 @@ class DriveStore:
                 DriveFault.WRONG_DRIVE, "format.json was replaced or removed", condemns=True
             )
         took_s = layout.run_health_check(path)
+        self.catalog.engine.persist_synced_sequence()
         self._ballast.adjust_size()
         total, free = self._space.refresh()
         catalog = self.catalog
@@ -438,7 +441,12 @@ class DriveStore:
             finally:
                 self.files.seen = None
             self._sweeping = False
-            if moved:
+            if moved and self._options.no_parity:
+                self._log(
+                    f"{moved} orphaned shard files quarantined; complete ones stay in "
+                    f"{layout.QUARANTINE}/ until you delete them"
+                )
+            elif moved:
                 self._log(f"{moved} orphaned shard files quarantined")
 
         threading.Thread(target=run, name="sweep", daemon=True).start()

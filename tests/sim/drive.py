@@ -129,6 +129,9 @@ class SimEngine:
     def sync_wal(self) -> None:
         self.flush_to(self._log.written)
 
+    def persist_synced_sequence(self) -> None:
+        """Does nothing, because the simulated catalog has no files that could be damaged."""
+
     def flush_to(self, batch: int) -> None:
         self._touch("fsync")
         self._log.flush_to(batch)
@@ -653,6 +656,9 @@ def patch_storage_engine(room: SimDrives) -> Iterator[SimDrives]:
         )
         stack.enter_context(mock.patch.object(limits, "DRIVE_DIRECT_FILE_BYTES", _DIRECT_BYTES))
         stack.enter_context(mock.patch.object(drive_opening, "fcntl", lock))
+        stack.enter_context(mock.patch.object(drive_opening, "read_synced_sequence", lambda _: 0))
+        for name in ("save_format_copy", "remove_format_copy", "restore_format"):
+            stack.enter_context(mock.patch.object(server.format_copy, name, lambda *_: None))
         stack.enter_context(mock.patch.object(store, "print", room.print_line, create=True))
         for module in (drive_opening, server):
             stack.enter_context(mock.patch.object(module, "RocksDatabase", SimEngine))

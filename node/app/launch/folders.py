@@ -20,7 +20,7 @@ from node.cluster.drives.format_file import (
     decode_format,
 )
 from node.runtime.system.file_systems import Mount, find_mount
-from node.storage_engine import layout
+from node.storage_engine import format_copy, layout
 
 _T = TypeVar("_T")
 
@@ -156,7 +156,7 @@ def _inspect(path: str) -> Folder:
 
 def _is_drive(path: Path) -> bool:
     """Returns whether Holdfast formatted the folder. A damaged drive counts, so that the node reports its remedy."""
-    if layout.is_rebuild_interrupted(str(path)):
+    if layout.is_rebuild_interrupted(str(path)) or format_copy.find_replacement(str(path)):
         return True
     if not (path / layout.FORMAT_NAME).is_file():
         return False

@@ -330,7 +330,8 @@ def decode_format(data: bytes) -> DriveFormat:
         TypeError,
     ) as error:
         raise FormatError(
-            f"format.json is damaged ({error}): restore it, or rebuild the drive with `holdfast drive rebuild`"
+            f"format.json is damaged ({error}): restore it or, if its erasure set has "
+            "other drives, run `holdfast drive rebuild`"
         ) from error
     return value
 

@@ -30,7 +30,7 @@ from node.storage_engine.catalog.rocksdb import RocksDatabase
 from node.storage_engine.catalog.segment_store import SegmentStore
 from node.storage_engine.catalog.shard_file_space import ShardFileSpace
 from node.storage_engine.catalog.usage_counters import UsageCounters
-from node.storage_engine.errors import DriveError
+from node.storage_engine.errors import DriveError, UnsupportedCatalogError
 from node.storage_engine.segment_files import SegmentDirectory
 
 DRIVE_REGISTERS_KEPT = 1024  # decoded registers cached for the next operation
@@ -57,6 +57,7 @@ class Catalog:
         slot: int | None = None,
         new_cluster: bool = True,
         fresh: bool = True,
+        no_parity: bool = False,
     ) -> None:
         """`new_cluster` means that an empty catalog needs no rebuild, because the cluster is being bootstrapped.
 
@@ -64,6 +65,7 @@ class Catalog:
         drive's position in its erasure set. The caller must run `recover_segments` before it uses the catalog.
         """
         self._slot = slot
+        self.no_parity = no_parity  # nothing can be repaired, so even damaged data is kept
         self.uses_segments = False
         self.segments = SegmentStore(self, segment_directory)
         self.engine = engine
@@ -102,11 +104,7 @@ class Catalog:
         known = self.get(row_format.ROW_DRIVE)
         if known is None:
             if self.get(row_format.ROW_FORMAT) is not None or not fresh:
-                raise DriveError(
-                    DriveFault.CORRUPT,
-                    "the catalog has lost its drive id: restore it, or rebuild the drive "
-                    "with `holdfast drive rebuild`",
-                )
+                raise DriveError(DriveFault.CORRUPT, "the catalog has lost its drive id")
             self.put_with_checksum(row_format.ROW_DRIVE, drive_id)
             self.put_number(row_format.ROW_FORMAT, row_format.BLOB_FORMAT)
             if not new_cluster:
@@ -118,7 +116,7 @@ class Catalog:
                 raise DriveError(DriveFault.CORRUPT, "the catalog belongs to another drive")
             stored = self._get_number(row_format.ROW_FORMAT)
             if stored not in (row_format.BLOB_FORMAT, row_format.SEGMENT_FORMAT):
-                raise DriveError(
+                raise UnsupportedCatalogError(
                     DriveFault.CORRUPT, "the catalog's format is not supported by this release"
                 )
             self.uses_segments = stored == row_format.SEGMENT_FORMAT

@@ -20,6 +20,7 @@ import rocksdict
 from node.base import limits
 from node.base.protocol.drive_ops import DriveFault
 from node.storage_engine.catalog.compaction_plan import BlobFile, CatalogSizes, TableFile
+from node.storage_engine.catalog.synced_sequence import SyncedSequence
 from node.storage_engine.errors import DriveError
 
 # Opening a table file reads its whole index and filter, so all files of a 256 GiB catalog stay open.
@@ -68,6 +69,7 @@ class RocksDatabase:
             self.shard_files = ColumnFamilyFiles(self._db.get_column_family(SHARDS))
         except Exception as error:
             raise _classify_open_error(_to_drive_error(error, "open")) from error
+        self._synced = SyncedSequence(path)
         _lower_compaction_priority()
 
     @staticmethod
@@ -113,9 +115,14 @@ class RocksDatabase:
     def sync_wal(self) -> None:
         """Syncs the write-ahead log, making all earlier writes durable. Releases the GIL."""
         try:
+            sequence = self._db.latest_sequence_number()
             self._db.flush_wal(True)
         except Exception as error:
             raise _to_drive_error(error, "log sync", writing=True) from error
+        self._synced.advance(sequence)
+
+    def persist_synced_sequence(self) -> None:
+        self._synced.sync()
 
     def latest_sequence_number(self) -> int:
         """Returns the sequence number of the latest write, which continues across reopening."""
@@ -176,6 +183,7 @@ class RocksDatabase:
 
     def close(self) -> None:
         """Closes the database, once all iterators are dropped. Safe to call twice."""
+        self._synced.close()
         self.row_files.release()
         self.shard_files.release()
         with contextlib.suppress(rocksdict.DbClosedError, AttributeError):
@@ -328,6 +336,25 @@ class Cursor:
         return None
 
 
+def preview_recovery(path: str, *, with_logs: bool) -> tuple[int, int]:
+    """Returns the last sequence number that opening would find, and the lowest number of a log that it would read.
+
+    It changes none of RocksDB's files. Raises DriveError.
+    """
+    cache = rocksdict.Cache(limits.MIB)
+    options = rocksdb_options(cache, blobs=False)
+    options.create_if_missing(False)
+    if not with_logs:
+        options.set_wal_dir(os.path.dirname(__file__))  # any folder without logs
+    families = {SHARDS: rocksdb_options(cache, blobs=True)}
+    try:
+        database = rocksdict.Rdict(path, options, families, rocksdict.AccessType.read_only(False))
+        first_log = database.property_int_value("rocksdb.min-log-number-to-keep")
+        return int(database.latest_sequence_number()), int(first_log or 0)
+    except Exception as error:
+        raise _classify_open_error(_to_drive_error(error, "open")) from error
+
+
 def _bounded_read_options(end: bytes, max_deleted_run: int) -> rocksdict.ReadOptions:
     """Returns options with an upper bound. The caller must keep them alive, because RocksDB holds a raw pointer."""
     options = rocksdict.ReadOptions()
@@ -347,10 +374,7 @@ def _lower_compaction_priority() -> None:
 def _classify_open_error(error: DriveError) -> DriveError:
     """Classifies an error at opening, when a missing file means corruption rather than a removed device."""
     gone = "no such file or directory" in error.detail.lower()
-    if error.fault is not DriveFault.CORRUPT and not gone:
-        return error
-    detail = f"{error.detail}; rebuild the drive with `holdfast drive rebuild`"
-    return DriveError(DriveFault.CORRUPT, detail)
+    return DriveError(DriveFault.CORRUPT, error.detail) if gone else error
 
 
 def _compute_open_file_budget() -> int:

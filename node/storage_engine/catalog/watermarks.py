@@ -131,7 +131,6 @@ def rolled_back_error(lost: str = "writes", *, condemns: bool = False) -> DriveE
     return DriveError(
         DriveFault.ROLLED_BACK,
         f"it lost acknowledged writes ({lost}): its log is damaged, it was restored from an "
-        "older copy, or the device loses synced data. It will be rebuilt as soon as the "
-        "other drives of its erasure set allow it",
+        "older copy, or the device loses synced data",
         condemns=condemns,
     )

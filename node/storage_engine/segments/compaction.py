@@ -41,7 +41,7 @@ class Compactor:
         yield segments.sync  # puts the whole segment behind the mark, and closes its writer
         usage = table.get(number)
         # A read error may be transient, so a shard is given up only at the second attempt.
-        is_last_attempt = number in self._had_read_errors
+        is_last_attempt = number in self._had_read_errors and not self._catalog.no_parity
         is_empty = True
         offset = 0
         while page := self._list_next_shards(number, offset):
@@ -78,7 +78,13 @@ class Compactor:
                     if not shard.key:
                         continue  # the scrub restores a corrupt index row
                     try:
-                        found.append((StoredShard.from_index(shard), _read_verified(file, shard)))
+                        data = _read_verified(file, shard)
+                        if data is None and self._catalog.no_parity:
+                            # The only copy moves as it is, and still fails its checksum.
+                            data = file.read(shard.location.offset, shard.location.length)
+                            if len(data) < shard.location.length:
+                                continue
+                        found.append((StoredShard.from_index(shard), data))
                     except OSError as error:
                         if error.errno != errno.EIO:
                             raise

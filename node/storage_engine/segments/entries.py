@@ -43,8 +43,10 @@ def replace_shard(catalog: Catalog, shard: StoredShard, field: bytes) -> bool:
 
 
 def mark_shard_lost(catalog: Catalog, shard: StoredShard) -> None:
-    """Records that an entry has no shard, and queues its repair."""
-    if replace_shard(catalog, shard, row_format.SHARD_LOST):
+    """Records that an entry has no shard, and queues its repair. Without parity it keeps the damaged one."""
+    if catalog.no_parity:
+        queue_shard_repair(catalog, shard)
+    elif replace_shard(catalog, shard, row_format.SHARD_LOST):
         catalog.enqueue_own_repair(shard.key, shard.epoch)
 
 
@@ -75,7 +77,7 @@ def _load_owner(catalog: Catalog, shard: StoredShard) -> KeyRegister | None:
     try:
         register = catalog.load_key_state(shard.key)
     except DriveError as error:
-        if error.fault is not DriveFault.CORRUPT or catalog.engine.damage:
+        if error.fault is not DriveFault.CORRUPT or catalog.engine.damage or catalog.no_parity:
             raise
         catalog.enqueue_own_repair(shard.key, shard.epoch)
         register = KeyRegister()

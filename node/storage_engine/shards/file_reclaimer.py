@@ -68,6 +68,9 @@ class FileReclaimer:
 
     def _purge_quarantine(self) -> None:
         try:
+            if self._catalog.no_parity:
+                orphan_sweep.purge_interrupted_uploads(self._path)
+                return
             orphan_sweep.purge_quarantine(self._path, time.time(), needs_space=self._needs_space)
         finally:
             self._is_purging = False

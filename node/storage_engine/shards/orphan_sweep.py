@@ -1,7 +1,7 @@
 """Quarantines shard files that the catalog does not reference, after an unclean shutdown.
 
 They are kept for DRIVE_QUARANTINE_KEEP_S, or until space is low. Only unfinished rebuilds (".new") are deleted
-immediately.
+immediately. A drive without parity keeps everything that could be the only copy of an object.
 """
 
 from __future__ import annotations
@@ -12,6 +12,8 @@ import shutil
 import stat
 from collections.abc import Callable
 
+from erasure.errors import ShardHeaderError
+from erasure.frame import CHECKSUM_BYTES, HEADER_BYTES, ShardHeader
 from node.storage_engine import layout
 from node.storage_engine.shards.files import REBUILD_SUFFIX
 
@@ -59,6 +61,28 @@ def _quarantine_if_orphan(
             os.utime(os.path.join(path, layout.QUARANTINE, name))
             return 1
     return 0
+
+
+def purge_interrupted_uploads(path: str) -> None:
+    """Deletes the quarantined shard files that were never written to their end, and so never acknowledged."""
+    with contextlib.suppress(OSError), os.scandir(os.path.join(path, layout.QUARANTINE)) as entries:
+        for entry in entries:
+            with contextlib.suppress(OSError, ShardHeaderError):
+                if _is_unfinished(entry.path, entry.name):
+                    os.unlink(entry.path)
+
+
+def _is_unfinished(file: str, name: str) -> bool:
+    descriptor = os.open(file, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        if not (start := os.pread(descriptor, HEADER_BYTES, 0)):
+            return True
+        header = ShardHeader.decode(start)
+        # A frame ends with its checksum, and preallocated space reads as zeros.
+        end = os.pread(descriptor, CHECKSUM_BYTES, header.layout.shard_file_bytes - CHECKSUM_BYTES)
+        return header.data_id.hex() == name and not any(end)
+    finally:
+        os.close(descriptor)
 
 
 def purge_quarantine(

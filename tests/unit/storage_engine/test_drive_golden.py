@@ -212,7 +212,7 @@ def test_every_format_has_a_migration_step() -> None:
 
 def test_empty_catalog_of_a_used_drive_is_corrupt() -> None:
     engine = MemoryEngine()
-    with pytest.raises(DriveError, match="holdfast drive rebuild") as found:
+    with pytest.raises(DriveError, match="lost its drive id") as found:
         Catalog(engine, DATA, lambda: 0.0, MemorySegments(), new_cluster=False, fresh=False)  # type: ignore[arg-type]
     assert found.value.fault is DriveFault.CORRUPT and not engine.rows
 

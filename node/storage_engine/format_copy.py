@@ -1,0 +1,68 @@
+"""Keeps a checksummed copy of format.json in the catalog's folder, and repairs format.json from it.
+
+format.json has no checksum, and older releases rewrite it without the copy. A difference therefore counts as damage only
+if no release can have made it: the file is missing, is not JSON, or differs in a single bit.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+from pathlib import Path
+
+from xxhash import xxh3_64_digest
+
+from node.storage_engine import layout
+from node.storage_engine.errors import DriveError
+
+NAME = "format.copy"
+_CHECKSUM_BYTES = 8
+
+
+def save_format_copy(path: str, data: bytes) -> None:
+    """Copies the format.json with which the drive has opened. The drive also works without the copy."""
+    if layout.is_cluster_bootstrapped(data) and _read_copy(path) != data:
+        with contextlib.suppress(DriveError):
+            catalog = os.path.join(path, layout.CATALOG)
+            layout.write_atomically(catalog, NAME, xxh3_64_digest(data) + data)
+
+
+def remove_format_copy(path: str) -> None:
+    """Call it before format.json changes, so that an outdated copy cannot undo the change."""
+    with contextlib.suppress(OSError):
+        Path(path, layout.CATALOG, NAME).unlink()
+        layout.sync_directory(os.path.join(path, layout.CATALOG))
+
+
+def restore_format(path: str) -> bool:
+    """Repairs a damaged format.json, and returns whether it did. Raises DriveError."""
+    if copy := find_replacement(path):
+        layout.write_format(path, copy)
+    return bool(copy)
+
+
+def find_replacement(path: str) -> bytes:
+    """Returns the copy if it should replace format.json, and b"" otherwise."""
+    if not (copy := _read_copy(path)):
+        return b""
+    try:
+        found = Path(path, layout.FORMAT_NAME).read_bytes()
+        if found == copy:
+            return b""
+        if (int.from_bytes(found) ^ int.from_bytes(copy)).bit_count() == 1:
+            return copy
+        json.loads(found)
+    except (OSError, ValueError):
+        # With parity the drive is rebuilt instead, and its operator may be emptying it for that right now.
+        return copy if layout.is_only_drive_of_set(copy) else b""
+    return b""
+
+
+def _read_copy(path: str) -> bytes:
+    try:
+        stored = Path(path, layout.CATALOG, NAME).read_bytes()
+    except OSError:
+        return b""
+    data = stored[_CHECKSUM_BYTES:]
+    return data if stored[:_CHECKSUM_BYTES] == xxh3_64_digest(data) else b""
