@@ -31,12 +31,17 @@ async def read_inline_object(
         if again.record is None or again.record.epoch != found.record.epoch:
             raise QuorumLost("the object changed while its shards were being read") from None
         try:
-            return _decode_inline_shards(again, skip_read_repair)
+            # Resolving an in-doubt write can leave responses that were not asked for their shard.
+            is_final = again.decided and not again.dead
+            return _decode_inline_shards(again, skip_read_repair, is_final=is_final)
         except NotEnoughShards as error:
             raise QuorumLost(f"the object cannot be read now: {error}") from error
 
 
-def _decode_inline_shards(found: LookupResult, read_repair: ReadRepair) -> bytes:
+def _decode_inline_shards(
+    found: LookupResult, read_repair: ReadRepair, *, is_final: bool = False
+) -> bytes:
+    """With `is_final`, a holder that sent no shard has lost it: drives withhold those that fail their checksum."""
     record = found.record
     assert record is not None and record.inline
     if not record.size:
@@ -48,5 +53,5 @@ def _decode_inline_shards(found: LookupResult, read_repair: ReadRepair) -> bytes
         for slot in found.holders:
             if shard_at[slot] not in good:
                 read_repair(slot, "rotten" if shard_at[slot] in shards else "missing")
-        check_recoverable(record, len(shards) - len(good))
+        check_recoverable(record, len(found.holders if is_final else shards) - len(good))
     return stripes.decode_single_stripe(good, record.size, record.k, record.n)

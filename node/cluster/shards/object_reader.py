@@ -20,13 +20,14 @@ from functools import partial
 
 from erasure.frame import verify_frames
 from erasure.stripe import StripeLayout
-from node.base.errors import HoldfastError
+from node.base.errors import HoldfastError, QuorumLost
 from node.base.limits import MAX_SHARD_READER_LAG_S, MIB, SHARD_READER_LAG_S, SLOW_ROW_S
 from node.base.model.objects import MemoryCredit
 from node.base.protocol.record import Part, Record
 from node.cluster.quorum.lookup import LookupResult
 from node.cluster.shards.download_streams import ShardStreamFactory, StripeFrames
-from node.cluster.shards.stripe_reader import ReadRepair, StripeReader
+from node.cluster.shards.lost_files import count_lost_files
+from node.cluster.shards.stripe_reader import ReadRepair, StripeReader, check_recoverable
 from node.runtime.guard.extensible_timeout import ExtensibleTimeout
 
 DOWNLOAD_STRIPES = 3  # stripes that a download holds during read-ahead
@@ -151,6 +152,10 @@ class ShardedObjectReader:
                         self._on_client_block_done()
                     self._release_frames()
                 self._stop_read_ahead()
+        except QuorumLost:
+            lost = await count_lost_files(self._sources.cluster, self._found, part_slice.part)
+            check_recoverable(self.record, lost)
+            raise
         finally:
             await self.close()
 

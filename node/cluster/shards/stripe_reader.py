@@ -36,10 +36,10 @@ def skip_read_repair(_slot: int, _reason: str) -> None:
 
 
 def check_recoverable(record: Record, corrupt: int) -> None:
-    """Raises DataCorrupt if more shards of one stripe failed their checksum than parity can replace."""
+    """Raises DataCorrupt if more shards of one stripe are corrupt or lost than parity can replace."""
     if corrupt > record.n - record.k:
         raise DataCorrupt(
-            f"The data of the object is corrupt: {corrupt} of its {record.n} shards failed their checksum."
+            f"The data of the object is corrupt: {corrupt} of its {record.n} shards are damaged or lost."
         )
 
 

@@ -1,0 +1,34 @@
+"""Tells lost shard files from slow drives after a read has failed. A stream reports both as missing frames."""
+
+from __future__ import annotations
+
+from erasure.stripe import StripeLayout
+from node.base.protocol import drive_ops
+from node.base.protocol.drive_ops import DriveFault
+from node.base.protocol.record import Part
+from node.cluster.quorum.cluster import Cluster
+from node.cluster.quorum.lookup import LookupResult
+from node.cluster.quorum.slot_requests import run_ops_on_slots
+
+_TIMEOUT_S = 1.0
+
+
+async def count_lost_files(cluster: Cluster, found: LookupResult, part: Part) -> int:
+    """Returns how many drives still have the version, but its file of this part truncated or not at all."""
+    record = found.record
+    assert record is not None
+    size = StripeLayout(part.size, record.k, part.stripe_bytes).shard_file_bytes
+    ops = (drive_ops.ShardCheck(part.data_id, size), drive_ops.Read(found.key))
+    replies = await run_ops_on_slots(
+        cluster,
+        found.view,
+        dict.fromkeys(cluster.online_slots(found.view), ops),
+        deadline=cluster.clock.monotonic() + _TIMEOUT_S,
+    )
+    return sum(
+        isinstance(checked, drive_ops.Failed)
+        and checked.fault in (DriveFault.NOT_FOUND, DriveFault.CORRUPT)
+        and isinstance(state, drive_ops.KeyState)
+        and any(entry.epoch == record.epoch for entry in state.entries)
+        for checked, state in replies.values()
+    )
