@@ -37,6 +37,7 @@ from node.cli.admin_requests import (
 from node.cli.heal import build_heal_app
 from node.cli.jobs import build_jobs_app
 from node.cli.logs import show_logs, show_recent_requests
+from node.cli.nodes import ForceDataLoss
 from node.cli.rewrap import rewrap_objects, show_key_usage
 from node.cli.salvage import salvage_drive
 from node.cli.status_output import format_action, print_drives, print_status
@@ -278,7 +279,7 @@ def _list_drives(api: AdminApi, as_json: AsJson = False) -> None:
         print_drives(nodes, make_plain_console())
 
 
-def _accept_drive(api: AdminApi, drive: Drive) -> None:
+def _accept_drive(api: AdminApi, drive: Drive, force: ForceDataLoss = False) -> None:
     """Make a node use a drive that it refused. There are two separate cases.
 
     Case 1: the path is empty and is not a whole file system, so the node suspects that a disk is not mounted. This
@@ -288,17 +289,19 @@ def _accept_drive(api: AdminApi, drive: Drive) -> None:
     This command uses the outdated data as it is: recent writes can be lost, and deleted objects can reappear.
     """
     node, path = parse_drive_address(drive)
-    api.request("POST", "/drives/accept", {"node": node, "path": path})
+    body = {"node": node, "path": path} | ({"force": True} if force else {})
+    api.request("POST", "/drives/accept", body)
     print_line(f"{node} accepted {path}; repair will restore its missing shards")
 
 
-def _rebuild_drive(api: AdminApi, drive: Drive) -> None:
+def _rebuild_drive(api: AdminApi, drive: Drive, force: ForceDataLoss = False) -> None:
     """Rebuild a drive from the other drives when its metadata database (catalog) is damaged or missing.
 
-    The old files are moved to the directory retired/ on the same drive, and are deleted a week after the rebuild.
+    The old files are moved to retired/ on the same drive, and are deleted a week after a complete rebuild.
     """
     node, path = parse_drive_address(drive)
-    api.request("POST", "/drives/rebuild", {"node": node, "path": path})
+    body = {"node": node, "path": path} | ({"force": True} if force else {})
+    api.request("POST", "/drives/rebuild", body)
     print_line(
         f"{node} is rebuilding {path}. The old contents are in {path}/retired. Delete that "
         "directory when `holdfast heal --scan` reports that all objects are healthy."

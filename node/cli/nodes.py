@@ -66,13 +66,21 @@ def _stop_node(
     NodeController(api, force=force).stop(name, wait=wait)
 
 
+ForceDataLoss = Annotated[
+    bool, typer.Option("--force", help="Proceed even if the other drives cannot restore all data.")
+]
+
+
 def _replace_node(
     api: AdminApi,
     old: Annotated[str, typer.Argument(metavar="OLD", help="The failed node, as host:port.")],
     new: Annotated[str, typer.Argument(metavar="NEW", help="The replacement node, as host:port.")],
+    force: ForceDataLoss = False,
 ) -> None:
     """Replace a failed node with a new one, and rebuild its drives."""
-    api.request("POST", "/nodes/replace", {"old": old, "new": new})
+    api.request(
+        "POST", "/nodes/replace", {"old": old, "new": new} | ({"force": True} if force else {})
+    )
     print_line(f"{new} has replaced {old}. Its drives are being rebuilt; see `holdfast status`")
 
 

@@ -248,7 +248,9 @@ class DriveStore:
 
     def _finish_rebuild(self, finish: Callable[..., OpResult], op: drive_ops.DriveOp) -> OpResult:
         answer = finish(op)
-        layout.mark_old_data_obsolete(self._options.path)
+        # Otherwise the retired files may be the only copy of what the rebuild did not find.
+        if self.catalog.get(row_format.ROW_INCOMPLETE) is None:
+            layout.mark_old_data_obsolete(self._options.path)
         return answer
 
     def _postpone_shard_deletion(self, op: drive_ops.ShardPin) -> tuple[drive_ops.Reply, bool]:

@@ -191,7 +191,9 @@ class FakeClusterView:
         self.asked.append(("remove", number))
         return self.list_pools()
 
-    async def replace_node(self, old: str, new: str, *, deadline: float) -> models.Pools:
+    async def replace_node(
+        self, old: str, new: str, *, force: bool, deadline: float
+    ) -> models.Pools:
         self.asked.append((old, new))
         return self.list_pools()
 
@@ -303,7 +305,7 @@ class FakeClusterView:
         return self.held.pop(resource, None) is not None
 
     async def put_drive_into_service(
-        self, node: str, path: str, *, rebuild: bool = False, deadline: float
+        self, node: str, path: str, *, rebuild: bool = False, force: bool = False, deadline: float
     ) -> None:
         if path.startswith("/nowhere"):
             raise CodedError("NoSuchDrive", f"{node} has no {path}")

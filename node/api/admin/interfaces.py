@@ -185,7 +185,7 @@ class ClusterView(Protocol):
         """Force-releases a lock on every reachable lock server. Returns False if it was not held."""
 
     async def put_drive_into_service(
-        self, node: str, path: str, *, rebuild: bool = False, deadline: float
+        self, node: str, path: str, *, rebuild: bool = False, force: bool = False, deadline: float
     ) -> None:
         """Accepts a drive, emptying it first if `rebuild` is set. Raises ClientError if the node has no such drive."""
 
@@ -199,7 +199,7 @@ class ClusterView(Protocol):
 
     async def remove_pool(self, number: int, *, deadline: float) -> Pools: ...
 
-    async def replace_node(self, old: str, new: str, *, deadline: float) -> Pools: ...
+    async def replace_node(self, old: str, new: str, *, force: bool, deadline: float) -> Pools: ...
 
     def upgrade_status(self) -> Upgrade: ...
 

@@ -15,10 +15,10 @@ from node.api.admin import models
 from node.app.engine import NodeEngine
 from node.app.maintenance import Maintenance
 from node.app.status import alerts as alert_status
+from node.app.status import data_guards, node_logs, safe_shutdown, unreadable
 from node.app.status import job_progress as repair_status
 from node.app.status import jobs as job_status
 from node.app.status import metrics_history as history_status
-from node.app.status import node_logs, safe_shutdown, unreadable
 from node.app.status import nodes as member_status
 from node.app.status import pools as pool_status
 from node.app.status import replication as replication_status
@@ -197,7 +197,14 @@ class ClusterAdminService:
         return self.get_redundancy_scan_progress()
 
     def get_redundancy_scan_progress(self) -> models.RedundancyScan:
-        self._require_engine()
+        if self._require_maintenance().redundancy_scanner.is_running:
+            damaged = {
+                bytes.fromhex(drive.drive_id): drive.problem
+                for each in self._exchange.reports_of_online_nodes().values()
+                for drive in each.drives
+                if drive.state == "corrupt"
+            }
+            data_guards.require_readable_catalogs(self._require_engine().cluster, damaged)
         report = self._exchange.build_local_report()
         return repair_status.describe_redundancy_scan(self._core.settings.node, report)
 
@@ -253,14 +260,14 @@ class ClusterAdminService:
         return True
 
     async def put_drive_into_service(
-        self, node: str, path: str, *, rebuild: bool = False, deadline: float
+        self, node: str, path: str, *, rebuild: bool = False, force: bool = False, deadline: float
     ) -> None:
         if node == self._core.settings.node:
-            await self._exchange.put_drive_into_service(path, rebuild=rebuild)
+            await self._exchange.put_drive_into_service(path, rebuild=rebuild, force=force)
             return
         node_logs.require_configured_node(self._node, node)
         await self._exchange.send_admin_request(
-            node, ActivateDriveRequest(path, rebuild), deadline=deadline
+            node, ActivateDriveRequest(path, rebuild, force), deadline=deadline
         )
 
     # ---- pools ----------------------------------------------------------------------------------
@@ -295,7 +302,11 @@ class ClusterAdminService:
         await self._require_maintenance().pools.remove(number - 1, deadline=deadline)
         return self.list_pools()
 
-    async def replace_node(self, old: str, new: str, *, deadline: float) -> models.Pools:
+    async def replace_node(
+        self, old: str, new: str, *, force: bool, deadline: float
+    ) -> models.Pools:
+        if not force:
+            await data_guards.require_data_elsewhere(self._require_engine().cluster, old)
         await self._require_maintenance().pools.replace_node(old, new, deadline=deadline)
         return self.list_pools()
 

@@ -13,7 +13,7 @@ from collections.abc import Callable
 import msgspec
 
 from node.app.notifications.notifier import AlertSyncRequest
-from node.app.status import safe_shutdown, support_bundle
+from node.app.status import data_guards, safe_shutdown, support_bundle
 from node.app.status.interfaces import NodeStatusSource
 from node.app.status.safe_shutdown import ReadinessRequest, StopNodeRequest
 from node.app.status.support_bundle import SupportBundleRequest
@@ -151,6 +151,7 @@ class ActivateDriveRequest(msgspec.Struct, array_like=True, frozen=True, tag=2):
 
     path: str
     rebuild: bool = False
+    force: bool = False
 
 
 class ReadLogRequest(msgspec.Struct, array_like=True, frozen=True, tag=3):
@@ -303,7 +304,9 @@ class StatusExchange:
             isinstance(admin_request, ActivateDriveRequest)
             and self._node.formation.bootstrap.cluster
         ):
-            await self.put_drive_into_service(admin_request.path, rebuild=admin_request.rebuild)
+            await self.put_drive_into_service(
+                admin_request.path, rebuild=admin_request.rebuild, force=admin_request.force
+            )
         elif maintenance is None:
             raise Unavailable("the node is waiting for its cluster")
         elif isinstance(admin_request, PauseRepairRequest):
@@ -506,16 +509,18 @@ class StatusExchange:
         seconds = self._core.clock.monotonic() - began
         return max(repaired - before, 0) / seconds if seconds > 0 else 0.0
 
-    async def put_drive_into_service(self, path: str, *, rebuild: bool) -> None:
+    async def put_drive_into_service(
+        self, path: str, *, rebuild: bool, force: bool = False
+    ) -> None:
         paths = self._core.settings.local_drive_paths
         if path not in paths:
             raise ClientError(f"this node has no drive {path}; its drives are {', '.join(paths)}")
         index = paths.index(path)
-        if rebuild and len(self._core.settings.volumes) == 1:
-            raise ClientError(
-                f"{path} is the only drive, so there is nothing to rebuild it from; "
-                "keep its contents, and restore a backup to a new folder"
-            )
+        if not rebuild and await self._accept_rolled_back_drive(index):
+            return
+        if not force or len(self._core.settings.volumes) == 1:
+            cluster = self._node.require_engine(explain=True).cluster
+            await data_guards.require_data_elsewhere(cluster, cluster.me, path)
         if rebuild:
             node = self._node
             deadline = node.core.clock.monotonic() + BOOTSTRAP_TIMEOUT_S
@@ -525,8 +530,6 @@ class StatusExchange:
                 )
             except DriveFailed as error:
                 raise ClientError(f"{path} cannot be rebuilt: {error}") from error
-        elif await self._accept_rolled_back_drive(index):
-            return
         await self._node.formation.bootstrap.accept_empty_drive(index)
 
     async def _accept_rolled_back_drive(self, index: int) -> bool:

@@ -1,8 +1,8 @@
-"""Rebuilds drives that have lost acknowledged writes, if a read quorum of healthy drives remains.
+"""Rebuilds drives that have lost acknowledged writes, if enough healthy drives remain.
 
 A rolled-back drive stops responding (node.storage_engine.catalog.watermarks). Its data is stale but not lost: the
 rebuild reuses every shard file that is still valid and reconstructs the rest (node.services.repair.rebuild.rebuilder).
-The rebuild starts automatically while a read quorum of healthy drives remains, because one of them holds every
+The rebuild starts automatically while k healthy drives remain. They are a read quorum, so one of them holds every
 acknowledged write. With fewer drives the operator must decide, because a current copy of the drive may exist.
 """
 
@@ -80,6 +80,6 @@ class RollbackRecovery:
         if view is None:
             return "the drive belongs to no erasure set"
         intact = self._cluster.online_slots(view) - self._cluster.rebuilding_slots(view)
-        if len(intact) < view.read_quorum:
+        if len(intact) < view.geometry.k:
             return f"only {len(intact)} drives of its erasure set hold all acknowledged writes"
         return ""

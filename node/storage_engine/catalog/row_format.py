@@ -62,6 +62,7 @@ ROW_FLOOR = META + b"floor"
 ROW_CLEAN = META + b"clean"
 ROW_REBUILDING = META + b"filling"  # present until a replacement drive is rebuilt
 ROW_REBUILD_CHECKPOINT = META + b"rebuilt"  # meaningful only beside ROW_REBUILDING
+ROW_INCOMPLETE = META + b"incomplete"  # the rebuild stored a record without its data
 ROW_VIEW = META + b"view"  # the newest adopted view of the set
 ROW_DRIVE = META + b"drive"
 ROW_SCRUB = META + b"scrub"

@@ -168,8 +168,11 @@ class DrainPoolRequest(ApiModel):
 
 
 class ReplaceNodeRequest(ApiModel):
+    """`force` proceeds even if the other drives cannot restore all data."""
+
     old: str
     new: str
+    force: bool = False
 
 
 class StopNodeRequest(ApiModel):
@@ -260,8 +263,11 @@ class SupportBundle(ApiModel):
 
 
 class AcceptDriveRequest(ApiModel):
+    """`force` proceeds even if the other drives cannot restore all data."""
+
     node: str
     path: str
+    force: bool = False
 
 
 class ReleaseLockRequest(ApiModel):

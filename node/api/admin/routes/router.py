@@ -237,14 +237,18 @@ def _add_lock_and_drive_routes(
     async def accept_drive(request: Request, wanted: models.AcceptDriveRequest) -> None:
         """Accepts an empty directory as a drive and starts rebuilding it."""
         await view.put_drive_into_service(
-            wanted.node, wanted.path, deadline=get_request_deadline(request)
+            wanted.node, wanted.path, force=wanted.force, deadline=get_request_deadline(request)
         )
 
     @router.post("/drives/rebuild", status_code=204, dependencies=requires("RebuildDrive"))
     async def rebuild_drive(request: Request, wanted: models.AcceptDriveRequest) -> None:
         """Rebuilds a drive whose catalog is corrupt or missing. Its old contents are moved aside."""
         await view.put_drive_into_service(
-            wanted.node, wanted.path, rebuild=True, deadline=get_request_deadline(request)
+            wanted.node,
+            wanted.path,
+            rebuild=True,
+            force=wanted.force,
+            deadline=get_request_deadline(request),
         )
 
 
@@ -308,7 +312,7 @@ def _add_node_routes(router: APIRouter, services: RouteServices, access: AccessC
     async def replace_node(request: Request, wanted: models.ReplaceNodeRequest) -> models.Pools:
         """Assigns the slots of an offline node to a new node and starts rebuilding its drives."""
         return await view.replace_node(
-            wanted.old, wanted.new, deadline=get_request_deadline(request)
+            wanted.old, wanted.new, force=wanted.force, deadline=get_request_deadline(request)
         )
 
 

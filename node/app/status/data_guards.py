@@ -1,0 +1,54 @@
+"""Refuses commands that would give up the only copy of some data, or that damaged drives block for good."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from node.base.errors import ClientError
+from node.cluster.quorum.cluster import Cluster, SetView
+
+# A drive that has just started, or finished its rebuild, appears only in the next heartbeats.
+_WAIT_S, _POLL_S = 2.0, 0.25
+
+
+async def require_data_elsewhere(cluster: Cluster, node: str, path: str | None = None) -> None:
+    """Raises ClientError unless the other drives can rebuild a node's drive at `path`, or all its drives."""
+    until = cluster.clock.monotonic() + _WAIT_S
+    while problem := next(
+        filter(None, (_describe_shortage(cluster, view, node, path) for view in cluster.views)), ""
+    ):
+        if cluster.clock.monotonic() >= until:
+            raise ClientError(problem)
+        await cluster.clock.sleep(_POLL_S)
+
+
+def _describe_shortage(cluster: Cluster, view: SetView, node: str, path: str | None) -> str:
+    leaving = {
+        n for n, slot in enumerate(view.slots) if slot.node == node and path in (None, slot.path)
+    }
+    others = len(cluster.voting_slots(view) - leaving)
+    if not leaving or others >= view.geometry.k:
+        return ""
+    if view.n == 1:
+        return (
+            f"{path or node} is the only drive of its erasure set, so there is nothing to rebuild "
+            "it from. If it is not mounted, mount it. If it is damaged, stop the node and run "
+            f"`holdfast drive salvage {view.slots[0].path}`"
+        )
+    return (
+        f"{node}{path or ''} may hold the only copy of some data: a rebuild needs {view.geometry.k} "
+        f"of the other drives in erasure set {view.index} to be online and complete, and has {others}. "
+        "Nothing was changed. Bring back the missing drives, or wait for their rebuild. If they "
+        "are lost for good, copy what is still readable; --force then gives up the rest"
+    )
+
+
+def require_readable_catalogs(cluster: Cluster, damaged: Mapping[bytes, str]) -> None:
+    """Raises ClientError if a set has no read quorum without the `damaged` drives, given as problems by drive id."""
+    for view in cluster.views:
+        slots = [slot for slot in view.slots if slot.drive_id in damaged]
+        if view.n - len(slots) < view.read_quorum:
+            raise ClientError(
+                f"erasure set {view.index} cannot be scanned while {slots[0].node}{slots[0].path} "
+                f"is damaged: {damaged[slots[0].drive_id]}"
+            )
