@@ -16,7 +16,7 @@ import msgspec
 
 from node.base.config.drive_reserve import DriveReserve
 from node.base.config.file_modes import make_private
-from node.base.limits import DRIVE_MESSAGE_BYTES
+from node.base.limits import DRIVE_MESSAGE_BYTES, MIB
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
 from node.storage_engine.errors import DriveError, from_os_error
@@ -61,6 +61,7 @@ _HARMLESS_NAMES = frozenset(
     | {"$RECYCLE.BIN", "System Volume Information", "desktop.ini", "Thumbs.db"}
 )
 _CHECK_BYTES = 4096
+_LAST_RESERVE_BYTES = 256 * MIB
 
 
 class _FormatHeader(msgspec.Struct):
@@ -286,7 +287,7 @@ class IamDataFile:
 
     def write_segment(self, op: drive_ops.IdentityLogWrite, space: FreeSpace) -> drive_ops.Done:
         with self._lock:
-            space.reserve_space(len(op.data))
+            space.use_reserve(len(op.data))
             try:
                 os.makedirs(self._log_path, exist_ok=True)
                 sync_directory(self._path)
@@ -308,7 +309,7 @@ class IamDataFile:
         """Replaces the copy atomically and durably."""
         with self._lock:
             if op.version >= self._version:
-                space.reserve_space(len(op.data))
+                space.use_reserve(len(op.data))
                 write_atomically(self._path, IDENTITY_NAME, op.data)
                 self._version = op.version
         return drive_ops.Done()
@@ -426,6 +427,13 @@ class FreeSpace:
     def is_full(self) -> bool:
         """Returns whether data was refused recently. Small uploads may still fit."""
         return time.monotonic() < self._full_until
+
+    def use_reserve(self, count: int) -> None:
+        """Like `reserve_space`, but refuses only the last of the reserve, which the catalog needs for deletes."""
+        _, free = self.refresh()
+        if free - count < min(self.reserve_bytes // 4, _LAST_RESERVE_BYTES):
+            raise DriveError(DriveFault.NO_SPACE, f"{free} bytes free, the reserve is used up")
+        self._free -= count
 
     def reserve_space(self, count: int) -> None:
         """Accounts for `count` more bytes. Raises DriveError(NO_SPACE) if they would use the reserve."""

@@ -159,6 +159,9 @@ class MemoryDisk:
         if self.full:
             raise DriveError(DriveFault.NO_SPACE, "full, for the test")
 
+    def use_reserve(self, count: int) -> None:
+        """Does nothing, because this drive's reserve never runs out."""
+
 
 class MemoryDrive:
     """Implements `DriveProcessClient` in memory, for one run of the drive process."""

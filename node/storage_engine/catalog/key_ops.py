@@ -35,6 +35,8 @@ _ROW_BYTES = 1088  # approximate size of an inline record's rows, excluding the 
 _NONCURRENT_PREFIX = rec.catalog_key(
     rec.SYSTEM_BUCKET, rec.VERSION_PREFIX
 )  # prefix of noncurrent versions
+_SYSTEM_PREFIX = rec.catalog_key(rec.SYSTEM_BUCKET, "")
+_UPLOAD_PREFIX = rec.catalog_key(rec.SYSTEM_BUCKET, rec.UPLOAD_PREFIX)
 
 
 class KeyOps:
@@ -175,7 +177,12 @@ class KeyOps:
             # A delete in a versioned bucket preserves the previous version. That write may use the reserve, like
             # records without data; otherwise users could not free space on a full drive.
             if not key.startswith(_NONCURRENT_PREFIX):
-                self._space.reserve_space(len(shard) + _ROW_BYTES)
+                try:
+                    self._space.reserve_space(len(shard) + _ROW_BYTES)
+                except DriveError:
+                    if not _may_use_reserve(key, record.mtime_ns, register):
+                        raise
+                    self._space.use_reserve(len(shard) + _ROW_BYTES)
         elif isinstance(record, rec.Record):
             plan = catalog.compute_refcount_changes(record, ())
         if row.shard == row_format.SHARD_APART:
@@ -237,6 +244,8 @@ class KeyOps:
         catalog.alone.pop(key, None)  # an older version may be added below an in-doubt one
         if lost:
             self._clean_up_corrupt_key(key)
+        if op.bare and catalog.rebuilding:
+            catalog.put_with_checksum(row_format.ROW_INCOMPLETE, b"")
         catalog.usage.record_change(key, usage_of_key_state(register), usage_of_key_state(after))
         self._delete_dropped_version_rows(key, dropped_entries, after, keep=record.epoch)
         catalog.store_key_state(key, after)
@@ -443,6 +452,17 @@ class KeyOps:
                 self._catalog.clear_in_doubt_marker(key, entry.epoch)
             self._catalog.release_inline_shard(key, entry.epoch, entry.payload.shard)
             self._superseded.add(entry.epoch)
+
+
+def _may_use_reserve(key: bytes, mtime_ns: int, register: KeyRegister) -> bool:
+    """Returns whether an inline record brings no new object data, so that deletes and revocations may need it.
+
+    That is true of identities, bucket settings and the state of jobs, and of a record that is no newer than the one
+    that it replaces: an older version that becomes current, or the same one with another ACL.
+    """
+    if key.startswith(_SYSTEM_PREFIX):
+        return not key.startswith(_UPLOAD_PREFIX)
+    return any(mtime_ns <= rec.decode_head(e.payload.record).mtime_ns for e in register.entries)
 
 
 def _has_tombstone(entries: tuple[RegisterEntry, ...]) -> bool:
