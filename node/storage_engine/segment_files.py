@@ -11,6 +11,7 @@ from node.storage_engine import layout
 from node.storage_engine.vectored_io import write_all
 
 BLOCK_BYTES = 4096
+_BTRFS_MAGIC = 0x9123683E
 _PUNCH_HOLE = 0x03  # FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE
 
 
@@ -58,6 +59,12 @@ class SegmentDirectory:
     def __init__(self, drive_path: str) -> None:
         self._drive_path = drive_path
         self._path = os.path.join(drive_path, layout.SEGMENTS)
+
+    def do_holes_free_space(self) -> bool:
+        """Returns False on Btrfs, which keeps a whole extent for as long as any of its blocks is in use."""
+        statfs = (ctypes.c_long * 32)()  # the first field is the type
+        _libc.statfs(os.fsencode(self._drive_path), statfs)
+        return bool(statfs[0] != _BTRFS_MAGIC)
 
     def list_numbers(self) -> list[int]:
         try:

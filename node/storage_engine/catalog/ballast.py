@@ -3,10 +3,12 @@
 A catalog without free space cannot be opened, so reads fail, and so do the deletes that would free space. The drive
 reserve restrains only this node. When space runs out the ballast shrinks in steps, since the other program may take
 the freed space too, and it grows back when space is plentiful. It is never read, so any length is valid.
+Where preallocation reserves nothing, as on ZFS, it grows in steps of random bytes, which cannot be compressed.
 """
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import os
 from collections.abc import Callable
@@ -21,6 +23,7 @@ T = TypeVar("T")
 
 NAME = "ballast"  # RocksDB ignores files that it does not know
 PARTS = 4
+WRITE_STEP_BYTES = 4 * MIB  # a health check waits for it
 NO_SPACE = os.strerror(errno.ENOSPC)
 
 
@@ -29,6 +32,12 @@ class BallastFile:
         """`catalog` is the catalog's directory. The file takes at most half of the drive reserve."""
         self._path = os.path.join(catalog, NAME)
         self._space = space
+        self._can_preallocate = True
+        with contextlib.suppress(
+            OSError
+        ):  # an older release may have left one that reserves nothing
+            if (status := os.stat(self._path)).st_blocks * 512 < status.st_size // 2:
+                os.unlink(self._path)
 
     @property
     def size_bytes(self) -> int:
@@ -80,8 +89,22 @@ class BallastFile:
         try:
             descriptor = os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
             try:
-                os.posix_fallocate(descriptor, 0, self._target_bytes)
+                held = os.fstat(descriptor).st_size
+                self._can_preallocate = self._can_preallocate and self._preallocate(descriptor)
+                if not self._can_preallocate:
+                    os.ftruncate(descriptor, held)
+                    step = min(WRITE_STEP_BYTES, max(0, self._target_bytes - held))
+                    os.pwrite(descriptor, os.urandom(step), held)
             finally:
                 os.close(descriptor)
-        except OSError:  # out of space, or fallocate is unsupported
+        except OSError:  # out of space
             self.shrink()
+
+    def _preallocate(self, descriptor: int) -> bool:
+        """Returns whether the file system has really allocated the blocks."""
+        try:
+            os.posix_fallocate(descriptor, 0, self._target_bytes)
+        except OSError as error:
+            if error.errno not in (errno.EOPNOTSUPP, errno.EINVAL):
+                raise
+        return os.fstat(descriptor).st_blocks * 512 >= self._target_bytes

@@ -77,7 +77,7 @@ def _add_hole(holes: list[Hole], start: int, end: int) -> None:
 class HolePuncher:
     def __init__(self, catalog: Catalog) -> None:
         self._catalog = catalog
-        self.is_supported = True  # until the file system refuses
+        self.is_supported = catalog.segments.directory.do_holes_free_space()  # until one is refused
 
     def punch_holes(self, number: int, survey: IndexSurvey) -> Steps:
         """Frees what it can, and records the rest as tolerated so that the segment is not chosen again."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import subprocess
+import zlib
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -48,6 +49,20 @@ def test_ballast_is_released_in_parts_and_regrown(tmp_path: Path) -> None:
     assert ballast.size_bytes == 4 * MIB == PARTS * MIB
     space.reserve_bytes = 0  # the operator disables the reserve
     assert [ballast.shrink() for _ in range(5)] == [True] * 4 + [False]
+
+
+def test_ballast_takes_space_where_preallocation_takes_none(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(os, "posix_fallocate", lambda file, _, size: os.ftruncate(file, size))
+    space, file = FakeFreeSpace(), tmp_path / "ballast"
+    space.free, space.reserve_bytes = 100 * MIB, 12 * MIB
+    file.touch()
+    os.truncate(file, 6 * MIB)  # as an older release left it
+    ballast = BallastFile(str(tmp_path), space)  # type: ignore[arg-type]
+    for _ in range(3):
+        ballast.adjust_size()
+    assert len(zlib.compress(file.read_bytes(), 1)) >= ballast.size_bytes == 6 * MIB
 
 
 @pytest.fixture
