@@ -1,6 +1,6 @@
 """Keeps a checksummed copy of format.json in the catalog's folder, and repairs format.json from it.
 
-format.json has no checksum, and older releases rewrite it without the copy. A difference therefore counts as damage only
+format.json has no checksum, and older releases rewrite it without the copy. A difference counts as damage only
 if no release can have made it: the file is missing, is not JSON, or differs in a single bit.
 """
 

@@ -7,6 +7,7 @@ sequence number is not enough: the tables and the logs must also follow each oth
 
 from __future__ import annotations
 
+import re
 import struct
 from collections.abc import Iterator
 from pathlib import Path
@@ -27,25 +28,44 @@ def verify_catalog(path: str, synced: int) -> None:
     """Raises DriveError (ROLLED_BACK, CORRUPT or IO) unless recovery would keep all writes up to `synced`."""
     if not synced:
         return
-    reached, first_log = preview_recovery(path, with_logs=False)
-    logs = [log for log in Path(path).glob("*.log") if log.stem.isdecimal()]
-    logs = sorted((log for log in logs if int(log.stem) >= first_log), key=lambda f: int(f.stem))
     recovered, _ = preview_recovery(path, with_logs=True)
     if recovered < synced:
         raise rolled_back_error(f"{synced - recovered} catalog changes")
-    for log in logs:
+    if log := _find_log_after_gap(Path(path), synced):
+        raise DriveError(
+            DriveFault.CORRUPT,
+            f"its catalog has lost acknowledged writes: the MANIFEST, or the log before {log.name}, is damaged",
+        )
+
+
+def _find_log_after_gap(folder: Path, synced: int) -> Path | None:
+    flushed, first_needed = preview_recovery(str(folder), with_logs=False)
+    logs = sorted(each for each in _list_numbers(folder, r"(\d+)\.log") if each >= first_needed)
+    # `flushed` is that of the most advanced column family, so it can hide the loss of the oldest log. That log has
+    # the number `first_needed`, unless it was created together with the manifest.
+    oldest = max([first_needed, *(each + 1 for each in _list_numbers(folder, r"MANIFEST-(\d+)"))])
+    reached = None
+    for number in logs:
+        log = folder / f"{number:06}.log"
         for first, count in _read_batches(log):
+            if reached is None:
+                if number > oldest and first <= synced:
+                    return log
+                reached = min(flushed, first - 1)
             if reached >= synced:
-                return
+                return None
             if first > reached + 1:
-                raise DriveError(
-                    DriveFault.CORRUPT,
-                    f"its catalog has lost changes {reached + 1} to {first - 1}: its MANIFEST, "
-                    f"or the log before {log.name}, is damaged",
-                )
-            if log == logs[-1]:
-                return  # RocksDB has read it up to `recovered`
+                return log
+            if number == logs[-1]:
+                return None  # RocksDB has read this one as far as necessary
             reached = max(reached, first + count - 1)
+    return None
+
+
+def _list_numbers(folder: Path, pattern: str) -> list[int]:
+    return [
+        int(found[1]) for file in folder.glob("*") if (found := re.fullmatch(pattern, file.name))
+    ]
 
 
 def _read_batches(log: Path) -> Iterator[tuple[int, int]]:
