@@ -63,7 +63,7 @@ class SegmentDirectory:
     def do_holes_free_space(self) -> bool:
         """Returns False on Btrfs, which keeps a whole extent for as long as any of its blocks is in use."""
         statfs = (ctypes.c_long * 32)()  # the first field is the type
-        _libc.statfs(os.fsencode(self._drive_path), statfs)
+        _libc.statfs(self._drive_path.encode(errors="surrogateescape"), statfs)
         return bool(statfs[0] != _BTRFS_MAGIC)
 
     def list_numbers(self) -> list[int]:

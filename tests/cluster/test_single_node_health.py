@@ -135,16 +135,3 @@ def test_corruption_is_found_and_never_served(node: Holdfast) -> None:
             s3.get_object(Bucket="rotten", Key="k")["Body"].read()
         s3.put_object(Bucket="rotten", Key="k", Body=body)
     assert read_or_none(s3, "rotten", "k") == body
-
-
-@pytest.mark.light
-def test_the_only_drive_is_not_emptied_by_a_rebuild() -> None:
-    with Servers() as servers:
-        node = Holdfast(servers, ONE_DRIVE)
-        name = json.loads(node.command("status", "--json"))["node"]
-        node.stop()
-        (node.path / "catalog" / "CURRENT").write_bytes(b"")
-        servers.start(node.name, node.process.args, **node.env)
-        rebuild = ("drive", "rebuild", f"{name}{node.path}")
-        until("the refusal", lambda: "only drive" in node.command(*rebuild, code=1), step_s=0.5)
-        assert not (node.path / "retired").exists()

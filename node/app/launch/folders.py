@@ -66,6 +66,8 @@ def select_own_drives(folders: Sequence[Folder]) -> list[Folder]:
 
 def read_drive_format(path: str) -> DriveFormat | None:
     try:
+        if copy := format_copy.find_replacement(path):
+            return decode_format(copy)
         with Path(path, layout.FORMAT_NAME).open("rb") as file:
             return decode_format(file.read(MAX_FORMAT_BYTES + 1))
     except (OSError, FormatError):

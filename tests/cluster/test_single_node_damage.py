@@ -1,0 +1,142 @@
+"""Damaged and full drives of a real single node cost no more than they must, and no command gives up the last copy."""
+
+from __future__ import annotations
+
+import json
+import random
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from botocore.exceptions import ClientError
+
+from tests.contract.storage_engine.damaged_drive import damage_file, read_files
+from tests.servers.holdfast import Holdfast
+from tests.servers.process import Servers, until
+
+BUCKET = {"Bucket": "data"}
+
+
+@pytest.fixture
+def servers() -> Iterator[Servers]:
+    with Servers() as started:
+        yield started
+
+
+def put_objects(node: Holdfast, *sizes: int) -> dict[str, bytes]:
+    node.s3.create_bucket(**BUCKET)
+    bodies = {f"key{n}": random.Random(n).randbytes(size) for n, size in enumerate(sizes)}
+    for key, body in bodies.items():
+        node.s3.put_object(**BUCKET, Key=key, Body=body)
+    return bodies
+
+
+def find_errors(node: Holdfast, bodies: dict[str, bytes]) -> dict[str, str]:
+    errors = {}
+    for key, body in bodies.items():
+        try:
+            assert node.s3.get_object(**BUCKET, Key=key)["Body"].read() == body
+        except ClientError as error:
+            errors[key] = error.response["Error"]["Code"]
+    return errors
+
+
+def find_file(drive: Path, body: bytes) -> Path:
+    (name,) = (name for name, data in read_files(drive).items() if body[:64] in data)
+    return drive / name
+
+
+def start_without_waiting(node: Holdfast) -> None:
+    node.process = node.servers.start(node.name, node.process.args, **node.env)
+
+
+def test_damage_on_the_only_drive_stays_local(servers: Servers) -> None:
+    node, rng = Holdfast(servers, "data"), random.Random(1)
+    bodies = put_objects(node, *[900_000] * 3, *[30_000] * 3)
+    node.stop()
+    damage_file(find_file(node.path, bodies["key0"]), "deletion", rng)
+    damage_file(find_file(node.path, bodies["key1"]), "long truncation", rng)
+    segment = find_file(node.path, bodies["key3"])
+    data = bytearray(segment.read_bytes())
+    data[data.index(bodies["key3"])] ^= 1
+    segment.write_bytes(data[: data.index(bodies["key5"]) + 10])
+    (node.path / "format.json").unlink()
+    node.start()
+    lost = dict.fromkeys(("key0", "key1", "key3", "key5"), "DataCorrupt")
+    assert find_errors(node, bodies) == lost
+
+    name = json.loads(node.command("status", "--json"))["node"]
+    node.stop()
+    damage_file(min(node.path.glob("catalog/*.sst")), "short truncation", rng)
+    start_without_waiting(node)
+    remedy = f"holdfast drive salvage {node.path}"
+    until("the remedy", lambda: remedy in node.log())
+    for command in (
+        ["status"],
+        ["heal", "--scan"],
+        ["drive", "rebuild", f"{name}{node.path}", "--force"],
+    ):
+        shown = " ".join(node.command(*command, code=None if command == ["status"] else 1).split())
+        assert remedy in shown and "drive rebuild" not in shown
+    assert "drive rebuild" not in node.log() and not (node.path / "retired").exists()
+    # SALVAGE
+
+
+def test_the_second_half_of_a_mirror_is_not_given_up(servers: Servers) -> None:
+    node = Holdfast(servers, drives=2)
+    bodies = put_objects(node, 100, 30_000, 900_000)
+    name, first, second = node.env["HOLDFAST_NODE"], node.dir / "disk1", node.dir / "disk2"
+    node.stop()
+    (first / "catalog/CURRENT").unlink()
+    unmounted = second.rename(node.dir / "unmounted")
+    second.mkdir()
+    start_without_waiting(node)
+    until("the remedy", lambda: "holdfast drive rebuild" in node.log())
+    assert "only copy" in node.command("drive", "rebuild", f"{name}{first}", code=1)
+    assert "only copy" in node.command("drive", "accept", f"{name}{second}", code=1)
+    assert not (first / "retired").exists() and not (second / "format.json").exists()
+
+    shutil.rmtree(second)
+    unmounted.rename(second)
+    rebuild = ("drive", "rebuild", f"{name}{first}")
+    until("the rebuild", lambda: "is rebuilding" in node.command(*rebuild, code=None))
+    node.wait_ready()
+    assert not find_errors(node, bodies)
+
+
+def test_a_full_drive_serves_deletes_and_revocations(servers: Servers) -> None:
+    node = Holdfast(servers, "data")
+    s3, iam = node.s3, node.iam
+    for bucket in ("data", "empty"):
+        s3.create_bucket(Bucket=bucket)
+    s3.put_bucket_versioning(**BUCKET, VersioningConfiguration={"Status": "Enabled"})
+    bodies = [b"oldest", bytes(30_000), bytes(900_000)]
+    versions = [s3.put_object(**BUCKET, Key="k", Body=body)["VersionId"] for body in bodies]
+    upload = s3.create_multipart_upload(**BUCKET, Key="k")["UploadId"]
+    iam.create_user(UserName="leaver")
+    key = iam.create_access_key(UserName="leaver")["AccessKey"]
+    node.restart(HOLDFAST_DRIVE_RESERVE=f"{shutil.disk_usage(node.path).total >> 20}MiB")
+
+    def refusal(call: Any, **arguments: Any) -> int:
+        with pytest.raises(ClientError) as raised:
+            call(**arguments)
+        return raised.value.response["ResponseMetadata"]["HTTPStatusCode"]
+
+    for name in ("new", "k"):
+        assert refusal(s3.put_object, **BUCKET, Key=name, Body=b"x") == 507
+    assert (
+        refusal(s3.upload_part, **BUCKET, Key="k", UploadId=upload, PartNumber=1, Body=b"x") == 507
+    )
+    s3.abort_multipart_upload(**BUCKET, Key="k", UploadId=upload)
+    s3.delete_object(**BUCKET, Key="k", VersionId=versions[2])
+    batch = {"Objects": [{"Key": "k", "VersionId": versions[1]}]}
+    assert "Errors" not in s3.delete_objects(**BUCKET, Delete=batch)
+    assert not find_errors(node, {"k": b"oldest"})
+    s3.put_object_acl(**BUCKET, Key="k", ACL="private")
+    s3.put_public_access_block(**BUCKET, PublicAccessBlockConfiguration={"BlockPublicAcls": True})
+    s3.delete_bucket(Bucket="empty")
+    iam.delete_access_key(UserName="leaver", AccessKeyId=key["AccessKeyId"])
+    iam.delete_user(UserName="leaver")
+    assert iam.list_users()["Users"] == []
