@@ -78,9 +78,13 @@ def _is_unfinished(file: str, name: str) -> bool:
         if not (start := os.pread(descriptor, HEADER_BYTES, 0)):
             return True
         header = ShardHeader.decode(start)
-        # A frame ends with its checksum, and preallocated space reads as zeros.
-        end = os.pread(descriptor, CHECKSUM_BYTES, header.layout.shard_file_bytes - CHECKSUM_BYTES)
-        return header.data_id.hex() == name and not any(end)
+        shape = header.layout
+        if header.data_id.hex() != name or not shape.stripes:
+            return False
+        # A frame begins with its checksum, and preallocated space reads as zeros.
+        last_frame = shape.shard_file_bytes - shape.frame_bytes(shape.stripes - 1)
+        is_short = os.fstat(descriptor).st_size < shape.shard_file_bytes
+        return is_short or not any(os.pread(descriptor, CHECKSUM_BYTES, last_frame))
     finally:
         os.close(descriptor)
 

@@ -54,7 +54,7 @@ def build_format(drives: int) -> bytes:
 
 def build_shard_file(data_id: bytes, payload: bytes) -> bytes:
     layout = StripeLayout(len(payload), 1, len(payload))
-    block = bytearray(payload + bytes(frame.CHECKSUM_BYTES))
+    block = bytearray(bytes(frame.CHECKSUM_BYTES) + payload)
     frame.write_checksum(memoryview(block), data_id=data_id, shard=0, block=0)
     return frame.ShardHeader.from_layout(layout, data_id=data_id, shard=0, n=1).encode() + block
 

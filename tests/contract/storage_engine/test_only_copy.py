@@ -43,7 +43,7 @@ def test_compaction_keeps_a_corrupt_shard_without_parity(tmp_path: Path) -> None
 
 def test_only_interrupted_uploads_leave_the_quarantine_without_parity(tmp_path: Path) -> None:
     whole, torn = b"w" * 16, b"t" * 16
-    kept = {whole.hex(): build_shard_file(whole, b"x" * 4096), "segment-0000000007": b"x" * 4096}
+    kept = {whole.hex(): build_shard_file(whole, bytes(4096)), "segment-0000000007": b"x" * 4096}
     files = kept | {torn.hex(): build_shard_file(torn, b"x" * 4096)[:2000]}
     with LocalDrive(tmp_path) as drive:
         drive.format(1)
