@@ -26,7 +26,13 @@ from .faulty_s3 import FaultyS3Server
 from .poweroff_report import REPORT
 
 # These files start first, so that parallel workers finish at about the same time.
-LONGEST = ("test_growing", "test_upgrade", "test_input_memory", "test_damaged_drives")
+LONGEST = (
+    "test_life_cycle",
+    "test_growing",
+    "test_upgrade",
+    "test_input_memory",
+    "test_damaged_drives",
+)
 
 
 def choose_environment(name: str = LAB_NAME) -> tuple[ClusterEnvironment, str]:

@@ -1,0 +1,1 @@
+"""Drives real nodes through the events in the life of a small installation."""

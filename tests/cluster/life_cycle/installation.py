@@ -1,0 +1,123 @@
+"""The machines of a small installation, set up as the manual describes."""
+
+import contextlib
+import json
+from typing import NamedTuple
+
+from tests.cluster.dev_cluster import run_cli, wait_for_console
+from tests.servers.holdfast import PROGRAM, USER
+from tests.servers.process import Servers, aws_client, free_port, request, stop
+
+from .disk import Disk
+
+
+class Layout(NamedTuple):
+    nodes: int
+    drives: int
+    k: int
+    m: int
+    write_quorum: int
+
+
+class Installation(Servers):
+    def set_up(self, layout: Layout, rng, **settings):
+        self.layout, self.settings = layout, settings
+        self.password = f"password-{rng.getrandbits(64)}"
+        self.secret = f"{rng.getrandbits(256):064x}"
+        self.nodes = range(layout.nodes)
+        self.ports = [free_port(3) for _ in self.nodes]
+        self.processes, self.disks, self.clients = {}, [], {}
+        for node in self.nodes:
+            for number in range(1, layout.drives + 1):
+                self.disks.append(Disk(self.dir / f"node{node}/disk{number}", rng.randint(80, 120)))
+                self.callback(self.disks[-1].unmount)
+        self.start_nodes(self.nodes, "ready/write")
+
+    def node_of(self, disk):
+        return self.disks.index(disk) // self.layout.drives
+
+    def url(self, node):
+        return f"http://127.0.0.1:{self.ports[node]}"
+
+    @property
+    def target(self):
+        return self.url(0).replace("://", f"://{USER}:{self.password}@")
+
+    def _peer(self, node):
+        return f"127.0.0.1:{self.ports[node] + 2}"
+
+    def _root_settings(self):
+        return {"HOLDFAST_ROOT_USER": USER, "HOLDFAST_ROOT_PASSWORD": self.password}
+
+    def launch(self, node):
+        settings = self._root_settings() | {
+            "HOLDFAST_S3_LISTEN": f"127.0.0.1:{self.ports[node]}",
+            "HOLDFAST_CONSOLE_LISTEN": f"127.0.0.1:{self.ports[node] + 1}",
+            "HOLDFAST_WORKERS": 1,
+        }
+        command = [PROGRAM, "serve"]
+        if self.layout.nodes == 1:
+            command += [disk.path for disk in self.disks]
+        else:
+            disks = f"disk{{1...{self.layout.drives}}}"
+            volumes = (f"{self._peer(each)}{self.dir}/node{each}/{disks}" for each in self.nodes)
+            settings |= {
+                "HOLDFAST_VOLUMES": " ".join(volumes),
+                "HOLDFAST_NODE": self._peer(node),
+                "HOLDFAST_PEER_LISTEN": self._peer(node),
+                "HOLDFAST_CLUSTER_SECRET": self.secret,
+            }
+        self.processes[node] = self.start(f"node{node}", command, **settings, **self.settings)
+
+    def start_nodes(self, nodes, state="ready"):
+        for node in nodes:
+            self.launch(node)
+        self.wait_for(state)
+
+    def wait_for(self, state):
+        for node in self.nodes:
+            url = f"{self.url(node)}/health/{state}"
+            process = self.processes[node]
+            self.wait(f"node{node}", process, lambda url=url: request("GET", url).status == 200)
+
+    def stop_nodes(self, nodes):
+        for node in nodes:
+            stop(self.processes[node])
+
+    def cut_power(self, nodes):
+        disks = [disk for disk in self.disks if disk.works and self.node_of(disk) in nodes]
+        for disk in disks:
+            disk.cut_power()
+        for node in nodes:
+            self.processes[node].kill()
+            self.processes[node].wait(60)
+        for disk in disks:
+            disk.restore_power()
+
+    def client(self, service="s3", keys=None, node=0):
+        arguments = service, self.url(node), keys or (USER, self.password)
+        if arguments not in self.clients:
+            self.clients[arguments] = aws_client(*arguments)
+        return self.clients[arguments]
+
+    def holdfast(self, *words):
+        wait_for_console(f"http://127.0.0.1:{self.ports[0] + 1}")
+        settings = self._root_settings() | {"HOLDFAST_ENDPOINT": self.url(0), "COLUMNS": "200"}
+        with contextlib.chdir(self.dir):
+            return run_cli(settings, *map(str, words))
+
+    def command(self, *words):
+        done = self.holdfast(*words)
+        assert done.returncode == 0, f"{words}\n{done.stdout}{done.stderr}"
+        return done.stdout
+
+    def status(self):
+        done = self.holdfast("status", "--json")
+        assert done.stdout, done.stderr
+        return json.loads(done.stdout)
+
+    def warnings(self):
+        logs = (self.log(f"node{node}").splitlines() for node in self.nodes)
+        return "\n".join(
+            line for log in logs for line in [line for line in log if '"info"' not in line][-20:]
+        )

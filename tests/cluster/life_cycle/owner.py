@@ -1,0 +1,231 @@
+"""The events in an owner's life, and the comparison of `holdfast status` with reality after each step."""
+
+import contextlib
+import random
+import time
+from collections import Counter
+
+from tests.servers.process import until
+
+from .contents import Contents, Refused
+from .installation import Installation
+
+MIB = 1 << 20
+
+
+def eventually(check, seconds=60):
+    """Repeats a check until it passes, because status follows reality with a delay."""
+    end = time.monotonic() + seconds
+    while time.monotonic() < end:
+        with contextlib.suppress(AssertionError, Refused):
+            return check()
+        time.sleep(1)
+    return check()
+
+
+def read_tolerance(status):
+    return min(each["read_tolerance"] for each in status["sets"])
+
+
+class Owner(contextlib.ExitStack):
+    def install(self, layout, seed):
+        self.layout, self.rng = layout, random.Random(seed)
+        self._buy_machines()
+        self.contents = Contents(self.site, self.rng)
+
+    def _buy_machines(self, **settings):
+        self.site = self.enter_context(Installation())
+        self.site.set_up(self.layout, self.rng, **settings)
+
+    def live_through(self, events):
+        for event in events:
+            print(time.strftime("%X"), event)
+            getattr(self, event)()
+            self.check_everything()
+            self.write()
+        self.repair()
+        self.restart()
+        self.check_everything()
+
+    @property
+    def working(self):
+        return [disk for disk in self.site.disks if disk.works]
+
+    @property
+    def missing(self):
+        return [disk for disk in self.site.disks if not disk.works]
+
+    @property
+    def has_write_quorum(self):
+        return len(self.working) >= self.layout.write_quorum
+
+    # ---- checks ----
+    def check_everything(self):
+        eventually(self._check_claims)
+        for node in self.site.nodes:
+            until("all objects to be available", lambda node=node: self._check_objects(node), 30, 1)
+            eventually(lambda node=node: self.contents.check_access(node), 15)
+
+    def _check_objects(self, node):
+        """Wrong contents fail at once."""
+        try:
+            self.contents.check(node)
+        except Refused as refusal:
+            print(refusal)
+            return False
+        return True
+
+    def _put_succeeds(self, key="probe", size=1000):
+        try:
+            self.contents.put("plain", key, self.rng.randbytes(size))
+        except Refused:
+            return False
+        return True
+
+    def _check_claims(self):
+        status = self.site.status()
+        assert status["write_ready"] == self._put_succeeds() == self.has_write_quorum, status
+        assert (status["capacity"]["free_bytes"] > 0) == self.has_write_quorum, status
+        assert read_tolerance(status) == self.layout.m - len(self.missing), status
+        assert status["unreadable"] == 0, status
+        verdict = self.site.holdfast("status", "--check")
+        assert verdict.returncode == bool(self.missing), verdict
+
+    def _wait_until_healthy(self):
+        def check():
+            nodes = self.site.status()["nodes"]
+            assert {drive["state"] for node in nodes for drive in node["drives"]} == {"online"}
+            self.site.command("heal", "--scan")
+
+        eventually(check, 120)
+
+    # ---- events ----
+    def write(self):
+        for _ in range(12):
+            try:
+                self.contents.write_something()
+            except Refused:
+                assert not self.has_write_quorum
+
+    def _choose_dispensable_disk(self):
+        """Trusts the tolerance in the status, so a claim that is too high loses objects."""
+        if self.missing and read_tolerance(self.site.status()) < 1:
+            self.repair()
+            self.check_everything()
+        return self.rng.choice(self.working)
+
+    def fail_drive(self):
+        self._fail(self._choose_dispensable_disk())
+
+    def _fail(self, disk):
+        print("  failing", disk.path)
+        disk.fail()
+        # These writes reach the node before it knows of the failure.
+        for _ in range(4):
+            with contextlib.suppress(Refused):
+                self.contents.write_something()
+
+    def boot_without_a_mount(self):
+        disk = self._choose_dispensable_disk()
+        nodes = [self.site.node_of(disk)]
+        self.site.stop_nodes(nodes)
+        disk.unmount()
+        self.site.start_nodes(nodes)
+
+    def boot_before_the_mounts(self):
+        node = self.rng.choice(self.site.nodes)
+        disks = [disk for disk in self.working if self.site.node_of(disk) == node]
+        self.site.stop_nodes([node])
+        for disk in disks:
+            disk.unmount()
+        known = len(self.site.log(f"node{node}"))
+        self.site.launch(node)
+        if disks:
+            name, process = f"node{node}", self.site.processes[node]
+            self.site.wait(name, process, lambda: "mount" in self.site.log(name)[known:])
+        for disk in disks:
+            self._mount_again(disk)
+        self.site.wait_for("ready")
+
+    def _mount_again(self, disk):
+        assert not list(disk.path.iterdir()), "the node wrote to the system disk"
+        disk.mount()
+
+    def repair(self):
+        for disk in self.missing:
+            if disk.failed:
+                disk.replace()
+            else:
+                self._mount_again(disk)
+        self._wait_until_healthy()
+
+    def replace_every_drive(self):
+        self.repair()
+        for disk in self.site.disks:
+            disk.replace()
+            until("the drive to be formatted", (disk.path / "format.json").exists, 60)
+            self._wait_until_healthy()
+
+    def _choose_nodes(self):
+        return self.rng.sample(self.site.nodes, self.rng.randint(1, self.layout.nodes))
+
+    def restart(self):
+        self.site.stop_nodes(self.site.nodes)
+        self.site.start_nodes(self.site.nodes)
+
+    def cut_power(self):
+        nodes = self._choose_nodes()
+        self.site.cut_power(nodes)
+        self.site.start_nodes(nodes)
+
+    def change_password(self):
+        self.site.password = f"password-{self.rng.getrandbits(64)}"
+        self.restart()
+
+    def restore_on_new_machines(self):
+        """The old installation, with whatever drives it has left, serves as the copy of the objects."""
+        old = self.site
+        (old.dir / "passphrase").write_text("a long passphrase\n")
+        backup = old.dir / "cluster.backup", "--passphrase-file", old.dir / "passphrase"
+        old.command("backup", "create", *backup)
+        self._buy_machines(HOLDFAST_REPLICATION_TARGETS=f"backup={old.target}")
+        self.site.command("backup", "restore", *backup)
+        self.site.command("migrate", "start", "backup", "--objects-only")
+        self.site.command("migrate", "verify", "--all", "--content")
+        self.site.command("migrate", "finish", "--all")
+        old.close()
+        self.contents.site = self.site
+
+    def fill_up(self):
+        """Fills the unequal drives, revokes a key while they are full, and deletes the filler."""
+        self.repair()
+        self.check_everything()
+        promised = self.site.status()["capacity"]["free_bytes"]
+        earlier = set().union(*(disk.shard_files() for disk in self.working))
+        count = 0
+
+        def check_claims():
+            nonlocal count
+            # The space of earlier deletes may return between two attempts.
+            while self._put_succeeds(f"filler{count}", MIB):
+                count += 1
+            assert abs(count * MIB - promised) <= 2 * MIB + promised // 10, (count, promised)
+            status = self.site.status()
+            assert not status["write_ready"] and status["capacity"]["free_bytes"] < MIB, status
+            shards = Counter(name for disk in self.working for name in disk.shard_files() - earlier)
+            # The rest are leftovers of the refused uploads.
+            _, fewest = shards.most_common(count)[-1]
+            assert read_tolerance(status) == fewest - self.layout.k, status
+            assert self.site.holdfast("status", "--check").returncode == 1
+
+        eventually(check_claims)
+        self.contents.check(0)
+        self.contents.revoke_a_key()
+        for number in range(count + 1):
+            self.contents.delete("plain", f"filler{number}")
+        until(
+            "the space to return",
+            lambda: self.site.status()["capacity"]["free_bytes"] > 0.8 * promised,
+            step_s=1,
+        )
+        self._wait_until_healthy()

@@ -1,0 +1,61 @@
+"""Within its tolerance, every small installation survives any sequence of events, and its status stays true."""
+
+import random
+
+import pytest
+
+from chaos.lab import find_missing_requirement
+
+from .life_cycle.installation import Layout
+from .life_cycle.owner import Owner
+
+LAYOUTS = {
+    "1+0": Layout(nodes=1, drives=1, k=1, m=0, write_quorum=1),
+    "1+1": Layout(nodes=1, drives=2, k=1, m=1, write_quorum=2),
+    "2+1": Layout(nodes=1, drives=3, k=2, m=1, write_quorum=2),
+    "2+2": Layout(nodes=1, drives=4, k=2, m=2, write_quorum=3),
+    "two-nodes": Layout(nodes=2, drives=1, k=1, m=1, write_quorum=2),
+    "three-nodes": Layout(nodes=3, drives=1, k=2, m=1, write_quorum=2),
+}
+EVENTS = ["restart", "cut_power", "change_password", "boot_before_the_mounts"]
+EVENTS_WITH_PARITY = ["fail_drive", "fail_drive", "boot_without_a_mount"]
+LONG_EVENTS = ["fill_up", "restore_on_new_machines"]
+# CI divides the long events among the layouts.
+LONG_EVENTS_IN_CI = {
+    "1+0": ["restore_on_new_machines"],
+    "1+1": ["replace_every_drive"],
+    "2+2": ["fill_up"],
+}
+
+
+def live_through(layout, seed, events):
+    if reason := find_missing_requirement():
+        pytest.skip(reason)
+    with Owner() as owner:
+        owner.install(layout, seed)
+        try:
+            owner.live_through(events)
+        finally:
+            print(owner.site.warnings())
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("name", LAYOUTS)
+def test_short_life(name):
+    layout, rng = LAYOUTS[name], random.Random(name)
+    events = rng.sample(EVENTS, 1) + EVENTS_WITH_PARITY[1:] if layout.m else EVENTS[1:]
+    events += LONG_EVENTS_IN_CI.get(name, [])
+    rng.shuffle(events)
+    live_through(layout, 0, events)
+
+
+@pytest.mark.full
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("name", LAYOUTS)
+def test_long_life(name, seed):
+    layout, events = LAYOUTS[name], 2 * EVENTS + LONG_EVENTS
+    if layout.m:
+        events += [*2 * EVENTS_WITH_PARITY, "replace_every_drive"]
+    random.Random(f"{name} {seed}").shuffle(events)
+    live_through(layout, seed, events)
