@@ -223,6 +223,40 @@ groups:
           remediation: Find the object in the log event "object data corrupt", and restore it from a replica or backup.
           runbook: docs/ALERTS.md#datacorrupt
 
+      # Fault: a shard file of a single drive is deleted, and a scrub runs.
+      - alert: ObjectsUnreadable
+        expr: max by (job) (holdfast_unreadable_objects) > 0
+        for: 1m
+        labels: {severity: critical, component: data}
+        annotations:
+          summary: "Unreadable objects: {{ $value }}"
+          description: These versions have too few intact shards. The count stops at 1,000.
+          remediation: >-
+            Bring back any offline drives. Then run `holdfast heal unreadable`, which names each object and its remedy.
+          runbook: docs/ALERTS.md#objectsunreadable
+
+      # Fault: a node is started with a wrong cluster secret.
+      - alert: IdentitiesUnreadable
+        expr: max by (job) (holdfast_identity_unreadable) > 0
+        for: 2m
+        labels: {severity: critical, component: identity}
+        annotations:
+          summary: The stored users and master keys cannot be read
+          description: They are damaged, or were encrypted with another cluster secret.
+          remediation: Run `holdfast status` as root for the reason. If the cluster secret was changed, restore it.
+          runbook: docs/ALERTS.md#identitiesunreadable
+
+      # Fault: one drive of a mirror is filled to its reserve.
+      - alert: StorageFull
+        expr: max by (job, set) (holdfast_set_full) > 0
+        for: 1m
+        labels: {severity: critical, component: data}
+        annotations:
+          summary: "Erasure set {{ $labels.set }} is full and rejects uploads"
+          description: Too few drives have space, so uploads fail with 507. Reads and deletes work.
+          remediation: Delete objects, old versions or incomplete uploads (`holdfast bucket uploads`), or add space.
+          runbook: docs/ALERTS.md#storagefull
+
       # Fault: the scrub is disabled and the wall clock is set 40 days ahead.
       - alert: ScrubOverdue
         expr: time() - holdfast_scrub_last_pass_timestamp_seconds > 35 * 86400

@@ -1315,3 +1315,66 @@ tests:
       - expr: 'count(ALERTS{alertname="NodeNotServing",alertstate="firing"})'
         eval_time: 7m
         exp_samples: []
+
+  - name: "ObjectsUnreadable fires: for three minutes"
+    interval: 15s
+    input_series:
+      - series: 'holdfast_unreadable_objects{instance="node1:9000",job="holdfast"}'
+        values: '1x20'
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="ObjectsUnreadable",alertstate="firing"})'
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{}', value: 1}
+
+  - name: "ObjectsUnreadable does not fire: for half a minute"
+    interval: 15s
+    input_series:
+      - series: 'holdfast_unreadable_objects{instance="node1:9000",job="holdfast"}'
+        values: '0x9 1x2 0x8'
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="ObjectsUnreadable",alertstate="firing"})'
+        eval_time: 3m
+        exp_samples: []
+
+  - name: "IdentitiesUnreadable fires: for three minutes"
+    interval: 15s
+    input_series:
+      - series: 'holdfast_identity_unreadable{instance="node1:9000",job="holdfast"}'
+        values: '1x20'
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="IdentitiesUnreadable",alertstate="firing"})'
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{}', value: 1}
+
+  - name: "IdentitiesUnreadable does not fire: for half a minute"
+    interval: 15s
+    input_series:
+      - series: 'holdfast_identity_unreadable{instance="node1:9000",job="holdfast"}'
+        values: '0x9 1x2 0x8'
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="IdentitiesUnreadable",alertstate="firing"})'
+        eval_time: 3m
+        exp_samples: []
+
+  - name: "StorageFull fires: for three minutes"
+    interval: 15s
+    input_series:
+      - series: 'holdfast_set_full{instance="node1:9000",job="holdfast",set="0"}'
+        values: '1x20'
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="StorageFull",alertstate="firing"})'
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{}', value: 1}
+
+  - name: "StorageFull does not fire: for half a minute"
+    interval: 15s
+    input_series:
+      - series: 'holdfast_set_full{instance="node1:9000",job="holdfast",set="0"}'
+        values: '0x9 1x2 0x8'
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="StorageFull",alertstate="firing"})'
+        eval_time: 3m
+        exp_samples: []

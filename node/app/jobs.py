@@ -90,6 +90,7 @@ def build_main_process_jobs(
         update_drive_metrics(core)
         sets = assess_sets(engine.cluster, exchange.reports_of_online_nodes())
         update_set_metrics(core.metrics.quorum, sets)
+        core.metrics.identity.set_unreadable(bool(engine.identity.directory_error_message))
         node.history.close_finished_intervals()
         node.alerts.evaluate_if_due(exchange.median_peer_wall_clock)
 

@@ -129,6 +129,5 @@ def test_a_mirror_reports_an_unmounted_drive(inbox: Inbox, tmp_path: Path) -> No
         (servers.dir / "disk2").rename(servers.dir / "unmounted")
         servers.start(node.name, [PROGRAM, "serve", node.path], **node.env)
         until("the alert", lambda: inbox.mails and "FIRING DriveOffline" in str(inbox.posts), 300)
-        print(inbox.posts)
         assert (servers.dir / "disk1/catalog/alerts.state").exists()
         assert not (servers.dir / "disk2").exists()

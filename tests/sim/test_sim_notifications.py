@@ -106,10 +106,59 @@ def test_corrupt_data_and_a_full_drive_are_reported(targets, drives) -> None:
         disk = world.drive(1, 1).disk
         disk.used_bytes = disk.size_bytes - 4096
         await targets.wait_for(world, "FIRING DriveFull (critical)")
+        await targets.wait_for(world, "FIRING StorageFull")
+        await targets.wait_for(world, "FIRING ObjectsUnreadable")
 
     simulate(scenario, seed=1, nodes=1, drives=drives)
     expected = {"DataCorrupt": 1, "DriveFull": 1, "RottenBlocksFound": drives}
     assert {name: len(targets.history()[name]) for name in expected} == expected
+
+
+def test_a_lost_file_that_only_the_scrub_notices_is_reported_until_it_is_replaced(targets) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
+        await world.start()
+        await world.client.request(1, "PUT", "/photos")
+        await world.client.request(1, "PUT", "/photos/cat", body=bytes(1 << 21))
+        await asyncio.sleep(20)
+        disk = world.drive(1, 1).disk
+        for path in [path for path, _ in disk.files() if "shards/" in path]:
+            disk.unlink(*disk.parent(f"{disk.path}/{path}"))
+        world.maintenance(1).scrubber.request_scrub()
+        await targets.wait_for(world, "FIRING ObjectsUnreadable")
+        world.kill(1)
+        await asyncio.sleep(200)
+        assert targets.history()["ObjectsUnreadable"] == ["FIRING"]
+        await world.client.request(1, "PUT", "/photos/cat", body=b"restored")
+        await targets.wait_for(world, "RESOLVED ObjectsUnreadable")
+
+    simulate(scenario, seed=1, nodes=1, drives=1)
+
+
+def test_a_wrong_cluster_secret_is_reported(targets) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
+        await world.start()
+        writer = world.engine(1).identity.directory_writer
+        await world.on(1, writer.create_master_key("photos", deadline=world.now + 30))
+        wrong = replace(world.settings(world.boxes[1]), cluster_secret=Secret("another secret"))
+        world.settings = lambda _box: wrong
+        world.kill(1)
+        await targets.wait_for(world, "FIRING IdentitiesUnreadable")
+
+    simulate(scenario, seed=1, nodes=1, drives=1)
+
+
+def test_both_sides_of_a_partition_report_it_and_one_reports_its_end(targets) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
+        await world.start()
+        for link in (world.names, world.names[::-1]):
+            world.network.block(*link)
+        await asyncio.sleep(120)
+        for link in (world.names, world.names[::-1]):
+            world.network.unblock(*link)
+        await asyncio.sleep(200)
+
+    assert simulate(scenario, seed=1, nodes=2, drives=1).anomalies == []
+    assert targets.history()["WriteQuorumLost"] == ["FIRING", *ONCE]
 
 
 def test_a_hung_target_is_shown_and_retried_and_affects_no_other(targets) -> None:

@@ -29,6 +29,9 @@ class IdentityMetrics:
         self._version = GaugeFamily(
             r, "holdfast_identity_version", "Version of the identities in use."
         )
+        self._unreadable = GaugeFamily(
+            r, "holdfast_identity_unreadable", "1 while the stored identities cannot be read."
+        )
         self._lag = GaugeFamily(
             r, "holdfast_identity_lag_seconds", "How long a newer version has been known but not loaded.",
         )  # fmt: skip
@@ -43,6 +46,9 @@ class IdentityMetrics:
 
     def set_identity_version(self, v: int) -> None:
         self._version.cell().value = float(v)
+
+    def set_unreadable(self, is_unreadable: bool) -> None:
+        self._unreadable.cell().value = float(is_unreadable)
 
     def set_identity_lag(self, s: float) -> None:
         self._lag.cell().value = s
