@@ -67,6 +67,14 @@ def start_migration(
             "redirected at any time without seeing outdated objects.",
         ),
     ] = False,
+    objects_only: Annotated[
+        bool,
+        typer.Option(
+            "--objects-only",
+            help="Fill the buckets that `holdfast backup restore` created, and keep their owners and settings. "
+            "Their lifecycle rules wait for `finish`. Requires root.",
+        ),
+    ] = False,
 ) -> None:
     """Create the buckets in this cluster and start copying. Applications can use them immediately.
 
@@ -76,7 +84,28 @@ def start_migration(
     names = _select_source_buckets(api, source, buckets)
     if into and len(names) != 1:
         raise typer.BadParameter("--into requires exactly one bucket")
-    start_buckets(api, source, names, accept_loss, into=into, accept=accept, paused=paused)
+    if objects_only and not buckets and not into:
+        names = _select_common_buckets(api, source, names)
+    start_buckets(
+        api,
+        source,
+        names,
+        accept_loss,
+        into=into,
+        accept=accept,
+        paused=paused,
+        objects_only=objects_only,
+    )
+
+
+def _select_common_buckets(api: AdminApi, source: str, names: list[str]) -> list[str]:
+    here = {bucket["name"] for bucket in api.fetch_all_pages("buckets")}
+    for name in sorted(here.symmetric_difference(names)):
+        side = source if name in here else "this cluster"
+        print_line(f"warning: {name} is not copied, because {side} has no such bucket", err=True)
+    if here.isdisjoint(names):
+        raise RequestFailed(f"nothing was started: no bucket of {source} exists in this cluster")
+    return sorted(here.intersection(names))
 
 
 def start_buckets(
@@ -89,9 +118,11 @@ def start_buckets(
     accept: bool = False,
     paused: bool = False,
     keep_owner: bool = False,
+    objects_only: bool = False,
 ) -> None:
     """Starts a migration of each bucket, or of none if a check fails."""
-    plans = [_fetch_plan(api, source, name, into, keep_owner=keep_owner) for name in names]
+    mode = {"keep_owner": keep_owner, "objects_only": objects_only}
+    plans = [_fetch_plan(api, source, name, into, **mode) for name in names]
     _print_plans(plans)
     accepted = split_accept_loss_options(accept_loss)
     refused = {
@@ -104,7 +135,7 @@ def start_buckets(
         options = " ".join(f"--accept-loss {name}" if name else "--accept" for name in refused)
         raise RequestFailed(f"nothing was started. To start without these settings, add: {options}")
     for name in names:
-        body = {"target": source, "bucket": name, "into": into, "keep_owner": keep_owner}
+        body = {"target": source, "bucket": name, "into": into, **mode}
         consent = {"accept": accept, "accept_losses": accepted}
         begun = api.request("POST", "/migrations", body | consent | {"paused": paused})
         doing = "paused, reading" if begun.get("state") == "paused" else "copying"
@@ -131,10 +162,8 @@ def _select_source_buckets(api: AdminApi, source: str, buckets: list[str] | None
     return names
 
 
-def _fetch_plan(
-    api: AdminApi, source: str, bucket: str, into: str, *, keep_owner: bool = False
-) -> dict[str, Any]:
-    body = {"target": source, "bucket": bucket, "into": into, "keep_owner": keep_owner}
+def _fetch_plan(api: AdminApi, source: str, bucket: str, into: str, **mode: bool) -> dict[str, Any]:
+    body = {"target": source, "bucket": bucket, "into": into, **mode}
     found: dict[str, Any] = api.request("POST", "/migrations/plan", body)
     return found
 

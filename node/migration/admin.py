@@ -45,6 +45,7 @@ from node.migration.copier import CreateKey
 from node.migration.job import ATTRIBUTES, COMPARISONS, MigrationJob, TaskKind, TaskReport
 from node.migration.job_store import JobStore
 from node.migration.listing_parser import parse_xml
+from node.migration.restored_buckets import check_can_fill, start_filling
 from node.migration.source import SourceBucket, SourceBucketFactory
 from node.runtime.interfaces import Clock
 from node.services.documents.store import DocumentConflict
@@ -136,6 +137,11 @@ class MigrationAdmin:
         self._require_feature_level(MIGRATIONS)  # an older node would return 404 for uncopied keys
         into = options.into or options.bucket
         check_bucket_name(into)
+        if options.objects_only:
+            source = await self._open_source(options.target, options.bucket)
+            await check_can_fill(self._objects, into, source, deadline)
+            await _check_source_access(source)
+            return _MigrationPlan(source, PlannedSettings({}, (), ()), await is_minio(source))
         source_path, names = f"{options.target}/{options.bucket}", (options.bucket, into)
         owner = await self._choose_owner(caller, options, deadline)
         await self._check_bucket_name_available(into, source_path, owner, deadline)
@@ -155,12 +161,15 @@ class MigrationAdmin:
         directory = await self._services.identity.get_directory(deadline=deadline)
         return await find_owner(source, directory) or caller.owner
 
+    async def _open_source(self, target: str, bucket: str) -> SourceBucket:
+        versioned = await is_versioned(self._sources.for_target(target, bucket))
+        return self._sources.for_target(target, bucket, versioned=versioned)
+
     async def _inspect_source(
         self, scope: Scope, caller: Caller, target: str, names: tuple[str, str], deadline: float
     ) -> _MigrationPlan:
         """Reads the source's settings. `names` are those of the bucket at the source and here."""
-        versioned = await is_versioned(self._sources.for_target(target, names[0]))
-        source = self._sources.for_target(target, names[0], versioned=versioned)
+        source = await self._open_source(target, names[0])
         of_minio = await is_minio(source)
         found = await plan_settings(
             source, self._services, scope, caller, names, of_minio=of_minio, deadline=deadline
@@ -191,15 +200,28 @@ class MigrationAdmin:
             bucket=into,
             target=options.target,
             source=options.bucket,
-            versioned=plan.source.versioned and VERSIONING in plan.drafted.settings,
+            versioned=plan.source.versioned
+            and (options.objects_only or VERSIONING in plan.drafted.settings),
             begun_s=self._clock.now(),
             accepted=accepted,
             of_minio=plan.of_minio,
+            objects_only=options.objects_only,
         )
         if options.paused:
             job = _with(job, paused=True, wanted=())
         # The job is written first, so a node that finds the bucket also knows to read through to the source.
         job = await self._create_job(job, deadline)
+        if options.objects_only:
+            await start_filling(self._objects, into, job.source_path, deadline)
+        else:
+            await self._create_bucket(job, plan, deadline)
+        self._wake()
+        return self._describe_job(job)
+
+    async def _create_bucket(
+        self, job: MigrationJob, plan: _MigrationPlan, deadline: float
+    ) -> None:
+        into = job.bucket
         settings = plan.drafted.settings | {MIGRATION: job.source_path}
         try:
             await self._objects.create_bucket(
@@ -212,8 +234,6 @@ class MigrationAdmin:
                 with suppress(HoldfastError):  # otherwise the worker deletes it later
                     await self._job_store.delete(into, deadline=deadline)
                 raise
-        self._wake()
-        return self._describe_job(job)
 
     async def _create_job(self, job: MigrationJob, deadline: float) -> MigrationJob:
         """Stores the job, or returns the existing one if the same command ran before."""
@@ -224,6 +244,7 @@ class MigrationAdmin:
             if (
                 existing is None
                 or existing.source_path != job.source_path
+                or existing.objects_only != job.objects_only
                 or existing.ends
                 or existing.recheck
             ):
@@ -296,6 +317,8 @@ class MigrationAdmin:
         self, scope: Scope, caller: Caller, job: MigrationJob, deadline: float
     ) -> tuple[_MigrationPlan | None, list[UnsupportedSetting]]:
         """A failure counts as a difference that cannot be accepted, and does not stop the rest of the task."""
+        if job.objects_only:
+            return None, []
         try:
             plan = await self._inspect_source(
                 scope, caller, job.target, (job.source, job.bucket), deadline
@@ -320,14 +343,13 @@ class MigrationAdmin:
                 f"The start of the migration of {bucket} was interrupted: start it again.",
             )
         name = options.source_bucket or bucket
-        versioned = await is_versioned(self._sources.for_target(options.target, name))
-        source = self._sources.for_target(options.target, name, versioned=versioned)
+        source = await self._open_source(options.target, name)
         await _check_source_access(source)
         job = MigrationJob(
             bucket=bucket,
             target=options.target,
             source=name,
-            versioned=versioned,
+            versioned=source.versioned,
             begun_s=max(self._clock.now(), info.created_s),
             wanted=(),
             recheck=True,

@@ -6,7 +6,7 @@ from contextlib import suppress
 
 from node.base.errors import NoSuchBucket, PreconditionFailed
 from node.base.limits import MIGRATION_DEADLINE_S
-from node.base.model.buckets import MIGRATION
+from node.base.model.buckets import MIGRATION, RESTORING
 from node.base.model.versions import VERSIONING
 from node.base.protocol.record import Record, RecordKind
 from node.migration.job import MigrationJob
@@ -18,6 +18,7 @@ from node.services.objects.store import ObjectStore
 
 def _clear_migration_setting(settings: dict[str, str]) -> None:
     settings.pop(MIGRATION, None)
+    settings.pop(RESTORING, None)
 
 
 class MigrationCleanup:

@@ -162,6 +162,7 @@ class MigrationJob(msgspec.Struct, frozen=True):
     retried: bool = False  # the current round was put in front of a comparison
     recheck: bool = False  # the migration had ended: no automatic copy or read-through
     prefix: str = ""  # limits the repair task
+    objects_only: bool = False  # see node.migration.restored_buckets
 
     @property
     def source_path(self) -> str:

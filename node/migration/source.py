@@ -20,7 +20,11 @@ from node.base.protocol.record import Part, Record
 from node.migration.job import MigrationJob
 from node.migration.listing_parser import parse_xml
 from node.migration.source_lister import PLAIN, SourceLister
-from node.migration.source_metadata import record_from_headers, unsupported_attributes
+from node.migration.source_metadata import (
+    record_from_headers,
+    unsupported_attributes,
+    with_original_encryption,
+)
 from node.migration.source_parts import discover_parts, part_count_from_etag
 from node.migration.source_versions import SourceVersion
 from node.runtime.network.http_client import HttpResponse
@@ -62,6 +66,7 @@ class SourceBucket:
         self.bucket = bucket
         self.copy_back = copy_back
         self.versioned = versioned
+        self.restores_originals = False  # describe a replica with the encryption of its original
         self._step = step
         self.lister = SourceLister(name, bucket, versioned)
 
@@ -147,6 +152,8 @@ class SourceBucket:
                 tag.findtext("{*}Key", ""): tag.findtext("{*}Value", "")
                 for tag in parse_xml(response.body).iterfind("{*}TagSet/{*}Tag")
             }
+        if self.restores_originals:
+            headers = with_original_encryption(headers)
         return record_from_headers(version, headers, tags)
 
 
@@ -207,7 +214,9 @@ class SourceBucketFactory:
 
     def for_job(self, job: MigrationJob, step: StepFactory | None = None) -> SourceBucket:
         """Returns the job's source for a client or, with `step`, for background work. Raises UnknownRemoteTarget."""
-        return self._create_client(job.target, job.source, job.versioned, step)
+        source = self._create_client(job.target, job.source, job.versioned, step)
+        source.restores_originals = job.objects_only
+        return source
 
     def for_target(self, target: str, bucket: str = "", *, versioned: bool = False) -> SourceBucket:
         """Returns the source of a migration that has not started. Raises CodedError for an unknown target."""

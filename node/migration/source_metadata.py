@@ -12,6 +12,7 @@ from node.base.model.cold_storage import STANDARD
 from node.base.model.encryption import (
     KEY_ID,
     METHOD,
+    ORIGINAL_ENCRYPTION,
     EncryptionSettings,
     SseMethod,
     master_key_name,
@@ -67,6 +68,12 @@ def parse_object_lock_headers(headers: Mapping[str, str]) -> ObjectLockState:
             raise CodedError("InvalidRequest", f"its retention mode {mode[:40]!r} is unknown")
         found = replace(found, mode=RetentionMode(mode.upper()), until_ns=parse_time_ns(until))
     return replace(found, legal_hold=hold.upper() == "ON") if hold else found
+
+
+def with_original_encryption(headers: Mapping[str, str]) -> Mapping[str, str]:
+    """Returns the headers of a replica as if it were encrypted like its original."""
+    method, _, key_id = headers.get(ORIGINAL_ENCRYPTION, "").partition(" ")
+    return {**headers, _SSE: method, f"{_SSE}-aws-kms-key-id": key_id} if method else headers
 
 
 def _parse_encryption(headers: Mapping[str, str]) -> dict[str, str]:

@@ -15,6 +15,7 @@ from node.api.s3.messages.codec import encode_header
 from node.api.s3.messages.encryption import encryption_headers
 from node.api.s3.types import Request
 from node.base.errors import CodedError
+from node.base.model.encryption import ORIGINAL_ENCRYPTION
 from node.base.model.replication import replication_status
 from node.base.model.versions import (
     NULL,
@@ -158,7 +159,10 @@ def parse_version_id(version_id: str | None) -> str:
 
 
 def version_and_encryption_headers(record: Record) -> Headers:
-    return [*encryption_headers(record.system), *version_header(record)]
+    found = [*encryption_headers(record.system), *version_header(record)]
+    if ORIGINAL_ENCRYPTION in record.system:
+        found.append((ORIGINAL_ENCRYPTION.encode(), record.system[ORIGINAL_ENCRYPTION].encode()))
+    return found
 
 
 def version_header(record: Record) -> Headers:

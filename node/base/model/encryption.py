@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 
@@ -12,6 +14,8 @@ KEY_ID = "sse-key-id"
 CONTEXT = "sse-context"
 KEY_MD5 = "sse-key-md5"
 SEALS = "sse-parts"
+# How a replica's original was encrypted: the method and, for SSE-KMS, the master key. It is also a header.
+ORIGINAL_ENCRYPTION = "x-holdfast-original-encryption"
 
 DEFAULT_ENCRYPTION = "encryption-default"  # the bucket's setting
 VAULT_PREFIX = "vault/"  # prefix of the ids of master keys in Vault
@@ -28,6 +32,18 @@ class SseMethod(StrEnum):
     S3 = "AES256"
     KMS = "aws:kms"
     CUSTOMER = "customer"
+
+
+def describe_original_encryption(system: Mapping[str, str]) -> dict[str, str]:
+    """Returns the header that lets a restore encrypt a replica as its original was."""
+    method = system.get(METHOD)
+    if method == SseMethod.KMS:
+        return {ORIGINAL_ENCRYPTION: f"{method} {system[KEY_ID]}"}
+    return {ORIGINAL_ENCRYPTION: method} if method else {}
+
+
+def is_valid_original_encryption(text: str) -> bool:
+    return re.fullmatch(r"AES256|aws:kms [!-~]{1,2048}", text) is not None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -16,7 +16,7 @@ import msgspec
 
 from node.base.errors import ClientError, DataCorrupt, HoldfastError, NoSuchBucket, QuorumLost
 from node.base.limits import EXPIRATION_BATCH, LIFECYCLE_CONCURRENCY
-from node.base.model.buckets import BucketInfo
+from node.base.model.buckets import MIGRATION, RESTORING, BucketInfo
 from node.base.model.cold_storage import cold_location_of
 from node.base.model.lifecycle_rules import (
     LIFECYCLE,
@@ -124,6 +124,9 @@ async def read_rules(
         if info.generation < generation:
             info = await objects.buckets.get(bucket, fresh=True, deadline=deadline)
     except NoSuchBucket:
+        return None
+    if RESTORING in info.settings and MIGRATION in info.settings:
+        # The history is incomplete. A delete marker whose versions have not arrived would count as expired.
         return None
     rules = parse_stored_rules(info.settings[LIFECYCLE]) if LIFECYCLE in info.settings else ()
     return (info, rules) if rules else None

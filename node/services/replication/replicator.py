@@ -21,6 +21,7 @@ from xml.sax.saxutils import escape
 
 from node.base.errors import CodedError, HoldfastError, TargetDown, TargetFailed
 from node.base.limits import REPLICATION_OPEN_S
+from node.base.model.encryption import describe_original_encryption
 from node.base.model.grants import ACL
 from node.base.model.notifications import NotificationEvent
 from node.base.model.object_lock_rules import ObjectLockState
@@ -204,6 +205,7 @@ class Replicator:
         if not is_there:
             own_id = sort_key_of(record)[:48]
             replica = {REPLICA_HEADER: str(ReplicaOrigin(own_id, record.mtime_ns))}
+            replica |= describe_original_encryption(record.system)
             async with late.followed_by(late.check_data):
                 sent = await self._send_version(event, remote, record, replica)
             if late.is_queued_again:

@@ -16,7 +16,8 @@ class NewMigration(ApiModel):
 
     `accept_losses` names the settings that may be lost. `accept` covers every loss except versioning, object lock
     and encryption. `paused` copies nothing until the migration is resumed. `keep_owner`, which only root may set,
-    gives the bucket to its owner at a Holdfast source.
+    gives the bucket to its owner at a Holdfast source. `objects_only`, also for root, fills an existing bucket and
+    keeps its owner and settings.
     """
 
     target: str
@@ -26,6 +27,7 @@ class NewMigration(ApiModel):
     accept_losses: tuple[str, ...] = ()
     paused: bool = False
     keep_owner: bool = False
+    objects_only: bool = False
 
 
 class UnmigratedSetting(ApiModel):

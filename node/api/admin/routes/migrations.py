@@ -5,7 +5,7 @@ from __future__ import annotations
 from fastapi import APIRouter, Request
 
 from node.api.admin import models
-from node.api.admin.access_control import AccessControl
+from node.api.admin.access_control import AccessControl, Requester
 from node.api.admin.models.migrations import MigrationTaskOptions
 from node.api.admin.routes.identity_copy import add_identity_copy_routes
 from node.api.admin.services import RouteServices, get_request_deadline
@@ -16,6 +16,11 @@ def add_migration_routes(router: APIRouter, services: RouteServices, access: Acc
     may_read = access.require_action("GetMigration")
     may_start = access.require_action("StartMigration")
     may_finish = access.require_action("FinishMigration")
+
+    async def authorize_options(request: Request, wanted: models.NewMigration) -> Requester:
+        if wanted.objects_only:  # it writes to any account's bucket, whatever the bucket's policy
+            return await access.make_permission_dependency("RestoreBackup")(request)
+        return await access.authenticate(request)
 
     @router.get("/migrations", dependencies=may_read)
     async def list_migrations(request: Request) -> models.Migrations:
@@ -31,7 +36,7 @@ def add_migration_routes(router: APIRouter, services: RouteServices, access: Acc
     @router.post("/migrations/plan", dependencies=may_start)
     async def plan_migration(request: Request, wanted: models.NewMigration) -> models.MigrationPlan:
         """Returns which settings a migration would copy or lose, without changing anything."""
-        requester = await access.authenticate(request)
+        requester = await authorize_options(request, wanted)
         return await services.migrations.plan(
             request.scope, requester.caller, wanted, deadline=get_request_deadline(request)
         )
@@ -39,7 +44,7 @@ def add_migration_routes(router: APIRouter, services: RouteServices, access: Acc
     @router.post("/migrations", status_code=201, dependencies=may_start)
     async def start_migration(request: Request, wanted: models.NewMigration) -> models.Migration:
         """Creates the bucket and starts copying from the source. Clients can use the bucket immediately."""
-        requester = await access.authenticate(request)
+        requester = await authorize_options(request, wanted)
         return await services.migrations.start(
             request.scope, requester.caller, wanted, deadline=get_request_deadline(request)
         )

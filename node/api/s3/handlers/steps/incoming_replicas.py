@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from node.api.s3.types import Request
 from node.base.errors import CodedError
+from node.base.model.encryption import ORIGINAL_ENCRYPTION, is_valid_original_encryption
 from node.base.model.replication import (
     REPLICA_HEADER,
     parse_replica_header,
@@ -25,4 +26,9 @@ async def authorize_replica(request: Request, action: str) -> dict[str, str]:
         info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
     if info.settings.get(VERSIONING) != ENABLED:
         raise CodedError("InvalidRequest", "Destination bucket must have versioning enabled.")
-    return replica_origin_to_metadata(replica)
+    system = replica_origin_to_metadata(replica)
+    if original := request.headers.get(ORIGINAL_ENCRYPTION):
+        if not is_valid_original_encryption(original):
+            raise CodedError("InvalidArgument", f"{ORIGINAL_ENCRYPTION} is not well formed")
+        system[ORIGINAL_ENCRYPTION] = original
+    return system
