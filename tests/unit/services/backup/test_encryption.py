@@ -1,0 +1,41 @@
+"""The backup file keeps its format, and no changed file is accepted."""
+
+import hashlib
+
+import pytest
+
+from node.services.backup import encryption
+from node.services.backup.contents import InvalidBackup
+from tests.unit.services.backup.samples import BACKUP, GOLDEN, PASSPHRASE
+
+FILE = (GOLDEN / "format-1.backup").read_bytes()
+
+
+def decrypt(data):
+    return encryption.decrypt_file(data, lambda: PASSPHRASE)
+
+
+def flip(data, at, bit=1):
+    return data[:at] + bytes([data[at] ^ bit]) + data[at + 1 :]
+
+
+def test_golden_file_opens():
+    assert decrypt(FILE) == BACKUP
+
+
+def test_damage_is_never_taken_for_a_wrong_passphrase():
+    for at in range(len(FILE)):
+        for data in (flip(FILE, at, 1 << at % 8), FILE[:at]):
+            with pytest.raises(InvalidBackup):
+                encryption.decrypt_file(data, lambda: pytest.fail("asked for the passphrase"))
+
+
+@pytest.mark.parametrize(
+    ("at", "problem"),
+    [(16, "upgrade"), (20, "passphrase"), (500, "passphrase")],
+    ids=["newer format", "header", "contents"],
+)
+def test_a_changed_file_with_a_matching_checksum_is_refused(at, problem):
+    body = flip(FILE[:-32], at)
+    with pytest.raises(InvalidBackup, match=problem):
+        decrypt(body + hashlib.sha256(body).digest())
