@@ -5,6 +5,8 @@ import json
 from contextlib import contextmanager
 from dataclasses import replace
 
+import msgspec
+
 from tests.authorization.model import DEFAULT_ACCOUNT, World
 from tests.authorization.server import ROOT, run_server
 
@@ -51,6 +53,16 @@ def backup_file(comparison):
     old.command("backup", "create", *arguments)
     with _restoring(comparison, "restoring a backup") as server:
         server.command("backup", "restore", *arguments)
+        # One seed's requests do not depend on every field.
+        assert _read_stored_identities(server) == _read_stored_identities(old)
+
+
+def _read_stored_identities(server):
+    export = base64.b64decode(server.admin("/identities/export")["data"])
+    directory = msgspec.msgpack.decode(export)["directory"]
+    for each in (directory, *(account["identities"] for account in directory["accounts"])):
+        del each["version"]
+    return directory
 
 
 @contextmanager
