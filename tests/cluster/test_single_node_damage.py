@@ -81,9 +81,13 @@ def test_damage_on_the_only_drive_stays_local(servers: Servers) -> None:
         shown = " ".join(node.command(*command, code=None if command == ["status"] else 1).split())
         assert remedy in shown and "drive rebuild" not in shown
     assert "drive rebuild" not in node.log() and not (node.path / "retired").exists()
-    # SALVAGE
+    node.stop()
+    assert "data/key0" in node.command("drive", "salvage", node.path, code=1)
+    node.start()
+    assert find_errors(node, bodies) == lost
 
 
+@pytest.mark.light
 def test_the_second_half_of_a_mirror_is_not_given_up(servers: Servers) -> None:
     node = Holdfast(servers, drives=2)
     bodies = put_objects(node, 100, 30_000, 900_000)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable, Iterator
 from functools import partial
 
@@ -11,7 +12,9 @@ from node.base.limits import MIB
 from node.base.protocol.drive_ops import DriveFault
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.compaction_plan import CatalogSizes
+from node.storage_engine.catalog.integrity import verify_catalog
 from node.storage_engine.catalog.rocksdb import Cursor, RocksDatabase
+from node.storage_engine.catalog.synced_sequence import read_synced_sequence
 from node.storage_engine.errors import DriveError, from_os_error
 from node.storage_engine.layout import FreeSpace
 from node.storage_engine.salvage.journal import PAGE_BYTES, Batch, Journal
@@ -48,6 +51,11 @@ class JournaledDatabase(RocksDatabase):
         space: FreeSpace,
         log: Callable[[str], None],
     ) -> None:
+        # After a power failure the journal knows of later syncs than the catalog's own record does.
+        with contextlib.suppress(OSError):  # `_open_journal` reports it
+            found = directory.find_last_frame()
+            if found is not None and found[1].sequence > read_synced_sequence(path):
+                verify_catalog(path, found[1].sequence)
         super().__init__(path, cache_bytes, sizes)
         file_bytes = min(MAX_FILE_BYTES, max(PAGE_BYTES, space.reserve_bytes // 32))
         self.journal = Journal(self, directory, file_bytes, log)
@@ -73,11 +81,7 @@ class JournaledDatabase(RocksDatabase):
         number, last = found
         owner = row_format.append_checksum(row_format.ROW_DRIVE, directory.drive_id)
         if sequence < last.sequence or (last.sequence and self.get(row_format.ROW_DRIVE) != owner):
-            raise DriveError(
-                DriveFault.CORRUPT,
-                "its catalog lacks writes that its journal has: stop the node and run "
-                "`holdfast drive salvage`",
-            )
+            raise DriveError(DriveFault.CORRUPT, "its catalog lacks writes that its journal has")
         if not (directory.is_current() and self.journal.resume(number, last)):
             self.journal.suspend("it lacks recent writes")
 

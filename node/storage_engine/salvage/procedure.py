@@ -13,11 +13,13 @@ from pathlib import Path
 import msgspec
 
 from node.base.limits import MIB
-from node.storage_engine import layout
+from node.storage_engine import format_copy, layout
 from node.storage_engine.catalog import ballast, row_format
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.compaction_plan import CatalogSizes
+from node.storage_engine.catalog.integrity import verify_catalog
 from node.storage_engine.catalog.rocksdb import SHARDS, RocksDatabase
+from node.storage_engine.catalog.synced_sequence import read_synced_sequence
 from node.storage_engine.errors import DriveError
 from node.storage_engine.salvage import inventory, switch
 from node.storage_engine.salvage.catalog_remains import list_catalog_files, open_view
@@ -65,6 +67,9 @@ def salvage_drive(drive: Path, progress: Progress) -> tuple[Summary, Path] | Non
 
 
 def _identify(drive: Path) -> bytes:
+    if format_copy.restore_format(str(drive)) and os.geteuid() == 0:
+        owner = (drive / layout.CATALOG).stat()
+        os.chown(drive / layout.FORMAT_NAME, owner.st_uid, owner.st_gid)
     if not (drive / layout.FORMAT_NAME).is_file():
         raise SalvageError(
             f"{drive} has no {layout.FORMAT_NAME}: give the folder of a mounted drive"
@@ -110,7 +115,7 @@ def _has_drive_process(drive: Path) -> bool:
 def _prepare(drive: Path, drive_id: bytes, progress: Progress) -> Path | None:
     """Returns a folder with the new catalog, or None if none is needed."""
     journal = JournalDirectory(str(drive), drive_id)
-    synced = 0
+    synced = read_synced_sequence(str(drive / layout.CATALOG))
     survey = survey_journal(journal, synced, progress)
     _check_space(drive, 0)
     work = switch.create_work_folder(drive)
@@ -153,6 +158,10 @@ def _check_space(drive: Path, needed_bytes: int) -> int:
 def _is_intact(drive: Path, drive_id: bytes, work: Path, synced: int, progress: Progress) -> bool:
     with open_view(drive / layout.CATALOG, work / "strict", is_strict=True) as view:
         if view is None or view.sequence < synced or not view.lacks(row_format.ROW_ROLLED_BACK):
+            return False
+        try:
+            verify_catalog(str(work / "strict"), synced)
+        except DriveError:
             return False
         is_own = False
         for done, (row, value) in enumerate(chain(view.scan(), view.scan(SHARDS)), 1):

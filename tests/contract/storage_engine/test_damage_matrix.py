@@ -1,7 +1,7 @@
 """Damages every kind of file on a drive in four ways, and compares the drive with what it had acknowledged.
 
 No key is ever served in an older state. A damaged file costs at most the objects whose bytes it holds, or the drive
-names the remedy and keeps its files.
+names the remedy and keeps its files. Without parity, a salvage then restores everything.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ import pytest
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
 from node.storage_engine import drive_opening
+from node.storage_engine.salvage.procedure import salvage_drive
 from tests.contract.storage_engine.damaged_drive import (
     DAMAGES,
     EMBEDDED,
@@ -45,7 +46,8 @@ DISPENSABLE_FILES = {
     "synced": r"catalog/synced",
     "format": r"format\.json",
     "format copy": r"catalog/format\.copy",
-    # JOURNAL
+    "journal": r"journal/\d+",
+    "journal marker": r"journal/current",
 }
 KINDS = CATALOG_FILES | DATA_FILES | DISPENSABLE_FILES
 _VALUABLE = re.compile("|".join((CATALOG_FILES | DATA_FILES).values()))
@@ -115,7 +117,11 @@ def check_damaged_drive(image: Image, path: Path, kind: str, original: bytes = b
         assert "rebuil" not in health.detail
         for op in (drive_ops.RetireContents(), drive_ops.AcceptRollback(())):
             assert isinstance(drive.ask(op), drive_ops.Failed)
-    # SALVAGE
+    summary, _ = salvage_drive(path, lambda *_: None)
+    assert summary.is_exact
+    assert summary.versions == sum(bool(each.shard) for each in image.acknowledged.values())
+    with LocalDrive(path) as drive:
+        assert not drive.find_unreadable(image.acknowledged)
     return True
 
 
@@ -161,6 +167,13 @@ def test_damage_to_the_older_of_two_logs(images: Images, tmp_path: Path, damage:
     copy_drive(image.path, tmp_path)
     damage_file(tmp_path / image.list_files("log")[-2], damage, random.Random(1))
     check_damaged_drive(image, tmp_path, "log")
+
+
+def test_the_journal_stands_in_for_a_lost_sync_record(images: Images, tmp_path: Path) -> None:
+    copy_drive(images().path, tmp_path)
+    (tmp_path / "catalog/synced").unlink()
+    damage_file(tmp_path / images().list_files("log")[-1], "flipped bit", random.Random(1))
+    assert check_damaged_drive(images(), tmp_path, "log")
 
 
 def test_loss_of_the_whole_catalog(images: Images, tmp_path: Path) -> None:
