@@ -11,6 +11,7 @@ import os
 import re
 import threading
 import time
+from collections.abc import Callable
 
 import msgspec
 
@@ -255,8 +256,9 @@ def _check_log_segment_name(name: str) -> str:
 class IamDataFile:
     """The drive's copy of the IAM data, encrypted by the node. Thread-safe."""
 
-    def __init__(self, path: str) -> None:
+    def __init__(self, path: str, require_in_place: Callable[[], None] = lambda: None) -> None:
         self._path = path
+        self._require_in_place = require_in_place
         self._log_path = os.path.join(path, IDENTITY_LOG)
         self._lock = threading.Lock()
         self._version = 0  # the highest version that this process wrote
@@ -289,6 +291,7 @@ class IamDataFile:
         with self._lock:
             space.use_reserve(len(op.data))
             try:
+                self._require_in_place()
                 os.makedirs(self._log_path, exist_ok=True)
                 sync_directory(self._path)
             except OSError as error:
@@ -310,6 +313,10 @@ class IamDataFile:
         with self._lock:
             if op.version >= self._version:
                 space.use_reserve(len(op.data))
+                try:
+                    self._require_in_place()
+                except OSError as error:
+                    raise from_os_error(error, f"writing {IDENTITY_NAME}", writing=True) from error
                 write_atomically(self._path, IDENTITY_NAME, op.data)
                 self._version = op.version
         return drive_ops.Done()

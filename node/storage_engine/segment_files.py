@@ -8,6 +8,7 @@ import errno
 import os
 
 from node.storage_engine import layout
+from node.storage_engine.drive_folder import DriveFolder
 from node.storage_engine.vectored_io import write_all
 
 BLOCK_BYTES = 4096
@@ -58,6 +59,7 @@ class SegmentDirectory:
 
     def __init__(self, drive_path: str) -> None:
         self._drive_path = drive_path
+        self._folder = DriveFolder(drive_path)
         self._path = os.path.join(drive_path, layout.SEGMENTS)
 
     def do_holes_free_space(self) -> bool:
@@ -75,6 +77,7 @@ class SegmentDirectory:
 
     def create(self, number: int) -> SegmentFile:
         """Creates a segment, and with the first one the directory, which older releases must not find."""
+        self._folder.require_in_place()
         os.makedirs(self._path, exist_ok=True)
         flags = os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
         return SegmentFile(os.open(self._file_path(number), flags, 0o600))

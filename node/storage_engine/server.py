@@ -284,6 +284,8 @@ class DriveServer:
                 DriveFault.WRONG_DRIVE,
                 f"the drive is already formatted as {layout.parse_drive_id(there).hex()}",
             )
+        if not there and self.store is not None and self.store.drive_id == wanted:
+            raise DriveError(DriveFault.WRONG_DRIVE, "the drive is no longer at its path")
         if self.store is not None and self.store.drive_id != wanted:
             # The directory was emptied while the store was open. Errors from closing it concern deleted files.
             gone, self.store = self.store, None

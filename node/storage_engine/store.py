@@ -22,6 +22,7 @@ from node.storage_engine.catalog.handlers import build_catalog_handlers
 from node.storage_engine.catalog.reclaimer import CatalogReclaimer
 from node.storage_engine.catalog.wal_flusher import EncodedReply, WalFlusher
 from node.storage_engine.catalog.watermarks import WatermarkStore
+from node.storage_engine.drive_folder import DriveFolder
 from node.storage_engine.drive_opening import DriveOptions, open_drive
 from node.storage_engine.errors import DriveError, add_remedy
 from node.storage_engine.segments.maintenance import DriveHooks, SegmentMaintenance
@@ -116,7 +117,9 @@ class DriveStore:
             drive_ops.ShardPin: self._postpone_shard_deletion,
             drive_ops.StoreWatermarks: self._watermarks.store_watermarks,
         }
-        self._identity = layout.IamDataFile(options.path)
+        self._identity = layout.IamDataFile(
+            options.path, DriveFolder(options.path).require_in_place
+        )
         self._file_reclaimer = FileReclaimer(
             options.path, self.catalog, self.files, self._space, options.unlink_after_s
         )

@@ -159,6 +159,10 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     def has_drive_in_any_pool(self, node: str, drive: int) -> bool:
         return (node, drive) in self._slots_by_drive
 
+    def is_alone_in_set(self, node: str, drive: int) -> bool:
+        place = self._slots_by_drive.get((node, drive))
+        return place is not None and len(self.pools[place[0]].sets[0]) == 1
+
     def drive_id_at(self, node: str, drive: int) -> str:
         """Returns the hex id of the drive in this slot."""
         pool, set_index, position = self._slots_by_drive[node, drive]

@@ -394,6 +394,8 @@ class ClusterBootstrap:
         if self.cluster is not None:
             cluster = cluster.merge(self.cluster)
         for probe in before:
+            if cluster.is_alone_in_set(probe.node, probe.drive):
+                continue  # nothing could rebuild it
             if probe.kind is DriveStartupState.EMPTY and await self._may_format_empty_drive(probe):
                 cluster = await self._format_empty_drive(probe, cluster)
         await self._rewrite_outdated_format_files(cluster)
@@ -401,7 +403,9 @@ class ClusterBootstrap:
             f.drive for f in self.local if f.kind is DriveStartupState.EMPTY
         )
         self.waiting_for = tuple(
-            _describe_excluded_drive(f) for f in self.local if f.kind is not DriveStartupState.OURS
+            _describe_excluded_drive(f, cluster)
+            for f in self.local
+            if f.kind is not DriveStartupState.OURS
         )
         self._adopt_format_and_notify(cluster)
 
@@ -474,9 +478,11 @@ class ClusterBootstrap:
             self._log.warning(event, awaited=_truncate_reasons(tuple(awaited.values())))
 
 
-def _describe_excluded_drive(probe: DriveClassification) -> str:
+def _describe_excluded_drive(probe: DriveClassification, cluster: DriveFormat) -> str:
     if probe.kind is not DriveStartupState.EMPTY:
         return str(probe)
+    if cluster.is_alone_in_set(probe.node, probe.drive):
+        return f"{probe}, and no other drive has its data: mount the original drive"
     return (
         f"{probe} in a formed cluster and not a whole file system: mount the drive "
         "(then restart the container, if any), or run "

@@ -19,6 +19,7 @@ import msgspec
 from xxhash import xxh3_64_intdigest
 
 from node.storage_engine import layout
+from node.storage_engine.drive_folder import DriveFolder
 from node.storage_engine.vectored_io import write_all
 
 Changes = dict[bytes, bytes | None]  # None deletes a row
@@ -107,6 +108,7 @@ class JournalDirectory:
     def __init__(self, drive_path: str, drive_id: bytes) -> None:
         self.drive_id = drive_id
         self._drive_path = drive_path
+        self._folder = DriveFolder(drive_path)
         self._path = os.path.join(drive_path, layout.JOURNAL)
 
     def list_numbers(self) -> list[int]:
@@ -117,6 +119,7 @@ class JournalDirectory:
         return sorted(int(name) for name in names if len(name) == 10 and name.isdecimal())
 
     def create(self, number: int) -> JournalFile:
+        self._folder.require_in_place()
         os.makedirs(self._path, 0o700, exist_ok=True)
         return JournalFile(self._file_path(number), number, self._seed(number))
 

@@ -23,6 +23,7 @@ from node.storage_engine.salvage.procedure import salvage_drive
 from tests.contract.storage_engine.damaged_drive import (
     DAMAGES,
     EMBEDDED,
+    INLINE,
     LocalDrive,
     Version,
     build_format,
@@ -76,6 +77,7 @@ def images(tmp_path_factory: pytest.TempPathFactory) -> Images:
             drive.format(drives)
             engine = drive.server.store.catalog.engine
             drive.write_randomly(20, rng)
+            drive.write(b"bucket\0blob", INLINE, rng)
             drive.ask(drive_ops.EnableSegments())
             for files in (engine.row_files, engine.shard_files, engine.row_files):
                 files.flush()

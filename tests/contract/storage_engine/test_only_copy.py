@@ -90,3 +90,28 @@ def test_a_format_that_an_older_release_rewrote_wins_over_the_copy(tmp_path: Pat
         file.unlink()
         assert isinstance(drive.ask(drive_ops.HealthCheck()), drive_ops.DriveHealthReport)
     assert file.read_bytes() == newer
+
+
+@pytest.mark.parametrize(
+    "op",
+    [
+        drive_ops.IdentityWrite(data=b"x", version=1),
+        drive_ops.IdentityLogWrite("1-2", b"x"),
+        drive_ops.Commit(b"b\0k", object_record(new_epoch()), bytes(INLINE)),
+        drive_ops.FormatWrite(build_format(1)),
+    ],
+    ids=lambda op: type(op).__name__,
+)
+def test_nothing_is_created_in_a_folder_that_took_the_drives_place(
+    tmp_path: Path, op: drive_ops.DriveOp
+) -> None:
+    with LocalDrive(path := tmp_path / "drive") as drive:
+        drive.format(1)
+        drive.ask(drive_ops.EnableSegments())
+        unmounted = path.rename(tmp_path / "unmounted")
+        path.mkdir()
+        assert isinstance(drive.ask(op), drive_ops.Failed)
+        drive.server.store.catalog.engine.journal.start_chain()
+        assert not os.listdir(path)
+        unmounted.replace(path)
+        drive.server.condemned = None  # so that its threads end

@@ -133,6 +133,19 @@ async def test_missing_directory_is_reported_with_a_remedy() -> None:
     task.cancel()
 
 
+async def test_empty_disk_does_not_replace_the_only_drive() -> None:
+    world = BootstrapCluster("node1:9002/data")
+    bootstrap, _, _ = world.node("node1:9002")
+    await bootstrap.run()
+    original, world.content["node1:9002", 0] = world.content["node1:9002", 0], b""
+    world.mounts = {"/data"}
+    await bootstrap.recheck_drives()
+    assert world.content["node1:9002", 0] == b"" and bootstrap.left_empty == {0}
+    world.content["node1:9002", 0] = original
+    await bootstrap.recheck_drives()
+    assert not bootstrap.waiting_for
+
+
 async def test_empty_directory_is_not_used_until_accepted() -> None:
     world = BootstrapCluster()
     await world.form()

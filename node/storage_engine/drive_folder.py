@@ -1,0 +1,33 @@
+"""Keeps an open drive from creating entries in a folder that has taken its place.
+
+After a lazy unmount or a swap, the path leads to the system disk or to the new drive, and the process runs on until its
+next health check. Anything that it created there would make that folder count as foreign.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+
+from node.storage_engine import layout
+
+
+class DriveFolder:
+    """The folder that is at `path` now."""
+
+    def __init__(self, path: str) -> None:
+        self._path = path
+        self._opened = self._identify()
+
+    def require_in_place(self) -> None:
+        """Raises OSError if the folder was replaced or emptied."""
+        if self._identify() != self._opened:
+            raise OSError(errno.ENODEV, "the drive is no longer at its path")
+
+    def _identify(self) -> tuple[int, int] | None:
+        try:
+            os.stat(os.path.join(self._path, layout.FORMAT_NAME))
+            status = os.stat(self._path)
+        except OSError:
+            return None
+        return status.st_dev, status.st_ino
