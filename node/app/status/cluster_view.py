@@ -262,6 +262,8 @@ class ClusterAdminService:
     async def put_drive_into_service(
         self, node: str, path: str, *, rebuild: bool = False, force: bool = False, deadline: float
     ) -> None:
+        # Otherwise the drive's node decides, because only it knows whether the command would empty the drive.
+        force = force or await data_guards.wait_for_data_elsewhere(self._node, node, path)
         if node == self._core.settings.node:
             await self._exchange.put_drive_into_service(path, rebuild=rebuild, force=force)
             return
@@ -305,8 +307,8 @@ class ClusterAdminService:
     async def replace_node(
         self, old: str, new: str, *, force: bool, deadline: float
     ) -> models.Pools:
-        if not force:
-            await data_guards.require_data_elsewhere(self._require_engine().cluster, old)
+        if not force and not await data_guards.wait_for_data_elsewhere(self._node, old):
+            data_guards.require_data_elsewhere(self._require_engine().cluster, old)
         await self._require_maintenance().pools.replace_node(old, new, deadline=deadline)
         return self.list_pools()
 

@@ -2,24 +2,36 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Mapping
 
-from node.base.errors import ClientError
+from node.app.status.interfaces import NodeStatusSource
+from node.base.errors import ClientError, Unavailable
 from node.cluster.quorum.cluster import Cluster, SetView
 
 # A drive that has just started, or finished its rebuild, appears only in the next heartbeats.
-_WAIT_S, _POLL_S = 2.0, 0.25
+_WAIT_S, _POLL_S = 3.0, 0.25
 
 
-async def require_data_elsewhere(cluster: Cluster, node: str, path: str | None = None) -> None:
+def require_data_elsewhere(cluster: Cluster, node: str, path: str | None = None) -> None:
     """Raises ClientError unless the other drives can rebuild a node's drive at `path`, or all its drives."""
-    until = cluster.clock.monotonic() + _WAIT_S
-    while problem := next(
-        filter(None, (_describe_shortage(cluster, view, node, path) for view in cluster.views)), ""
-    ):
-        if cluster.clock.monotonic() >= until:
+    for view in cluster.views:
+        if problem := _describe_shortage(cluster, view, node, path):
             raise ClientError(problem)
-        await cluster.clock.sleep(_POLL_S)
+
+
+async def wait_for_data_elsewhere(
+    source: NodeStatusSource, node: str, path: str | None = None
+) -> bool:
+    """Returns whether `require_data_elsewhere` passes soon. It takes too long for a peer's request."""
+    clock = source.core.clock
+    until = clock.monotonic() + _WAIT_S
+    while clock.monotonic() < until:
+        with contextlib.suppress(ClientError, Unavailable):
+            require_data_elsewhere(source.require_engine().cluster, node, path)
+            return True
+        await clock.sleep(_POLL_S)
+    return False
 
 
 def _describe_shortage(cluster: Cluster, view: SetView, node: str, path: str | None) -> str:

@@ -151,7 +151,7 @@ class ActivateDriveRequest(msgspec.Struct, array_like=True, frozen=True, tag=2):
 
     path: str
     rebuild: bool = False
-    force: bool = False
+    force: bool = False  # the sender has checked that the data exists elsewhere, or gives it up
 
 
 class ReadLogRequest(msgspec.Struct, array_like=True, frozen=True, tag=3):
@@ -520,7 +520,7 @@ class StatusExchange:
             return
         if not force or len(self._core.settings.volumes) == 1:
             cluster = self._node.require_engine(explain=True).cluster
-            await data_guards.require_data_elsewhere(cluster, cluster.me, path)
+            data_guards.require_data_elsewhere(cluster, cluster.me, path)
         if rebuild:
             node = self._node
             deadline = node.core.clock.monotonic() + BOOTSTRAP_TIMEOUT_S

@@ -5,8 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.app.status.data_guards import require_data_elsewhere
-from node.base.errors import ClientError
+from node.app.status.data_guards import wait_for_data_elsewhere
 from tests.fakes.virtual_time import LoopClock, run_virtual
 
 
@@ -23,11 +22,9 @@ def test_every_combination_of_complete_drives(nodes: int, drives: int, k: int) -
     async def is_allowed(complete: tuple[int, ...], node: str, path: str | None) -> bool:
         voting = frozenset(itertools.compress(itertools.count(), complete))
         cluster = SimpleNamespace(clock=LoopClock(), views=[view], voting_slots=lambda _: voting)
-        try:
-            await require_data_elsewhere(cluster, node, path)
-        except ClientError:
-            return False
-        return True
+        engine = SimpleNamespace(cluster=cluster)
+        source = SimpleNamespace(core=cluster, require_engine=lambda: engine)
+        return await wait_for_data_elsewhere(source, node, path)
 
     async def scenario() -> None:
         for complete in itertools.product((0, 1), repeat=len(slots)):
