@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 import random
+from unittest import mock
 
 import pytest
 
+from node.storage_engine.catalog.key_ops import KeyOps
 from tests.crash.drive_loss import REQUESTS, Case, list_cases, run_case
 from tests.small_layouts import SMALL_LAYOUTS, Layout
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
-
-REGRESSIONS = {
-    "an object and its part rebuilt the same file": "complete/1x2/drives/coordinator:drive:15:before:kept:early",
-}
 
 
 @pytest.mark.parametrize("layout", SMALL_LAYOUTS, ids=str)
@@ -26,6 +24,7 @@ def test_sample_of_moments(layout: Layout) -> None:
 
 
 @pytest.mark.full
+@pytest.mark.timeout(7200)
 @pytest.mark.parametrize("name", REQUESTS)
 @pytest.mark.parametrize("layout", SMALL_LAYOUTS, ids=str)
 def test_every_moment(layout: Layout, name: str) -> None:
@@ -33,6 +32,8 @@ def test_every_moment(layout: Layout, name: str) -> None:
         run_case(case)
 
 
-@pytest.mark.parametrize("bug", REGRESSIONS)
-def test_regression(bug: str) -> None:
-    run_case(Case.parse(REGRESSIONS[bug]))
+def test_object_and_part_that_share_a_file_are_rebuilt_with_it() -> None:
+    """Rebuilding the file twice at the same time failed, so the drive got the records alone."""
+    with mock.patch.object(KeyOps, "repair", autospec=True, side_effect=KeyOps.repair) as repair:
+        run_case(Case.parse("complete/1x2/drives/coordinator:drive:15:before:kept:early"))
+    assert {call.args[1].bare for call in repair.call_args_list} == {False}
