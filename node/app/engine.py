@@ -233,4 +233,5 @@ class NodeEngine:
     def evaluate_peers(self) -> None:
         self.cluster.latencies.update_slow_nodes(self._core.metrics.quorum)
         self.cluster.update_rebuilding_nodes()
+        self.cluster.update_drive_failures()
         self.cluster.backpressure.refresh()  # also publishes the delays of the drives

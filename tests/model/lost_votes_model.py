@@ -7,7 +7,8 @@ Invariants:
 - A version that was acknowledged or served is never followed by an older one, unless it lost too many shards.
 - Of two writes that replace the same version, at most one is acknowledged or served.
 - Once the drives are replaced, the survivors can always determine a version. tests.model.commit_model rebuilds it.
-- A mirror on one node can do so before the replacement.
+- A mirror can do so before the replacement: on one node at once, and across nodes once the failure is lasting. If the
+  drive returns even so, the first invariant holds only for acknowledged versions.
 """
 
 from __future__ import annotations
@@ -54,7 +55,7 @@ class State(NamedTuple):
     writes: tuple[Write, ...] = ()
     promised: frozenset[bytes] = frozenset({INITIAL})  # acknowledged or served
     missing: int = 0  # the last drives, which are interchangeable with any others
-    phase: str = "healthy"  # then failed, and then returned or replaced
+    phase: str = "healthy"  # then failed, perhaps lasting, and then returned (late) or replaced
     decisions: frozenset[tuple[bytes, bool]] = frozenset()  # in flight: (epoch, keep)
 
 
@@ -100,6 +101,11 @@ class Model:
                 yield f"{count} drives fail", state._replace(missing=count, phase="failed")
         if state.phase == "failed":
             yield "they return", state._replace(missing=0, phase="returned")
+            if not self.one_node and 2 * state.missing == self.n:
+                yield "the failure lasts", state._replace(phase="lasting")
+        if state.phase == "lasting":
+            yield "they return late", state._replace(missing=0, phase="late")
+        if state.phase in ("failed", "lasting"):
             yield "they are replaced", self._replace_drives(state)
         yield "the survivors decide", self._decide(state)
         for epoch, keep in state.decisions:
@@ -140,8 +146,10 @@ class Model:
         if not state.missing or self._read(state, working).outcome is not ReadOutcome.UNKNOWN:
             return state
         highest = max(state.drives[slot].highest for slot in working)
-        if state.phase == "failed" and rules.waits_for_replacement:
-            may_commit = rules.half_commits and (self.one_node or not rules.half_on_one_node)
+        if state.phase != "replaced" and rules.waits_for_replacement:
+            may_commit = rules.half_commits and (
+                self._is_half_lost(state) or not rules.half_on_one_node
+            )
             if may_commit and all(state.drives[slot].find_entry(highest) for slot in working):
                 return state._replace(decisions=state.decisions | {(highest, True)})
             return state
@@ -165,7 +173,15 @@ class Model:
         sizes = range(least, len(working) + 1)
         reads = [self._read(state, some) for size in sizes for some in combinations(working, size)]
         served = {read.epoch for read in reads if read.outcome is not ReadOutcome.UNKNOWN}
-        if any(epoch < max(state.promised) for epoch in served):
+        binding = set(state.promised)
+        for write in state.writes:
+            # A notification that outlives the replacement may mark a write whose data is lost and being discarded.
+            is_lost = state.phase == "replaced" and not self._survives(state, write)
+            if (is_lost and (write.epoch, False) in state.decisions) or (
+                state.phase == "late" and len(write.votes) < self.write_quorum
+            ):
+                binding.discard(write.epoch)
+        if any(epoch < max(binding) for epoch in served):
             raise Violation(OLDER)
         state = state._replace(promised=state.promised | served)
         for write in state.writes:
@@ -174,7 +190,9 @@ class Model:
                     raise Violation(RIVALS)
                 if len(write.votes) < write.needed:
                     raise Violation(UNREADABLE)
-        if state.phase == "replaced" or (state.missing and self.n == 2 and self.one_node):
+        if state.phase == "replaced" or (
+            state.missing and self.n == 2 and self._is_half_lost(state)
+        ):
             self._check_liveness(state)
         return state
 
@@ -191,6 +209,9 @@ class Model:
     # ---- reads ----
     def _working(self, state: State) -> tuple[int, ...]:
         return tuple(range(self.n - state.missing))
+
+    def _is_half_lost(self, state: State) -> bool:
+        return self.one_node or state.phase == "lasting"
 
     def _survives(self, state: State, write: Write) -> bool:
         return len(write.votes.intersection(self._working(state))) >= write.needed

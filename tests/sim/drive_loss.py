@@ -8,6 +8,7 @@ import os
 from random import Random
 from typing import TYPE_CHECKING
 
+from node.cluster.quorum.cluster import LASTING_FAILURE_S
 from tests.sim.faults import FaultInjector, power_off_all_nodes
 
 if TYPE_CHECKING:
@@ -32,8 +33,10 @@ async def lose_and_replace_drives(work: Workload) -> None:
     if rng.random() < 0.5:
         await power_off_all_nodes(faults)
     await asyncio.sleep(DETECTED_S)
-    # Decision 0045 explains why a key of a cluster may have to wait for the replacement.
-    if layout.nodes == 1:
+    # Decision 0045 explains why a key of a larger cluster may have to wait for the replacement.
+    waits = layout.nodes > 1 and len(layout.places) == 2 and world.seed % 2 == 0
+    await asyncio.sleep(LASTING_FAILURE_S * waits)
+    if layout.nodes == 1 or waits:
         await work.read_everything("without the lost drives")
     async with work.run_clients("replacement"):
         await faults.pause(0, 1)

@@ -27,23 +27,13 @@ def test_small_layout_ends_healthy_and_writable(layout: Layout, seed: int) -> No
     assert result.faults["lost drive"] == layout.parity and result.operations > result.failed
 
 
-@pytest.mark.parametrize(
-    ("nodes", "rule", "stand_in", "expected"),
-    [
-        (1, "node.cluster.quorum.lost_votes.is_held_by_remaining_half", mock.Mock, "503"),
-        (
-            2,
-            "node.services.repair.key_repair.decide_without_replaced_drives",
-            mock.AsyncMock,
-            "rebuilding",
+@pytest.mark.parametrize("layout", [Layout(1, 2), Layout(2, 1)], ids=str)
+def test_without_the_rules_for_lost_votes_a_mirror_does_not_recover(layout: Layout) -> None:
+    plan = replace(plan_small_layout(1, layout), nemeses=(), storm_s=1, calm_s=40)
+    with (
+        mock.patch("node.cluster.quorum.lost_votes.is_held_by_remaining_half", return_value=False),
+        mock.patch(
+            "node.services.repair.key_repair.decide_without_replaced_drives", return_value=False
         ),
-    ],
-)
-def test_without_the_rule_a_mirror_does_not_recover(
-    nodes: int, rule: str, stand_in: type[mock.Mock], expected: str
-) -> None:
-    plan = replace(
-        plan_small_layout(1, Layout(nodes, 2 // nodes)), nemeses=(), storm_s=1, calm_s=40
-    )
-    with mock.patch(rule, stand_in(return_value=False)):
-        assert expected in "".join(run_seed(1, plan).anomalies)
+    ):
+        assert "rebuilding" in "".join(run_seed(1, plan).anomalies)

@@ -39,6 +39,7 @@ DRIVES_REBUILDING = "drives_filling"  # heartbeat field: mask of drives being re
 DRIVES_AVOIDED = "drives_avoided"  # heartbeat field: mask of drives that reads avoid
 VIEW = "view"  # heartbeat field: number of drive replacements that the node knows of
 CLIENTS = "clients"  # heartbeat field: client requests in the last half second
+LASTING_FAILURE_S = 60.0  # longer than a drive needs to restart and be checked
 T = TypeVar("T")
 
 
@@ -168,6 +169,7 @@ class Cluster:
         self._rebuilding_nodes: dict[int, set[str]] = {}  # by set
         # Sets that recently had a write quorum (node.cluster.quorum.write_check).
         self.writable_sets: set[int] = set()
+        self._half_failed_since: dict[int, float] = {}  # by set
 
     def update_topology(self, topology: Topology) -> None:
         """Applies a drive replacement or pool change to all requests that start from now on."""
@@ -288,6 +290,23 @@ class Cluster:
             view.index: {view.node_of[slot] for slot in self.rebuilding_slots(view)}
             for view in self.views
         }
+
+    def update_drive_failures(self) -> None:
+        """Notes since when each set has been without half of its drives. Call it periodically."""
+        self._half_failed_since = {
+            view.index: self._half_failed_since.get(view.index, self.clock.monotonic())
+            for view in self.views
+            if self._is_half_failed(view)
+        }
+
+    def has_lasting_drive_failure(self, view: SetView) -> bool:
+        since = self._half_failed_since.get(view.index)
+        is_long = since is not None and self.clock.monotonic() - since >= LASTING_FAILURE_S
+        return is_long and self._is_half_failed(view)
+
+    def _is_half_failed(self, view: SetView) -> bool:
+        """Returns whether all nodes are online and report that half of the drives, or more, cannot vote."""
+        return self.reachability(view).slots == view.n >= 2 * len(self.voting_slots(view))
 
     def is_set_responsive(self, view: SetView) -> bool:
         """Returns whether every member is online and none is unresponsive."""

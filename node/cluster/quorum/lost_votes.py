@@ -33,12 +33,13 @@ def count_holders_needed(record: Record) -> int:
 def is_held_by_remaining_half(
     cluster: Cluster, view: SetView, states: States, record: Record
 ) -> bool:
-    """Returns whether half of a single node's set has failed, and `record` is the last write of every other drive.
+    """Returns whether half of the set has failed, and `record` is the last write of every other drive.
 
-    Across nodes, the half that does not respond may be serving the previous version to other clients.
+    Across nodes, the half that does not respond may be serving the previous version to other clients, now or
+    as soon as it returns. Its nodes must therefore have been reporting the failure for a while.
     """
     return (
-        len(view.members) == 1
+        (len(view.members) == 1 or cluster.has_lasting_drive_failure(view))
         and len(states) >= max(view.read_quorum, view.geometry.k, record.k)
         and cluster.voting_slots(view) <= states.keys()
         and all(

@@ -10,6 +10,7 @@ import pytest
 from node.base.errors import OutcomeUnknown, QuorumLost, Undecided
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
+from node.cluster.quorum.cluster import LASTING_FAILURE_S
 from node.services.repair.shard_count import ShardCounter
 from tests.crash import checkers
 from tests.crash.cluster import CrashCluster
@@ -146,3 +147,35 @@ def test_rebuild_with_one_spare_for_two_failed_drives_waits(remedy: str) -> None
         assert await world.get("k") == OLD
 
     simulate_with(CrashCluster, run, nodes=1, drives=4)
+
+
+@pytest.mark.parametrize("is_node_online", [True, False])
+def test_two_nodes_serve_a_write_in_flight_only_if_the_drive_is_known_to_have_failed(
+    is_node_online: bool,
+) -> None:
+    async def run(world: CrashCluster) -> None:
+        await world.bucket()
+        await world.put("k", OLD)
+        fail_drives(world, [(2, 0)])
+        with pytest.raises(OutcomeUnknown):
+            await world.put("k", NEW)
+        for _ in range(3):
+            await asyncio.sleep(5)
+            world.publish_topology()
+        with pytest.raises(Undecided):
+            await world.get("k")
+        if not is_node_online:
+            world.power_off(2)
+        await asyncio.sleep(LASTING_FAILURE_S)
+        if is_node_online:
+            assert await world.keys(at=2) == ["k"] and await world.get("k") == NEW
+        else:
+            with pytest.raises(Undecided):
+                await world.get("k")
+        world.disk(1).refuse = lambda _op: None
+        await world.power_on_all()
+        await finish_rebuild(world)
+        assert await world.get("k", at=2) == NEW
+        await checkers.check_redundancy(world)
+
+    simulate_with(CrashCluster, run, nodes=2, drives=1)
