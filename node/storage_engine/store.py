@@ -25,6 +25,7 @@ from node.storage_engine.catalog.watermarks import WatermarkStore
 from node.storage_engine.drive_folder import DriveFolder
 from node.storage_engine.drive_opening import DriveOptions, open_drive
 from node.storage_engine.errors import DriveError, add_remedy
+from node.storage_engine.salvage.journaled_database import get_journal_problem
 from node.storage_engine.segments.maintenance import DriveHooks, SegmentMaintenance
 from node.storage_engine.shards import direct_io, orphan_sweep
 from node.storage_engine.shards.file_reclaimer import FileReclaimer
@@ -412,6 +413,7 @@ class DriveStore:
             needs_recount=catalog.usage.needs_checksums,
             uses_segments=catalog.uses_segments,
             unconverted_bytes=catalog.estimate_unconverted_bytes(),
+            journal_problem=get_journal_problem(catalog.engine),
         )
 
     def _log(self, message: str) -> None:

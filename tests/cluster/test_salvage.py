@@ -94,7 +94,9 @@ def test_a_node_that_lost_its_catalog_gets_everything_back() -> None:
         output = salvage(node, 1)
         assert "may have returned" in output
         assert re.search("plain/: .*create it again", output)
+        (node.path / "journal").touch()  # in the folder's way
         node.start()
+        until("status reports it", lambda: "no second copy" in node.command("status"))
         node.s3.create_bucket(Bucket="plain")
         assert read_everything(node.s3) == before
         node.s3.put_object(Bucket="plain", Key="parts", Body=b"new")

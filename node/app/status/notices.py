@@ -31,6 +31,11 @@ def collect_operator_notices(
             )
         ]
     found += node.formation.upgrade.list_warnings()
+    found += [
+        f"{drive.path}: {drive.usage.journal_problem}"
+        for drive in node.core.dispatcher.local_drives()
+        if drive.usage is not None and drive.usage.journal_problem
+    ]
     found += node.core.metrics.list_warnings()
     found += node.notifier.list_notices()
     token = None if node.maintenance is None else node.maintenance.vault_token

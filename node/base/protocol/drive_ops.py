@@ -758,6 +758,7 @@ class DriveHealthReport(msgspec.Struct, array_like=True, frozen=True, tag=109):
     uses_segments: bool = False  # see EnableSegments
     unconverted_bytes: int = 0  # small shards that have yet to move from the catalog to segments
     needs_recount: bool = False  # the usage counters lack their checksums
+    journal_problem: str = ""  # why a drive without parity cannot copy its catalog
 
 
 class FenceState(msgspec.Struct, array_like=True, frozen=True, tag=111):

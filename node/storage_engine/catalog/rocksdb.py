@@ -114,12 +114,16 @@ class RocksDatabase:
 
     def sync_wal(self) -> None:
         """Syncs the write-ahead log, making all earlier writes durable. Releases the GIL."""
+        self._synced.advance(self.sync_log())
+
+    def sync_log(self) -> int:
+        """Like `sync_wal`, but returns the synced sequence number instead of recording it."""
         try:
-            sequence = self._db.latest_sequence_number()
+            sequence: int = self._db.latest_sequence_number()
             self._db.flush_wal(True)
         except Exception as error:
             raise _to_drive_error(error, "log sync", writing=True) from error
-        self._synced.advance(sequence)
+        return sequence
 
     def persist_synced_sequence(self) -> None:
         self._synced.sync()

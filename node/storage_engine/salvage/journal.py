@@ -53,7 +53,7 @@ class JournalSource(Protocol):
     def latest_sequence_number(self) -> int: ...
     def measure_size(self) -> int: ...
     def write_catalog(self, rows: Batch, shards: Batch) -> None: ...
-    def sync_catalog(self) -> None: ...
+    def sync_log(self) -> int: ...
 
 
 class Journal:
@@ -80,6 +80,7 @@ class Journal:
         self._free_notes: list[bytes] = []
         self._note_numbers = count()
         self.is_active = False
+        self.has_grown = threading.Event()  # by a file
         self.last = Frame(0)  # the latest durable frame, without its rows
 
     # ---- starting and stopping ----
@@ -116,7 +117,7 @@ class Journal:
             with self._writing:
                 self._rows, self._shards, self.is_active = {}, {}, True
                 sequence = self._source.latest_sequence_number()
-            self._source.sync_catalog()
+            self._source.sync_log()
             try:
                 number = max(self.last.chain, 0, *self._directory.list_numbers()) + 1
                 self.last = Frame(number, index=-1, sequence=sequence)
@@ -175,8 +176,11 @@ class Journal:
     def has_unsynced_changes(self) -> bool:
         return bool(self._notes)
 
-    def sync(self, *, copy_page: bool = False) -> None:
-        """Makes all writes durable in the catalog and then here. `copy_page` also continues or begins a pass."""
+    def sync(self, *, copy_page: bool = False) -> int:
+        """Makes all writes durable in the catalog and then here, and returns their last sequence number.
+
+        `copy_page` also continues or begins a pass.
+        """
         with self._syncing:
             if self._failure is not None:
                 raise self._failure
@@ -186,7 +190,7 @@ class Journal:
                 self._rows, self._shards, self._notes = {}, {}, []
                 sequence = self._source.latest_sequence_number()
             try:
-                self._source.sync_catalog()
+                self._source.sync_log()
                 if self.is_active and (sequence != self.last.sequence or copy_page):
                     self._append(sequence, position, copied, rows, shards)
             except DriveError as error:
@@ -198,6 +202,7 @@ class Journal:
                     raise self._failure from error
                 self.suspend(f"it cannot be written ({error.strerror})")
             self._free_notes += notes
+        return sequence
 
     def _read_page(self) -> tuple[Position, int]:
         """Adds the next rows to the pending frame. Returns the position after them, and their size."""
@@ -218,6 +223,8 @@ class Journal:
         begins_pass = position != self.last.position and not self.last.position.cursor
         if begins_pass or self._file.size >= self._file_bytes:
             self._start_file(self._file.number + 1)
+            if not copied:
+                self.has_grown.set()
         last = self.last
         total, logged = (0, 0) if begins_pass else (last.copied_bytes, last.logged_bytes)
         logged += _ROW_BYTES * countOf(rows.values(), None)

@@ -12,6 +12,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 
 from node.base.limits import KIB, MIB
+from node.base.protocol.drive_ops import DriveFault
 from node.storage_engine.errors import DriveError
 from node.storage_engine.layout import FreeSpace
 from node.storage_engine.salvage.journal import Journal, JournalSource
@@ -50,36 +51,51 @@ class JournalUpkeep:
         self._verify_at = self._start_at = self._busy_at = 0.0
         self._busy_bytes = 0
         self._is_urgent = False
-        self._last_message = ""
+        self.problem = ""  # what keeps the journal from being written, with the remedy
 
     def start(self) -> None:
         self._thread.start()
 
     def stop(self) -> None:
         self._stopping.set()
+        self._journal.has_grown.set()
         if self._thread.is_alive():
             self._thread.join(_STOP_S)
 
     def _run(self) -> None:
         pause_s = IDLE_S
-        while not self._stopping.wait(pause_s):
+        while True:
+            self._journal.has_grown.wait(pause_s)  # a small reserve does not last a whole pause
+            self._journal.has_grown.clear()
+            if self._stopping.is_set():
+                return
             began = time.monotonic()
             try:
                 pause_s = IDLE_S
                 if self.step(began):
                     factor = 0.1 if self._is_urgent else _PAUSE_FACTOR
                     pause_s = min(IDLE_S, factor * (time.monotonic() - began))
-            except (DriveError, OSError) as error:
-                self._log_once(f"copying the catalog to its journal failed: {error}")
+            except (DriveError, OSError):
                 pause_s = RETRY_AFTER_S
 
-    def _log_once(self, message: str) -> None:
-        if message != self._last_message and not self._stopping.is_set():
-            self._last_message = message
+    def _report(self, message: str) -> None:
+        if message != self.problem and not self._stopping.is_set():
+            self.problem = message
             self._log(message)
 
     def step(self, now_s: float) -> bool:
         """Does a little work, and returns whether there may be more. Raises DriveError or OSError."""
+        try:
+            return self._step(now_s)
+        except (DriveError, OSError) as error:
+            is_damage = isinstance(error, DriveError) and error.fault is DriveFault.CORRUPT
+            remedy = (
+                "stop the node and run `holdfast drive salvage`" if is_damage else "check the disk"
+            )
+            self._report(f"copying the catalog to its journal failed ({error}): {remedy}")
+            raise
+
+    def _step(self, now_s: float) -> bool:
         journal = self._journal
         _, free_bytes = self._space.refresh()
         if not journal.is_active:
@@ -89,10 +105,13 @@ class JournalUpkeep:
             return True
         if self._is_pass_due(journal.last, now_s, free_bytes):
             self._continue_pass(free_bytes)
+            self.problem = ""
             return True
         if journal.has_unsynced_changes:
             journal.sync()
-        return self._verify_next_file(now_s)
+        has_more = self._verify_next_file(now_s)
+        self.problem = ""
+        return has_more
 
     # ---- copying ----
     def _start_chain(self, now_s: float, free_bytes: int) -> bool:
@@ -103,15 +122,17 @@ class JournalUpkeep:
         size_bytes = self._source.measure_size()
         size_bytes = max(size_bytes, min(self._journal.last.copied_bytes, 32 * size_bytes))
         if 2 * size_bytes > max(free_bytes - self._space.reserve_bytes, free_bytes // 4):
-            self._log_once(
+            self._report(
                 "the catalog has no second copy: its journal needs "
-                f"{2 * size_bytes // MIB + 1} MiB free above the drive reserve"
+                f"{2 * size_bytes // MIB + 1} MiB free above the drive reserve; delete some data"
             )
             if self._directory.list_numbers():
                 self._discard()
             return False
         self._oldest.clear()
         self._journal.start_chain()
+        if not self._journal.is_active:
+            self._report("the catalog has no second copy: make the folder journal/ writable")
         return self._journal.is_active
 
     def _is_pass_due(self, last: Frame, now_s: float, free_bytes: int) -> bool:
@@ -142,7 +163,6 @@ class JournalUpkeep:
         if self._journal.is_active and self._journal.last.position.passes:
             self._delete_replaced_files()
             if not before.position.passes and before.sequence:
-                self._last_message = ""
                 self._log("the catalog's journal is complete")
 
     def _delete_replaced_files(self) -> None:

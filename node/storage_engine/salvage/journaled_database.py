@@ -38,6 +38,10 @@ def prepare_journaled_database(
     return partial(JournaledDatabase, directory=directory, space=space, log=log)
 
 
+def get_journal_problem(engine: RocksDatabase) -> str:
+    return engine.upkeep.problem if isinstance(engine, JournaledDatabase) else ""
+
+
 class JournaledDatabase(RocksDatabase):
     """Construction raises DriveError(CORRUPT) if the journal has writes that the catalog lacks."""
 
@@ -94,7 +98,8 @@ class JournaledDatabase(RocksDatabase):
         self.journal.write(rows, shards)
 
     def sync_wal(self) -> None:
-        self.journal.sync()
+        # Recorded last, so that a journal which ends before this number has lost frames.
+        self._synced.advance(self.journal.sync())
 
     def close(self) -> None:
         self.upkeep.stop()
@@ -104,22 +109,21 @@ class JournaledDatabase(RocksDatabase):
     # ---- for the journal ----
     write_catalog = RocksDatabase.write
 
-    def sync_catalog(self) -> None:
-        super().sync_wal()
-
     def measure_size(self) -> int:
         return self.row_files.size_bytes() + self.estimate_inline_shard_bytes()
 
     def scan_everything(self, cursor: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """Yields (cursor, value) for the rows of both column families, from `cursor` on."""
+        """Yields (cursor, value) for the rows of both column families, from `cursor` on. Raises at a corrupt one."""
         if self.damage:
             raise DriveError(DriveFault.CORRUPT, self.damage)
         if cursor < IN_SHARDS:
             for row, value in self.scan(cursor[1:], AFTER_ALL_ROWS):
+                row_format.verify_checksum(row, value)
                 yield IN_ROWS + row, value
         options = rocksdict.ReadOptions()
         shards = Cursor(self._shards.iter(options), options, lambda error: error)
         shards.seek(max(cursor, IN_SHARDS)[1:])
         while (item := shards.current_row()) is not None:
+            row_format.verify_checksum(*item)
             yield IN_SHARDS + item[0], item[1]
             shards.next()

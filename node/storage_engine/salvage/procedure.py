@@ -156,6 +156,9 @@ def _check_space(drive: Path, needed_bytes: int) -> int:
 
 
 def _is_intact(drive: Path, drive_id: bytes, work: Path, synced: int, progress: Progress) -> bool:
+    # Older releases record no synced number. Writes behind damage in their log may have been acknowledged.
+    with open_view(drive / layout.CATALOG, work / "lenient") as view:
+        synced = max(synced, view.sequence if view else 0)
     with open_view(drive / layout.CATALOG, work / "strict", is_strict=True) as view:
         if view is None or view.sequence < synced or not view.lacks(row_format.ROW_ROLLED_BACK):
             return False
@@ -190,7 +193,8 @@ def _fill_catalog(
                 f"{drive} has no readable catalog and no journal, and its other files hold no "
                 "names. It was left as it is: restore it from a backup"
             )
-    summary = Summary(is_exact=survey.is_complete and not engine.get(row_format.ROW_ROLLED_BACK))
+    has_gaps = recovery.has_skipped_rows or engine.get(row_format.ROW_ROLLED_BACK) is not None
+    summary = Summary(is_exact=survey.is_complete and not has_gaps)
     with (work / LOSSES_NAME).open("wb") as losses:
 
         def report(loss: inventory.Loss) -> None:

@@ -10,7 +10,12 @@ from pathlib import Path
 from node.base.protocol import epoch as ep
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.rocksdb import SHARDS, RocksDatabase
-from node.storage_engine.salvage.catalog_remains import CatalogView, open_view, scan_blob_files
+from node.storage_engine.salvage.catalog_remains import (
+    CatalogView,
+    is_valid_row,
+    open_view,
+    scan_blob_files,
+)
 from node.storage_engine.salvage.journal_files import IN_ROWS, Frame, JournalDirectory
 
 Progress = Callable[[str, int, int], None]  # the step, the items done, and their total or 0
@@ -67,6 +72,7 @@ class RowRecovery:
         self._journal = journal
         self._survey = survey
         self._progress = progress
+        self.has_skipped_rows = False
 
     def replay_journal(self) -> None:
         """Writes the surveyed frames."""
@@ -74,10 +80,19 @@ class RowRecovery:
         for frame in self._read_frames(self._survey.skipped, None):
             if not (frame.follows(previous) if previous else frame == self._survey.first):
                 break
-            self._engine.write(frame.rows, frame.shards)
+            self._write_frame(frame)
             previous = frame
         if previous != self._survey.last:
             raise OSError("the journal read differently the second time, so the device is failing")
+
+    def _write_frame(self, frame: Frame) -> None:
+        """Leaves out rows that were corrupt before they were written, and so are corrupt in both copies."""
+        rows, shards = (
+            {row: value for row, value in each.items() if value is None or is_valid_row(row, value)}
+            for each in (frame.rows, frame.shards)
+        )
+        self.has_skipped_rows |= len(rows) < len(frame.rows)
+        self._engine.write(rows, shards)
 
     def _read_frames(self, start: int, end: int | None) -> Iterator[Frame]:
         frames = _read_journal(self._journal, "Replaying journal files", self._progress)
@@ -87,7 +102,7 @@ class RowRecovery:
         """Writes every source, from the least to the most reliable. Only the registers are merged with care."""
         survey, sequence = self._survey, 0
         for frame in self._read_frames(0, survey.skipped if survey.is_current else None):
-            self._engine.write(frame.rows, frame.shards)
+            self._write_frame(frame)
             sequence = frame.sequence
         with (
             open_view(catalog, work / "repaired", repair=True) as repaired,

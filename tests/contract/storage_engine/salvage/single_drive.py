@@ -101,12 +101,13 @@ class SingleDrive:
 
     @contextmanager
     def running_without_journal(self, *, segments: bool = True) -> Iterator[Any]:
-        """Treats the journal and the check file as older releases do."""
+        """Leaves the drive as older releases do."""
         plain = mock.patch.object(
             drive_opening, "prepare_journaled_database", lambda *_: RocksDatabase
         )
         with plain, self.running(segments=segments) as engine:
             yield engine
+        (self.path / "catalog/synced").unlink()
         (self.path / layout.CHECK_NAME).write_bytes(self.random.randbytes(16) * 256)
 
     def ask(self, op: drive_ops.DriveOp) -> Any:

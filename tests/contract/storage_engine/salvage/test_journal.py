@@ -19,6 +19,7 @@ from node.base.limits import MIB
 from node.base.protocol.drive_ops import DriveFault
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.rocksdb import DEFAULT_SIZES, RocksDatabase
+from node.storage_engine.catalog.synced_sequence import read_synced_sequence
 from node.storage_engine.errors import DriveError
 from node.storage_engine.layout import FreeSpace
 from node.storage_engine.salvage.journal_files import JournalDirectory, JournalFile
@@ -62,20 +63,22 @@ def read_catalog(engine: Any) -> Reference:
 
 def replay(path: Path) -> Reference | None:
     directory, rows = JournalDirectory(str(path), DRIVE), Reference()
-    survey = survey_journal(directory, 0, lambda *_: None)
+    survey = survey_journal(directory, read_synced_sequence(str(path / "catalog")), lambda *_: None)
     if not survey.is_complete:
         return None
     RowRecovery(rows, directory, survey, lambda *_: None).replay_journal()  # type: ignore[arg-type]
     return rows
 
 
-def make_batch(rng: random.Random, keys: int = 60) -> list[dict[bytes, bytes | None]]:
+def make_rows(rng: random.Random, count: int, keys: int) -> dict[bytes, bytes]:
+    rows = (b"r%d" % rng.randrange(keys) for _ in range(count))
+    return {row: row_format.append_checksum(row, rng.randbytes(600)) for row in rows}
+
+
+def make_batch(rng: random.Random, keys: int) -> list[dict[bytes, bytes | None]]:
     return [
-        {
-            b"r%05d" % rng.randrange(keys): rng.choice([None, *[rng.randbytes(600)] * 9])
-            for _ in range(n)
-        }
-        for n in (4, rng.random() < 0.1)
+        make_rows(rng, count, keys) | dict.fromkeys(make_rows(rng, rng.random() < count / 10, keys))
+        for count in (4, rng.random() < 0.1)
     ]
 
 
@@ -163,12 +166,12 @@ def test_a_damaged_journal_is_rewritten(tmp_path: Path, damage: str, is_running:
             assert replay(tmp_path) == read_catalog(engine) == rows
 
 
-@pytest.mark.parametrize("keys", [100, 1000])
+@pytest.mark.parametrize("keys", [100, pytest.param(1000, marks=pytest.mark.full)])
 def test_size_and_copying_follow_the_changes(tmp_path: Path, keys: int) -> None:
     rng, row_bytes, passes = random.Random(keys), 620, 6
     with opened(tmp_path) as engine:
         for _ in range(passes * keys // 20):
-            engine.write({b"r%d" % rng.randrange(keys): bytes(600) for _ in range(20)}, {})
+            engine.write(make_rows(rng, 20, keys), {})
             while engine.upkeep.step(0.0):
                 assert measure_journal(tmp_path) < 3.5 * keys * row_bytes
         assert engine.journal.last.position.passes < passes + 10  # the first ones are small
@@ -225,7 +228,9 @@ def test_without_space_writes_continue_and_the_journal_returns_later(tmp_path: P
             assert not JournalDirectory(str(tmp_path), DRIVE).is_current()
             finish_upkeep(engine.upkeep)
             assert measure_journal(tmp_path) == 0
+            assert "MiB free" in engine.upkeep.problem
         finish_upkeep(engine.upkeep)
+        assert not engine.upkeep.problem
         assert replay(tmp_path) == read_catalog(engine)
 
 
@@ -239,3 +244,14 @@ def test_nothing_is_acknowledged_after_a_failed_sync(tmp_path: Path) -> None:
             fill(engine, 1, seed=1)
     with opened(tmp_path) as engine:
         assert replay(tmp_path) == read_catalog(engine)
+
+
+def test_a_row_with_a_wrong_checksum_is_not_copied(tmp_path: Path) -> None:
+    with opened(tmp_path) as engine:
+        fill(engine)
+        rows = read_catalog(engine)
+        engine.write_catalog({sorted(rows)[50][1:]: bytes(600)}, {})
+        with pytest.raises(DriveError):
+            finish_upkeep(engine.upkeep)
+        assert "salvage" in engine.upkeep.problem
+    assert replay(tmp_path) == rows

@@ -211,3 +211,27 @@ def test_a_refused_salvage_changes_nothing(drive: SingleDrive) -> None:
     check_refused("backup")
     (drive.path / "format.json").write_bytes(make_format("ab" * 16))
     check_refused("parity")
+
+
+def test_without_a_journal_the_log_is_read_beyond_a_flipped_bit(drive: SingleDrive) -> None:
+    with drive.running_without_journal() as engine:
+        for number in range(100):
+            drive.put(b"bucket\0%d" % number, 2000)
+        engine.cancel_compactions()
+    flip_bit(max(drive.path.glob("catalog/*.log")), 0.1)
+    assert not salvage(drive)[0].is_exact
+    with drive.running():
+        found = drive.read_all()
+    assert found.items() <= drive.expected.items()
+    assert len(found) >= 84  # RocksDB drops the rest of a block of 32 KiB
+
+
+@pytest.mark.parametrize("damage", DAMAGES)
+def test_damage_to_both_copies_is_never_called_exact(drive: SingleDrive, damage: str) -> None:
+    with drive.running():
+        drive.change(30)
+    DAMAGES[damage](max(drive.path.glob("journal/0*")))
+    (drive.path / "catalog/CURRENT").unlink()
+    assert not salvage(drive)[0].is_exact
+    with drive.running():
+        assert drive.read_all() == drive.expected
