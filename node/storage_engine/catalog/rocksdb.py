@@ -1,4 +1,4 @@
-"""A thin wrapper around RocksDB: the only importer of rocksdict, whose errors it converts to DriveError.
+"""A thin wrapper around RocksDB, which converts the errors of rocksdict to DriveError.
 
 rocksdict holds the GIL in everything except `flush_wal`, `flush` and `compact_range`. For that reason each drive has
 its own process, and writes are unsynced and flushed later by a thread (node.storage_engine.catalog.wal_flusher).

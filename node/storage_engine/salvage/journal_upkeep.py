@@ -50,6 +50,9 @@ class JournalUpkeep:
         self._verification: Iterator[bool] | None = None
         self._verify_at = self._start_at = self._busy_at = 0.0
         self._busy_bytes = 0
+        self._expansion = (
+            1.0  # of the compressed catalog, as seen when the journal last did not fit
+        )
         self._is_urgent = False
         self.problem = ""  # what keeps the journal from being written, with the remedy
 
@@ -118,9 +121,7 @@ class JournalUpkeep:
         if now_s < self._start_at:
             return False
         self._start_at = now_s + RETRY_AFTER_S
-        # The catalog is compressed. An attempt that ran out of space knows better.
-        size_bytes = self._source.measure_size()
-        size_bytes = max(size_bytes, min(self._journal.last.copied_bytes, 32 * size_bytes))
+        size_bytes = int(self._expansion * self._source.measure_size())
         if 2 * size_bytes > max(free_bytes - self._space.reserve_bytes, free_bytes // 4):
             self._report(
                 "the catalog has no second copy: its journal needs "
@@ -190,6 +191,9 @@ class JournalUpkeep:
             if self._stopping.is_set():
                 return
         if self._journal.is_active:
+            self._expansion = max(
+                1.0, self._journal.last.copied_bytes / self._source.measure_size()
+            )
             self._journal.suspend("the drive is out of space")
         for number in self._directory.list_numbers():
             self._directory.unlink(number)

@@ -43,7 +43,7 @@ def get_journal_problem(engine: RocksDatabase) -> str:
 
 
 class JournaledDatabase(RocksDatabase):
-    """Construction raises DriveError(CORRUPT) if the journal has writes that the catalog lacks."""
+    """Construction raises DriveError if the journal has writes that the catalog lacks."""
 
     def __init__(
         self,

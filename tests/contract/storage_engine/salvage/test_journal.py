@@ -201,7 +201,7 @@ def test_an_older_catalog_is_refused_and_the_journal_kept(tmp_path: Path) -> Non
     before = read_tree(tmp_path / "journal")
     with pytest.raises(DriveError) as raised, opened(tmp_path):
         pass
-    assert raised.value.fault is DriveFault.CORRUPT
+    assert raised.value.fault is DriveFault.ROLLED_BACK
     assert read_tree(tmp_path / "journal") == before
 
 
