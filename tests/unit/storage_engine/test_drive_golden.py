@@ -6,6 +6,7 @@ A change to these bytes makes existing drives unreadable. It needs a migration a
 from __future__ import annotations
 
 import json
+from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -29,6 +30,7 @@ from node.storage_engine import layout
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.errors import DriveError
+from node.storage_engine.salvage.journal_files import Frame, JournalDirectory, Position
 from node.storage_engine.segments.recovery import recover_segments
 from tests import ROOT
 from tests.fakes.memory_drive import MemoryEngine
@@ -43,6 +45,7 @@ GOLDEN_BACKLOG: dict[str, Any] = json.loads((DIRECTORY / "backlog.json").read_te
 GOLDEN_BUCKETS: dict[str, Any] = json.loads((DIRECTORY / "buckets.json").read_text())
 GOLDEN_CHECKSUMS: dict[str, Any] = json.loads((DIRECTORY / "key-checksums.json").read_text())
 GOLDEN_REBUILD: dict[str, Any] = json.loads((DIRECTORY / "rebuild.json").read_text())
+GOLDEN_JOURNAL: dict[str, Any] = json.loads((DIRECTORY / "journal.json").read_text())
 OLD, NEW = ep.make_epoch(3, bytes(range(16))), ep.make_epoch(4, bytes(range(16, 32)))
 DATA = bytes(range(100, 116))
 RECORDS = {name: bytes.fromhex(text) for name, text in GOLDEN["records"].items()}
@@ -55,6 +58,7 @@ STORED = {
         | GOLDEN_REBUILD["rows"]
         | GOLDEN_SEGMENTS["rows"]
         | GOLDEN_BACKLOG["rows"]
+        | GOLDEN_JOURNAL["rows"]
     ).items()
 }
 
@@ -290,6 +294,19 @@ def test_stored_key_checksum_is_that_of_the_golden_object() -> None:
     catalog = Catalog(engine, DATA, lambda: 1.0, MemorySegments())  # type: ignore[arg-type]
     reply, _ = catalog.usage.read_key_checksum(drive_ops.ReadKeyChecksum("photos"))
     assert reply == drive_ops.KeyChecksum(rec.decode_usage_contribution(RECORDS["object"])[2])
+
+
+def test_a_journal_frame_round_trips(tmp_path: Path) -> None:
+    frame = Frame(
+        chain=1, index=2, sequence=3, position=Position(4, b"\0r"), copied_bytes=5, logged_bytes=6
+    )
+    frame.rows, frame.shards = {b"a": b"b"}, {b"c": None}
+    journal = JournalDirectory(str(tmp_path), DATA)
+    file = journal.create(2)
+    file.append(frame)
+    file.close()
+    assert (tmp_path / "journal/0000000002").read_bytes().hex() == GOLDEN_JOURNAL["file"]
+    assert list(journal.read_frames(2)) == [frame]
 
 
 def test_every_row_type_has_a_golden_sample() -> None:
