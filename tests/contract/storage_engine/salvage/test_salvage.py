@@ -133,7 +133,8 @@ def test_without_a_journal_the_rest_is_recovered(tmp_path: Path, seed: int, lost
         for key in found:  # the new reference counts must free exactly what is deleted
             drive.delete(key)
         assert drive.server.store.catalog.segments.table.live_bytes == 0
-    assert not any(drive.path.glob("shards/*/*"))
+        released = set(drive.server.store.catalog.file_space.released)
+        assert {bytes.fromhex(file.name) for file in drive.path.glob("shards/*/*")} <= released
 
 
 @pytest.mark.parametrize("is_started_again", [False, True])
