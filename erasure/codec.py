@@ -3,7 +3,7 @@
 zfec defines the code (systematic, over GF(2^8) with polynomial 0x11D). Its generator matrix is extracted with unit
 vectors and run by ISA-L, which gives the same bytes tens of times faster. ISA-L is loaded from the pyeclib wheel or
 else from the system, and is used only if it matches zfec in a self-test. The fallback, zfec, allocates each output
-row.
+row. On a CPU that cannot run zfec, erasure.field takes its place.
 
 Buffers are passed to ISA-L by address. Both libraries release the GIL, and a codec's only state is its caches, so
 threads may share one. Output rows must not overlap any other row.
@@ -20,8 +20,9 @@ from typing import Any, Protocol
 import cffi
 from zfec import Decoder, Encoder  # type: ignore[attr-defined]
 
+from erasure.cpu import can_run_zfec
 from erasure.errors import BackendUnavailable, NotEnoughShards, RowsError
-from erasure.field import Matrix, invert, multiply
+from erasure.field import Matrix, build_generator_matrix, invert, multiply
 from erasure.geometry import Geometry
 
 Buffer = bytes | bytearray | memoryview
@@ -69,7 +70,9 @@ class Codec:
             raise BackendUnavailable(backend)
         if backend not in (None, *Backend):
             raise BackendUnavailable(str(backend))
-        self._engine: _CodingBackend = _Zfec(k, n) if library is None else _IsaL(k, n, library)
+        self._engine: _CodingBackend = (
+            _create_reference(k, n) if library is None else _IsaL(k, n, library)
+        )
 
     @property
     def backend(self) -> str:
@@ -129,6 +132,8 @@ def backend_name() -> str:
 @lru_cache(maxsize=_GEOMETRIES)
 def generator_matrix(k: int, n: int) -> Matrix:
     """Returns zfec's generator matrix: n rows of k coefficients, of which the first k form the identity."""
+    if not can_run_zfec():
+        return build_generator_matrix(k, n)
     # Byte j of the rows is the j-th unit vector, so byte j of the shards is column j.
     units = [bytes(int(i == j) for j in range(k)) for i in range(k)]
     matrix = tuple(bytes(row) for row in Encoder(k, n).encode(units, tuple(range(n))))
@@ -185,6 +190,42 @@ class _Zfec:
             memoryview(target).cast("B")[:] = row
 
 
+class _PortableZfec:
+    """Computes zfec's code without native instructions."""
+
+    name = Backend.ZFEC
+
+    def __init__(self, k: int, n: int) -> None:
+        self._matrix = generator_matrix(k, n)
+
+    def encode(self, data: Sequence[Buffer], parity: Sequence[Buffer], row_bytes: int) -> None:
+        shards = tuple(range(len(self._matrix)))
+        self.reconstruct(shards[: len(data)], data, shards[len(data) :], parity, row_bytes)
+
+    def reconstruct(
+        self,
+        chosen: tuple[int, ...],
+        rows: Sequence[Buffer],
+        want: tuple[int, ...],
+        out: Sequence[Buffer],
+        row_bytes: int,
+    ) -> None:
+        computed = multiply(_solve(self._matrix, chosen, want), tuple(map(bytes, rows)))
+        for target, row in zip(out, computed, strict=True):
+            memoryview(target).cast("B")[:] = row
+
+
+def _create_reference(k: int, n: int) -> _CodingBackend:
+    return _Zfec(k, n) if can_run_zfec() else _PortableZfec(k, n)
+
+
+def _solve(generator: Matrix, chosen: tuple[int, ...], want: tuple[int, ...]) -> Matrix:
+    """Returns the matrix that computes the wanted shards from the chosen ones."""
+    # shards = G * data; so data = inverse(G[chosen]) * chosen, and wanted = G[want] * data.
+    to_data = invert(tuple(generator[shard] for shard in chosen))
+    return multiply(tuple(generator[shard] for shard in want), to_data)
+
+
 class _IsaL:
     """The fast backend, which applies zfec's matrix with ISA-L."""
 
@@ -212,11 +253,7 @@ class _IsaL:
         self._multiply_rows(self._decode_tables(chosen, want), rows, out, row_bytes)
 
     def _build_decode_tables(self, chosen: tuple[int, ...], want: tuple[int, ...]) -> Any:
-        # shards = G * data; so data = inverse(G[chosen]) * chosen, and wanted = G[want] * data.
-        to_data = invert(tuple(self._matrix[shard] for shard in chosen))
-        return self._build_multiplication_tables(
-            multiply(tuple(self._matrix[shard] for shard in want), to_data)
-        )
+        return self._build_multiplication_tables(_solve(self._matrix, chosen, want))
 
     def _build_multiplication_tables(self, coefficients: Matrix) -> Any:
         tables = _ffi.new("unsigned char[]", _TABLE_BYTES * self._k * len(coefficients))
@@ -274,7 +311,10 @@ def _agrees_with_zfec(library: Any) -> bool:
     for k, n in ((1, 2), (8, 16), (12, 16)):
         for length in (1, 33, 64, 517):
             data = [bytes((37 * i + 11 * j + k) & 0xFF for j in range(length)) for i in range(k)]
-            engines: tuple[_CodingBackend, _CodingBackend] = (_IsaL(k, n, library), _Zfec(k, n))
+            engines: tuple[_CodingBackend, _CodingBackend] = (
+                _IsaL(k, n, library),
+                _create_reference(k, n),
+            )
             parity = [[bytearray(length) for _ in range(n - k)] for _ in engines]
             again = [bytearray(length) for _ in range(n - k)]
             for engine, rows in zip(engines, parity, strict=True):

@@ -86,6 +86,13 @@ def invert(matrix: Matrix) -> Matrix:
     return tuple(row[size:] for row in rows)
 
 
+def build_generator_matrix(k: int, n: int) -> Matrix:
+    """Returns the Vandermonde matrix of the points 0, 1, x, x^2 and so on, in systematic form. This is zfec's code."""
+    powers = (bytes(_EXP[row * column % 255] for column in range(k)) for row in range(n - 1))
+    vandermonde = (b"\1" + bytes(k - 1), *powers)
+    return multiply(vandermonde, invert(vandermonde[:k]))
+
+
 # Former names, kept for code that imports them.
 times = multiplication_table
 inverse = invert_element

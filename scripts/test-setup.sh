@@ -85,6 +85,7 @@ need curl curl
 need gpg gpg
 need gpg-agent gpg-agent
 need s3fs s3fs
+need qemu-x86_64 qemu-user
 need systemd-nspawn systemd-container
 
 unpacked=no

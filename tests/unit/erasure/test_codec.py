@@ -12,7 +12,14 @@ import pytest
 from erasure import codec as module
 from erasure.codec import Backend, Codec, backend_name, generator_matrix, get_codec
 from erasure.errors import BackendUnavailable, GeometryError, NotEnoughShards, RowsError
-from erasure.field import SingularMatrix, add, invert, multiplication_table, multiply
+from erasure.field import (
+    SingularMatrix,
+    add,
+    build_generator_matrix,
+    invert,
+    multiplication_table,
+    multiply,
+)
 
 BACKENDS = sorted({Backend.ZFEC, Backend(backend_name())})
 
@@ -200,3 +207,9 @@ def test_inverse_and_singular() -> None:
     assert invert((b"\0\1", b"\1\0")) == (b"\0\1", b"\1\0")
     with pytest.raises(SingularMatrix):
         invert((b"\1\2", b"\1\2"))
+
+
+def test_the_portable_matrix_is_zfecs_for_every_geometry() -> None:
+    for n in range(1, 17):
+        for k in range(1, n + 1):
+            assert build_generator_matrix(k, n) == generator_matrix(k, n)
