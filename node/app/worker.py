@@ -372,6 +372,8 @@ class _ForwardedAuditLog:
 class _ReadOnlyIdentityStore(LocalDirectoryCopies):
     """Reads the drives' copies of the identities. Only the main process writes them."""
 
+    is_writable = False
+
     async def write(self, version: int, data: bytes, segments: LogSegments | None = None) -> None:
         pass
 

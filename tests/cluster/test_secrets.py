@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from node.services.identity.directory_encryption import read_kek_ids
+from node.services.identity.directory_encryption import extract_document, read_kek_ids
 from tests.servers.holdfast import PASSWORD, PROGRAM, USER, Holdfast
 from tests.servers.process import Servers, until
 
@@ -76,3 +76,28 @@ def test_a_secret_is_separated_from_the_password_and_then_moved_off_the_drive(se
     node.restart()
     check(node)
     assert not list(node.path.glob("holdfast.env*"))
+
+
+@pytest.mark.parametrize(
+    "fault", ["flip", *(pytest.param(each, marks=pytest.mark.full) for each in ("cut", "delete"))]
+)
+def test_a_damaged_identity_document_is_repaired_from_its_copy(servers, fault):
+    node = Holdfast(servers, "data", HOLDFAST_WORKERS="2")
+    fill(node)
+    for number in range(30):  # enough to move the document from the catalog to a segment file
+        node.iam.create_user(UserName=f"user{number}")
+        node.iam.create_access_key(UserName=f"user{number}")
+    node.stop()
+    sample = extract_document((node.path / "identity").read_bytes())[-64:]
+    (segment,) = (file for file in node.path.glob("segments/*") if sample in file.read_bytes())
+    data = bytearray(segment.read_bytes())
+    position = data.rindex(sample)
+    data[position] ^= 1
+    segment.write_bytes(data[:position] if fault == "cut" else data)
+    if fault == "delete":
+        segment.unlink()
+    node.start()
+    until("the repair", lambda: "restored from copy" in node.log(), 30)
+    node.iam.create_user(UserName="bob")
+    assert len(node.iam.list_access_keys(UserName="user29")["AccessKeyMetadata"]) == 1
+    check(node)

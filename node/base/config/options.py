@@ -126,6 +126,12 @@ def _parse_parity(text: str) -> int:
     return int(text)
 
 
+def _parse_identity_version(text: str) -> int:
+    if not (text.isascii() and text.isdigit()):
+        raise ValueError("use the number that the node logged")
+    return int(text)
+
+
 def _parse_feature_level(text: str) -> int:
     if not text.isdecimal() or not OLDEST <= int(text) <= NEWEST:
         raise ValueError(f"{text!r} is not a supported feature level; use {OLDEST} to {NEWEST}")
@@ -374,6 +380,8 @@ OPTIONS: tuple[Option, ...] = (
            help="previous cluster secret, during a rotation", secret=True, from_file=True),
     Option(name="adopted_cluster", parse=_parse_adopted_cluster, secret=True, from_file=True,
            help="ID:SECRET of a node or cluster that this one replaces, whose temporary credentials then stay valid"),
+    Option(name="discard_identity_version", parse=_parse_identity_version,
+           help="corrupt version of the identities that an older copy may replace; the node's log names it"),
     Option(name="s3_listen", parse=parse_listen_address, help="listen address of the S3 API", default="0.0.0.0:9000"),
     Option(name="console_listen", parse=parse_listen_address, help="listen address of the console",
            default="0.0.0.0:9001"),

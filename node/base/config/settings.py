@@ -84,6 +84,7 @@ class Settings:
     cluster_secret: Secret | None = None
     previous_cluster_secret: Secret | None = None
     retired_keks: tuple[bytes, ...] = field(default=(), repr=False)  # from the stored secrets
+    discarded_identity_version: int | None = None
     adopted_cluster: tuple[bytes, Secret] | None = None  # its id and cluster secret
     s3_listen: Address = ("0.0.0.0", 9000)
     console_listen: Address = ("0.0.0.0", 9001)
@@ -218,6 +219,7 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
         root_user=parsed["root_user"],
         root_password=parsed["root_password"],
         cluster_secret=parsed["cluster_secret"],
+        discarded_identity_version=parsed["discard_identity_version"],
         adopted_cluster=parsed["adopted_cluster"],
         previous_cluster_secret=parsed["cluster_secret_previous"]
         or _legacy_secret_with_byte_order_mark(resolved),

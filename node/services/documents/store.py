@@ -28,6 +28,14 @@ class DocumentConflict(PreconditionFailed):
     """The document changed since it was read."""
 
 
+class DocumentCorrupt(QuorumLost):
+    """The data of the document's current version is damaged beyond what parity can repair."""
+
+    def __init__(self, name: str, version: int) -> None:
+        super().__init__(f"the document {name} is corrupt")
+        self.version = version
+
+
 @dataclass(frozen=True, slots=True)
 class SystemDocument:
     data: bytes
@@ -101,7 +109,7 @@ class DocumentStore:
         except DataCorrupt as error:
             # Callers keep their cached copy of a document that is unavailable, which is right here, too.
             log_corrupt_object(found.key, record, error)
-            raise QuorumLost(f"the document {name} is corrupt") from error
+            raise DocumentCorrupt(name, ep.epoch_number(record.epoch)) from error
         return SystemDocument(data, ep.epoch_number(record.epoch), record.mtime_ns, record.system)
 
     async def write(

@@ -23,7 +23,7 @@ import hmac
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TypeVar
+from typing import Annotated, TypeVar
 
 import msgspec
 
@@ -52,7 +52,7 @@ class _StoredDirectory(msgspec.Struct, frozen=True, kw_only=True):
 
 class _StoredLocalCopy(msgspec.Struct, frozen=True, kw_only=True):
     format: int
-    version: int
+    version: Annotated[int, msgspec.Meta(ge=0)]
     document: bytes
     mac: bytes
 
@@ -114,8 +114,12 @@ def kek_id(kek: bytes) -> bytes:
 
 def read_kek_ids(local_copy: bytes) -> tuple[bytes, ...]:
     """Returns the ids of the KEKs that open a local copy, its writer's current one first. Raises CorruptDirectory."""
-    wraps = _decode_directory(_decode_local_copy(local_copy).document).wraps
+    wraps = _decode_directory(extract_document(local_copy)).wraps
     return tuple(wrap.kek_id for wrap in wraps)
+
+
+def extract_document(local_copy: bytes) -> bytes:
+    return _decode_local_copy(local_copy).document
 
 
 class DirectoryCipher:
@@ -223,7 +227,7 @@ class DirectoryCipher:
 def _decode_and_check_format(data: bytes, kind: type[_Stored], what: str, newest: int) -> _Stored:
     try:
         stored = msgspec.msgpack.decode(data, type=kind)
-    except (msgspec.DecodeError, RecursionError) as error:
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise CorruptDirectory(f"{what} cannot be read: {error}") from None
     if not FORMAT <= stored.format <= newest:
         raise CorruptDirectory(

@@ -28,11 +28,17 @@ class VersionBroadcaster(Protocol):
 class DirectoryCopyStore(Protocol):
     """Copies of the encrypted directory on this node's drives, used when the node starts without a quorum."""
 
+    is_writable: bool  # in one process of each node
+
     async def read(self) -> tuple[bytes, ...]:
         """Returns the copies on the drives that respond in time. Never raises."""
 
-    async def read_segment(self, name: str, decode: Callable[[bytes], T]) -> T | None:
-        """Returns the first copy of a log segment for which `decode` raises no IamError, or None."""
+    async def read_segment(
+        self, name: str, decode: Callable[[bytes], T], *, check_all: bool = False
+    ) -> T | None:
+        """Returns the first copy of a log segment for which `decode` raises no IamError, or None.
+        The next `write` replaces the bad copies that were read; `check_all` reads every one.
+        """
 
     async def write(self, version: int, data: bytes, segments: LogSegments | None = None) -> None:
         """Writes the copy durably, after its segments, to every online drive that lacks it, with a timeout.

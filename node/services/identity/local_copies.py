@@ -25,6 +25,8 @@ SEGMENTS_PER_WRITE = 32  # so that filling a new drive does not delay the newest
 
 
 class LocalDirectoryCopies:
+    is_writable = True
+
     def __init__(self, dispatcher: DriveDispatcher, clock: Clock) -> None:
         self._dispatcher = dispatcher
         self._clock = clock
@@ -42,23 +44,34 @@ class LocalDirectoryCopies:
             reply = await self._send_to_drive(drive, drive_ops.IdentityRead())
             if isinstance(reply, drive_ops.FileContents) and reply.data:
                 self._stored[drive.drive_id] = found.setdefault(reply.data, reply.data)
+            else:
+                self._stored.pop(drive.drive_id, None)
 
         await asyncio.gather(*(read_copy(d) for d in self._dispatcher.local_drives() if d.drive_id))
         return tuple(found)
 
-    async def read_segment(self, name: str, decode: Callable[[bytes], T]) -> T | None:
+    async def read_segment(
+        self, name: str, decode: Callable[[bytes], T], *, check_all: bool = False
+    ) -> T | None:
         drives = [
-            drive for drive in self._dispatcher.local_drives() if drive.drive_id in self._stored
+            drive
+            for drive in self._dispatcher.local_drives()
+            if drive.drive_id in self._stored or (check_all and drive.state is DriveState.ONLINE)
         ]
+        found = None
         for drive in sorted(drives, key=lambda each: self._failures.get(each.drive_id, 0)):
+            if found is not None and not check_all:
+                break
             reply = await self._send_to_drive(drive, drive_ops.IdentityLogRead(name))
-            if isinstance(reply, drive_ops.FileContents) and reply.data:
+            if isinstance(reply, drive_ops.FileContents):
                 try:
-                    return decode(reply.data)
-                except IamError:
+                    found = decode(reply.data)
+                    continue
+                except IamError:  # also if the file is empty or missing
                     self._corrupt.add((drive.drive_id, name))
+                    self._complete.pop(drive.drive_id, None)
             self._failures[drive.drive_id] = self._failures.get(drive.drive_id, 0) + 1
-        return None
+        return found
 
     async def write(self, version: int, data: bytes, segments: LogSegments | None = None) -> None:
         drives = [
@@ -114,7 +127,8 @@ class LocalDirectoryCopies:
                 break
             await asyncio.gather(*(write_segment(drive, op) for drive in targets))
         for drive_id, left in missing.items():
-            if not left:
+            # A check may have found more damage in the meantime.
+            if not left and not any((drive_id, name) in self._corrupt for name in numbers):
                 self._complete[drive_id] = segments.origin, segments.numbers
         return obsolete
 

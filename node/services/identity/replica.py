@@ -12,6 +12,7 @@ One system document, read and replaced by quorum, holds the directory or the hea
   immediately.
 - Start-up: until a quorum responds, the node uses the unverified copy on its drives. The first quorum read replaces
   that copy whatever its version. A higher version in a peer's heartbeat makes it stale like any other.
+- Repair: the copy replaces a corrupt document, and on a single node also a lost or older one (`directory_repair`).
 
 Reads are shared: one runs at a time, and a caller that needs a newer one waits for the next. A verified replica
 never returns to an older version, and stays in use if the quorum is lost.
@@ -40,13 +41,25 @@ from node.runtime.guard.policy import ADMIN, BACKGROUND_CALLS
 from node.runtime.interfaces import Clock, Rng
 from node.runtime.observe.metrics.identity import IdentityMetrics
 from node.runtime.system.scheduling import align_delay_to_tick
-from node.services.documents.store import DocumentConflict, DocumentStore, SystemDocument
-from node.services.identity.directory_encryption import DOCUMENT, DecryptedDocument, DirectoryCipher
+from node.services.documents.store import (
+    DocumentConflict,
+    DocumentCorrupt,
+    DocumentStore,
+    SystemDocument,
+)
+from node.services.identity.directory_encryption import (
+    DOCUMENT,
+    DecryptedDocument,
+    DirectoryCipher,
+    extract_document,
+)
+from node.services.identity.directory_repair import DirectoryRepair
 from node.services.identity.directory_store import DirectorySnapshot, DirectoryStore
 from node.services.identity.interfaces import DirectoryCopyStore, LogSegments, VersionBroadcaster
 from node.services.identity.steps import run_in_steps
 
 VERSION_NAME = "identity"  # in heartbeats
+_FINAL_COPY_S = 0.5
 _READ = BACKGROUND_CALLS["identity_refresh"]
 
 
@@ -70,6 +83,7 @@ class DirectoryReplica:
         highest_seen: Callable[[], int],
         below: Callable[[int], tuple[str, ...]] = lambda level: (),
         can_use_log: Callable[[], bool] = lambda: False,
+        discarded_version: int | None = None,
     ) -> None:
         """`below(level)` returns the nodes that do not support a feature level.
         `can_use_log()` returns whether no older release will ever need to read the directory.
@@ -80,6 +94,8 @@ class DirectoryReplica:
         self._broadcaster = broadcaster
         self._cipher = cipher
         self._store = DirectoryStore(documents, copies, cipher, guard, clock, can_use_log)
+        self._repair = DirectoryRepair(documents, copies, cipher, clock, discarded_version)
+        self._document: SystemDocument | None = None  # the last intact one, or the drives' copy
         self._guard = guard
         self._clock = clock
         self._rng = rng
@@ -106,6 +122,7 @@ class DirectoryReplica:
         self._refresh_task: asyncio.Task[None] | None = None
         self._startup: asyncio.Task[None] | None = None
         self._copy_task: asyncio.Task[None] | None = None
+        self._check_task: asyncio.Task[None] | None = None
         self._changing = asyncio.Lock()
 
     # ---- lifecycle ------------------------------------------------------------------------------------
@@ -115,9 +132,18 @@ class DirectoryReplica:
             loop = asyncio.get_running_loop()
             self._refresh_task = loop.create_task(self._refresh_loop(), name="identity")
             self._startup = loop.create_task(self._load_local_copy(), name="identity copy")
+            if self._copies.is_writable:
+                checks = self._repair.run_checks(lambda: self.snapshot if self._verified else None)
+                self._check_task = loop.create_task(checks, name="identity check")
 
     async def close(self) -> None:
-        every = (self._refresh_task, self._startup, self._reading, self._copy_task)
+        every = (
+            self._refresh_task,
+            self._startup,
+            self._reading,
+            self._copy_task,
+            self._check_task,
+        )
         tasks = [task for task in every if task is not None]
         self._refresh_task = self._startup = None
         for task in tasks:
@@ -125,6 +151,10 @@ class DirectoryReplica:
         for task in tasks:
             with contextlib.suppress(asyncio.CancelledError):
                 await task
+        if self._pending_copy is not None:  # only a current copy can repair the document
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(_FINAL_COPY_S):
+                    await self._copies.write(*self._pending_copy)
 
     # ---- reading --------------------------------------------------------------------------------------
 
@@ -209,9 +239,13 @@ class DirectoryReplica:
         if pause_s > 0:
             await self._clock.sleep(pause_s)
         begun = self._begun = self._clock.monotonic()
+        known = self._document  # a change that commits during this read is no sign of a loss
 
-        async def attempt(until: float) -> SystemDocument | None:
-            return await self._documents.read(DOCUMENT, deadline=until)
+        async def attempt(until: float) -> SystemDocument | DocumentCorrupt | None:
+            try:
+                return await self._documents.read(DOCUMENT, deadline=until)
+            except DocumentCorrupt as error:
+                return error
 
         try:
             document = await self._guard.run_with_retries(
@@ -223,7 +257,7 @@ class DirectoryReplica:
                 deadline=begun + _READ.total_s,
                 retry_on=(Unavailable,),
             )
-            await self._install_document(document)
+            await self._install_document(await self._repair_if_damaged(document, known))
             self._fresh_at = begun
         except Unavailable as error:
             self._fall_back_to_local_copy()
@@ -231,6 +265,32 @@ class DirectoryReplica:
         finally:
             self._metrics.record_config_read("iam", self._clock.monotonic() - begun)
         return None
+
+    async def _repair_if_damaged(
+        self, found: SystemDocument | DocumentCorrupt | None, known: SystemDocument | None
+    ) -> SystemDocument | None:
+        """Raises Unavailable."""
+        if self.nodes > 1 and not isinstance(found, DocumentCorrupt):
+            return found
+        if not self._verified and self._startup is not None:
+            await self._local_copy_loaded.wait()
+            known = self._document
+        version = 0 if found is None else found.version
+        if isinstance(found, DocumentCorrupt):
+            self._head_version = version  # an older copy must not authenticate anybody
+            try:
+                return await self._repair.replace_corrupt_document(version, self._document)
+            except IamError as error:
+                raise self._report_problem(error) from error
+        if known is not None and version < known.version:
+            return await self._repair.restore_document(version, known)
+        return found
+
+    def _report_problem(self, error: IamError) -> IdentityUnreadable:
+        if self.problem != str(error):
+            self.problem = str(error)
+            self._log.error("IAM directory cannot be opened", problem=self.problem)
+        return IdentityUnreadable(self.problem)
 
     def _is_newer_than_replica(self, document: SystemDocument) -> bool:
         return not self._verified or document.version > self._current_version()
@@ -250,10 +310,7 @@ class DirectoryReplica:
             opened = self._cipher.decrypt(document.data, remembered)
             snapshot = await self._load_snapshot(opened, document.version)
         except IamError as error:
-            if self.problem != str(error):
-                self.problem = str(error)
-                self._log.error("IAM directory cannot be opened", problem=self.problem)
-            raise IdentityUnreadable(self.problem) from error
+            raise self._report_problem(error) from error
         self.problem = ""
         if self._is_newer_than_replica(document):  # this process may have committed in the meantime
             self._rewrap = opened.rewrap
@@ -292,12 +349,13 @@ class DirectoryReplica:
         for data in await self._copies.read():
             await self._cipher.derive_kek_for_local_copy(data)
             try:
-                copies.append(self._cipher.decrypt_local_copy(data))
+                copies.append((*self._cipher.decrypt_local_copy(data), extract_document(data)))
             except IamError as error:
                 self._log.warning("local copy of IAM directory unusable", problem=str(error))
-        for version, opened in sorted(copies, key=lambda copy: -copy[0]):
+        for version, opened, document in sorted(copies, key=lambda copy: -copy[0]):
             if self._verified:
                 return
+            self._document = self._document or SystemDocument(document, version, 0)
             try:
                 snapshot = await self._store.load_snapshot(
                     opened, version, None, is_local_copy=True
@@ -318,6 +376,7 @@ class DirectoryReplica:
     def _save_local_copy(self, snapshot: DirectorySnapshot, document: bytes) -> None:
         assert snapshot.data_key is not None
         self._local_copy = None
+        self._document = SystemDocument(document, snapshot.version, 0)
         data = self._cipher.encode_local_copy(document, snapshot.version, snapshot.data_key)
         self._pending_copy = snapshot.version, data, self._store.describe_segments(snapshot)
         self._schedule_local_copy_write()

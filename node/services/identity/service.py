@@ -392,6 +392,7 @@ def create_identity_service(
         highest_seen,
         below,
         can_use_log,
+        settings.discarded_identity_version,
     )
     uses = KeyUsageTracker(documents, clock, lambda: replica.uses_log)
     user, password = settings.root_user, settings.root_password.value

@@ -15,7 +15,7 @@ from iam.sigv4 import RequestParts, sign_headers
 from node.base.errors import HoldfastError, QuorumLost
 from node.runtime.guard.guard import Guard
 from node.runtime.interfaces import Clock
-from node.services.documents.store import DocumentConflict, SystemDocument
+from node.services.documents.store import DocumentConflict, DocumentCorrupt, SystemDocument
 from node.services.identity.directory_encryption import DirectoryCipher, KeyEncryptionKeys
 from node.services.identity.directory_log import segment_name
 from node.services.identity.interfaces import LogSegments
@@ -31,6 +31,7 @@ from tests.fakes.virtual_time import LoopClock, SeededRng
 ROOT_USER, ROOT_PASSWORD, REGION = "root-user", "root-password", "us-east-1"
 CLUSTER_ID = b"cluster-id-0123"
 KEKS = KeyEncryptionKeys(own=(b"k" * 32,))  # deriving a real key takes 0.2 s
+CORRUPT = b"fails its checksum"  # as the data of a stored document
 NOW_S = 1_700_000_000.0
 
 
@@ -69,6 +70,8 @@ class MemoryDocumentStore:
         self.reads += 1
         await self._answer()
         found = self.documents.get(name)
+        if found and found.data == CORRUPT:
+            raise DocumentCorrupt(name, found.version)
         self.bytes_read += len(found.data) if found else 0
         return found
 
@@ -106,6 +109,8 @@ class MemoryDocumentStore:
 class MemoryCopies:
     """Implements `DirectoryCopyStore` in memory. The data survives a node restart."""
 
+    is_writable = True
+
     def __init__(self) -> None:
         self.data = b""
         self.segments: dict[str, bytes] = {}
@@ -114,7 +119,9 @@ class MemoryCopies:
     async def read(self) -> tuple[bytes, ...]:
         return (self.data,) if self.working and self.data else ()
 
-    async def read_segment(self, name: str, decode: Callable[[bytes], Any]) -> Any:
+    async def read_segment(
+        self, name: str, decode: Callable[[bytes], Any], *, check_all: bool = False
+    ) -> Any:
         with contextlib.suppress(IamError, KeyError):
             return decode(self.segments[name]) if self.working else None
 
@@ -163,7 +170,7 @@ class Node:
         self.world, self.name = world, name
         self.seen = RecordingMetrics()
         self.published = 0
-        self.drives = world.drives.setdefault(name, MemoryCopies())
+        self.drives = world.open_copies(name)
         clock, rng = world.clock, SeededRng(len(world.nodes) + 1)
         self.replica = DirectoryReplica(
             len(world.names),
@@ -179,6 +186,7 @@ class Node:
             self.highest_seen,
             lambda level: tuple(world.old),
             lambda: world.is_finalized and not world.old,
+            world.discarded_version,
         )
         uses = KeyUsageTracker(world.store, clock, lambda: self.replica.uses_log)
         self.identity = IdentityService(
@@ -229,10 +237,14 @@ class IdentityCluster:
         self.unnotified: set[str] = set()
         self.old: list[str] = []  # nodes that run an older version
         self.is_finalized = True
+        self.discarded_version: int | None = None
         self.names = tuple(f"node{number}:9002" for number in range(1, nodes + 1))
         self.nodes: dict[str, Node] = {}
         for name in self.names:
             self.restart(name, keks)
+
+    def open_copies(self, name: str) -> Any:
+        return self.drives.setdefault(name, MemoryCopies())
 
     def restart(
         self, name: str, keks: KeyEncryptionKeys = KEKS, password: str = ROOT_PASSWORD
