@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from node.app.core import ProcessCore
 from node.app.launch.folders import inspect_folders, read_drive_format
-from node.app.launch.prepare import Launch, list_awaited_drives
+from node.app.launch.prepare import Launch
 from node.base.limits import BOOTSTRAP_TIMEOUT_S
 from node.cluster.state.bootstrap import ClusterBootstrap
 
@@ -20,6 +20,7 @@ class DriveKeeper:
         self._launch = launch
         self._files = launch.drive_files
         self._core = core
+        self._inspecting: set[str] = set()
         self._errors: dict[str, str] = {}  # the last one of each drive
 
     async def wait_for_drives(self, bootstrap: ClusterBootstrap) -> bool:
@@ -37,9 +38,8 @@ class DriveKeeper:
         return bool(self._launch.awaited_drives)
 
     def _list_awaited_drives(self) -> tuple[str, ...]:
-        # Without a timeout, a hung mount blocks one thread instead of one for each poll.
-        folders = inspect_folders(self._core.settings.local_drive_paths, wait=True)
-        return list_awaited_drives(folders, needs_every_folder=not self._launch.creates_folders)
+        folders = inspect_folders(self._core.settings.local_drive_paths, self._inspecting)
+        return self._launch.recheck_drives(folders)
 
     async def prepare_empty_drive(self, path: str) -> str:
         """Gives a replacement drive its files before it joins. Returns the error, or ""."""

@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TypeVar
 
+from node.app.launch.secrets_file import SecretsCopy, read_copies
 from node.base.errors import ConfigError
 from node.base.model.names import is_valid_bucket_name
 from node.cluster.drives.format_file import (
@@ -38,6 +39,7 @@ class Folder:
     is_formatted: bool = False
     problem: str = ""
     credential_files: frozenset[str] = frozenset()  # those of layout.CREDENTIAL_FILES that it has
+    secrets: tuple[SecretsCopy, ...] = ()
     is_missing: bool = False
     format: DriveFormat | None = None  # unless it is damaged
     mount: Mount | None = None
@@ -99,20 +101,25 @@ def list_bucket_folders(path: str) -> list[str]:
     ]
 
 
-def inspect_folders(paths: Sequence[str], *, wait: bool = False) -> tuple[Folder, ...]:
-    """Changes nothing. With `wait`, a hung mount blocks the caller instead of being reported."""
+def inspect_folders(paths: Sequence[str], running: set[str] | None = None) -> tuple[Folder, ...]:
+    """Changes nothing. Repeated calls share `running`, so that a hung mount holds only one thread."""
+    busy = set() if running is None else running
 
     def inspect(path: str) -> Folder:
+        busy.add(path)
         names = (each for each in layout.CREDENTIAL_FILES if os.path.exists(Path(path, each)))
-        return replace(
+        folder = replace(
             _inspect(path),
             credential_files=frozenset(names),
+            secrets=tuple(read_copies(path)),
             is_missing=not os.path.exists(path),
             format=read_drive_format(path),
             mount=find_mount(path),
         )
+        busy.discard(path)
+        return folder
 
-    found = {path: inspect(path) for path in paths} if wait else run_on_each_folder(paths, inspect)
+    found = run_on_each_folder([path for path in paths if path not in busy], inspect)
     return tuple(
         found.get(path)
         or Folder(path=path, problem=f"{path} does not respond: check its drive and its mount")

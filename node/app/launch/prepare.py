@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 
 from node.app.launch import mount_checks, stored_secrets
 from node.app.launch.credential_history import check_fallback, choose_record
@@ -21,6 +22,7 @@ from node.base.config.settings import Settings, build_settings, parse_setting_va
 from node.base.config.sources import ResolvedSettings
 from node.base.config.volumes import node_names
 from node.base.errors import ConfigError
+from node.storage_engine.layout import SECRETS_NAME
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -33,10 +35,10 @@ class Launch:
     settings: Settings
     is_first_start: bool = False
     is_minio_start: bool = False
-    creates_folders: bool = False
     credentials_file: str = ""
     drive_files: DriveFiles = field(default_factory=DriveFiles)
     awaited_drives: tuple[str, ...] = ()
+    recheck_drives: Callable[[Sequence[Folder]], tuple[str, ...]] = lambda _: ()
 
 
 def prepare_launch(resolved: ResolvedSettings) -> Launch:
@@ -52,19 +54,17 @@ def prepare_launch(resolved: ResolvedSettings) -> Launch:
         folders = inspect_folders([volume.path for volume in volumes])
     else:
         folders = inspect_folders(_build_settings(resolved, StoredSecrets()).local_drive_paths)
-    # With a configured secret, the drives are not needed yet, and the cluster bootstrap waits for them.
-    needs_every_folder = not creates_folders and resolved.values["cluster_secret"].text is None
-    if is_single and (
-        awaited := list_awaited_drives(folders, needs_every_folder=needs_every_folder)
-    ):
+    list_awaited = partial(_list_awaited_drives, resolved, creates_folders=creates_folders)
+    if is_single and (awaited := list_awaited(folders)):
         unknown = stored_secrets.generate_secrets(replace(resolved, is_minio_start=False), folders)
         settings = _build_settings(resolved, unknown)
-        return Launch(settings=settings, creates_folders=creates_folders, awaited_drives=awaited)
+        return Launch(settings=settings, awaited_drives=awaited, recheck_drives=list_awaited)
     if creates_folders:
         check_folders(folders)
     is_new = not any(folder.is_formatted for folder in folders)
     stored = StoredSecrets()
-    if is_single or not is_new:  # a single node may have got further pools
+    # A node of a cluster has stored secrets only if it began as a single node.
+    if is_single or any(each.format and SECRETS_NAME in each.credential_files for each in folders):
         stored = stored_secrets.load_secrets(resolved, folders)
     if is_single and is_new and not stored.values:
         stored = stored_secrets.generate_secrets(resolved, folders)
@@ -97,10 +97,17 @@ def prepare_launch(resolved: ResolvedSettings) -> Launch:
     )
 
 
-def list_awaited_drives(folders: Sequence[Folder], *, needs_every_folder: bool) -> tuple[str, ...]:
-    """Returns why a single node that sees none of its drives cannot assume that it is new."""
-    if any(folder.is_formatted for folder in folders):
+def _list_awaited_drives(
+    resolved: ResolvedSettings, folders: Sequence[Folder], *, creates_folders: bool
+) -> tuple[str, ...]:
+    """Returns why a single node can neither read its secrets yet, nor assume that it is new."""
+    if drives := select_own_drives(folders):
+        is_failing = any(copy.has_io_error for drive in drives for copy in drive.secrets)
+        if is_failing or len(drives) < len(folders):
+            return tuple(stored_secrets.describe_unusable_copies(resolved, drives))
         return ()
+    # With a configured secret, the drives are not needed yet, and the cluster bootstrap waits for them.
+    needs_every_folder = not creates_folders and resolved.values["cluster_secret"].text is None
     reasons = []
     for folder in folders:
         reason = mount_checks.describe_missing_mount(folder)

@@ -51,6 +51,7 @@ class SecretsCopy:
     values: Mapping[str, str] = field(default_factory=dict, repr=False)  # by setting name
     text: str = field(default="", repr=False)
     problem: str = ""
+    has_io_error: bool = False  # the drive may recover
 
 
 def read_copies(folder: str) -> list[SecretsCopy]:
@@ -67,7 +68,12 @@ def _read_copy(path: Path) -> SecretsCopy:
     except (FileNotFoundError, NotADirectoryError):
         return SecretsCopy(path, CopyState.MISSING)
     except (OSError, ValueError) as error:
-        return SecretsCopy(path, CopyState.DAMAGED, problem=f"cannot be read ({error})")
+        return SecretsCopy(
+            path,
+            CopyState.DAMAGED,
+            problem=f"cannot be read ({error})",
+            has_io_error=not isinstance(error, ValueError | PermissionError),
+        )
     values = {name: variables[key] for name, key in _VARIABLES.items() if variables.get(key)}
     if kek := _KEK_LINE.search(text):
         values[PASSWORD_KEK] = kek[1]

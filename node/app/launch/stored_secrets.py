@@ -12,9 +12,9 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from iam.secrets import derive_kek
-from node.app.launch.folders import Folder, run_on_each_folder, select_own_drives
+from node.app.launch.folders import Folder, select_own_drives
 from node.app.launch.identity_keys import list_identity_kek_ids
-from node.app.launch.secrets_file import PASSWORD_KEK, CopyState, SecretsCopy, read_copies
+from node.app.launch.secrets_file import PASSWORD_KEK, CopyState, SecretsCopy
 from node.base.config.options import BY_NAME, Secret
 from node.base.config.settings import Settings
 from node.base.config.sources import ResolvedSettings, SettingValue
@@ -63,24 +63,37 @@ def load_secrets(resolved: ResolvedSettings, folders: Sequence[Folder]) -> Store
     """Returns the best copy. Raises ConfigError if the node needs one and all are damaged. Writes nothing."""
     drives = select_own_drives(folders)
     # Once there are drives, a file in a bare mount point or on another cluster's drive does not count.
-    paths = [folder.path for folder in drives or folders if folder.credential_files]
-    found = run_on_each_folder(paths, read_copies)
-    copies = [copy for path in paths for copy in found.get(path, ())]
+    copies = [copy for folder in drives or folders for copy in folder.secrets]
     if best := _choose_copy([copy for copy in copies if copy.values], drives):
         return StoredSecrets(
             values=best.values,
             path=str(best.path.with_name(layout.SECRETS_NAME)),
             is_unchecked=best.state is CopyState.UNCHECKED,
         )
-    errors = [f"{copy.path} {copy.problem}" for copy in copies if copy.problem]
-    errors += [f"{path} does not respond" for path in paths if path not in found]
-    if errors and not (_has_credentials(resolved) and resolved.values["cluster_secret"].text):
-        remedy = (
-            f"No intact copy of the secrets was found: restore {layout.SECRETS_NAME} from a backup, or set its "
-            "variables. If you edited it, delete its checksum line"
-        )
-        raise ConfigError("\n".join([*errors, remedy]))
+    if errors := describe_unusable_copies(resolved, drives or folders):
+        raise ConfigError("\n".join(errors))
     return StoredSecrets()
+
+
+def describe_unusable_copies(resolved: ResolvedSettings, drives: Sequence[Folder]) -> list[str]:
+    """Returns the problems and the remedy if the node may need stored secrets, but has no usable copy."""
+    if _has_credentials(resolved) and resolved.values["cluster_secret"].text:
+        return []
+    if any(copy.state >= CopyState.UNCHECKED for drive in drives for copy in drive.secrets):
+        return []
+    # A failed drive also fails to open a file that it never had. Only a working one shows that there is none.
+    is_any_working = any(drive.format for drive in drives)
+    errors = [
+        f"{copy.path} {copy.problem}"
+        for drive in drives
+        for copy in drive.secrets
+        if copy.problem and (copy.path.name in drive.credential_files or not is_any_working)
+    ]
+    remedy = (
+        f"no intact copy of the secrets was found: mount every drive, restore {layout.SECRETS_NAME} from a backup, "
+        "or set its variables. If you edited it, delete its checksum line"
+    )
+    return [*errors, remedy] if errors else []
 
 
 def _choose_copy(copies: Sequence[SecretsCopy], drives: Sequence[Folder]) -> SecretsCopy | None:

@@ -16,6 +16,7 @@ import pytest
 
 from iam.model import Directory
 from node.app.launch import separation, stored_secrets
+from node.app.launch.folders import inspect_folders
 from node.base.config.env_files import read_env_file
 from node.base.config.sources import resolve_settings
 from node.base.errors import ConfigError
@@ -183,6 +184,30 @@ def create_node_under_password(drives):
     format_drives(serve(drives, **OWN), secret=OWN["HOLDFAST_ROOT_PASSWORD"])
     delete("*/holdfast.env*")
     delete("*/root_is_*")
+
+
+def fail_reads(monkeypatch, drive):
+    def open_file(path, *arguments, real=Path.open, **options):
+        if path.parent.name == drive:
+            raise OSError(errno.EIO, "Input/output error")
+        return real(path, *arguments, **options)
+
+    os.mkdir(f"{drive}/catalog")
+    monkeypatch.setattr(Path, "open", open_file)
+
+
+@pytest.mark.parametrize("has_secret", [True, False])
+def test_a_node_that_sees_only_a_failed_drive_waits_for_the_other(monkeypatch, has_secret):
+    secret = format_drives(serve("disk{1...2}", **OWN)).cluster_secret
+    if not has_secret:
+        delete("*/holdfast.env")
+    fail_reads(monkeypatch, "disk1")
+    os.rename("disk2", "unmounted")
+    waiting = serve("disk{1...2}", **OWN)
+    assert waiting.awaited_drives
+    os.rename("unmounted", "disk2")
+    assert not waiting.recheck_drives(inspect_folders(waiting.settings.local_drive_paths))
+    assert serve("disk{1...2}", **OWN).settings.cluster_secret == (secret if has_secret else None)
 
 
 def test_a_lost_secret_is_never_replaced_by_a_new_one():
