@@ -162,7 +162,7 @@ def _run_node(resolved: ResolvedSettings) -> None:
                 print_line(f"holdfast: {problem}", err=True)
         raise
     from node.app import process
-    from node.app.launch.announce import announce
+    from node.app.announce import announce
 
     settings = launch.settings
     process.serve(settings, process.start_fork_server(settings), partial(announce, launch), launch)
