@@ -411,6 +411,7 @@ class FakeNode:
         self.cpu = InlineCpu()
         self.metrics = NullMetrics()
         self.settings = SimpleNamespace(
+            discarded_identity_version=None,
             root_user="root",
             root_password=Secret("password"),
             region="us-east-1",
