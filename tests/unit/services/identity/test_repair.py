@@ -55,7 +55,7 @@ class OneDrive:
         return [SimpleNamespace(drive_id=b"drive", state=DriveState.ONLINE)]
 
     async def request_decoded_reply(self, drive_id, op, *, deadline):
-        files, space = self.files, SimpleNamespace(reserve_space=lambda _: None)
+        files, space = self.files, SimpleNamespace(use_reserve=lambda _: None)
         return {
             drive_ops.IdentityRead: files.read,
             drive_ops.IdentityWrite: lambda: files.write(op, space),
