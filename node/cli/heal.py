@@ -34,7 +34,7 @@ SCAN_STALL_TIMEOUT_S = 60.0  # the command gives up on a scan that makes no prog
 EXIT_DEGRADED = 1
 _RESTORE_ADVICE = (
     "First bring back any offline drives. Upload the remaining objects again from a backup, or "
-    "delete them. In a versioned bucket, also delete the listed version."
+    "delete them. In a versioned bucket, delete the listed version before you upload."
 )
 
 

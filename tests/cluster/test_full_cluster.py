@@ -13,6 +13,7 @@ from botocore.exceptions import ClientError
 
 from node.base.limits import MIB
 from tests.cluster.dev_cluster import DevCluster
+from tests.servers.process import request
 
 SIZE = 8 * MIB  # at 2+2, each drive stores half of it
 DOWNLOAD = 40 * MIB  # more than the node and the sockets buffer
@@ -63,6 +64,13 @@ def test_full_cluster_frees_deleted_data_and_finishes_a_download(world: DevClust
         usage = shutil.disk_usage(drive)
         (drive / "other").write_bytes(bytes(max(0, usage.free - usage.total // 20 + MIB // 4)))
     world.until(lambda: "drive full" in world.log(1), "the drive to report that it is full")
+
+    def probe(path: str) -> int:
+        return request("GET", world.s3_url(1) + path).status
+
+    world.until(lambda: probe("/health/cluster") == 503, "the cluster to report that it is full")
+    for path in ("/health/ready", "/health/ready/write", "/minio/health/cluster"):
+        assert probe(path) == 200, "load balancers must still pass on reads and deletes"
     before = [shutil.disk_usage(drive).free for drive in drives]
 
     download = world.client(2).get_object(Bucket="plain", Key="download")["Body"]

@@ -113,6 +113,31 @@ def test_status_is_healthy_and_states_the_tolerance(node: Holdfast) -> None:
         return {each["name"] for each in (*alerts["alerts"], *alerts["pending"])} <= OF_THE_MACHINE
 
     until("no alert", has_no_alert, 60)
+    is_of_machine = [action["kind"] == "alert" for action in status["actions"]]
+    assert all(is_of_machine)
+    node.command("status", "--check", code=int(any(is_of_machine)))
+    node.command("heal", "pause")
+    assert "holdfast heal resume" in node.command("status", "--check", code=1)
+    node.command("heal", "resume")
+
+
+@pytest.mark.light
+def test_an_abandoned_upload_is_shown_and_aborted(node: Holdfast) -> None:
+    s3, at = node.client("s3"), {"Bucket": "abandoned", "Key": "a b/../ü?%2F+"}
+    s3.create_bucket(Bucket="abandoned")
+
+    def count_upload_bytes() -> int | None:
+        return (json.loads(node.command("status", "--json"))["holds"] or {}).get("upload_bytes")
+
+    upload = s3.create_multipart_upload(**at)["UploadId"]
+    for number in (1, 2, 2):
+        s3.upload_part(**at, UploadId=upload, PartNumber=number, Body=bytes(1000))
+    until("the upload in the usage", lambda: count_upload_bytes() == 2000)
+    assert upload in node.command("bucket", "uploads")
+    node.command("bucket", "abort-upload", upload)
+    assert not s3.list_multipart_uploads(Bucket="abandoned").get("Uploads")
+    until("no upload in the usage", lambda: count_upload_bytes() == 0)
+    node.command("bucket", "abort-upload", upload, code=1)
 
 
 @pytest.mark.light
@@ -133,5 +158,12 @@ def test_corruption_is_found_and_never_served(node: Holdfast) -> None:
         assert "cannot be repaired" in shown
         with pytest.raises((ClientError, BotoCoreError)):
             s3.get_object(Bucket="rotten", Key="k")["Body"].read()
+        s3.put_object_tagging(
+            Bucket="rotten", Key="k", Tagging={"TagSet": [{"Key": "a", "Value": "b"}]}
+        )
+        assert json.loads(node.command("heal", "unreadable", "--json", code=1))["objects"] == [
+            {"bucket": "rotten", "key": "k", "version": "null", "reason": "damaged data"}
+        ]
         s3.put_object(Bucket="rotten", Key="k", Body=body)
+    node.command("heal", "unreadable")
     assert read_or_none(s3, "rotten", "k") == body

@@ -35,7 +35,7 @@ def list_required_actions(status: ClusterStatus, alerts: Alerts) -> tuple[Requir
     hardware = list(_list_hardware_actions(status))
     found = [*_list_data_actions(status), *hardware]
     found += (RequiredAction(kind="notice", problem=each) for each in list_other_notices(status))
-    found += _list_job_actions(status, is_explained=bool(hardware or status.unreadable))
+    found += _list_job_actions(status, is_explained=bool(hardware) or _is_full(status))
     is_drive_full = any(drive.full for node in status.nodes for drive in node.drives)
     found += (
         RequiredAction(kind="alert", problem=alert.summary, remedy=ALERT_REMEDIES[alert.name])
@@ -54,6 +54,10 @@ def list_other_notices(status: ClusterStatus) -> list[str]:
     return [notice for notice in status.notices if not any(name in notice for name in failed)]
 
 
+def _is_full(status: ClusterStatus) -> bool:
+    return status.capacity is not None and status.capacity.full
+
+
 def _has_failed(drive: Drive) -> bool:
     return drive.state not in ("online", "starting", "unknown")
 
@@ -66,7 +70,7 @@ def _list_data_actions(status: ClusterStatus) -> Iterator[RequiredAction]:
             problem=f"{number} {'object' if count == 1 else 'objects'} cannot be read",
             remedy="`holdfast heal unreadable` names each one and its remedy",
         )
-    if status.capacity and status.capacity.full:
+    if _is_full(status):
         problem = "storage is full, so uploads are rejected; reads and deletes work"
         yield RequiredAction(kind="space", problem=problem, remedy=FREE_SPACE)
 
@@ -84,7 +88,7 @@ def _list_hardware_actions(status: ClusterStatus) -> Iterator[RequiredAction]:
                 yield _describe_failed_drive(name, drive)
             elif drive.full:
                 full.append(name)
-    if full and not (status.capacity and status.capacity.full):
+    if full and not _is_full(status):
         problem = f"new objects get fewer shards, because drives are full ({', '.join(full)})"
         yield RequiredAction(kind="space", problem=problem, remedy=FREE_SPACE)
 
@@ -111,11 +115,14 @@ def _describe_failed_drive(name: str, drive: Drive) -> RequiredAction:
 
 
 def _list_job_actions(status: ClusterStatus, *, is_explained: bool) -> Iterator[RequiredAction]:
+    """`is_explained`: jobs are expected to be blocked, by a cause that is already listed."""
     repair, move = status.repair, status.placement.move
     if repair.paused:
         remedy = "run `holdfast heal resume`"
         yield RequiredAction(kind="repair", problem="repair is paused", remedy=remedy)
-    elif not is_explained:
+    if is_explained:
+        return
+    if not repair.paused and not status.unreadable:
         stuck = [
             f"the rebuild of {each.node}:{each.path} is blocked ({each.problem})"
             for each in repair.fills

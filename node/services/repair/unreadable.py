@@ -2,7 +2,7 @@
 
 The list is not stored. A read, a scrub or a redundancy scan that finds damage queues a repair on the drives, and an
 entry that cannot be repaired stays there, as does an in-doubt write that cannot be resolved. Those keys are the
-suspects. Each is looked up before it is listed, so one that was overwritten, deleted or repaired is left out at once.
+suspects. Each is looked up before it is listed, so one that was overwritten, deleted or repaired is left out.
 """
 
 from __future__ import annotations
@@ -19,11 +19,13 @@ from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.lookup import LookupResult, QuorumLookup
 from node.cluster.quorum.slot_requests import run_ops_on_slots
 from node.runtime.observe.metrics.repair import RepairMetrics
+from node.services.repair.verify import verify_part
 from node.services.repair.work_assignment import measure_age_s
 
 MAX_SUSPECTS = 20_000
 READ_ENTRIES = 1000  # of one drive at a time
 LOOKUP_KEYS = 64
+VERIFY_S = 1.0  # for one object
 MAX_COUNTED = 1000
 COUNT_PAUSE_FACTOR = 20.0  # times the duration of the last count
 STUCK_AFTER_S = 3 * RESOLVE_AFTER_S  # by then the resolver has tried an in-doubt write
@@ -119,11 +121,10 @@ class UnreadableFinder:
         record, entry = found.record, suspect.entry
         if record is None or record.kind != RecordKind.OBJECT or not (record.size and record.parts):
             return None
-        # A change of tags gives the same data a new epoch, whereas an overwrite also has a new time.
-        is_same_data = entry and (
-            entry.epoch == record.epoch or record.mtime_ns / 1e9 < entry.since_s
-        )
-        missed = set(suspect.missed if is_same_data else ())
+        missed = set(suspect.missed)
+        if entry is not None and entry.epoch != record.epoch:
+            # An overwrite has new data, but a change of tags keeps the damaged data.
+            missed -= await self._find_intact_slots(found, deadline)
         if len(found.holders - missed) >= record.k:
             return None
         unknown = set(range(view.n)) - found.responses.keys() - self._cluster.rebuilding_slots(view)
@@ -131,6 +132,18 @@ class UnreadableFinder:
             return UnreadableKey(key, "drives offline", record)
         is_held = len(found.holders) >= record.k
         return UnreadableKey(key, "damaged data" if is_held else "too few shards", record)
+
+    async def _find_intact_slots(self, found: LookupResult, deadline: float) -> frozenset[int]:
+        """Returns the slots whose shards pass their checksums in time. Repair decides about larger ones."""
+        if found.record is not None and found.record.inline:
+            found = await self._lookup.find(
+                found.view, found.key, inline=True, everywhere=True, deadline=deadline
+            )
+        intact, until = found.holders, min(deadline, self._clock.monotonic() + VERIFY_S)
+        for part in found.record.parts if found.record else ():
+            if part.size and intact:
+                intact &= (await verify_part(self._cluster, found, part, deadline=until))[0]
+        return intact
 
 
 class _SuspectCollector:

@@ -24,7 +24,8 @@ async def verify_shards(cluster: Cluster, found: LookupResult, bucket: str) -> N
     for part in record.parts:
         if not part.size:
             continue
-        intact, damaged = await _verify_part(cluster, found, part)
+        deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S
+        intact, damaged = await verify_part(cluster, found, part, deadline=deadline)
         if damaged:
             entry = drive_ops.EnqueueRepair(found.key, record.epoch, tuple(sorted(damaged)))
             deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S
@@ -33,8 +34,8 @@ async def verify_shards(cluster: Cluster, found: LookupResult, bucket: str) -> N
             raise QuorumLost(f"{len(intact)} new shards verified, {needed} needed")
 
 
-async def _verify_part(
-    cluster: Cluster, found: LookupResult, part: Part
+async def verify_part(
+    cluster: Cluster, found: LookupResult, part: Part, *, deadline: float
 ) -> tuple[set[int], set[int]]:
     """Returns the slots whose shard is intact, and those whose shard is damaged or missing."""
     record, view = found.record, found.view
@@ -47,7 +48,6 @@ async def _verify_part(
         return intact, set(found.holders - intact)
     layout = StripeLayout(part.size, record.k, part.stripe_bytes)
     check = drive_ops.ShardCheck(part.data_id, layout.shard_file_bytes, deep=True)
-    deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S
     answers = await run_ops_awaiting_slow_drives(
         cluster, view, dict.fromkeys(found.holders, (check,)), deadline=deadline
     )
