@@ -101,6 +101,7 @@ def build_main_process_jobs(
         PeriodicJob("status-reports", exchange.poll_peers, exchange.is_poll_due),
         make_periodic_job("drive-review", review_drives),
         make_periodic_job("pools", pools.run_once, pools.has_pending_pool_addition),
+        make_periodic_job("drive-locations", exchange.locate_drives, exchange.have_drives_changed),
         make_periodic_job("smart", smart),
         *([make_periodic_job("vault-token", token.run_once)] if token else []),
         # repair

@@ -30,6 +30,7 @@ from node.runtime.interfaces import (
 from node.runtime.network.http_client import HttpClient
 from node.runtime.network.tls import CertificateStore
 from node.runtime.system.arena import Arena
+from node.runtime.system.drive_locations import DriveLocation, locate_drives
 from node.runtime.system.file_threads import FileThreads
 from node.runtime.system.memory_usage import process_tree_memory_bytes
 from node.runtime.system.mounts import may_auto_format_drive
@@ -103,6 +104,7 @@ class Machine:
     web_server: Callable[[App, str, int], AsgiServer]
     arena: Callable[[int], Arena] = Arena  # takes the size in bytes
     may_be_taken: Callable[[str], bool]  # whether an empty drive may be adopted automatically
+    locate_drives: Callable[[list[str]], dict[str, DriveLocation]] = lambda _paths: {}
     http: HttpClient = field(default_factory=HttpClient)
     certificates: CertificateStore | None = None
     smart: Callable[[str], Awaitable[bool | None]] = (
@@ -148,6 +150,7 @@ def build_real_machine(
         ),
         may_be_taken=may_auto_format_drive,
         certificates=certificates,
+        locate_drives=locate_drives,
         smart=smart_predicts_failure,
         memory=process_tree_memory_bytes,
         utilization=UtilizationMeter().measure,

@@ -104,6 +104,9 @@ def test_status_is_healthy_and_states_the_tolerance(node: Holdfast) -> None:
     is_one = node.path.name == ONE_DRIVE
     assert status["write_ready"] and status["notices"] == []
     assert [each["read_tolerance"] for each in status["sets"]] == [0 if is_one else 2]
+    assert status["sets"][0]["shares_disk"] != is_one
+    disk_free = max(drive["free_bytes"] for drive in status["nodes"][0]["drives"])
+    assert 0 < status["capacity"]["free_bytes"] < disk_free / (1 if is_one else 2)
     shown = node.command("status")
     assert ("fault tolerance: none" in shown) == is_one
     admin = AdminClient(load_client_config(ROOT_SETTINGS, endpoint=node.url))

@@ -37,6 +37,7 @@ from node.runtime.observe.alerts import Alert
 from node.runtime.observe.log import LEVELS, recent
 from node.runtime.observe.metrics_history import HistoryPage
 from node.runtime.observe.ring_buffers import TracedRequest
+from node.runtime.system.drive_locations import DriveLocation
 from node.services.jobs.progress import ProgressReport
 from node.services.object_jobs.lifecycle import LifecycleStatus
 from node.services.repair.scan.scanner import RedundancyScanner
@@ -66,7 +67,7 @@ class DriveReport(msgspec.Struct, array_like=True, frozen=True):
     delay_s: float | None = None
     saturated: bool = False
     reserve_bytes: int | None = None  # None from older versions
-    file_system: str = ""  # equal for drives that share their space
+    location: DriveLocation = DriveLocation()
 
 
 class ErasureSetScanReport(msgspec.Struct, array_like=True, frozen=True):
@@ -229,7 +230,8 @@ class StatusExchange:
     def __init__(self, node: NodeStatusSource) -> None:
         self._node, self._core = node, node.core
         self.cached: dict[str, tuple[float, NodeReport]] = {}
-        self.file_systems: dict[bytes, str] = {}  # by local drive id
+        self._locations: dict[str, DriveLocation] = {}
+        self._located_drives: int | None = None  # the mask of the drives that were online then
         self._repaired: list[tuple[float, int]] = []  # samples for the rate
         self._polled_at = self._viewed_at = -STATUS_REPORT_IDLE_INTERVAL_S
 
@@ -359,6 +361,17 @@ class StatusExchange:
         return self._core.incarnation * 1000
 
     # ---- this node's report -------------------------------------------------------------------------
+    def have_drives_changed(self) -> bool:
+        return self._core.dispatcher.online_drives_bitmask() != self._located_drives
+
+    async def locate_drives(self) -> None:
+        machine, drives = self._core.machine, self._core.dispatcher
+        online = drives.online_drives_bitmask()
+        in_use = DriveState.STARTING, DriveState.UNFORMATTED, DriveState.ONLINE  # others may hang
+        paths = [each.path for each in drives.local_drives() if each.state in in_use]
+        self._locations = await machine.files.run(machine.locate_drives, paths)
+        self._located_drives = online
+
     def _build_drive_report(self, drive: LocalDriveStatus) -> DriveReport:
         usage = drive.usage
         maintenance = self._node.maintenance
@@ -398,7 +411,7 @@ class StatusExchange:
             delay_s=drive.delay_s,
             saturated=drive.saturated,
             reserve_bytes=usage.reserve_bytes,
-            file_system=self.file_systems.get(drive.drive_id, ""),
+            location=self._locations.get(drive.path, DriveLocation()),
         )
 
     def build_local_report(self) -> NodeReport:

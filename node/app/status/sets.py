@@ -40,7 +40,7 @@ class SetState:
 def assess_sets(cluster: Cluster, reports: Mapping[str, NodeReport]) -> list[SetState]:
     """Returns the state of each set, from heartbeats and the reports of the online nodes."""
     drives = {(node, d.index): d for node, report in reports.items() for d in report.drives}
-    sharing = Counter(d.file_system for d in drives.values() if d.file_system)
+    sharing = Counter(filter(None, (d.location.file_system for d in drives.values())))
     weights = cluster.topology.weights
     pools = {each.index: each.pool for each in cluster.topology.sets}
     sets_in_pool = Counter(pools.values())
@@ -50,13 +50,13 @@ def assess_sets(cluster: Cluster, reports: Mapping[str, NodeReport]) -> list[Set
         online = cluster.online_slots(view)
         usable = [view.slots[slot] for slot in online - cluster.rebuilding_slots(view)]
         known = [d for s in usable if (d := drives.get((s.node, s.drive))) and d.total_bytes]
-        rooms = [measure_room(d, sharing[d.file_system] or 1) for d in known]
+        rooms = [measure_room(d, sharing[d.location.file_system] or 1) for d in known]
         writable = len(usable) - rooms.count(0)
         # A drive without a report yet is taken to be like the fullest one that has space.
         rooms += [min(filter(None, rooms), default=0)] * (len(usable) - len(known))
         rooms = sorted(rooms, reverse=True) + [0] * (view.n - len(rooms))
         shards = min(report.fewest_shards.get(view.index, view.n) for report in reports.values())
-        file_systems = [d.file_system for d in known if d.file_system]
+        disks = [d.location.disk for d in known if d.location.disk]
         found.append(
             SetState(
                 view=view,
@@ -69,7 +69,7 @@ def assess_sets(cluster: Cluster, reports: Mapping[str, NodeReport]) -> list[Set
                 free_bytes=k * rooms[quorum - 1],
                 protected_free_bytes=k * rooms[-1],
                 key_share=weights[pool] / sum(weights) / sets_in_pool[pool],
-                shares_disk=len(set(file_systems)) < len(file_systems),
+                shares_disk=len(set(disks)) < len(disks),
             )
         )
     return found

@@ -158,6 +158,7 @@ class KeyRepairer:
                     deadline += self._clock.monotonic() - began  # a large object takes any time
                 plan = {slot: plan[slot] for slot in staged}
         except (QuorumLost, DataCorrupt):
+            await self._fence_forgotten_version(version, deadline)
             intact = self._slots_not_rebuilding(view) - set(missed)
             if not bare or not intact <= version.responses.keys():
                 raise
@@ -166,6 +167,19 @@ class KeyRepairer:
         replies = await run_ops_awaiting_slow_drives(self._cluster, view, ops, deadline=deadline)
         answers = {slot: reply for slot, (reply,) in replies.items()}
         return self._build_result(version, missed, plan, answers)
+
+    async def _fence_forgotten_version(self, version: LookupResult, deadline: float) -> None:
+        """Makes later writes supersede a committed version that a read quorum has lost, as after accepted rollbacks.
+
+        Those drives would otherwise acknowledge a write with a lower epoch, which the unreadable version would hide.
+        """
+        if version.record is None:
+            return
+        epoch = version.record.epoch
+        behind = [slot for slot, state in version.responses.items() if state.highest < epoch]
+        if len(behind) >= version.view.read_quorum:
+            fences = dict.fromkeys(behind, drive_ops.Fence(version.key, epoch))
+            await self.run_one_op_per_slot(version.view, fences, deadline)
 
     async def repair_all(
         self,

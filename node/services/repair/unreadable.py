@@ -221,7 +221,9 @@ class _SuspectCollector:
         replies = await run_ops_on_slots(
             cluster, view, ops, deadline=self._deadline, without=cluster.is_unresponsive
         )
-        found = {slot: reply for slot, (reply,) in replies.items() if isinstance(reply, kind)}
+        found: dict[int, R] = {
+            slot: reply for slot, (reply,) in replies.items() if isinstance(reply, kind)
+        }
         if len(found) < len(slots):
             self.gaps.add(f"a drive of erasure set {view.index} did not respond")
         return found

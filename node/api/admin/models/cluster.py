@@ -74,7 +74,7 @@ class ErasureSet(ApiModel):
 
     `margin` is the number of spare shards that a new object gets. It and the tolerances exclude the `rebuilding`
     drives, which `online` includes. `read_tolerance` is that of the least protected object. `shares_disk` means
-    that some of the drives are on one file system, and so fail together.
+    that some of the drives are on one disk, and so fail together.
     """
 
     index: int
