@@ -104,7 +104,7 @@ class Machine:
     web_server: Callable[[App, str, int], AsgiServer]
     arena: Callable[[int], Arena] = Arena  # takes the size in bytes
     may_be_taken: Callable[[str], bool]  # whether an empty drive may be adopted automatically
-    locate_drives: Callable[[list[str]], dict[str, DriveLocation]] = lambda _paths: {}
+    locate_drives: Callable[[tuple[str, ...]], dict[str, DriveLocation]] = lambda _paths: {}
     http: HttpClient = field(default_factory=HttpClient)
     certificates: CertificateStore | None = None
     smart: Callable[[str], Awaitable[bool | None]] = (

@@ -368,7 +368,7 @@ class StatusExchange:
         machine, drives = self._core.machine, self._core.dispatcher
         online = drives.online_drives_bitmask()
         in_use = DriveState.STARTING, DriveState.UNFORMATTED, DriveState.ONLINE  # others may hang
-        paths = [each.path for each in drives.local_drives() if each.state in in_use]
+        paths = tuple(each.path for each in drives.local_drives() if each.state in in_use)
         self._locations = await machine.files.run(machine.locate_drives, paths)
         self._located_drives = online
 

@@ -92,7 +92,7 @@ def test_documented_holdfast_commands_parse(
 def test_commands_named_in_messages_exist() -> None:
     group, checked = typer.main.get_command(app), 0
     for path in (ROOT / "node").rglob("*.py"):
-        for words in re.findall(r"`holdfast ((?:[a-z]+ ?)+)", path.read_text()):
+        for words in re.findall(r"`holdfast ((?:[a-z][a-z-]* ?)+)", path.read_text()):
             command = group
             for word in words.split():
                 if not hasattr(command, "commands"):
