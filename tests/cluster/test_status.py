@@ -63,7 +63,7 @@ def test_frozen_node_outdates_the_redundancy_scan_and_shows_pending_alerts(world
         until("the node to count as down", lambda: "3 / 4" in get("/cluster/part"))
         assert "No active alerts" not in get("/alerts/part")
         world.client().put_object(Bucket="data", Key="second", Body=b"x")
-        page = until("the queue", lambda: " shards</b>" in (text := get("/cluster/part")) and text)
+        page = until("the queue", lambda: " repair</b>" in (text := get("/cluster/part")) and text)
         assert "is out of date" in page and "fully redundant" not in page
         assert "is out of date" in world.command("heal")
 
