@@ -97,6 +97,9 @@ class FakeHealth:
     def check_cluster_write_quorum(self, maintenance: bool) -> tuple[bool, dict[str, Any]]:
         return self.fine, {"maintenance": maintenance}
 
+    def check_cluster_accepts_uploads(self) -> tuple[bool, dict[str, Any]]:
+        return self.check_cluster_write_quorum(False)
+
     def check_cluster_read_quorum(self) -> tuple[bool, dict[str, Any]]:
         return self.fine, {"status": "read"}
 

@@ -25,8 +25,6 @@ ALERT_REMEDIES = {
     "RepairBacklogOld": "run `holdfast jobs` to see what delays repair",
     "ReplicationBehind": "run `holdfast replication status BUCKET`, and check the target",
     "ScrubOverdue": "run `holdfast heal scrub`",
-    "VaultKeyRefused": "restore the key, or the node's permission to use it",
-    "VaultTokenExpiring": "give the node a new token",
     "VaultUnavailable": "unseal Vault, or restore the connection to it",
 }
 
