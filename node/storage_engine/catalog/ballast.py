@@ -33,9 +33,8 @@ class BallastFile:
         self._path = os.path.join(catalog, NAME)
         self._space = space
         self._can_preallocate = True
-        with contextlib.suppress(
-            OSError
-        ):  # an older release may have left one that reserves nothing
+        # An older release may have left one that reserves nothing.
+        with contextlib.suppress(OSError):
             if (status := os.stat(self._path)).st_blocks * 512 < status.st_size // 2:
                 os.unlink(self._path)
 

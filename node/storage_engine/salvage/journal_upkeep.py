@@ -50,9 +50,7 @@ class JournalUpkeep:
         self._verification: Iterator[bool] | None = None
         self._verify_at = self._start_at = self._busy_at = 0.0
         self._busy_bytes = 0
-        self._expansion = (
-            1.0  # of the compressed catalog, as seen when the journal last did not fit
-        )
+        self._expansion = 1.0  # of the compressed catalog, when the journal last did not fit
         self._is_urgent = False
         self.problem = ""  # what keeps the journal from being written, with the remedy
 
@@ -192,7 +190,7 @@ class JournalUpkeep:
                 return
         if self._journal.is_active:
             self._expansion = max(
-                1.0, self._journal.last.copied_bytes / self._source.measure_size()
+                1.0, self._journal.last.copied_bytes / max(1, self._source.measure_size())
             )
             self._journal.suspend("the drive is out of space")
         for number in self._directory.list_numbers():

@@ -59,12 +59,7 @@ class JournaledDatabase(RocksDatabase):
         with contextlib.suppress(OSError):  # `_open_journal` reports it
             found = directory.find_last_frame()
             if found is not None and found[1].sequence > read_synced_sequence(path):
-                try:
-                    verify_catalog(path, found[1].sequence)
-                except DriveError as error:
-                    if error.fault is not DriveFault.ROLLED_BACK:
-                        raise
-                    raise DriveError(DriveFault.CORRUPT, error.detail) from error
+                verify_catalog(path, found[1].sequence)
         super().__init__(path, cache_bytes, sizes)
         file_bytes = min(MAX_FILE_BYTES, max(PAGE_BYTES, space.reserve_bytes // 32))
         self.journal = Journal(self, directory, file_bytes, log)

@@ -63,7 +63,8 @@ class Owner(contextlib.ExitStack):
     def check_everything(self):
         eventually(self._check_claims)
         for node in self.site.nodes:
-            until("all objects to be available", lambda node=node: self._check_objects(node), 30, 1)
+            # Two nodes wait a minute before they decide a write that a failed drive left in doubt.
+            until("all objects to be available", lambda node=node: self._check_objects(node), 90, 1)
             eventually(lambda node=node: self.contents.check_access(node), 15)
 
     def _check_objects(self, node):
