@@ -110,13 +110,13 @@ _ACTIONS = {
     SetContext SetSourceIdentity TagSession
     """,
     "admin": """
-    AcceptDrive AddPool AttachPolicy AuditPolicies CreateAccount CreateKey CreateMasterKey CreateUser DeleteAccount
-    DeleteKey DeletePolicy DeleteUser DetachPolicy DrainPool FinalizeUpgrade FinishMigration GetCensus GetCluster
-    GetConfig GetDiagnosis GetLogs GetMigration GetRepair GetReplication GetScrub GetStanding GetTrace ListAccounts
-    ListBuckets ListJobs ListKeys ListLocks ListMasterKeys ListPolicies ListPools ListUnreadable ListUploads
-    ListUsers PauseRepair PutPolicy
-    RebuildDrive ReleaseLock RemovePool ReplaceNode RestartNode RotateMasterKey SetBucketQuota StartCensus
-    StartMigration StartResync StartScrub StopNode TestAlerts UpdateJob UpdateKey UpdateUser
+    AcceptDrive AddPool AttachPolicy AuditPolicies CopyIdentities CreateAccount CreateBackup CreateKey
+    CreateMasterKey CreateUser DeleteAccount DeleteKey DeletePolicy DeleteUser DetachPolicy DrainPool
+    ExportIdentities FinalizeUpgrade FinishMigration GetCensus GetCluster GetConfig GetDiagnosis GetLogs
+    GetMigration GetRepair GetReplication GetScrub GetStanding GetTrace ListAccounts ListBuckets ListJobs ListKeys
+    ListLocks ListMasterKeys ListPolicies ListPools ListUnreadable ListUploads ListUsers PauseRepair PutPolicy
+    RebuildDrive ReleaseLock RemovePool ReplaceNode RestartNode RestoreBackup RotateMasterKey SetBucketQuota
+    StartCensus StartMigration StartResync StartScrub StopNode TestAlerts UpdateJob UpdateKey UpdateUser
     """,
 }
 KNOWN = {

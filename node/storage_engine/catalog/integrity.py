@@ -20,7 +20,7 @@ from node.storage_engine.errors import DriveError, from_os_error
 # RocksDB's log format: blocks of fragments, which form batches. RocksDB verifies the checksums.
 _BLOCK_BYTES = 32 * 1024
 _FRAGMENT = struct.Struct("<4xHB")  # length, type
-_WHOLE, _FIRST, _MIDDLE, _LAST = 1, 2, 3, 4
+_WHOLE, _MIDDLE, _LAST = 1, 3, 4  # 2 begins a batch
 _BATCH = struct.Struct("<QI")  # first sequence number, count
 
 
