@@ -135,6 +135,8 @@ def test_every_runbook_command_runs(cluster: ClusterHarness, tmp_path, monkeypat
     world, ran = cluster.world, set()
     with create_root_s3_client(world, 1) as s3:
         s3.request_expecting_status("PUT", "/photos")
+        enabled = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+        s3.request_expecting_status("PUT", "/photos", [("versioning", "")], enabled)
     assert cluster.put_object(1, "runbook", 1) == 200
     settings = {
         "HOLDFAST_ENDPOINT": "http://{}:{}".format(*world.s3_address(1)),
