@@ -33,6 +33,7 @@ class ShardsMissing(OutcomeUnknown):
 
 
 _CLOCKS_DIFFER_MS = 50  # clock drift of two machines over the life of an attempt
+_LATEST_SEND_S, _TALLY_S = 0.75 * DRIVE_RECALL_S, 0.25
 
 
 class CommitAttempt:
@@ -121,6 +122,15 @@ class CommitAttempt:
         if self.skipped:
             skipped, self.skipped = self.skipped, []
             self.send(skipped, deadline=deadline)
+
+    async def collect_votes_before_drives_forget(self, deadline: float) -> None:
+        """Runs during a wait for the lock, because a refusal after DRIVE_RECALL_S would leave the write in doubt."""
+        clock = self._cluster.clock
+        await clock.sleep(max(0.0, self.began + _LATEST_SEND_S - clock.monotonic()))
+        self.send_to_skipped_members(deadline=deadline)
+        while self.pending:  # the coordinator must remain the only waiter for responses
+            await clock.sleep(_TALLY_S)
+            self.tally_received_responses()
 
     def resend_for_lost_votes(self, lock: bytes, *, deadline: float) -> None:
         """Resends to online drives whose vote was lost. Drives and lock servers reply identically to a duplicate."""

@@ -324,6 +324,7 @@ class WriteCoordinator:
             )
         if not attempt.skipped or attempt.is_bucket_deleted:
             return LockedKey(resource, b"")
+        late_votes = asyncio.create_task(attempt.collect_votes_before_drives_forget(deadline))
         try:
             held = await self.locks.wait_for_lock(
                 resource, lock_metric_label(name), taken=True, deadline=deadline
@@ -332,6 +333,8 @@ class WriteCoordinator:
             raise OutcomeUnknown(
                 "write outcome unknown: some drives accepted it, but another writer holds the lock"
             ) from error
+        finally:
+            late_votes.cancel()
         attempt.send_to_skipped_members(deadline=deadline)
         return LockedKey(resource, b"", held)
 
