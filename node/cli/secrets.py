@@ -32,7 +32,7 @@ def separate_secret(
         ),
     ] = None,
 ) -> None:
-    """Generate a cluster secret, so that encryption no longer depends on the root password.
+    """Generate a cluster secret, to make encryption independent of the root password.
 
     Run it with the node's variables. The node may be running, and uses the secret from its next start. Safe to repeat.
     """

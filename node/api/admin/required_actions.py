@@ -1,6 +1,6 @@
 """Decides what the owner has to do, for `holdfast status --check` and the console.
 
-What the cluster is fixing by itself, such as a rebuild that makes progress, is not listed.
+Automatic repair, such as a rebuild that makes progress, is not listed.
 """
 
 from __future__ import annotations

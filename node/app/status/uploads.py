@@ -1,6 +1,6 @@
 """Lists and adds up the incomplete multipart uploads of all buckets.
 
-The drives keep no counters for them, so they are listed, and only while somebody asks: an idle cluster pays nothing.
+The drives keep no counters for them, so a count lists them all. Only a status request starts one.
 """
 
 from __future__ import annotations

@@ -76,7 +76,7 @@ class CatalogView:
 def _has_failed(cursor: rocksdict.RdictIter) -> bool:
     try:
         cursor.status()
-    except Exception:
+    except Exception:  # rocksdict has no exception types
         return True
     return False
 

@@ -1,4 +1,4 @@
-"""Puts a finished new catalog in the place of the damaged one, in steps that can be repeated after a power failure.
+"""Replaces the damaged catalog with a finished new one, in steps that can be repeated after a power failure.
 
 The new catalog is built in salvaged/unfinished, which holds only copies. That folder gets a number when it is
 durable. The damaged catalog moves into it first and the new one out of it last, so no node opens the drive in between.

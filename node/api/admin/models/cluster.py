@@ -99,7 +99,7 @@ class Capacity(ApiModel):
 
 
 class RequiredAction(ApiModel):
-    """A problem that the cluster cannot fix by itself. A notice has its remedy, if any, in `problem`."""
+    """A problem that the cluster cannot fix automatically. A notice has its remedy, if any, in `problem`."""
 
     kind: Literal[
         "unreadable", "space", "node", "drive", "notice", "repair", "job", "alert", "writes"

@@ -1,4 +1,4 @@
-"""Fails when the cluster starts to store something for which nobody has decided whether a backup needs it."""
+"""Fails if the cluster stores something that is neither in the backup nor listed here as omitted."""
 
 import ast
 import importlib
