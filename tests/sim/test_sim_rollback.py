@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+from functools import partial
 
 import pytest
 
+from node.base.errors import ClientError
 from node.base.limits import BOOTSTRAP_REPORT_S, WATERMARK_INTERVAL_S
 from tests.sim.monitors import collect_tombstones
 from tests.sim.object_requests import get, keys, put
@@ -149,3 +152,46 @@ def test_rolled_back_drives_serve_when_the_operator_accepts_them() -> None:
         assert await get(world, 1, "kept") == b"kept"
 
     assert simulate(scenario, seed=5).anomalies == []
+
+
+@pytest.mark.parametrize(("nodes", "drives"), [(1, 2), (1, 3), (1, 4), (3, 1)])
+def test_no_forgotten_write_replaces_one_that_accepted_drives_acknowledged(
+    nodes: int, drives: int
+) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
+        await world.start()
+        await world.client.request(1, "PUT", "/bucket")
+        keys = [f"key{number}" for number in range(8)]
+        await asyncio.sleep(5)
+        _, *chosen = [(n, drive) for n, box in world.boxes.items() for drive in box.drives]
+        images = [drive.snapshot() for _, drive in chosen]
+        for key in 3 * keys:
+            await put(world, 1, key, b"forgotten")
+        for key in keys[::2]:
+            await world.client.request(1, "DELETE", f"/bucket/{key}")
+        await asyncio.sleep(5)
+        for number in world.boxes:
+            world.power_off(number)
+        for (_, drive), image in zip(chosen, images, strict=True):
+            drive.roll_back(image)
+        for number in world.boxes:
+            world.power_on(number)
+        await asyncio.sleep(10)
+        for number, drive in chosen:
+            exchange = world.boxes[number].node.status_exchange
+            with contextlib.suppress(ClientError):  # it is already being rebuilt
+                await world.on(
+                    number, exchange.put_drive_into_service(drive.disk.path, rebuild=False)
+                )
+
+        async def overwrite(key: str) -> None:
+            async with asyncio.timeout(60):
+                send = partial(world.client.request, nodes, "PUT", f"/bucket/{key}", body=b"new")
+                while (await send()).status != 200:  # noqa: ASYNC110
+                    await asyncio.sleep(0.05)
+
+        await asyncio.gather(*map(overwrite, keys))
+        await asyncio.sleep(40)
+        assert [await get(world, 1, key) for key in keys] == [b"new"] * len(keys)
+
+    assert simulate(scenario, seed=5, nodes=nodes, drives=drives).anomalies == []

@@ -114,7 +114,7 @@ def test_objects_lost_to_staggered_snapshots_are_named_until_they_are_replaced(
         for drive, image in zip(box.drives, images, strict=True):
             drive.roll_back(image)
         world.power_on(1)
-        for drive in (await fetch_status(world)).nodes[0].drives:
+        for drive in reversed((await fetch_status(world)).nodes[0].drives):
             if drive.state != "online":
                 exchange = box.node.status_exchange
                 await world.on(1, exchange.put_drive_into_service(drive.path, rebuild=False))

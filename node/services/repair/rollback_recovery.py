@@ -12,14 +12,19 @@ from collections.abc import Awaitable, Callable
 
 from node.base.errors import HoldfastError
 from node.base.limits import ROLLBACK_WARN_AFTER_S
+from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
+from node.base.protocol.record import SYSTEM_BUCKET, catalog_key
 from node.cluster.drives.dispatcher import DriveDispatcher
 from node.cluster.drives.monitored_drive import LocalDriveStatus
 from node.cluster.quorum.cluster import Cluster
+from node.cluster.quorum.slot_requests import run_ops_awaiting_slow_drives
 from node.runtime.interfaces import Clock
 from node.runtime.observe.log import Log
 
 REMEDY = "restore its current contents, or accept it as it is with `holdfast drive accept`"
+_PROBE = drive_ops.Read(catalog_key(SYSTEM_BUCKET, "probe"))
+_PROBE_TIMEOUT_S = 1.0  # another node may be waiting for the command
 
 
 class RollbackRecovery:
@@ -61,6 +66,27 @@ class RollbackRecovery:
                     remedy=REMEDY,
                 )
             self.stuck[drive.path] = f"The rebuild is blocked because {why}: {REMEDY}"
+
+    async def is_needed_as_it_is(self, drive_id: bytes) -> bool:
+        """Returns False if the other drives are a write quorum and can rebuild this one.
+
+        Accepted drives have each forgotten different writes. With more of them than a write quorum, some could
+        acknowledge a write below a version that only another remembers, which would then replace it.
+        """
+        view = self._cluster.set_for_drive(drive_id)
+        if view is None:
+            return True
+        # Heartbeats do not yet show a drive that was just accepted. It replies REBUILDING until its rollback check.
+        probes = {slot: (_PROBE,) for slot in range(view.n) if view.drive_of[slot] != drive_id}
+        deadline = self._clock.monotonic() + _PROBE_TIMEOUT_S
+        replies = await run_ops_awaiting_slow_drives(self._cluster, view, probes, deadline=deadline)
+        serving = {
+            slot
+            for slot, (reply,) in replies.items()
+            if not isinstance(reply, drive_ops.Failed) or reply.fault == DriveFault.REBUILDING
+        }
+        intact = serving - self._cluster.rebuilding_slots(view)
+        return len(serving) < view.geometry.write_quorum or len(intact) < view.geometry.k
 
     async def _try_start_rebuild(self, drive: LocalDriveStatus) -> str:
         """Starts the rebuild if the drive was rolled back. Returns the reason if it cannot start, else ""."""
