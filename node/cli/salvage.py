@@ -39,6 +39,13 @@ class _ProgressLines:
 
 def salvage_drive(
     path: Annotated[Path, typer.Argument(help="The drive's folder.", show_default=False)],
+    last_copy: Annotated[
+        bool,
+        typer.Option(
+            "--last-copy",
+            help="Salvage a drive of a set with parity, because too few others remain to rebuild it.",
+        ),
+    ] = False,
 ) -> None:
     """Recover the damaged or lost metadata database (catalog) of a drive without parity. Stop the node first.
 
@@ -52,7 +59,7 @@ def salvage_drive(
 
     umask = os.umask(0o077)
     try:
-        result = procedure.salvage_drive(path.absolute(), _ProgressLines())
+        result = procedure.salvage_drive(path.absolute(), _ProgressLines(), last_copy=last_copy)
     except procedure.SalvageError as error:
         raise ConfigError(str(error)) from error
     finally:
@@ -79,9 +86,10 @@ def salvage_drive(
             f"{folder / switch.UNNAMED} keeps {math.ceil(summary.unnamed_bytes / MIB):,} MiB of "
             "data without a name, from lost or deleted objects."
         )
-    print_line(
-        f"Start the node. When you have checked your data, delete the originals in {folder}."
-    )
+    start = "Start the node"
+    if procedure.has_parity(path):
+        start += " and accept the drive with `holdfast drive accept NODE:PATH`"
+    print_line(f"{start}. When you have checked your data, delete the originals in {folder}.")
     if summary.losses or not summary.is_exact:
         raise typer.Exit(1)
 

@@ -6,6 +6,7 @@ import json
 import random
 import shutil
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -108,6 +109,36 @@ def test_the_second_half_of_a_mirror_is_not_given_up(servers: Servers) -> None:
     until("the rebuild", lambda: "is rebuilding" in node.command(*rebuild, code=None))
     node.wait_ready()
     assert not find_errors(node, bodies)
+
+
+@pytest.mark.light
+@pytest.mark.parametrize("drives", [2, pytest.param(3, marks=pytest.mark.full)])
+def test_a_damaged_survivor_is_salvaged_and_rebuilds_the_lost_drive(
+    servers: Servers, drives: int
+) -> None:
+    node = Holdfast(servers, drives=drives)
+    bodies = put_objects(node, 100, 30_000, 900_000)
+    node.iam.create_user(UserName="kept")
+    name, first, second = node.env["HOLDFAST_NODE"], node.dir / "disk1", node.dir / "disk2"
+    node.stop()
+    (first / "catalog/CURRENT").unlink()
+    shutil.rmtree(second)
+    second.mkdir()
+    assert "--last-copy" in node.command("drive", "salvage", first, code=2)
+    assert "drive accept" in node.command("drive", "salvage", "--last-copy", first, code=1)
+    assert "is intact" in node.command("drive", "salvage", "--last-copy", first)
+
+    def accept(drive: Path) -> bool:
+        return f"accepted {drive}" in node.command("drive", "accept", f"{name}{drive}", code=None)
+
+    start_without_waiting(node)
+    for drive in (first, second):
+        until("the accepted drive", partial(accept, drive))
+    node.wait_ready()
+    until("the rebuild", lambda: "are healthy" in node.command("heal", "--scan", code=None))
+    assert not find_errors(node, bodies)
+    assert [user["UserName"] for user in node.iam.list_users()["Users"]] == ["kept"]
+    node.s3.put_object(**BUCKET, Key="new", Body=b"new")
 
 
 def test_a_full_drive_serves_deletes_and_revocations(servers: Servers) -> None:

@@ -51,7 +51,8 @@ def _describe_shortage(cluster: Cluster, view: SetView, node: str, path: str | N
         f"{node}{path or ''} may hold the only copy of some data: a rebuild needs {view.geometry.k} "
         f"of the other drives in erasure set {view.index} to be online and complete, and has {others}. "
         "Nothing was changed. Bring back the missing drives, or wait for their rebuild. If they "
-        "are lost for good, copy what is still readable; --force then gives up the rest"
+        "are lost for good, `holdfast drive salvage --last-copy PATH` recovers a drive with a damaged "
+        "catalog. Copy what is still readable; --force then gives up the rest"
     )
 
 

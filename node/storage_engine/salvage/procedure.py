@@ -1,4 +1,4 @@
-"""Salvages a drive without parity: builds a new catalog beside the damaged one, and then switches to it."""
+"""Salvages a drive that cannot be rebuilt: builds a new catalog beside the damaged one, and then switches to it."""
 
 from __future__ import annotations
 
@@ -20,6 +20,7 @@ from node.storage_engine.catalog.compaction_plan import CatalogSizes
 from node.storage_engine.catalog.integrity import verify_catalog
 from node.storage_engine.catalog.rocksdb import SHARDS, RocksDatabase
 from node.storage_engine.catalog.synced_sequence import read_synced_sequence
+from node.storage_engine.catalog.watermarks import mark_rolled_back
 from node.storage_engine.errors import DriveError
 from node.storage_engine.salvage import inventory, switch
 from node.storage_engine.salvage.catalog_remains import list_catalog_files, open_view
@@ -49,10 +50,18 @@ class Summary(msgspec.Struct, kw_only=True):
     unnamed_bytes: int = 0
 
 
-def salvage_drive(drive: Path, progress: Progress) -> tuple[Summary, Path] | None:
+def salvage_drive(
+    drive: Path, progress: Progress, *, last_copy: bool = False
+) -> tuple[Summary, Path] | None:
     """Returns the result and the folder with the originals, or None if the catalog is intact. Raises SalvageError."""
     try:
         drive_id = _identify(drive)
+        if has_parity(drive) and not last_copy:
+            raise SalvageError(
+                f"{drive} belongs to an erasure set with parity: start the node, and rebuild the "
+                "drive from the others with `holdfast drive rebuild`. If too many of them are "
+                "lost for good, add --last-copy"
+            )
         with _lock(drive):
             folder = switch.find_interrupted_switch(drive) or _prepare(drive, drive_id, progress)
             if folder is None:
@@ -66,6 +75,10 @@ def salvage_drive(drive: Path, progress: Progress) -> tuple[Summary, Path] | Non
         ) from error
 
 
+def has_parity(drive: Path) -> bool:
+    return not layout.is_only_drive_of_set(layout.read_format(str(drive)))
+
+
 def _identify(drive: Path) -> bytes:
     if format_copy.restore_format(str(drive)) and os.geteuid() == 0:
         owner = (drive / layout.CATALOG).stat()
@@ -77,11 +90,6 @@ def _identify(drive: Path) -> bytes:
     data = layout.read_format(str(drive))
     drive_id = layout.parse_drive_id(data)
     layout.check_format_version(data)
-    if not layout.is_only_drive_of_set(data):
-        raise SalvageError(
-            f"{drive} belongs to an erasure set with parity: start the node, and rebuild the "
-            "drive from the others with `holdfast drive rebuild`"
-        )
     return drive_id
 
 
@@ -160,7 +168,9 @@ def _is_intact(drive: Path, drive_id: bytes, work: Path, synced: int, progress: 
     with open_view(drive / layout.CATALOG, work / "lenient") as view:
         synced = max(synced, view.sequence if view else 0)
     with open_view(drive / layout.CATALOG, work / "strict", is_strict=True) as view:
-        if view is None or view.sequence < synced or not view.lacks(row_format.ROW_ROLLED_BACK):
+        if view is None or view.sequence < synced:
+            return False
+        if not (has_parity(drive) or view.lacks(row_format.ROW_ROLLED_BACK)):
             return False
         try:
             verify_catalog(str(work / "strict"), synced)
@@ -209,6 +219,8 @@ def _fill_catalog(
         catalog = reindex_catalog(engine, str(drive), journal.drive_id, progress)
         summary.unnamed_bytes = _keep_unnamed_data(catalog, drive, work)
     engine.write({row_format.ROW_CLEAN: None}, {})
+    if has_parity(drive):
+        mark_rolled_back(engine)  # it may have lost promises, so a rebuild is preferred
     return summary
 
 

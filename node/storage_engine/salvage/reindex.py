@@ -19,7 +19,15 @@ from node.storage_engine.salvage.journaled_database import AFTER_ALL_ROWS
 from node.storage_engine.salvage.recovered_rows import Progress, scan_kind
 from node.storage_engine.segment_files import SegmentDirectory
 
-_KEPT_ROWS = frozenset({row_format.ROW_FLOOR, row_format.ROW_VIEW, row_format.ROW_FORMAT})
+_KEPT_ROWS = frozenset(
+    {
+        row_format.ROW_FLOOR,
+        row_format.ROW_VIEW,
+        row_format.ROW_FORMAT,
+        row_format.ROW_REBUILDING,
+        row_format.ROW_INCOMPLETE,
+    }
+)
 
 
 def reindex_catalog(
