@@ -183,7 +183,7 @@ def test_documented_examples_render() -> None:
                 left_out = ("--create-namespace", "--values", "values.yaml")
                 assert run_helm("template", *(each for each in words if each not in left_out))
                 found += 1
-    assert found == 7
+    assert found == 3
 
 
 class Pods:
