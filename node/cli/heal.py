@@ -33,7 +33,8 @@ SCAN_POLL_INTERVAL_S = 0.5
 SCAN_STALL_TIMEOUT_S = 60.0  # the command gives up on a scan that makes no progress for this long
 EXIT_DEGRADED = 1
 _RESTORE_ADVICE = (
-    "First bring back any offline drives. Upload the remaining objects again from a backup, or "
+    "First bring back any offline drives. After a rebuild, `holdfast drive salvage PATH --from OLD` "
+    "reads the old drive. Upload the remaining objects again from a backup, or "
     "delete them. In a versioned bucket, delete the listed version before you upload."
 )
 

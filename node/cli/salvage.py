@@ -46,6 +46,15 @@ def salvage_drive(
             help="Salvage a drive of a set with parity, because too few others remain to rebuild it.",
         ),
     ] = False,
+    old: Annotated[
+        Path | None,
+        typer.Option(
+            "--from",
+            metavar="OLD",
+            help="Instead, copy the data that a finished rebuild could not restore from the "
+            "replaced drive, mounted at OLD, or from PATH/retired. OLD is only read.",
+        ),
+    ] = None,
 ) -> None:
     """Recover the damaged or lost metadata database (catalog) of a drive without parity. Stop the node first.
 
@@ -59,6 +68,13 @@ def salvage_drive(
 
     umask = os.umask(0o077)
     try:
+        if old is not None:
+            restored, missing = procedure.salvage_from_predecessor(
+                path.absolute(), old.absolute(), _ProgressLines()
+            )
+            print_line(f"Shards restored: {restored:,}. Still missing: {missing:,}.")
+            print_line("Start the node, and run `holdfast heal --scan`.")
+            raise typer.Exit(1 if missing else 0)
         result = procedure.salvage_drive(path.absolute(), _ProgressLines(), last_copy=last_copy)
     except procedure.SalvageError as error:
         raise ConfigError(str(error)) from error

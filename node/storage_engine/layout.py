@@ -133,7 +133,7 @@ def move_drive_data_aside(path: str) -> None:
         if os.path.exists(os.path.join(aside, FORMAT_NAME)):
             raise DriveError(
                 DriveFault.BAD_REQUEST,
-                f"{aside} contains data from an earlier rebuild: delete it first",
+                f"{aside} contains data from an earlier rebuild: move it to another folder first",
             )
         os.makedirs(aside, exist_ok=True)
         # Move format.json last, so that an interrupted drive still appears damaged rather than empty.

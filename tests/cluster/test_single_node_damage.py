@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import random
+import re
 import shutil
 from collections.abc import Iterator
 from functools import partial
@@ -139,6 +140,43 @@ def test_a_damaged_survivor_is_salvaged_and_rebuilds_the_lost_drive(
     assert not find_errors(node, bodies)
     assert [user["UserName"] for user in node.iam.list_users()["Users"]] == ["kept"]
     node.s3.put_object(**BUCKET, Key="new", Body=b"new")
+
+
+@pytest.mark.light
+@pytest.mark.parametrize("command", ["accept", "rebuild"])
+def test_the_old_drive_supplies_what_a_damaged_mirror_cannot(
+    servers: Servers, command: str
+) -> None:
+    node = Holdfast(servers, drives=2)
+    bodies = put_objects(node, 30_000, 30_000, 900_000)
+    name, first, second = node.env["HOLDFAST_NODE"], node.dir / "disk1", node.dir / "disk2"
+    node.stop()
+    if command == "rebuild":
+        (first / "catalog/CURRENT").unlink()
+        old, lost = first / "retired", {"key1"}  # the rebuild reuses shard files
+    else:
+        old, lost = first.rename(node.dir / "old"), {"key1", "key2"}
+        first.mkdir()
+    for body in (bodies["key1"], bodies["key2"]):
+        file = find_file(second, body)
+        file.write_bytes(file.read_bytes().replace(body[:64], bytes(64)))
+    start_without_waiting(node)
+    replace = partial(node.command, "drive", command, f"{name}{first}", code=None)
+    until("the rebuild", lambda: re.search("is rebuilding|; repair will restore", replace()))
+    node.wait_ready()
+    assert find_errors(node, bodies).keys() == lost
+    until("the remedy", lambda: "--from" in node.command("heal", "unreadable", code=None))
+
+    node.stop()
+    salvage, before = partial(node.command, "drive", "salvage", first, "--from"), read_files(old)
+    assert "is not the drive" in salvage(second, code=2)
+    for restored in (len(lost), 0):
+        assert f"restored: {restored}. Still missing: 0" in salvage(old)
+    assert read_files(old) == before
+    shutil.rmtree(old)
+    node.start()
+    assert not find_errors(node, bodies)
+    until("the repair", lambda: "are healthy" in node.command("heal", "--scan", code=None))
 
 
 def test_a_full_drive_serves_deletes_and_revocations(servers: Servers) -> None:

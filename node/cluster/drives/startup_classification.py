@@ -265,7 +265,8 @@ def _reclassify_if_foreign(
         reason = "belongs to a pool or node that was removed from the cluster"
     elif cluster.drive_id_at(value.node, value.drive) != value.drive_id:
         reason = (
-            "was already replaced by another drive: move its contents away to use it as a new drive"
+            "was already replaced by another drive: mount that one. Once all objects are healthy, "
+            "move this one's contents away to use it as a new drive"
         )
     else:
         return drive_info

@@ -97,8 +97,7 @@ class Inventory:
                 return False
             if not read_segments:
                 return True
-            shard = _read(_segment_path(self._drive, location.segment), *location[1:])
-            return is_valid_row(name + entry.epoch, shard)
+            return is_valid_row(name + entry.epoch, read_segment_shard(self._drive, location))
         found = [self._has_shard_file(data_id) for data_id in shard_file_ids(record)]
         return all(found) and entry.shard != row_format.SHARD_LOST
 
@@ -119,6 +118,10 @@ class Inventory:
             return file.stat().st_size
         except FileNotFoundError:
             return 0
+
+
+def read_segment_shard(drive: Path, location: row_format.ShardLocation) -> bytes:
+    return _read(_segment_path(drive, location.segment), location.offset, location.length)
 
 
 def _segment_path(drive: Path, number: int) -> Path:

@@ -33,6 +33,7 @@ from node.storage_engine.salvage.recovered_rows import (
     survey_journal,
 )
 from node.storage_engine.salvage.reindex import reindex_catalog
+from node.storage_engine.salvage.retired_shards import restore_retired_shards
 
 LOSSES_NAME = "lost.jsonl"
 _SUMMARY_NAME = "summary.json"
@@ -54,7 +55,7 @@ def salvage_drive(
     drive: Path, progress: Progress, *, last_copy: bool = False
 ) -> tuple[Summary, Path] | None:
     """Returns the result and the folder with the originals, or None if the catalog is intact. Raises SalvageError."""
-    try:
+    with _explain_errors(drive):
         drive_id = _identify(drive)
         if has_parity(drive) and not last_copy:
             raise SalvageError(
@@ -68,6 +69,34 @@ def salvage_drive(
                 return None
             switch.switch_to_new_catalog(drive, folder)
             return msgspec.json.decode((folder / _SUMMARY_NAME).read_bytes(), type=Summary), folder
+
+
+def salvage_from_predecessor(drive: Path, old: Path, progress: Progress) -> tuple[int, int]:
+    """Returns how many shards a rebuilt drive got from `old`, and how many it still lacks. Raises SalvageError."""
+    with _explain_errors(drive):
+        drive_id = _identify(drive)
+        own, former = (layout.read_format(str(each)) for each in (drive, old))
+        if (
+            not former
+            or layout.parse_drive_id(former) == drive_id
+            or layout.parse_slot(former) != layout.parse_slot(own)
+        ):
+            raise SalvageError(f"{old} is not the drive that {drive} replaced")
+        with _lock(drive):
+            synced = read_synced_sequence(str(drive / layout.CATALOG))
+            work = switch.create_work_folder(drive)
+            try:
+                if not (has_parity(drive) and _is_intact(drive, drive_id, work, synced, progress)):
+                    raise SalvageError(f"{drive} is not an intact, rebuilt drive: omit --from")
+                return restore_retired_shards(drive, old, work, progress)
+            finally:
+                switch.remove_work_folder(drive)
+
+
+@contextlib.contextmanager
+def _explain_errors(drive: Path) -> Iterator[None]:
+    try:
+        yield
     except (OSError, DriveError) as error:
         raise SalvageError(
             f"cannot salvage {drive}: {error}. No data was deleted. Correct that, or copy the "
