@@ -124,6 +124,10 @@ KNOWN = {
     for service, names in _ACTIONS.items()
     for name in names.split()
 }
+# In lower case. No policy can grant these, because they reveal or set the secrets of every account.
+ROOT_ACTIONS = frozenset(
+    {"admin:createbackup", "admin:restorebackup", "admin:exportidentities", "admin:copyidentities"}
+)
 _MAX_SUGGESTIONS = 10  # per policy; each takes milliseconds
 _SIMILARITY_CUTOFF = 0.75  # difflib similarity cutoff; "GetObjekt" scores 0.9 against "GetObject"
 

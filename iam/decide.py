@@ -13,7 +13,7 @@ Temporary credentials from GetSessionToken need MFA for IAM actions, even root's
 create keys that outlive them.
 
 Policies do not apply to root, so they cannot lock out every user. An account's owner may do anything in the account
-except cluster actions, and can always manage its own buckets' policies.
+except cluster actions, and can always manage its own buckets' policies. ROOT_ACTIONS need root's own password.
 
 Source: "Policy evaluation logic", "Cross-account policy evaluation logic" and "Permissions for GetSessionToken" in
 the IAM user guide.
@@ -25,6 +25,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
+from .actions import ROOT_ACTIONS
 from .canonical import format_iso_date
 from .document import Document
 from .evaluate import (
@@ -108,6 +109,9 @@ def authorize(
     """
     if lacks_second_factor(principal, request.action):
         return Decision.EXPLICIT_DENY
+    if request.action.lower() in ROOT_ACTIONS:
+        has_password = principal.is_root and principal.session is None
+        return Decision.ALLOW if has_password else Decision.IMPLICIT_DENY
     session_policy = _policy_of_own_session(principal)
     if principal.kind is PrincipalKind.ROOT and not session_policy:
         return Decision.ALLOW
@@ -180,6 +184,8 @@ def combine_policies(
     same_account: bool,
 ) -> Decision:
     """Combines identity policies, ``limits`` (the boundary and the session policies) and a resource policy."""
+    if resolved.action.lower() in ROOT_ACTIONS:  # the policy simulator starts here
+        return Decision.IMPLICIT_DENY
     limited = [evaluate(limit, resolved) for limit in limits]
     if Decision.EXPLICIT_DENY in limited:
         return Decision.EXPLICIT_DENY

@@ -15,6 +15,7 @@ from typing import Any
 
 from fastapi import Request, Response, params
 
+from iam.actions import ROOT_ACTIONS
 from iam.errors import AuthError
 from iam.model import Directory
 from iam.sigv4 import AuthKind, PayloadKind, RequestParts, content_sha256_mismatch
@@ -23,7 +24,7 @@ from node.api.admin.errors import LoginRefused, NotLoggedIn, TooManyAttempts
 from node.api.admin.models import LoginRequest
 from node.api.admin.services import TRANSFER, RouteServices, get_request_deadline
 from node.api.http.proxies import resolve_client_origin
-from node.api.iam.local_client import ROOT_ACTIONS, AuthorizedDirectory
+from node.api.iam.local_client import AuthorizedDirectory
 from node.base import limits
 from node.base.errors import CodedError, HoldfastError, Shed
 from node.runtime.guard.policy import ADMIN
@@ -254,7 +255,7 @@ class AccessControl:
         async def dependency(request: Request) -> Requester:
             requester = await self.authenticate(request)
             if not self.is_allowed(request, requester, full):
-                reason = ": only root can do this" if full in ROOT_ACTIONS else ""
+                reason = ": only root can do this" if full.lower() in ROOT_ACTIONS else ""
                 raise AuthError("AccessDenied", f"Access Denied{reason}")
             self._audit_action(request, requester, full)
             return requester

@@ -22,11 +22,6 @@ from node.services.identity.openid import IdTokenVerifier
 from node.services.identity.openid_login import OpenIdLoginFlow
 from node.services.identity.service import IdentityService
 
-# No policy can grant these, because they reveal or set the secrets of every account.
-ROOT_ACTIONS = frozenset(
-    {"admin:CreateBackup", "admin:RestoreBackup", "admin:ExportIdentities", "admin:CopyIdentities"}
-)
-
 # An action of the admin API that has no IAM equivalent.
 _SET_USER_ENABLED = ActionSpec(
     name="SetUserEnabled", service="iam", handler=users.get_user, parameters={}, resource="UserName"
@@ -91,8 +86,6 @@ class LocalIamClient:
 
     def is_allowed(self, scope: Scope, caller: Caller, action: str) -> bool:
         """Returns whether the caller may perform a cluster-wide action. Does no I/O: root needs no directory."""
-        if action in ROOT_ACTIONS:
-            return caller.is_root and caller.principal.session is None
         return self._identity().is_allowed(caller, action, "*", self._condition_keys(scope))
 
     async def authorize(

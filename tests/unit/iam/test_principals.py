@@ -306,3 +306,21 @@ def test_session_credentials_need_mfa_for_iam_actions() -> None:
         assert authorize(directory, person, GET, resource_policy=everything) is ALLOW
     proved = Principal(kind=PrincipalKind.ROOT, name="root", session=session, mfa_s=5.0)
     assert authorize(directory, proved, asked) is ALLOW
+
+
+@pytest.mark.parametrize(
+    "name", ["CreateBackup", "RestoreBackup", "exportidentities", "CopyIdentities"]
+)
+def test_only_the_root_password_reaches_the_secrets_of_all_accounts(name: str) -> None:
+    directory, root = with_users(), Principal(kind=PrincipalKind.ROOT, name="root")
+    session = Session(
+        access_key_id="HT1", secret="s" * 40, issued_s=1.0, expires_s=9e9, parent="root"
+    )
+    asked = Request(f"admin:{name}", "*")
+    assert authorize(directory, root, asked) is ALLOW
+    for other in (
+        Principal(kind=PrincipalKind.ROOT, name="root", session=session, mfa_s=5.0),
+        Principal(kind=PrincipalKind.OWNER, name="owner"),
+    ):
+        assert authorize(directory, other, Request("admin:GetCluster", "*")) is ALLOW
+        assert authorize(directory, other, asked) is not ALLOW
