@@ -75,7 +75,8 @@ def test_documented_holdfast_commands_parse(
         for word, each in getattr(command, "commands", {}).items():
             empty(each, f"{name} {word}".strip())
         if name not in OFFLINE:
-            command.callback = lambda **_: None
+            # Other tests get the same objects (tests.framework_caches).
+            monkeypatch.setattr(command, "callback", lambda **_: None)
 
     monkeypatch.chdir(tmp_path)
     (scenario,) = (block for block in blocks("toml") if "[[fault]]" in block.text)
