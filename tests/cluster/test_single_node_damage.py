@@ -179,6 +179,28 @@ def test_the_old_drive_supplies_what_a_damaged_mirror_cannot(
     until("the repair", lambda: "are healthy" in node.command("heal", "--scan", code=None))
 
 
+@pytest.mark.light
+def test_a_forced_rebuild_keeps_the_old_files_and_waits_for_a_source(servers: Servers) -> None:
+    node = Holdfast(servers, drives=2)
+    bodies = put_objects(node, 100, 30_000, 900_000)
+    first, second = node.dir / "disk1", node.dir / "disk2"
+    node.stop()
+    (first / "catalog/CURRENT").unlink()
+    shards = [file.relative_to(first) for file in first.glob("shards/**/*") if file.is_file()]
+    unmounted = second.rename(node.dir / "unmounted")
+    second.mkdir()
+    start_without_waiting(node)
+    until("the remedy", lambda: "holdfast drive rebuild" in node.log())
+    node.command("drive", "rebuild", f"{node.env['HOLDFAST_NODE']}{first}", "--force")
+    assert shards and all((first / "retired" / file).exists() for file in shards)
+
+    shutil.rmtree(second)
+    unmounted.rename(second)
+    until("the rebuild", lambda: "drive rebuild finished" in node.log())
+    node.wait_ready()
+    assert all((first / file).exists() for file in shards) and not find_errors(node, bodies)
+
+
 def test_a_full_drive_serves_deletes_and_revocations(servers: Servers) -> None:
     node = Holdfast(servers, "data")
     s3, iam = node.s3, node.iam
