@@ -83,7 +83,9 @@ def _get_nodes_drives_parity(
     pool: dict[str, Any], parity: int | None = None
 ) -> tuple[int, int, int]:
     nodes, drives = len(pool["nodes"]), pool["drives_per_node"]
-    return nodes, drives, parity or pool.get("parity") or default_pool_parity(nodes, drives)
+    if parity is None:
+        parity = pool.get("parity")
+    return nodes, drives, default_pool_parity(nodes, drives) if parity is None else parity
 
 
 def _drain_pool(
@@ -121,7 +123,7 @@ def print_pools(answer: dict[str, Any], console: Console) -> None:
             format_bytes(pool.get("free_bytes")),
             format_bytes(pool.get("total_bytes")),
             f"{len(nodes)} x {pool.get('drives_per_node', '?')}",
-            str(pool.get("parity") or ""),
+            "" if pool.get("parity") is None else str(pool["parity"]),
             " ".join(nodes),
         )
     console.print(shown)

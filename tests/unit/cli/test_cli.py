@@ -782,6 +782,12 @@ def test_adding_a_pool_that_lowers_fault_tolerance_needs_a_flag(node: str) -> No
     Node.answers = {"/admin/v1/pools": (200, pools("n5:1", "n6:1", "n7:1", "n8:1"))}
     taken = run("pool", "add", "--console", node, **ROOT)
     assert taken.exit_code == 0 and "cluster tolerates: any 2 nodes" in taken.output
+    assert run("pool", "add", "--parity", "0", "--console", node, **ROOT).exit_code == 1
+    unprotected: Any = pools("n5:1")
+    unprotected["pools"][0]["parity"] = 0
+    Node.answers = {"/admin/v1/pools": (200, unprotected)}
+    assert run("pool", "add", "--console", node, **ROOT).exit_code == 0
+    assert re.search(r"4 x 4 +0 ", run("pool", "list", "--console", node, **ROOT).stdout)
 
 
 def test_no_command_takes_a_secret_as_an_argument() -> None:
