@@ -608,6 +608,7 @@ class StoredEntry(msgspec.Struct, array_like=True, frozen=True):
     record: bytes
     shard: Shard = b""
     bare: bool = False  # stored by a repair without its inline shard
+    read_failed: bool = False  # the inline shard was not sent, but may be intact
 
 
 class KeyState(msgspec.Struct, array_like=True, frozen=True, tag=102):

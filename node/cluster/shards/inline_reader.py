@@ -41,7 +41,7 @@ async def read_inline_object(
 def _decode_inline_shards(
     found: LookupResult, read_repair: ReadRepair, *, is_final: bool = False
 ) -> bytes:
-    """With `is_final`, a holder that sent no shard has lost it: drives withhold those that fail their checksum."""
+    """With `is_final`, a holder that sent neither a shard nor a read error has lost it, or found it corrupt."""
     record = found.record
     assert record is not None and record.inline
     if not record.size:
@@ -53,5 +53,11 @@ def _decode_inline_shards(
         for slot in found.holders:
             if shard_at[slot] not in good:
                 read_repair(slot, "rotten" if shard_at[slot] in shards else "missing")
-        check_recoverable(record, len(found.holders if is_final else shards) - len(good))
+        read_errors = sum(
+            entry.read_failed and entry.epoch == record.epoch
+            for slot in found.holders
+            for entry in found.responses[slot].entries
+        )
+        examined = len(found.holders) - read_errors if is_final else len(shards)
+        check_recoverable(record, examined - len(good))
     return stripes.decode_single_stripe(good, record.size, record.k, record.n)

@@ -328,8 +328,11 @@ class Catalog:
     # ---- inline shards ---------------------------------------------------------------------------
     def read_inline_shard(
         self, key: bytes, entry: RegisterEntry, *, evict: bool = False
-    ) -> drive_ops.Shard:
-        """Returns an entry's shard, or b"" if it is missing or corrupt. `evict` keeps it out of the page cache."""
+    ) -> drive_ops.Shard | None:
+        """Returns an entry's shard, b"" if it is lost or corrupt, or None after a read error, which may be transient.
+
+        `evict` keeps it out of the page cache.
+        """
         field = entry.payload.shard
         if field == row_format.SHARD_APART:
             return self._read_blob_shard(key + entry.epoch)
@@ -340,12 +343,12 @@ class Catalog:
             return b""
         return self.segments.read(location, key, entry.epoch, evict=evict)
 
-    def _read_blob_shard(self, row: bytes) -> drive_ops.Shard:
+    def _read_blob_shard(self, row: bytes) -> drive_ops.Shard | None:
         try:
             value = self._shards[row] if row in self._shards else self.engine.get_inline_shard(row)
             return b"" if value is None else row_format.verify_checksum(row, memoryview(value))
-        except DriveError:
-            return b""  # the reader uses another drive and reports this one
+        except DriveError as error:  # the reader uses another drive and reports this one
+            return None if error.fault is DriveFault.IO else b""
 
     def store_inline_shard(self, key: bytes, epoch: bytes, shard: drive_ops.Shard) -> bytes:
         """Stores a shard that is too large to embed, and returns the entry's shard field. Raises DriveError."""

@@ -21,6 +21,7 @@ from node.storage_engine.catalog.catalog import (
     References,
     invalid_key_error,
 )
+from node.storage_engine.catalog.inherited_repairs import find_inherited_repair
 from node.storage_engine.catalog.superseded_commits import SupersededEpochs
 from node.storage_engine.catalog.usage_counters import usage_of_key_state
 from node.storage_engine.errors import DriveError
@@ -63,7 +64,15 @@ class KeyOps:
                 bool(catalog.segments.missing) and catalog.is_in_missing_segment(row.shard)
             )
             entries.append(
-                drive_ops.StoredEntry(entry.epoch, row.base, entry.decided, row.record, shard, bare)
+                drive_ops.StoredEntry(
+                    entry.epoch,
+                    row.base,
+                    entry.decided,
+                    row.record,
+                    shard or b"",
+                    bare,
+                    shard is None,
+                )
             )
         highest = reg.effective_highest_epoch(register, catalog.floor)
         waits = catalog.marked > catalog.durable and self._must_flush_before_reply(key, register)
@@ -173,6 +182,7 @@ class KeyOps:
             vote = drive_ops.CommitVote(False, highest, recalls_ms=recalls_ms)
             return vote, self._must_flush_before_reply(key, register)
         plan: References = []
+        damaged: tuple[int, ...] = ()
         if record.inline:
             # A delete in a versioned bucket preserves the previous version. That write may use the reserve, like
             # records without data; otherwise users could not free space on a full drive.
@@ -185,11 +195,15 @@ class KeyOps:
                     self._space.use_reserve(len(shard) + _ROW_BYTES)
         elif isinstance(record, rec.Record):
             plan = catalog.compute_refcount_changes(record, ())
+            if plan and catalog.backlog.repairs:
+                damaged = find_inherited_repair(catalog, key, record)
         if row.shard == row_format.SHARD_APART:
             field = catalog.store_inline_shard(key, epoch, shard)
             after = row_format.replace_shard_field(after, epoch, field)
         if plan:
             catalog.apply_refcount_changes(plan)
+        if damaged:
+            catalog.enqueue_repair(key, epoch, damaged)
         catalog.store_in_doubt_write(key, after, epoch)
         if record.kind == _TOMBSTONE:
             catalog.index_tombstone(key, known=_has_tombstone(register.entries))
@@ -300,7 +314,7 @@ class KeyOps:
         catalog = self._catalog
         if not catalog.uses_segments or catalog.is_in_missing_segment(known.payload.shard):
             return False
-        return bytes(catalog.read_inline_shard(op.key, known)) == op.shard
+        return bytes(catalog.read_inline_shard(op.key, known) or b"") == op.shard
 
     def mark_committed(self, op: drive_ops.MarkCommitted) -> OpResult:
         failed: DriveError | None = None

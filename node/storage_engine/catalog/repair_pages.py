@@ -49,7 +49,7 @@ class RepairPageReader:
                     shard = row_format.decode_inline_shard_field(entry.shard)
                     if not shard:
                         stored = RegisterEntry(entry.epoch, True, entry)
-                        shard = bytes(catalog.read_inline_shard(key, stored))
+                        shard = bytes(catalog.read_inline_shard(key, stored) or b"")
                         room -= max(SEEK_BYTES - len(shard), 0)
             # The record counts even if it is not sent, so that the pages of all sources end at the same key.
             room -= len(key) + len(record) + len(shard)

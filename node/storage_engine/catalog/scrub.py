@@ -100,7 +100,7 @@ class ScrubOps:
         location = row_format.decode_shard_location(entry.payload.shard)
         if location is not None:
             self._catalog.segments.table.ensure_indexed(location, key, entry.epoch)
-        shard = self._catalog.read_inline_shard(key, entry, evict=True)
+        shard = self._catalog.read_inline_shard(key, entry, evict=True) or b""
         index = shard_of_slot(op.slot, record.rotation, op.drives_per_node, record.n)
         good = bool(shard) and frame.verify_inline(
             shard, data_id=record.parts[0].data_id, shard=index

@@ -210,8 +210,8 @@ class SegmentStore:
     # ---- reading ----
     def read(
         self, location: ShardLocation, key: bytes, epoch: bytes, *, evict: bool = False
-    ) -> drive_ops.Shard:
-        """Returns a shard, or b"" if it is unreadable. `evict` keeps it out of the page cache."""
+    ) -> drive_ops.Shard | None:
+        """Returns a shard, b"" if it is lost or corrupt, or None after a read error. `evict` uncaches it."""
         number, offset, length = location
         try:
             file = self._readers.pop(number, None) or self._open_reader(number)
@@ -220,8 +220,10 @@ class SegmentStore:
             if evict:
                 file.evict(offset, length)
             return row_format.verify_checksum(key + epoch, memoryview(data))
-        except (OSError, DriveError):
+        except (FileNotFoundError, DriveError):
             return b""  # the reader uses another drive and reports this one
+        except OSError:
+            return None
 
     def read_range(self, number: int, offset: int, length: int) -> bytes:
         """Returns unverified bytes without keeping them in the page cache, or b"" if they are unreadable."""

@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import random
 
 import pytest
 
-from node.base.errors import HoldfastError
+from node.base.errors import DataCorrupt, HoldfastError, Unavailable
 from node.base.protocol import drive_ops
+from node.base.protocol import record as records
 from node.services.repair import unreadable
 from node.storage_engine.catalog import row_format
 from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate
+from tests.fakes.memory_segments import MemorySegment
+from tests.unit.services.objects import versioning
 from tests.unit.services.objects.shard_faults import corrupt_inline
 from tests.unit.services.repair.repairing import at
 
@@ -143,3 +147,91 @@ def test_an_incomplete_list_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
         assert not page.keys and page.gaps
 
     simulate(scenario, nodes=3, drives=1)
+
+
+async def change_versions(world: InProcessCluster, step: str, newer: list[str]) -> None:
+    """Changes the key "k". `newer` holds the ids of the versions that follow its first one."""
+    if step == "overwrite":
+        newer.append(await versioning.put(world, "k", make_data(600_000, 1)))
+    elif step == "hide":
+        newer.append(await versioning.delete(world, "k", at=1))
+    elif step == "undo":
+        await versioning.delete(world, "k", newer.pop(), at=1)
+    else:
+
+        def tag(record: records.Record) -> records.Record:
+            return records.replace(record, tags={"a": "b"})
+
+        await world.on(1, lambda o, d: o.update_metadata("bucket", "k", tag, deadline=d))
+    await asyncio.sleep(1)
+
+
+@pytest.mark.parametrize("kind", ["corrupt file", "missing file"])
+@pytest.mark.parametrize(("nodes", "drives"), [(1, 1), (1, 2), (3, 1)])
+def test_a_damaged_version_is_listed_until_it_is_deleted(
+    nodes: int, drives: int, kind: str
+) -> None:
+    async def scenario(world: InProcessCluster) -> None:
+        rng, newer = random.Random(f"{nodes}/{drives}/{kind}"), []
+        await world.bucket()
+        if drives == 1:  # otherwise the null version is damaged
+            await versioning.versioned(world)
+        await put_and_damage(world, "k", kind, list(range(nodes * drives)))
+        await versioning.versioned(world)
+        assert not await is_readable(world, "k")
+        await asyncio.sleep(1)
+        (damaged,) = [each.record.version_id for each in (await fetch_page(world)).keys]
+        for step in ("tag", "overwrite", "overwrite", "undo", "undo", "hide", "undo", "overwrite"):
+            await change_versions(world, step, newer)
+            if rng.random() < 0.5:
+                await at(world, 1, world.node(1).maintenance.repairs.run_once())
+            assert [each.record.version_id for each in (await fetch_page(world)).keys] == [damaged]
+        await versioning.delete(world, "k", damaged or "null", at=1)
+        assert await list_keys(world) == []
+
+    simulate(scenario, nodes=nodes, drives=drives)
+
+
+def test_a_version_is_repaired_although_it_was_overwritten_first() -> None:
+    async def scenario(world: InProcessCluster) -> None:
+        await world.bucket()
+        await versioning.versioned(world)
+        await put_and_damage(world, "k", "missing file", [0])
+        scrubber = world.node(1).maintenance.scrubber
+        scrubber.request_scrub()
+        await at(world, 1, scrubber.run_once())
+        await change_versions(world, "overwrite", [])
+        await world.repair()
+        assert world.disk(0).files.keys() == world.disk(1).files.keys()
+
+    simulate(scenario, nodes=1, drives=2)
+
+
+@pytest.mark.parametrize("size", [30_000, 600_000])
+@pytest.mark.parametrize(("nodes", "drives"), [(1, 1), (1, 2), (3, 1)])
+def test_a_read_error_is_not_reported_as_loss(nodes: int, drives: int, size: int) -> None:
+    def fail(*_: object) -> bytes:
+        raise OSError(errno.EIO, "Input/output error")
+
+    def refuse(op: drive_ops.DriveOp) -> drive_ops.DriveFault | None:
+        return drive_ops.DriveFault.IO if isinstance(op, drive_ops.ShardRead) else None
+
+    async def scenario(world: InProcessCluster) -> None:
+        await world.bucket()
+        await world.put("k", make_data(size))
+        await asyncio.sleep(1)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(MemorySegment, "read", fail)
+            for disk in world.all_disks():
+                patch.setattr(disk, "refuse", refuse)
+            with pytest.raises(Unavailable):
+                await world.get("k")
+        await world.repair()
+        assert await world.get("k") == make_data(size) and await list_keys(world) == []
+        for disk in world.all_disks():
+            for data in (*disk.files.values(), *(s.data for s in disk.segments.files.values())):
+                data[-20] ^= 1
+        with pytest.raises(DataCorrupt):
+            await world.get("k")
+
+    simulate(scenario, nodes=nodes, drives=drives)
