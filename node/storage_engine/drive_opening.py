@@ -83,7 +83,7 @@ def open_drive(
         ballast = BallastFile(catalog_path, space)
         ballast.adjust_size()
         open_database = (
-            prepare_journaled_database(path, drive_id, space, log)
+            prepare_journaled_database(path, drive_id, space, log, relaxed=options.relaxed)
             if options.no_parity
             else RocksDatabase
         )

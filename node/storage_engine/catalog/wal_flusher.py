@@ -6,7 +6,8 @@ replies. Replies that arrive during a flush wait for the next.
 Changes that no reply waits for are flushed within DRIVE_LAZY_SYNC_S.
 
 On a device with a protected cache the handover costs more than the flush, so the serving thread flushes inline.
-When flushes average more than DRIVE_INLINE_SYNC_MAX_S, they move back to the flusher so that reads are not blocked.
+When flushes average more than DRIVE_INLINE_SYNC_MAX_S for each log (a journal is a second one), they move back to the
+flusher so that reads are not blocked.
 """
 
 from __future__ import annotations
@@ -64,7 +65,8 @@ class WalFlusher:
         # A race with the other thread can only lower this value, which costs one extra flush.
         catalog.durable = max(catalog.durable, written)
         self._flush_s += (time.monotonic() - began - self._flush_s) * _WEIGHT
-        self.is_quick = self._flush_s < limits.DRIVE_INLINE_SYNC_MAX_S
+        logs = 2 if catalog.no_parity else 1
+        self.is_quick = self._flush_s < logs * limits.DRIVE_INLINE_SYNC_MAX_S
 
     def reply_after_flush(self, answers: Sequence[EncodedReply]) -> None:
         """Sends these replies after the next flush that starts."""

@@ -10,6 +10,7 @@ journal, and the next process copies those rows. If the notes do not explain the
 
 from __future__ import annotations
 
+import contextlib
 import threading
 from collections.abc import Callable, Iterator, Mapping
 from itertools import count
@@ -137,6 +138,12 @@ class Journal:
             self.close()
         self._log(f"the catalog has no second copy until its journal is rewritten: {reason}")
 
+    def mark_end(self) -> None:
+        """Records that the journal has every write, if that is so. No write may follow."""
+        with self._syncing, contextlib.suppress(OSError):
+            if self._file is not None and self._failure is None and not self._notes:
+                self._file.mark_end()
+
     def close(self) -> None:
         with self._syncing, self._writing:
             self._rows, self._shards, self.is_active = {}, {}, False
@@ -228,7 +235,8 @@ class Journal:
         last = self.last
         total, logged = (0, 0) if begins_pass else (last.copied_bytes, last.logged_bytes)
         logged += _ROW_BYTES * countOf(rows.values(), None)
-        logged += _BLOB_BYTES * countOf(shards.values(), None)
+        if shards:
+            logged += _BLOB_BYTES * countOf(shards.values(), None)
         frame = Frame(
             last.chain, last.index + 1, sequence, position, total + copied, logged, rows, shards
         )
@@ -237,6 +245,7 @@ class Journal:
         self.last = frame
 
     def _start_file(self, number: int) -> None:
+        (self._file or self._directory).remove_end_mark()
         previous, self._file = self._file, self._directory.create(number)
         if previous is not None:
             previous.close()

@@ -1,9 +1,11 @@
 """The files of a drive's journal, journal/<number>. Methods raise OSError.
 
+    file  := frame+ [end mark, zeros]
     frame := "HFJ1" length (u32) checksum (u64) Frame (MessagePack)
 
 The checksum is seeded by the drive, file and offset, so a frame is valid in one place only. Each file begins with a
-frame without rows.
+frame without rows. The end mark proves that no write was acknowledged after the frame before it: the next frame
+overwrites it, and it is removed before another file begins. A journal that has lost its tail therefore has none.
 """
 
 from __future__ import annotations
@@ -28,6 +30,8 @@ Changes = dict[bytes, bytes | None]  # None deletes a row
 IN_ROWS, IN_SHARDS = b"\0", b"\1"
 _CURRENT = "current"  # exists while every acknowledged write reaches the journal
 _MAGIC = b"HFJ1"
+_END_MARK = b"journal-end"
+_ZEROS_AHEAD_BYTES = 64 * 1024
 _HEAD = struct.Struct(">4sIQ")
 _FIRST_FRAME_BYTES = 8192  # more than the longest cursor needs
 _READ_BYTES = 64 * 1024
@@ -68,24 +72,42 @@ _decode = msgspec.msgpack.Decoder(Frame).decode
 
 
 class JournalFile:
-    """The file that takes appends."""
+    """The file that takes appends. If `relaxed`, acknowledged writes may follow a frame, so it gets no end mark."""
 
-    def __init__(self, path: str, number: int, seed: int) -> None:
+    def __init__(self, path: str, number: int, seed: int, *, relaxed: bool) -> None:
         self.number = number
-        self.size = 0
+        self.size = 0  # of the frames
+        self._allocated = 0
         self._path = path
         self._seed = seed
-        self._descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+        self._end = b"" if relaxed else _END_MARK
+        flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC | os.O_DSYNC
+        self._descriptor = os.open(path, flags, 0o600)
 
     def append(self, frame: Frame) -> int:
-        """Writes and syncs a frame, and returns its size."""
-        payload = _encode(frame)
-        checksum = xxh3_64_intdigest(payload, self._seed ^ self.size)
-        data = _HEAD.pack(_MAGIC, len(payload), checksum) + payload
-        write_all(self._descriptor, [memoryview(data)], self.size)
-        os.fdatasync(self._descriptor)
-        self.size += len(data)
-        return len(data)
+        """Writes a frame durably, and returns its size."""
+        payload, offset = _encode(frame), self.size
+        checksum = xxh3_64_intdigest(payload, self._seed ^ offset)
+        data = _HEAD.pack(_MAGIC, len(payload), checksum) + payload + self._end
+        if offset + len(data) > self._allocated:
+            # Syncing an overwrite is cheaper, because the file system has no size or blocks to record.
+            if len(data) < _ZEROS_AHEAD_BYTES // 4:
+                data += bytes(min(offset // 8, _ZEROS_AHEAD_BYTES))
+            self._allocated = offset + len(data)
+        if (written := os.pwrite(self._descriptor, data, offset)) < len(data):
+            write_all(self._descriptor, [memoryview(data)[written:]], offset + written)
+        self.size += _HEAD.size + len(payload)
+        return self.size - offset
+
+    def mark_end(self) -> None:
+        """Leaves only the end mark after the frames, which must hold every acknowledged write."""
+        if self.is_in_place():
+            os.pwrite(self._descriptor, _END_MARK, self.size)
+            os.ftruncate(self._descriptor, self.size + len(_END_MARK))
+
+    def remove_end_mark(self) -> None:
+        os.ftruncate(self._descriptor, self.size)
+        os.fsync(self._descriptor)
 
     def is_in_place(self) -> bool:
         """Returns False if the file was deleted, replaced or truncated."""
@@ -105,7 +127,8 @@ class JournalFile:
 class JournalDirectory:
     """The journal files of the drive at `drive_path`."""
 
-    def __init__(self, drive_path: str, drive_id: bytes) -> None:
+    def __init__(self, drive_path: str, drive_id: bytes, *, relaxed: bool = False) -> None:
+        self._relaxed = relaxed
         self.drive_id = drive_id
         self._drive_path = drive_path
         self._folder = DriveFolder(drive_path)
@@ -121,7 +144,9 @@ class JournalDirectory:
     def create(self, number: int) -> JournalFile:
         self._folder.require_in_place()
         os.makedirs(self._path, 0o700, exist_ok=True)
-        return JournalFile(self._file_path(number), number, self._seed(number))
+        return JournalFile(
+            self._file_path(number), number, self._seed(number), relaxed=self._relaxed
+        )
 
     def unlink(self, number: int) -> None:
         with contextlib.suppress(FileNotFoundError):
@@ -164,6 +189,20 @@ class JournalDirectory:
             os.unlink(f"{self._path}/{_CURRENT}")
             self.sync()
 
+    def find_end_mark(self) -> tuple[int, int] | None:
+        """Returns the file number and offset of the end mark, if it follows the newest intact frame."""
+        for number in reversed(self.list_numbers()):
+            data = self._read_from_device(number)
+            if end := max((end for _, end in self._parse_frames(number, data)), default=0):
+                return (number, end) if data.startswith(_END_MARK, end) else None
+        return None
+
+    def remove_end_mark(self) -> None:
+        if (found := self.find_end_mark()) is not None:
+            with open(self._file_path(found[0]), "r+b") as file:
+                file.truncate(found[1])
+                os.fsync(file)
+
     # ---- reading ----
     def read_first_frame(self, number: int) -> Frame | None:
         with open(self._file_path(number), "rb") as file:
@@ -171,11 +210,15 @@ class JournalDirectory:
 
     def read_frames(self, number: int) -> Iterator[Frame]:
         """Yields the intact frames of a file, as the device has them."""
-        data, offset = self._read_from_device(number), 0
+        for frame, _ in self._parse_frames(number, self._read_from_device(number)):
+            yield frame
+
+    def _parse_frames(self, number: int, data: bytearray) -> Iterator[tuple[Frame, int]]:
+        offset = 0
         while (offset := data.find(_MAGIC, offset)) >= 0:
             frame, offset = self._parse_frame(number, data, offset)
             if frame is not None:
-                yield frame
+                yield frame, offset
 
     def find_last_frame(self) -> tuple[int, Frame] | None:
         """Returns the newest intact frame and the number of its file."""

@@ -26,10 +26,15 @@ MAX_FILE_BYTES = 8 * MIB  # a file is read in one piece
 
 
 def prepare_journaled_database(
-    drive_path: str, drive_id: bytes, space: FreeSpace, log: Callable[[str], None]
+    drive_path: str,
+    drive_id: bytes,
+    space: FreeSpace,
+    log: Callable[[str], None],
+    *,
+    relaxed: bool = False,
 ) -> Callable[[str, int, CatalogSizes], RocksDatabase]:
     """Returns the database's constructor. Call it before a health check erases the trace of an older release."""
-    directory = JournalDirectory(drive_path, drive_id)
+    directory = JournalDirectory(drive_path, drive_id, relaxed=relaxed)
     try:
         if directory.was_ignored():
             directory.mark_stale()
@@ -98,6 +103,7 @@ class JournaledDatabase(RocksDatabase):
 
     def close(self) -> None:
         self.upkeep.stop()
+        self.journal.mark_end()
         self.journal.close()
         super().close()
 

@@ -160,7 +160,7 @@ def _prepare(drive: Path, drive_id: bytes, progress: Progress) -> Path | None:
         if _is_intact(drive, drive_id, work, max(synced, survey.last.sequence), progress):
             return None
         needed_bytes = sum(map(journal.measure_file, journal.list_numbers()))
-        if not survey.is_complete:
+        if not (survey.is_complete and survey.has_end_mark):
             files = list_catalog_files(drive / layout.CATALOG)
             needed_bytes += 2 * sum(file.stat().st_size for file in files)
         sizes = CatalogSizes.fit_into(_check_space(drive, needed_bytes))
@@ -225,6 +225,8 @@ def _fill_catalog(
     recovery = RowRecovery(engine, journal, survey, progress)
     if survey.is_complete:
         recovery.replay_journal()
+        if not survey.has_end_mark:
+            recovery.add_later_writes(drive / layout.CATALOG, work)
     else:
         recovery.merge_all_sources(drive / layout.CATALOG, work)
         if not any(scan_kind(engine, row_format.REGISTER)):
@@ -233,7 +235,7 @@ def _fill_catalog(
                 "names. It was left as it is: restore it from a backup"
             )
     has_gaps = recovery.has_skipped_rows or engine.get(row_format.ROW_ROLLED_BACK) is not None
-    summary = Summary(is_exact=survey.is_complete and not has_gaps)
+    summary = Summary(is_exact=survey.is_complete and survey.has_end_mark and not has_gaps)
     with (work / LOSSES_NAME).open("wb") as losses:
 
         def report(loss: inventory.Loss) -> None:

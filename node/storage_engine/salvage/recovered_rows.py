@@ -28,7 +28,8 @@ class JournalSurvey:
     first: Frame
     last: Frame
     skipped: int
-    is_current: bool  # no acknowledged write follows them
+    is_current: bool  # no acknowledged write is known to follow them
+    has_end_mark: bool  # it is certain that none does
 
     @property
     def is_complete(self) -> bool:
@@ -51,7 +52,13 @@ def survey_journal(journal: JournalDirectory, synced: int, progress: Progress) -
             first, skipped = frame, count
         last = frame
     is_current = last.chain > 0 and journal.is_current() and last.sequence >= synced
-    return JournalSurvey(first=first, last=last, skipped=skipped, is_current=is_current)
+    return JournalSurvey(
+        first=first,
+        last=last,
+        skipped=skipped,
+        is_current=is_current,
+        has_end_mark=journal.find_end_mark() is not None,
+    )
 
 
 def scan_kind(engine: RocksDatabase, kind: bytes) -> Iterator[tuple[bytes, bytes]]:
@@ -97,6 +104,24 @@ class RowRecovery:
     def _read_frames(self, start: int, end: int | None) -> Iterator[Frame]:
         frames = _read_journal(self._journal, "Replaying journal files", self._progress)
         return islice(frames, start, end)
+
+    def add_later_writes(self, catalog: Path, work: Path) -> None:
+        """After a replay, adds the catalog's registers that are newer than the end of the journal."""
+        engine, newest = self._engine, row_format.decode_newest_epoch
+        stored = engine.get(row_format.ROW_FLOOR)
+        # A key that the journal lacks was deleted, unless it is newer than every purged tombstone.
+        floor = row_format.verify_checksum(row_format.ROW_FLOOR, stored) if stored else ep.ZERO
+        for name in ("listed", "repaired"):
+            with open_view(catalog, work / name, repair=name == "repaired") as view:
+                if view is None:
+                    continue
+                for done, (row, value) in enumerate(view.scan(), 1):
+                    if row[:1] == row_format.REGISTER:
+                        known = engine.get(row)
+                        if newest(row, value) > ((known and newest(row, known)) or floor):
+                            engine.write({row: value}, {})
+                    self._progress("Reading rows of the damaged catalog", done, 0)
+                self._restore_blob_shards(view.scan(SHARDS))
 
     def merge_all_sources(self, catalog: Path, work: Path) -> None:
         """Writes every source, from the least to the most reliable. Only the registers are merged with care."""

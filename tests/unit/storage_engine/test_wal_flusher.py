@@ -16,7 +16,9 @@ TIMEOUT_S = 30.0
 
 def start_flusher(send, sync_wal=lambda: None):
     engine = SimpleNamespace(latest_sequence_number=lambda: 1, sync_wal=sync_wal)
-    catalog = SimpleNamespace(written=0, durable=0, engine=engine, sync_segments=lambda: None)
+    catalog = SimpleNamespace(
+        no_parity=False, written=0, durable=0, engine=engine, sync_segments=lambda: None
+    )
     return WalFlusher(catalog, send, pytest.fail, AckRecord())
 
 

@@ -78,11 +78,13 @@ class SingleDrive:
         self._arena = mmap.mmap(-1, 4096)
 
     @contextmanager
-    def running(self, *, segments: bool = True) -> Iterator[Any]:
+    def running(self, *, segments: bool = True, relaxed: bool = False) -> Iterator[Any]:
         """Yields the catalog's database, or None if the drive does not open."""
         is_new = not self.path.exists()
         self.path.mkdir(exist_ok=True)
-        options = DriveOptions(path=str(self.path), reserve=NO_RESERVE, unlink_after_s=0.0)
+        options = DriveOptions(
+            path=str(self.path), relaxed=relaxed, reserve=NO_RESERVE, unlink_after_s=0.0
+        )
         socket: Any = SimpleNamespace(sendall=self._replies.put)
         self.server = DriveServer(options, socket, self._arena)
         self.server.try_open_drive()
@@ -103,7 +105,7 @@ class SingleDrive:
     def running_without_journal(self, *, segments: bool = True) -> Iterator[Any]:
         """Leaves the drive as older releases do."""
         plain = mock.patch.object(
-            drive_opening, "prepare_journaled_database", lambda *_: RocksDatabase
+            drive_opening, "prepare_journaled_database", lambda *_, **__: RocksDatabase
         )
         with plain, self.running(segments=segments) as engine:
             yield engine

@@ -221,7 +221,7 @@ def test_without_space_writes_continue_and_the_journal_returns_later(tmp_path: P
     with opened(tmp_path) as engine:
         fill(engine)
         with (
-            mock.patch.object(os, "fdatasync", side_effect=OSError(errno.ENOSPC, "full")),
+            mock.patch.object(os, "pwrite", side_effect=OSError(errno.ENOSPC, "full")),
             mock.patch.object(FreeSpace, "refresh", return_value=(MIB, 1000)),
         ):
             fill(engine, 5, seed=1)
@@ -236,7 +236,7 @@ def test_without_space_writes_continue_and_the_journal_returns_later(tmp_path: P
 
 def test_nothing_is_acknowledged_after_a_failed_sync(tmp_path: Path) -> None:
     with opened(tmp_path) as engine:
-        failing = mock.patch.object(os, "fdatasync", side_effect=OSError(errno.EIO, "failed"))
+        failing = mock.patch.object(os, "pwrite", side_effect=OSError(errno.EIO, "failed"))
         with failing, pytest.raises(DriveError) as raised:
             fill(engine, 1)
         assert raised.value.condemns

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import shutil
+from contextlib import ExitStack
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -233,6 +234,72 @@ def test_damage_to_both_copies_is_never_called_exact(drive: SingleDrive, damage:
         drive.change(30)
     DAMAGES[damage](max(drive.path.glob("journal/0*")))
     (drive.path / "catalog/CURRENT").unlink()
+    assert not salvage(drive)[0].is_exact
+    with drive.running():
+        assert drive.read_all() == drive.expected
+
+
+@pytest.mark.parametrize("new_file_by", ["size", "restart", "new chain"])
+@pytest.mark.parametrize("lost", ["file", "frames", "sectors"])
+def test_a_lost_tail_is_noticed_without_the_catalog(
+    drive: SingleDrive, new_file_by: str, lost: str
+) -> None:
+    with ExitStack() as stack:
+        engine = stack.enter_context(drive.running())
+        drive.put(b"bucket\0early", 5000)
+        previous = max(drive.path.glob("journal/0*"))
+        if new_file_by == "restart":
+            stack.close()
+            stack.enter_context(drive.running())
+        elif new_file_by == "new chain":
+            engine.journal.suspend("a test")
+            engine.journal.start_chain()
+        while (file := max(drive.path.glob("journal/0*"))) == previous:
+            drive.put(b"bucket\0filler", 2000)
+        end = file.read_bytes().rindex(b"HFJ1")
+        drive.put(b"bucket\0in a segment", 5000)
+        drive.put(b"bucket\0in a file", 100, parts=1)
+    shutil.rmtree(drive.path / "catalog")
+    size = file.stat().st_size
+    os.truncate(file, end)
+    if lost == "sectors":
+        os.truncate(file, size)
+    elif lost == "file":
+        file.unlink()
+    summary, folder = salvage(drive)
+    assert not summary.is_exact
+    kept = b"".join(read_tree(folder).values())
+    assert drive.expected[b"bucket\0in a segment"][1] in kept
+    assert drive.expected[b"bucket\0in a file"][1] in kept
+    with drive.running():
+        assert drive.read_all()[b"bucket\0early"] == drive.expected[b"bucket\0early"]
+
+
+@pytest.mark.parametrize("relaxed", [False, True])
+def test_only_relaxed_durability_needs_a_clean_stop_to_be_exact(
+    drive: SingleDrive, relaxed: bool
+) -> None:
+    with drive.running(relaxed=relaxed) as engine:
+        drive.change(30, keys=10)
+        engine.sync_wal()
+        drive.put(b"bucket\0late", 5000)
+        drive.delete(min(key for key in drive.expected if key.startswith(b"bucket")), purge=False)
+        killed = shutil.copytree(drive.path, drive.path.with_name("killed"))
+    for path, is_exact in (drive.path, True), (killed, not relaxed):
+        drive.path = path
+        (path / "catalog/CURRENT").unlink()
+        assert salvage(drive)[0].is_exact == is_exact
+        with drive.running():
+            assert drive.read_all() == drive.expected
+
+
+def test_a_journal_without_an_end_mark_revives_no_deleted_object(drive: SingleDrive) -> None:
+    with drive.running():
+        drive.put(b"bucket\0deleted", 300)
+    with drive.running():
+        drive.delete(b"bucket\0deleted")
+    max(drive.path.glob("catalog/*.sst")).unlink()
+    DAMAGES["shortened"](max(drive.path.glob("journal/0*")))
     assert not salvage(drive)[0].is_exact
     with drive.running():
         assert drive.read_all() == drive.expected
