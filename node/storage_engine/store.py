@@ -30,6 +30,7 @@ from node.storage_engine.segments.maintenance import DriveHooks, SegmentMaintena
 from node.storage_engine.shards import direct_io, orphan_sweep
 from node.storage_engine.shards.file_reclaimer import FileReclaimer
 from node.storage_engine.shards.files import ResultCallback, ShardFiles
+from node.storage_engine.write_throttle import WATCH_BELOW_BYTES, WriteThrottle
 
 # With relaxed durability, this much is appended between background syncs. It limits the check at the next start.
 RELAXED_UNSYNCED_BYTES = 32 * limits.MIB
@@ -125,6 +126,7 @@ class DriveStore:
             options.path, self.catalog, self.files, self._space, options.unlink_after_s
         )
         self._reclaimer = CatalogReclaimer(self.catalog, self._space, self._log)
+        self._throttle = WriteThrottle(self.catalog, self._space, self._ballast, self._compact)
         self._maintenance = self._start_maintenance()
         self._sweeping = False
         self._next_housekeeping = 0.0
@@ -221,6 +223,8 @@ class DriveStore:
     ) -> None:
         """Writes the pending batch. The caller then sends `now`; replies left in `waiting` follow the flush."""
         self.files.new_batch = self._maintenance.has_clients = True
+        if self._space.free_bytes < WATCH_BELOW_BYTES:
+            self._throttle.wait_for_space()
         changed = self.catalog.write_pending_batch()
         segments = self.catalog.segments
         if segments.was_changed:
@@ -264,6 +268,10 @@ class DriveStore:
     def _is_catalog_trusted(self) -> bool:
         """Returns False if the catalog is damaged or may be outdated, so that nothing is known to be garbage."""
         return self._ack_record.has_passed_rollback_check and not self.catalog.engine.damage
+
+    def _compact(self) -> None:
+        if self._is_catalog_trusted():
+            self._reclaimer.start_if_idle()
 
     def _reclaim_space(self) -> None:
         """Continues to free deleted data. Every health check calls this, so it needs no other traffic."""

@@ -667,6 +667,7 @@ def patch_storage_engine(room: SimDrives) -> Iterator[SimDrives]:
         )
         stack.enter_context(mock.patch.object(store, "WalFlusher", SimSyncer))
         stack.enter_context(mock.patch.object(store, "CatalogReclaimer", SimReclaimer))
+        stack.enter_context(mock.patch.object(store, "WATCH_BELOW_BYTES", 0))  # nothing compacts
         before, _room = _room, room
         try:
             yield room

@@ -213,6 +213,9 @@ class Catalog:
     def delete(self, row: bytes) -> None:
         self._rows[row] = None
 
+    def measure_pending_batch(self) -> int:
+        return sum(len(row) + len(value or b"") for row, value in self._rows.items())
+
     def write_pending_batch(self) -> bool:
         """Writes the pending batch and returns False if it was empty. A DriveError condemns the drive."""
         if self.usage.changed:

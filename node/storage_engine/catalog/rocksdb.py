@@ -421,7 +421,7 @@ def rocksdb_options(
     # With the default of 64 shards, a few busy files in one shard would evict each other on every read.
     options.set_table_cache_num_shard_bits(0)
     options.set_keep_log_file_num(2)
-    options.set_max_log_file_size(limits.MIB)
+    options.set_max_log_file_size(min(limits.MIB, sizes.file_bytes))
     options.set_level_compaction_dynamic_level_bytes(True)
     options.set_bytes_per_sync(limits.MIB)
     options.set_stats_dump_period_sec(0)

@@ -63,6 +63,15 @@ class JournalUpkeep:
         if self._thread.is_alive():
             self._thread.join(_STOP_S)
 
+    def hurry(self) -> bool:
+        """Ends the pause, and returns whether a pass is about to free space."""
+        self._journal.has_grown.set()
+        return (
+            self._journal.is_active
+            and not self.problem
+            and bool(self._journal.last.position.cursor)
+        )
+
     def _run(self) -> None:
         pause_s = IDLE_S
         while True:

@@ -14,15 +14,16 @@ from pathlib import Path
 
 import pytest
 
-from node.base.limits import KIB, MIB
+from node.base.limits import GROUP_DELETE_KEYS, KIB, MIB
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
 from node.runtime.drive_client import DriveProcessOptions
 from node.storage_engine.catalog import row_format, shard_file_space
 from node.storage_engine.catalog.segment_table import SegmentUsage
 from node.storage_engine.errors import DriveError
-from tests.contract.drive_harness import new_epoch, object_record, running_drive
+from tests.contract.drive_harness import new_epoch, object_record, running_drive, tombstone
 from tests.contract.storage_engine.catalog_drive import Drive
+from tests.contract.storage_engine.salvage.single_drive import make_format
 
 EMBEDDED, BLOB = 2 * KIB, 32 * KIB  # shard sizes
 
@@ -179,6 +180,48 @@ def test_full_drive_frees_a_tenth_within_its_reserve(small_drive: Drive, shard_b
         drive.put(64 * KIB // shard_bytes, shard_bytes)
         drive.flush()
     drive.check_shards()
+
+
+@pytest.mark.parametrize("others", [(), pytest.param(("ab" * 16,), marks=pytest.mark.full)])
+@pytest.mark.parametrize("taken_mib", [44, pytest.param(0, marks=pytest.mark.full)])
+async def test_bulk_deletes_empty_a_full_drive(
+    small_path: Path, others: tuple[str, ...], taken_mib: int
+) -> None:
+    """Without `others` in its set, the drive also has a journal."""
+    subprocess.run(["mount", "-o", "remount,size=64m", small_path], check=True, timeout=30)
+    (small_path / "other").write_bytes(bytes(taken_mib * MIB))
+    rng, first, second = random.Random(1), new_epoch(), new_epoch(2)
+    path, options = small_path / "drive", DriveProcessOptions()
+    async with running_drive(path, formatted=False, settings=options) as world:
+
+        async def write(keys: list[bytes], size: int) -> list[bytes]:
+            """Deletes the keys if `size` is 0. Returns those for which there was space."""
+            epoch = second if not size else first
+            record = object_record(epoch) if size else tombstone(epoch, first)
+            votes = await world.call_group(
+                *(drive_ops.Commit(key, record, rng.randbytes(size)) for key in keys)
+            )
+            assert {v.fault for v in votes if isinstance(v, drive_ops.Failed)} <= {
+                DriveFault.NO_SPACE
+            }
+            done = [k for k, v in zip(keys, votes, strict=True) if getattr(v, "accepted", False)]
+            await world.call_group(*(drive_ops.MarkCommitted(key, epoch) for key in done))
+            return done
+
+        await world.ask(drive_ops.FormatWrite(make_format(*others, state="forming")))
+        stored: list[bytes] = []
+        for _ in range(5):  # running compactions cause early refusals
+            await world.ask(drive_ops.HealthCheck())
+            while keys := await write([b"b\0%x" % rng.getrandbits(64) for _ in range(32)], 2000):
+                stored += keys
+        assert len(stored) > 2000
+        for start in range(0, len(stored), GROUP_DELETE_KEYS):
+            keys = stored[start : start + GROUP_DELETE_KEYS]
+            assert await write(keys, 0) == keys
+        async with asyncio.timeout(40):
+            while shutil.disk_usage(path).free < (64 - taken_mib) * MIB // 2:
+                await world.ask(drive_ops.HealthCheck())
+                await asyncio.sleep(0.05)
 
 
 def test_compaction_that_fails_below_the_first_level_is_reported(small_drive: Drive) -> None:
