@@ -1,4 +1,4 @@
-"""Keeps a checksummed copy of format.json in the catalog's folder, and repairs format.json from it.
+"""Keeps checksummed copies of format.json beside the catalog and the journal, and repairs format.json from them.
 
 format.json has no checksum, and older releases rewrite it without the copy. A difference counts as damage only
 if no release can have made it: the file is missing, is not JSON, or differs in a single bit.
@@ -18,21 +18,23 @@ from node.storage_engine.errors import DriveError
 
 NAME = "format.copy"
 _CHECKSUM_BYTES = 8
+_FOLDERS = (layout.CATALOG, layout.JOURNAL)
 
 
 def save_format_copy(path: str, data: bytes) -> None:
     """Copies the format.json with which the drive has opened. The drive also works without the copy."""
-    if layout.is_cluster_bootstrapped(data) and _read_copy(path) != data:
-        with contextlib.suppress(DriveError):
-            catalog = os.path.join(path, layout.CATALOG)
-            layout.write_atomically(catalog, NAME, xxh3_64_digest(data) + data)
+    for folder in (Path(path, name) for name in _FOLDERS):
+        if layout.is_cluster_bootstrapped(data) and _read_copy(folder) != data:
+            with contextlib.suppress(DriveError):  # a drive with parity has no journal
+                layout.write_atomically(str(folder), NAME, xxh3_64_digest(data) + data)
 
 
 def remove_format_copy(path: str) -> None:
     """Call it before format.json changes, so that an outdated copy cannot undo the change."""
-    with contextlib.suppress(OSError):
-        Path(path, layout.CATALOG, NAME).unlink()
-        layout.sync_directory(os.path.join(path, layout.CATALOG))
+    for name in _FOLDERS:
+        with contextlib.suppress(OSError):
+            Path(path, name, NAME).unlink()
+            layout.sync_directory(os.path.join(path, name))
 
 
 def restore_format(path: str) -> bool:
@@ -44,7 +46,9 @@ def restore_format(path: str) -> bool:
 
 def find_replacement(path: str) -> bytes:
     """Returns the copy if it should replace format.json, and b"" otherwise."""
-    if not (copy := _read_copy(path)):
+    if not (
+        copy := _read_copy(Path(path, layout.CATALOG)) or _read_copy(Path(path, layout.JOURNAL))
+    ):
         return b""
     try:
         found = Path(path, layout.FORMAT_NAME).read_bytes()
@@ -59,9 +63,9 @@ def find_replacement(path: str) -> bytes:
     return b""
 
 
-def _read_copy(path: str) -> bytes:
+def _read_copy(folder: Path) -> bytes:
     try:
-        stored = Path(path, layout.CATALOG, NAME).read_bytes()
+        stored = (folder / NAME).read_bytes()
     except OSError:
         return b""
     data = stored[_CHECKSUM_BYTES:]

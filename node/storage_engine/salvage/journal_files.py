@@ -78,6 +78,7 @@ class JournalFile:
         self.number = number
         self.size = 0  # of the frames
         self._allocated = 0
+        self._was_truncated = False
         self._path = path
         self._seed = seed
         self._end = b"" if relaxed else _END_MARK
@@ -89,7 +90,9 @@ class JournalFile:
         payload, offset = _encode(frame), self.size
         checksum = xxh3_64_intdigest(payload, self._seed ^ offset)
         data = _HEAD.pack(_MAGIC, len(payload), checksum) + payload + self._end
-        if offset + len(data) > self._allocated:
+        if offset + len(data) >= self._allocated:
+            # Growing the file would hide it.
+            self._was_truncated |= os.fstat(self._descriptor).st_size < self._allocated
             # Syncing an overwrite is cheaper, because the file system has no size or blocks to record.
             if len(data) < _ZEROS_AHEAD_BYTES // 4:
                 data += bytes(min(offset // 8, _ZEROS_AHEAD_BYTES))
@@ -113,9 +116,8 @@ class JournalFile:
         """Returns False if the file was deleted, replaced or truncated."""
         try:
             there = os.stat(self._path)
-            return there.st_size >= self.size and os.path.samestat(
-                there, os.fstat(self._descriptor)
-            )
+            is_whole = there.st_size >= self._allocated and not self._was_truncated
+            return is_whole and os.path.samestat(there, os.fstat(self._descriptor))
         except OSError:
             return False
 
@@ -141,9 +143,12 @@ class JournalDirectory:
             return []
         return sorted(int(name) for name in names if len(name) == 10 and name.isdecimal())
 
-    def create(self, number: int) -> JournalFile:
+    def create_folder(self) -> None:
         self._folder.require_in_place()
         os.makedirs(self._path, 0o700, exist_ok=True)
+
+    def create(self, number: int) -> JournalFile:
+        self.create_folder()
         return JournalFile(
             self._file_path(number), number, self._seed(number), relaxed=self._relaxed
         )

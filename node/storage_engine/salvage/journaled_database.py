@@ -83,6 +83,7 @@ class JournaledDatabase(RocksDatabase):
         sequence = self.latest_sequence_number()
         if (found := directory.find_last_frame()) is None:
             directory.mark_stale()
+            directory.create_folder()  # for the copy of format.json
             if not sequence:  # a new drive is protected from its first write
                 self.journal.start_chain()
                 self.journal.sync(copy_page=True)

@@ -7,6 +7,7 @@ import fcntl
 import os
 import shutil
 from collections.abc import Iterator
+from dataclasses import replace
 from itertools import chain
 from pathlib import Path
 
@@ -110,7 +111,7 @@ def has_parity(drive: Path) -> bool:
 
 def _identify(drive: Path) -> bytes:
     if format_copy.restore_format(str(drive)) and os.geteuid() == 0:
-        owner = (drive / layout.CATALOG).stat()
+        owner = next(drive.glob(f"*/{format_copy.NAME}")).stat()
         os.chown(drive / layout.FORMAT_NAME, owner.st_uid, owner.st_gid)
     if not (drive / layout.FORMAT_NAME).is_file():
         raise SalvageError(
@@ -154,6 +155,11 @@ def _prepare(drive: Path, drive_id: bytes, progress: Progress) -> Path | None:
     journal = JournalDirectory(str(drive), drive_id)
     synced = read_synced_sequence(str(drive / layout.CATALOG))
     survey = survey_journal(journal, synced, progress)
+    is_all_lost = not (survey.last.chain or list_catalog_files(drive / layout.CATALOG))
+    if is_all_lost and (earlier := switch.find_latest_journal(drive)):
+        # The journal that the last salvage set aside lacks whatever was written since.
+        journal = JournalDirectory(str(earlier), drive_id)
+        survey = replace(survey_journal(journal, 0, progress), has_end_mark=False)
     _check_space(drive, 0)
     work = switch.create_work_folder(drive)
     try:

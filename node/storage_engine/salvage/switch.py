@@ -25,6 +25,13 @@ def find_latest_folder(drive: Path) -> Path | None:
     return max(folders, key=lambda each: int(each.name), default=None)
 
 
+def find_latest_journal(drive: Path) -> Path | None:
+    """Returns the folder of the last salvage that set a journal aside."""
+    folders = {file.parents[1] for file in drive.glob(f"{layout.SALVAGED}/*/{layout.JOURNAL}/0*")}
+    numbered = (each for each in folders if each.name.isdecimal())
+    return max(numbered, key=lambda each: int(each.name), default=None)
+
+
 def find_interrupted_switch(drive: Path) -> Path | None:
     """Returns the folder of a switch that has begun. One that has not is undone, as the drive may have changed."""
     folder = find_latest_folder(drive)

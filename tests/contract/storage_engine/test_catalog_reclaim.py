@@ -188,7 +188,9 @@ async def test_bulk_deletes_empty_a_full_drive(
     small_path: Path, others: tuple[str, ...], taken_mib: int
 ) -> None:
     """Without `others` in its set, the drive also has a journal."""
-    subprocess.run(["mount", "-o", "remount,size=64m", small_path], check=True, timeout=30)
+    await asyncio.to_thread(
+        subprocess.run, ["mount", "-o", "remount,size=64m", small_path], check=True, timeout=30
+    )
     (small_path / "other").write_bytes(bytes(taken_mib * MIB))
     rng, first, second = random.Random(1), new_epoch(), new_epoch(2)
     path, options = small_path / "drive", DriveProcessOptions()

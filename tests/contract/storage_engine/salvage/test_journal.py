@@ -255,3 +255,13 @@ def test_a_row_with_a_wrong_checksum_is_not_copied(tmp_path: Path) -> None:
             finish_upkeep(engine.upkeep)
         assert "salvage" in engine.upkeep.problem
     assert replay(tmp_path) == rows
+
+
+@pytest.mark.parametrize("batches", [1, 5])
+def test_appends_do_not_hide_a_truncation(tmp_path: Path, batches: int) -> None:
+    with opened(tmp_path) as engine:
+        fill(engine, 12)
+        assert engine.journal.is_in_place()
+        DAMAGES["halved"](max(tmp_path.glob("journal/0*")))
+        fill(engine, batches)
+        assert not engine.journal.is_in_place()

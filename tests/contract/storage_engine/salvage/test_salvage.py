@@ -303,3 +303,16 @@ def test_a_journal_without_an_end_mark_revives_no_deleted_object(drive: SingleDr
     assert not salvage(drive)[0].is_exact
     with drive.running():
         assert drive.read_all() == drive.expected
+
+
+def test_the_journal_alone_is_enough_more_than_once(drive: SingleDrive) -> None:
+    with drive.running_without_journal():
+        drive.change(10)
+    with drive.running() as engine:
+        finish_upkeep(engine.upkeep)
+    (drive.path / "format.json").unlink()
+    for is_exact in (True, False, False):
+        shutil.rmtree(drive.path / "catalog")
+        assert salvage(drive)[0].is_exact == is_exact
+    with drive.running():
+        assert drive.read_all() == drive.expected
