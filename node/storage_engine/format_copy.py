@@ -59,7 +59,7 @@ def find_replacement(path: str) -> bytes:
         json.loads(found)
     except (OSError, ValueError):
         # With parity the drive is rebuilt instead, and its operator may be emptying it for that right now.
-        return copy if layout.is_only_drive_of_set(copy) else b""
+        return copy if layout.has_no_parity(copy) else b""
     return b""
 
 

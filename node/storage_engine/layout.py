@@ -81,13 +81,14 @@ def parse_drive_id(data: bytes) -> bytes:
         raise DriveError(
             DriveFault.CORRUPT,
             f"{FORMAT_NAME} is damaged ({error}): restore it or, if its erasure set has "
-            "other drives, run `holdfast drive rebuild`",
+            "parity, run `holdfast drive rebuild`",
         ) from error
     return drive_id
 
 
 class _Pool(msgspec.Struct):
     sets: tuple[tuple[str, ...], ...] = ()
+    parity: int | None = None  # not in version 1, where only a single drive can have none
 
 
 class _Topology(msgspec.Struct):
@@ -106,11 +107,15 @@ def parse_slot(data: bytes) -> int | None:
     return None
 
 
-def is_only_drive_of_set(data: bytes) -> bool:
-    """Returns whether format.json lists the drive alone in its erasure set. All larger sets have parity."""
+def has_no_parity(data: bytes) -> bool:
+    """Returns whether format.json lists the drive in an erasure set without parity."""
     with contextlib.suppress(msgspec.MsgspecError):
         found = msgspec.json.decode(data, type=_Topology)
-        return any((found.drive_id,) in pool.sets for pool in found.pools)
+        return any(
+            found.drive_id in drives and (len(drives) == 1 or pool.parity == 0)
+            for pool in found.pools
+            for drives in pool.sets
+        )
     return False
 
 

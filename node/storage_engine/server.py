@@ -202,7 +202,7 @@ class DriveServer:
         except DriveError as error:
             self._closed = error
             return
-        self._options = replace(self._options, no_parity=layout.is_only_drive_of_set(data))
+        self._options = replace(self._options, no_parity=layout.has_no_parity(data))
         try:
             self.store = DriveStore(
                 self._options,

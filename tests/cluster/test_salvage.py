@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import shutil
@@ -13,6 +14,7 @@ from botocore.exceptions import ClientError
 from node.base.protocol.bucket_labels import CATALOG_PREFIX
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.rocksdb import RocksDatabase
+from tests.cluster.dev_cluster import DevCluster, run_cli
 from tests.servers.holdfast import PROGRAM, Holdfast
 from tests.servers.process import ROOT, Servers, until
 
@@ -100,3 +102,37 @@ def test_a_node_that_lost_its_catalog_gets_everything_back() -> None:
         node.s3.create_bucket(Bucket="plain")
         assert read_everything(node.s3) == before
         node.s3.put_object(Bucket="plain", Key="parts", Body=b"new")
+
+
+@pytest.mark.full
+def test_a_drive_of_a_wider_set_without_parity_is_salvaged() -> None:
+    with DevCluster(nodes=2, drives=1, pools=2) as world:
+        world.listed_pools = 2
+        for node in world.pool(1):
+            world.stop(node)
+        for node in (1, 2, 3, 4):
+            world.start(node)
+        world.wait_ready(1, 2)
+        add = ("pool", "add", "--parity", "0", "--weaker")
+        world.until(lambda: world.run(*add).returncode == 0, "the second pool")
+        world.wait_ready(1, 2, 3, 4)
+        world.until(
+            lambda: json.loads(world.command("pool", "list", "--json"))["change"] == "moving",
+            "the rebalance",
+        )
+        fill(s3 := world.client())
+        before, drive = read_everything(s3), world.drive(3, 1)
+        world.stop(3)
+        shutil.rmtree(drive / "catalog")
+        world.start(3)
+        world.until(lambda: "`holdfast drive " in world.log(3), "the remedy")
+        assert f"drive salvage {drive}" in world.log(3) and "drive rebuild" not in world.log(3)
+        refused = world.run("drive", "rebuild", f"{world.name(3)}{drive}")
+        assert refused.returncode == 1 and f"drive salvage {drive}" in refused.stderr
+        world.stop(3)
+        assert run_cli({}, "drive", "salvage", str(drive)).returncode == 0
+        for _ in range(2):  # the other node of the set remembers writes to the old catalog
+            world.start(3)
+            world.wait_ready(1, 3)
+            assert read_everything(world.client(3)) == before
+            world.stop(3)

@@ -41,11 +41,11 @@ def _describe_shortage(cluster: Cluster, view: SetView, node: str, path: str | N
     others = len(cluster.voting_slots(view) - leaving)
     if not leaving or others >= view.geometry.k:
         return ""
-    if view.n == 1:
+    if not view.geometry.m:
         return (
-            f"{path or node} is the only drive of its erasure set, so there is nothing to rebuild "
+            f"{path or node} is in an erasure set without parity, so there is nothing to rebuild "
             "it from. If it is not mounted, mount it. If it is damaged, stop the node and run "
-            f"`holdfast drive salvage {view.slots[0].path}`"
+            f"`holdfast drive salvage {view.slots[min(leaving)].path}`"
         )
     return (
         f"{node}{path or ''} may hold the only copy of some data: a rebuild needs {view.geometry.k} "

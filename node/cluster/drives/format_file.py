@@ -335,7 +335,7 @@ def decode_format(data: bytes) -> DriveFormat:
     ) as error:
         raise FormatError(
             f"format.json is damaged ({error}): restore it or, if its erasure set has "
-            "other drives, run `holdfast drive rebuild`"
+            "parity, run `holdfast drive rebuild`"
         ) from error
     return value
 

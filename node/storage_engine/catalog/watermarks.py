@@ -28,6 +28,7 @@ from node.storage_engine.errors import DriveError
 DRIVE_INCARNATIONS_KEPT = 1000  # watermarks of older incarnations are ignored
 ROW_INCARNATIONS = row_format.META + b"openings"
 ROW_WATERMARKS = row_format.META + b"watermarks"
+ROW_SALVAGED = row_format.META + b"salvaged"  # until the next rollback check has passed
 
 _NO_INCARNATION = 0
 
@@ -47,6 +48,7 @@ class WatermarkStore:
         self._drive_id = drive_id
         self._ack_record = ack_record
         self._known = Watermarks(self._load_watermarks())
+        self._was_salvaged = catalog.get(ROW_SALVAGED) is not None
         before = _decode_incarnation_history(catalog.get(ROW_INCARNATIONS))
         # A restarted drive process continues the incarnation.
         if ack_record.has_passed_rollback_check and before:
@@ -80,6 +82,8 @@ class WatermarkStore:
         if self._known.add_all(others):
             self._catalog.put_with_checksum(ROW_WATERMARKS, _encoder.encode(tuple(self._known)))
         if op.pass_rollback_check:
+            if self._was_salvaged:
+                self._catalog.delete(ROW_SALVAGED)
             self._ack_record.mark_rollback_check_passed()
         mine = Watermark(self._drive_id, self.incarnation, self._ack_record.acknowledged)
         known = tuple(self._known) if op.include_others else ()
@@ -94,6 +98,11 @@ class WatermarkStore:
         if knew is None and len(self._ends) >= DRIVE_INCARNATIONS_KEPT - 1:
             return  # older than every listed incarnation
         if knew is not None and mark.number <= knew:
+            return
+        if self._was_salvaged:  # the salvage has reported any loss
+            self._ends[mark.incarnation] = mark.number
+            kept = [*self._ends.items(), (self.incarnation, 0)][-DRIVE_INCARNATIONS_KEPT:]
+            self._catalog.put_with_checksum(ROW_INCARNATIONS, _encoder.encode(kept))
             return
         mark_rolled_back(self._catalog.engine)
         lost = "all writes since its last start" if knew is None else f"{mark.number - knew} writes"
@@ -111,6 +120,11 @@ def mark_rolled_back(engine: RocksDatabase) -> None:
     row = row_format.ROW_ROLLED_BACK
     engine.write({row: row_format.append_checksum(row, b"")}, {})
     engine.sync_wal()
+
+
+def mark_salvaged(engine: RocksDatabase) -> None:
+    """Makes the next incarnation adopt its peers' watermarks, because a new catalog restarts the sequence numbers."""
+    engine.write({ROW_SALVAGED: row_format.append_checksum(ROW_SALVAGED, b"")}, {})
 
 
 def accept_lost_writes(engine: RocksDatabase, marks: Iterable[Watermark]) -> None:

@@ -21,7 +21,7 @@ from node.storage_engine.catalog.compaction_plan import CatalogSizes
 from node.storage_engine.catalog.integrity import verify_catalog
 from node.storage_engine.catalog.rocksdb import SHARDS, RocksDatabase
 from node.storage_engine.catalog.synced_sequence import read_synced_sequence
-from node.storage_engine.catalog.watermarks import mark_rolled_back
+from node.storage_engine.catalog.watermarks import mark_rolled_back, mark_salvaged
 from node.storage_engine.errors import DriveError
 from node.storage_engine.salvage import inventory, switch
 from node.storage_engine.salvage.catalog_remains import list_catalog_files, open_view
@@ -106,7 +106,7 @@ def _explain_errors(drive: Path) -> Iterator[None]:
 
 
 def has_parity(drive: Path) -> bool:
-    return not layout.is_only_drive_of_set(layout.read_format(str(drive)))
+    return not layout.has_no_parity(layout.read_format(str(drive)))
 
 
 def _identify(drive: Path) -> bytes:
@@ -258,6 +258,8 @@ def _fill_catalog(
     engine.write({row_format.ROW_CLEAN: None}, {})
     if has_parity(drive):
         mark_rolled_back(engine)  # it may have lost promises, so a rebuild is preferred
+    else:
+        mark_salvaged(engine)
     return summary
 
 

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault, Watermark
+from node.storage_engine.salvage.procedure import salvage_drive
 from tests.contract.drive_harness import (
     DRIVE,
     FORMAT,
@@ -176,3 +178,24 @@ async def test_replacement_does_not_inherit_the_old_drives_watermark(tmp_path: P
     async with running_drive(tmp_path, formatted=False) as world:
         checked = await world.ask(drive_ops.StoreWatermarks((mark,)), other)
         assert isinstance(checked, drive_ops.RollbackStatus), checked
+
+
+async def test_a_salvaged_drive_without_parity_adopts_watermarks_once(tmp_path: Path) -> None:
+    pools = [{"parity": 0, "sets": [["a" * 32, DRIVE.hex()]]}]
+    data = json.dumps({**json.loads(FORMAT), "pools": pools}).encode()
+    async with running_drive(tmp_path, formatted=False) as world:
+        assert await world.ask(drive_ops.FormatWrite(data), NO_DRIVE) == drive_ops.Done()
+        await world.pass_rollback_check()
+        await write(world, *(b"b\0%d" % n for n in range(20)))
+        mark = await watermark(world)
+    shutil.rmtree(tmp_path / "catalog")
+    assert salvage_drive(tmp_path, lambda *_: None)[0].is_exact
+    unknown = Watermark(DRIVE, 77, 5)  # as after restoring a snapshot
+    for is_last in (False, True):
+        async with running_drive(tmp_path, formatted=False) as world:
+            assert isinstance(
+                await world.pass_rollback_check(mark, unknown), drive_ops.RollbackStatus
+            )
+            assert await holds(world, b"b\x0019")
+            if is_last:
+                assert fault_code(await world.pass_rollback_check(Watermark(DRIVE, 78, 5)))
