@@ -35,7 +35,8 @@ EXIT_DEGRADED = 1
 _RESTORE_ADVICE = (
     "First bring back any offline drives. After a rebuild, `holdfast drive salvage PATH --from OLD` "
     "reads the old drive. Upload the remaining objects again from a backup, or "
-    "delete them. In a versioned bucket, delete the listed version before you upload."
+    "delete them. In a versioned bucket, delete the listed version before you upload. One under "
+    "Object Lock stays listed until it can be deleted. `holdfast status` follows within a minute."
 )
 
 
@@ -136,7 +137,8 @@ def _list_unreadable_objects(
     else:
         for each in objects:
             version = each["version"] or "unknown"
-            print_line(f"{each['bucket']}/{each['key']}  version {version}  {each['reason']}")
+            detail = ": ".join(filter(None, (each["reason"], each.get("remedy"))))
+            print_line(f"{each['bucket']}/{each['key']}  version {version}  {detail}")
         print_line(_RESTORE_ADVICE if objects else "no unreadable objects are known", err=True)
         for gap in gaps:
             print_line(f"the list is incomplete: {gap}", err=True)

@@ -165,7 +165,13 @@ def test_corruption_is_found_and_never_served(node: Holdfast) -> None:
             Bucket="rotten", Key="k", Tagging={"TagSet": [{"Key": "a", "Value": "b"}]}
         )
         assert json.loads(node.command("heal", "unreadable", "--json", code=1))["objects"] == [
-            {"bucket": "rotten", "key": "k", "version": "null", "reason": "damaged data"}
+            {
+                "bucket": "rotten",
+                "key": "k",
+                "version": "null",
+                "reason": "damaged data",
+                "remedy": "",
+            }
         ]
         s3.put_object(Bucket="rotten", Key="k", Body=body)
     node.command("heal", "unreadable")

@@ -7,7 +7,8 @@ from node.base.errors import ClientError
 from node.base.model.versions import NULL, VERSION_PREFIX, client_visible_id
 from node.base.protocol.record import SYSTEM_BUCKET
 from node.services.objects import version_names
-from node.services.repair.unreadable import UnreadableKey, UnreadablePage
+from node.services.objects.upload_records import PART_PREFIX
+from node.services.repair.unreadable import Reason, UnreadableKey, UnreadablePage
 
 
 def parse_cursor(after: str) -> bytes:
@@ -36,4 +37,23 @@ def _describe_key(found: UnreadableKey) -> models.UnreadableObject:
         version = NULL if version_names.is_null_version_sort_key(sort_key) else sort_key
     if found.record is not None:
         version = client_visible_id(found.record)
-    return models.UnreadableObject(bucket=bucket, key=key, version=version, reason=found.reason)
+    return models.UnreadableObject(
+        bucket=bucket,
+        key=key,
+        version=version,
+        reason=found.reason,
+        remedy=_choose_remedy(bucket, key, found.reason),
+    )
+
+
+def _choose_remedy(bucket: str, key: str, reason: Reason) -> str:
+    if reason == "drives offline":
+        return "do not delete it, because the offline drives may have its data"
+    if bucket != SYSTEM_BUCKET:
+        return ""
+    if key.startswith(PART_PREFIX):
+        return (
+            "it is part of an incomplete upload (see `holdfast bucket uploads`); run "
+            f"`holdfast bucket abort-upload {key.split('/')[1]}`, and start the upload again"
+        )
+    return "it is an internal record, which clients cannot replace; see `holdfast logs` for its effects"

@@ -13,8 +13,8 @@ from node.cluster.quorum.slot_requests import run_ops_on_slots
 _TIMEOUT_S = 1.0
 
 
-async def count_lost_files(cluster: Cluster, found: LookupResult, part: Part) -> int:
-    """Returns how many drives still have the version, but its file of this part truncated or not at all."""
+async def find_lost_files(cluster: Cluster, found: LookupResult, part: Part) -> set[int]:
+    """Returns the slots that still have the version, but its file of this part truncated or not at all."""
     record = found.record
     assert record is not None
     size = StripeLayout(part.size, record.k, part.stripe_bytes).shard_file_bytes
@@ -25,10 +25,11 @@ async def count_lost_files(cluster: Cluster, found: LookupResult, part: Part) ->
         dict.fromkeys(cluster.online_slots(found.view), ops),
         deadline=cluster.clock.monotonic() + _TIMEOUT_S,
     )
-    return sum(
-        isinstance(checked, drive_ops.Failed)
+    return {
+        slot
+        for slot, (checked, state) in replies.items()
+        if isinstance(checked, drive_ops.Failed)
         and checked.fault in (DriveFault.NOT_FOUND, DriveFault.CORRUPT)
         and isinstance(state, drive_ops.KeyState)
         and any(entry.epoch == record.epoch for entry in state.entries)
-        for checked, state in replies.values()
-    )
+    }

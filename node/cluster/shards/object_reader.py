@@ -26,7 +26,7 @@ from node.base.model.objects import MemoryCredit
 from node.base.protocol.record import Part, Record
 from node.cluster.quorum.lookup import LookupResult
 from node.cluster.shards.download_streams import ShardStreamFactory, StripeFrames
-from node.cluster.shards.lost_files import count_lost_files
+from node.cluster.shards.lost_files import find_lost_files
 from node.cluster.shards.stripe_reader import ReadRepair, StripeReader, check_recoverable
 from node.runtime.guard.extensible_timeout import ExtensibleTimeout
 
@@ -111,6 +111,7 @@ class ShardedObjectReader:
         self._rows: dict[int, memoryview] = {}  # of the stripe that was read ahead
         self._held: list[StripeFrames] = []
         self._row: int | None = None  # the row that the client is consuming
+        self._corrupt_slots: set[int] = set()  # in the stripe that could not be read
         self._recalled = False
         self._speed = _ClientSpeed()
         self._timer: asyncio.TimerHandle | None = None
@@ -153,8 +154,8 @@ class ShardedObjectReader:
                     self._release_frames()
                 self._stop_read_ahead()
         except QuorumLost:
-            lost = await count_lost_files(self._sources.cluster, self._found, part_slice.part)
-            check_recoverable(self.record, lost)
+            lost = await find_lost_files(self._sources.cluster, self._found, part_slice.part)
+            check_recoverable(self.record, len(lost | self._corrupt_slots))
             raise
         finally:
             await self.close()
@@ -180,7 +181,16 @@ class ShardedObjectReader:
             if not self._credit.borrow(count * layout.stripe_bytes(stripe), self._reclaim_memory):
                 return
             self._ahead = self._open_stripe_reader(part_slice.part, stripe, wanted.stop)
-        self._rows, self._held = await self._ahead.next_stripe(rows)
+        self._rows, self._held = await self._read_next_stripe(self._ahead, rows)
+
+    async def _read_next_stripe(
+        self, reader: StripeReader, rows: list[int]
+    ) -> tuple[dict[int, memoryview], list[StripeFrames]]:
+        try:
+            return await reader.next_stripe(rows)
+        except QuorumLost:
+            self._corrupt_slots = reader.corrupt_slots
+            raise
 
     def _open_stripe_reader(self, part: Part, first: int, last: int) -> StripeReader:
         found = self._found
@@ -258,7 +268,7 @@ class ShardedObjectReader:
         async with self._sources.rebuilding:
             reader = self._open_stripe_reader(part, stripe, stripe + 1)
             try:
-                rows, held = await reader.next_stripe([row])
+                rows, held = await self._read_next_stripe(reader, [row])
                 try:
                     return _copy_to_mmap(rows[row])
                 finally:

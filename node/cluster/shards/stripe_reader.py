@@ -100,6 +100,11 @@ class StripeReader:
         self._plan = self._plan_read()
         self._open_streams(self._plan.chosen)
 
+    @property
+    def corrupt_slots(self) -> set[int]:
+        """The slots that failed their checksum in the last stripe."""
+        return {self._slot_of[shard] for shard in self._corrupt}
+
     def _plan_read(self) -> ReadPlan:
         try:
             return plan_read(self._available, self._record.k)

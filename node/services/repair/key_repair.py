@@ -32,6 +32,7 @@ from node.cluster.shards import stripes
 from node.cluster.shards.download_streams import ShardStreamFactory
 from node.runtime.system.arena import Arena
 from node.services.jobs.job import JobHandle
+from node.services.repair.damaged_sources import DamagedSources
 from node.services.repair.page_repair import PAGE_KEYS, PageRepairer, rebuild_quorum_size
 from node.services.repair.shard_file_rebuilder import ShardFileRebuilder
 
@@ -146,18 +147,21 @@ class KeyRepairer:
         bare: bool,
         deadline: float,
     ) -> RepairResult:
-        view = version.view
+        view, damaged = version.view, DamagedSources(self._cluster, version)
         try:
             plan = self._plan_repair_ops(version, missed, adopted)
             if _has_shard_files(version.record):
                 holders = set(version.holders) - plan.keys()
                 began = self._clock.monotonic()
                 try:
-                    staged = await self.shard_files.rebuild(version, plan.keys(), holders)
+                    staged = await self.shard_files.rebuild(
+                        version, plan.keys(), holders, report_source=damaged.add
+                    )
                 finally:
                     deadline += self._clock.monotonic() - began  # a large object takes any time
                 plan = {slot: plan[slot] for slot in staged}
         except (QuorumLost, DataCorrupt):
+            await damaged.queue_for_repair(missed, deadline)
             await self._fence_forgotten_version(version, deadline)
             intact = self._slots_not_rebuilding(view) - set(missed)
             if not bare or not intact <= version.responses.keys():

@@ -21,7 +21,7 @@ from node.cluster.quorum.lookup import LookupResult
 from node.cluster.quorum.slot_requests import run_ops_on_slots
 from node.cluster.shards import stripes
 from node.cluster.shards.download_streams import ShardStreamFactory
-from node.cluster.shards.stripe_reader import StripeReader
+from node.cluster.shards.stripe_reader import ReadRepair, StripeReader, skip_read_repair
 from node.cluster.shards.upload_writers import ShardAssignment, ShardWriters, Stripe
 from node.runtime.system.arena import Arena, SlabQuota
 from node.services.jobs.step import Step, get_current_step
@@ -55,6 +55,7 @@ class ShardFileRebuilder:
         holders: set[int],
         *,
         urgent: bool = False,
+        report_source: ReadRepair = skip_read_repair,
     ) -> set[int]:
         """Rebuilds every part's shard files at `slots`. Returns the slots that now have all of them.
 
@@ -75,7 +76,7 @@ class ShardFileRebuilder:
             self._running_files.add(part.data_id)
             try:
                 complete &= await self._rebuild_part(
-                    version.view, record, part, complete, holders, step
+                    version.view, record, part, complete, holders, step, report_source
                 )
             finally:
                 self._running_files.discard(part.data_id)
@@ -89,6 +90,7 @@ class ShardFileRebuilder:
         slots: set[int],
         holders: set[int],
         step: Step | None,
+        report_source: ReadRepair,
     ) -> set[int]:
         layout = StripeLayout(part.size, record.k, part.stripe_bytes)
         present = await self._find_intact_files(view, part, layout, slots)
@@ -99,6 +101,10 @@ class ShardFileRebuilder:
         shards = [row.shard for row in rows]
         failed: set[int] = set()  # shards that later pieces read only as a last resort
 
+        def note_failure(slot: int, reason: str) -> None:
+            failed.add(view.shard_at(slot, record.rotation))
+            report_source(slot, reason)
+
         def open_reader(piece: range) -> StripeReader:
             return StripeReader(
                 self._sources,
@@ -108,7 +114,7 @@ class ShardFileRebuilder:
                 holders | present,
                 piece.start,
                 piece.stop,
-                lambda slot, _reason: failed.add(view.shard_at(slot, record.rotation)),
+                note_failure,
                 exclude=slots - present,
                 doubted=failed,
                 bulk=step is not None,

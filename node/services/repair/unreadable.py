@@ -128,7 +128,8 @@ class UnreadableFinder:
         if len(found.holders - missed) >= record.k:
             return None
         unknown = set(range(view.n)) - found.responses.keys() - self._cluster.rebuilding_slots(view)
-        if len((found.holders | unknown) - missed) >= record.k:
+        # A failed repair queues the offline drives too, although they may have their shards.
+        if len((found.holders | unknown) - (missed - offline)) >= record.k:
             return UnreadableKey(key, "drives offline", record)
         is_held = len(found.holders) >= record.k
         return UnreadableKey(key, "damaged data" if is_held else "too few shards", record)

@@ -102,12 +102,16 @@ class RepairStatus(ApiModel):
 
 
 class UnreadableObject(ApiModel):
-    """An object version that cannot be read. `version` is empty if it cannot be determined."""
+    """An object version that cannot be read. `version` is empty if it cannot be determined.
+
+    `remedy` is set if restoring or deleting the version is not the right action.
+    """
 
     bucket: str
     key: str
     version: str
     reason: str
+    remedy: str = ""
 
 
 class UnreadableObjects(ApiModel):

@@ -8,15 +8,18 @@ import random
 
 import pytest
 
+from node.app.status.unreadable import describe_page
 from node.base.errors import DataCorrupt, HoldfastError, Unavailable
+from node.base.model.objects import NewObjectMetadata
 from node.base.protocol import drive_ops
 from node.base.protocol import record as records
+from node.cluster.shards.upload_bodies import BytesBody
 from node.services.repair import unreadable
 from node.storage_engine.catalog import row_format
 from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate
 from tests.fakes.memory_segments import MemorySegment
 from tests.unit.services.objects import versioning
-from tests.unit.services.objects.shard_faults import corrupt_inline
+from tests.unit.services.objects.shard_faults import corrupt_file, corrupt_inline
 from tests.unit.services.repair.repairing import at
 
 
@@ -235,3 +238,67 @@ def test_a_read_error_is_not_reported_as_loss(nodes: int, drives: int, size: int
             await world.get("k")
 
     simulate(scenario, nodes=nodes, drives=drives)
+
+
+@pytest.mark.parametrize("kind", ["corrupt file", "missing file", "corrupt shard"])
+@pytest.mark.parametrize(("nodes", "drives"), [(1, 2), (3, 1)])
+def test_damage_that_a_rebuild_finds_is_listed(nodes: int, drives: int, kind: str) -> None:
+    async def scenario(world: InProcessCluster) -> None:
+        await world.bucket()
+        await put_and_damage(world, "lost", kind, [1])
+        await put_and_damage(world, "intact", kind, [])
+        world.power_off(1)
+        await world.replace(1, 0)
+        for _ in range(10):
+            await at(world, 1, world.node(1).maintenance.rebuilder.run_once())
+            await asyncio.sleep(10)
+        assert not world.node(1).drives[0].catalog.rebuilding
+        assert await list_keys(world) == ["lost"]
+        with pytest.raises(DataCorrupt):
+            await world.get("lost")
+
+    simulate(scenario, nodes=nodes, drives=drives)
+
+
+def test_an_object_that_waits_for_a_node_is_not_called_lost() -> None:
+    async def scenario(world: InProcessCluster) -> None:
+        await world.bucket()
+        world.power_off(2)
+        await world.detect_failures()
+        await world.put("k", make_data(600_000))
+        await world.power_on(2)
+        await world.detect_failures()
+        world.power_off(3)
+        await world.detect_failures()
+        for _ in range(3):
+            (found,) = describe_page(await fetch_page(world), None).objects
+            assert found.reason == "drives offline" and "do not delete" in found.remedy
+            await at(world, 1, world.node(1).maintenance.repairs.run_once())
+            await asyncio.sleep(5)
+        await world.power_on(3)
+        await world.repair()
+        assert await list_keys(world) == [] and await is_readable(world, "k")
+
+    simulate(scenario, nodes=3, drives=1)
+
+
+def test_a_damaged_part_names_its_upload() -> None:
+    async def scenario(world: InProcessCluster) -> None:
+        await world.bucket()
+        new, body = NewObjectMetadata(), BytesBody(make_data(600_000))
+        info = await world.on(1, lambda o, d: o.create_upload("bucket", "k", new, deadline=d))
+        upload = "bucket", "k", info.upload_id
+        await world.on(1, lambda o, d: o.upload_part(*upload, 1, body, deadline=d))
+        await asyncio.sleep(1)
+        corrupt_file(world.disk(0))
+        scrubber = world.node(1).maintenance.scrubber
+        scrubber.request_scrub()
+        await at(world, 1, scrubber.run_once())
+        await asyncio.sleep(1)
+        (found,) = describe_page(await fetch_page(world), None).objects
+        assert f"abort-upload {info.upload_id}`" in found.remedy
+        await world.on(1, lambda o, d: o.abort_upload(*upload, deadline=d))
+        await asyncio.sleep(5)
+        assert await list_keys(world) == []
+
+    simulate(scenario, nodes=1, drives=1)
