@@ -201,6 +201,15 @@ def test_a_forced_rebuild_keeps_the_old_files_and_waits_for_a_source(servers: Se
     assert all((first / file).exists() for file in shards) and not find_errors(node, bodies)
 
 
+@pytest.mark.light
+def test_no_rebuild_is_offered_for_an_unmounted_single_drive(servers: Servers) -> None:
+    node = Holdfast(servers, "data")
+    node.path.rename(node.path.with_name("unmounted"))
+    node.path.mkdir()
+    until("the remedy", lambda: "mount the disk" in node.command("status", "--json", code=None))
+    assert "drive accept" not in node.command("status", "--check", code=1)
+
+
 def test_a_full_drive_serves_deletes_and_revocations(servers: Servers) -> None:
     node = Holdfast(servers, "data")
     s3, iam = node.s3, node.iam

@@ -93,11 +93,16 @@ def _list_hardware_actions(status: ClusterStatus) -> Iterator[RequiredAction]:
 
 def _describe_failed_drive(name: str, drive: Drive) -> RequiredAction:
     if drive.state == "unformatted":
+        otherwise = (
+            "To rebuild into this directory, which may be on the system disk, run "
+            f"`holdfast drive accept {name}`"
+            if drive.remedy
+            else "It has no parity, so if the disk is lost, create a new store and restore your backup"
+        )
         return RequiredAction(
             kind="drive",
             problem=f"{name} is empty, and no disk is mounted there",
-            remedy="mount the disk (then restart the container, if any). To rebuild into this "
-            f"directory, which may be on the system disk, run `holdfast drive accept {name}`",
+            remedy=f"mount the disk (then restart the container, if any). {otherwise}",
         )
     problem = f"{name} is {drive.state}"
     if "`holdfast " in drive.problem:

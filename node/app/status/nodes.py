@@ -88,8 +88,21 @@ def _describe_drives(
     report = {each.index: _update_drive_state_from_heartbeat(node, name, each) for each in drives}
     paths = [v.path for v in node.core.settings.volumes if v.node == name]
     now = node.core.clock.now()
+    views = node.engine.cluster.views if node.engine is not None else ()
+    has_parity = len(node.core.settings.volumes) > 1 and all(
+        view.geometry.m for view in views if view.index in sets.values()
+    )
     return tuple(
-        _describe_drive(name, index, path, sets.get(index), report.get(index), alive=alive, now=now)
+        _describe_drive(
+            name,
+            index,
+            path,
+            sets.get(index),
+            report.get(index),
+            alive=alive,
+            has_parity=has_parity,
+            now=now,
+        )
         for index, path in enumerate(paths)
     )
 
@@ -121,11 +134,12 @@ def _describe_drive(
     report: DriveReport | None,
     *,
     alive: bool,
+    has_parity: bool,
     now: float,
 ) -> models.Drive:
     if report is None:
         return models.Drive(index=index, path=path, drive_id="", set=set_index, state="unknown")
-    remedy = _suggest_drive_fix_command(report) if alive else ""
+    remedy = _suggest_drive_fix_command(report) if alive and has_parity else ""
     return models.Drive(
         index=index,
         path=path,

@@ -179,7 +179,7 @@ def _local_readiness_problems(snapshot: ClusterSnapshot) -> list[str]:
 
 def _read_quorum_problems(snapshot: ClusterSnapshot) -> list[str]:
     return [
-        f"set {health.index} needs {-health.read_tolerance} more drives for reads"
+        f"set {health.index} needs {-health.read_tolerance} more drive{'s' * (health.read_tolerance < -1)} for reads"
         for health in evaluate_sets(snapshot)
         if health.read_tolerance < 0
     ]
@@ -187,7 +187,7 @@ def _read_quorum_problems(snapshot: ClusterSnapshot) -> list[str]:
 
 def _write_quorum_problems(snapshot: ClusterSnapshot, offline_nodes: Collection[str]) -> list[str]:
     reasons = [
-        f"set {health.index} needs {-health.write_tolerance} more drives for writes"
+        f"set {health.index} needs {-health.write_tolerance} more drive{'s' * (health.write_tolerance < -1)} for writes"
         for health in evaluate_sets(snapshot, without=offline_nodes)
         if health.write_tolerance < 0
     ]

@@ -53,7 +53,9 @@ def test_alerts_count_unless_they_describe_load() -> None:
 
 
 def test_status_warns_once_about_an_unmounted_disk() -> None:
-    change = with_drive(state="unformatted") | {"notices": ("node1:9002/data/disk1: empty",)}
+    change = with_drive(state="unformatted", remedy="accept") | {
+        "notices": ("node1:9002/data/disk1: empty",)
+    }
     status = healthy_status().model_copy(update=change)
     status = status.model_copy(update={"actions": list_required_actions(status, models.Alerts())})
     console = Console(width=400)
