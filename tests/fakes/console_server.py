@@ -155,7 +155,7 @@ class FakeClusterView:
             raise self.failure
         return self.facts
 
-    async def refresh_upload_usage(self) -> None:
+    async def refresh_usage(self) -> None:
         pass
 
     async def list_uploads(self, after: str, *, deadline: float) -> models.IncompleteUploads:

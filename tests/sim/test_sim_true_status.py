@@ -143,3 +143,15 @@ def test_objects_lost_to_staggered_snapshots_are_named_until_they_are_replaced(
         assert (status.unreadable, status.sets[0].read_tolerance, status.actions) == (0, 2, ())
 
     assert simulate(scenario, seed=1, nodes=1, drives=4, console=True).anomalies == []
+
+
+def test_usage_includes_the_last_write() -> None:
+    async def scenario(world: SimulatedCluster) -> None:
+        await world.start()
+        assert await send(world, "PUT", "/bucket") == 200
+        for count in (1, 2, 3):
+            assert await send(world, "PUT", f"/bucket/{count}", b"data") == 200
+            await asyncio.sleep(0.5)  # for the commit notification
+            assert (await call_admin(world, "cluster"))["holds"]["objects"] == count
+
+    assert simulate(scenario, seed=1, nodes=1, drives=1, console=True).anomalies == []

@@ -138,8 +138,8 @@ class ClusterView(Protocol):
 
     def cluster_status(self) -> ClusterStatus: ...
 
-    async def refresh_upload_usage(self) -> None:
-        """Counts the incomplete uploads for `cluster_status`, and waits only a moment for the result."""
+    async def refresh_usage(self) -> None:
+        """Counts objects and incomplete uploads for `cluster_status`, and waits only a moment for the result."""
 
     async def list_uploads(self, after: str, *, deadline: float) -> IncompleteUploads: ...
 

@@ -73,9 +73,10 @@ class ClusterAdminService:
         return self._uploads
 
     # ---- status ---------------------------------------------------------------------------------
-    async def refresh_upload_usage(self) -> None:
-        if self._node.engine is not None:
-            await self._require_uploads().refresh_total()
+    async def refresh_usage(self) -> None:
+        if (engine := self._node.engine) is not None:
+            uploads = self._require_uploads()
+            await asyncio.gather(engine.usages.refresh_for_status(), uploads.refresh_total())
 
     async def list_uploads(self, after: str, *, deadline: float) -> models.IncompleteUploads:
         cursor = unreadable.parse_cursor(after)

@@ -9,13 +9,15 @@ import asyncio
 import contextlib
 
 from node.api.admin import models
-from node.base.errors import HoldfastError
+from node.base.errors import DeadlineExceeded, HoldfastError
+from node.base.protocol.drive_ops import ListingEntry
 from node.cluster.quorum.cluster import SYSTEM_BUCKET, Cluster
 from node.services.buckets.listing import KeyLister
 from node.services.objects.upload_records import PART_PREFIX, UPLOAD_PREFIX
 
 PAGE_UPLOADS = 100
 PAGE_TIMEOUT_S = 30.0
+COUNT_PAGE_RECORDS = 1000
 COUNT_TIMEOUT_S = 600.0
 COUNT_WAIT_S = 0.3  # a longer count serves later requests
 COUNT_PAUSE_FACTOR = 20.0  # times the duration of the last count
@@ -45,18 +47,46 @@ class IncompleteUploads:
 
     async def _count(self) -> None:
         began, total = self._clock.monotonic(), None
-        count, size_bytes, after = 0, 0, b""
+        until = began + COUNT_TIMEOUT_S
         try:
             with contextlib.suppress(HoldfastError):  # the status shows the total as unknown
-                while total is None and (now := self._clock.monotonic()) < began + COUNT_TIMEOUT_S:
-                    page = await self.list_page(after, deadline=now + PAGE_TIMEOUT_S)
-                    count += len(page.uploads)
-                    size_bytes += sum(each.size_bytes for each in page.uploads)
-                    after = bytes.fromhex(page.next_after or "")
-                    total = None if after else (count, size_bytes)
+                ids = await self._list_upload_ids(until)
+                total = len(ids), await self._sum_parts(ids, until)
         finally:
             self._total, self._counting = total, None
             self._count_at = began + COUNT_PAUSE_FACTOR * (self._clock.monotonic() - began)
+
+    async def _list_upload_ids(self, until: float) -> set[bytes]:
+        ids: set[bytes] = set()
+        cursor: bytes | None = b""
+        while cursor is not None:
+            entries, cursor = await self._list_records(UPLOAD_PREFIX, cursor, until)
+            ids.update(entry.key.rpartition(b"\0")[2] for entry in entries)
+        return ids
+
+    async def _sum_parts(self, ids: set[bytes], until: float) -> int:
+        """One page covers many uploads. The cursor jumps over the deleted parts of finished ones."""
+        size_bytes = 0
+        cursor: bytes | None = b""
+        for upload_id in sorted(ids):
+            first = PART_PREFIX.encode() + upload_id + b"/"
+            while cursor is not None and cursor < first + b"\xff":
+                parts, cursor = await self._list_records(PART_PREFIX, max(cursor, first), until)
+                size_bytes += sum(part.size for part in parts if part.key.split(b"/")[1] in ids)
+        return size_bytes
+
+    async def _list_records(
+        self, prefix: str, after: bytes, until: float
+    ) -> tuple[list[ListingEntry], bytes | None]:
+        if (now := self._clock.monotonic()) >= until:
+            raise DeadlineExceeded("counting the incomplete uploads timed out")
+        return await self._lister.list_entries(
+            SYSTEM_BUCKET,
+            prefix=prefix.encode(),
+            after=after,
+            limit=COUNT_PAGE_RECORDS,
+            deadline=now + PAGE_TIMEOUT_S,
+        )
 
     async def list_page(self, after: bytes, *, deadline: float) -> models.IncompleteUploads:
         """Returns the uploads after a cursor. The page ends early when half of the time has passed."""

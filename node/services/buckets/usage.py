@@ -11,9 +11,10 @@ A drive whose counters are unknown (after a rebuild or a corrupt register) recou
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Sequence
 
-from node.base.errors import QuorumLost
+from node.base.errors import HoldfastError, QuorumLost
 from node.base.model.buckets import BucketUsage
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import UsageCounts
@@ -22,12 +23,14 @@ from node.cluster.quorum.slot_requests import run_ops_on_slots
 
 USAGE_BATCH_BUCKETS = 1000  # per request
 USAGE_TIMEOUT_S = 1.0
+STATUS_WAIT_S = 0.3
 
 
 class UsageReader:
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
         self.total: BucketUsage | None = None  # of all buckets, at the last refresh
+        self._refreshing: asyncio.Future[None] | None = None
 
     async def read_bucket_usage(
         self, buckets: Sequence[str], *, deadline: float
@@ -51,6 +54,19 @@ class UsageReader:
         except QuorumLost:
             self.total = None
         return self.total
+
+    async def refresh_for_status(self) -> None:
+        """Refreshes the total if the drives respond quickly, and keeps the last one otherwise."""
+        cluster = self._cluster
+        if self._refreshing is None or self._refreshing.done():
+            self._refreshing = cluster.spawn_task(self._try_refresh())
+            if not any(map(cluster.is_unresponsive, cluster.non_offline_nodes())):
+                await asyncio.wait([self._refreshing], timeout=STATUS_WAIT_S)
+
+    async def _try_refresh(self) -> None:
+        deadline = self._cluster.clock.monotonic() + USAGE_TIMEOUT_S
+        with contextlib.suppress(HoldfastError):
+            self.total = await self.read_total_usage(deadline=deadline)
 
     async def _fetch_usage(self, buckets: tuple[str, ...], deadline: float) -> list[BucketUsage]:
         """Returns usage in the order of `buckets`, or the total of all buckets if it is empty."""

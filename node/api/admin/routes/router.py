@@ -61,7 +61,7 @@ def build_admin_router(services: RouteServices, access: AccessControl) -> APIRou
 
 
 async def get_cluster_status(services: RouteServices) -> models.ClusterStatus:
-    await services.view.refresh_upload_usage()
+    await services.view.refresh_usage()
     cluster = services.view.cluster_status()
     notices = list(cluster.notices)
     if cluster.ready:  # the identity service has started

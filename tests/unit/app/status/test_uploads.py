@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+from unittest.mock import Mock
 
 import pytest
 
@@ -13,8 +14,10 @@ from node.cluster.shards.upload_bodies import BytesBody
 from tests.fakes.in_process_cluster import InProcessCluster, simulate
 
 
-def test_the_total_is_that_of_the_open_uploads(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("page", [1, 3, 1000])
+def test_the_total_is_that_of_the_open_uploads(page: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(uploads, "PAGE_UPLOADS", 2)
+    monkeypatch.setattr(uploads, "COUNT_PAGE_RECORDS", page)
 
     async def scenario(world: InProcessCluster) -> None:
         rng, engine, sizes = random.Random(1), world.node(1).engine, []
@@ -32,10 +35,17 @@ def test_the_total_is_that_of_the_open_uploads(monkeypatch: pytest.MonkeyPatch) 
                     await store.abort_upload(*at, info.upload_id, deadline=deadline)
                 else:
                     sizes.append(sum(parts))
-        counter = uploads.IncompleteUploads(engine.cluster, engine.data_path.lister)
+        lister = Mock(wraps=engine.data_path.lister)
+        counter = uploads.IncompleteUploads(engine.cluster, lister)
         await counter.refresh_total()
         await asyncio.sleep(30)
         assert counter.total == (len(sizes), sum(sizes))
+        assert page < 1000 or lister.list_entries.call_count == 2
+        listed, after = [], ""
+        while after is not None:
+            found = await counter.list_page(bytes.fromhex(after), deadline=deadline)
+            listed, after = [*listed, *found.uploads], found.next_after
+        assert sorted(each.size_bytes for each in listed) == sorted(sizes)
         world.power_off(2)
         world.power_off(3)
         await world.detect_failures()
