@@ -58,9 +58,9 @@ from node.runtime.observe.worker_metrics import MetricsReporter
 from node.runtime.system.scheduling import align_delay_to_tick
 from node.services.events import event_feed
 from node.services.events.event_listeners import EventListeners
+from node.services.identity.announcements import decode_version_announcement
 from node.services.identity.interfaces import LogSegments
 from node.services.identity.local_copies import LocalDirectoryCopies
-from node.services.identity.replica import decode_version_announcement
 from node.services.identity.service import derive_node_keks
 
 WORKER_START_TIMEOUT_S = 10.0  # for a new worker to become ready

@@ -10,8 +10,8 @@ from node.cluster.quorum.fan_out import FanOut
 from node.cluster.rpc.client import PeerClient
 from node.cluster.rpc.methods import RpcMethod
 from node.cluster.state.membership import Membership
+from node.services.identity.announcements import confirms_version, encode_version_announcement
 from node.services.identity.interfaces import VersionBroadcaster
-from node.services.identity.replica import confirms_version, encode_version_announcement
 
 
 class PeerIdentityBroadcaster:

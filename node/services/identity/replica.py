@@ -24,42 +24,40 @@ import asyncio
 import contextlib
 from collections.abc import Callable
 
-import msgspec
 import structlog
 
-from iam.actions import find_changed_policy_warnings
-from iam.errors import IamError, NodesTooOld
-from iam.ids import assign_owner_names_in_steps
+from iam.errors import IamError
 from iam.model import Directory
 from iam.row_map import RowMap
-from iam.stored import oldest_sufficient_format
 from node.base import limits
-from node.base.config.feature_levels import IDENTITIES, KEYS, MINIO_POLICIES
-from node.base.errors import DeadlineExceeded, HoldfastError, OutcomeUnknown, Unavailable
+from node.base.errors import DeadlineExceeded, HoldfastError, Unavailable
 from node.runtime.guard.guard import Guard
 from node.runtime.guard.policy import ADMIN, BACKGROUND_CALLS
 from node.runtime.interfaces import Clock, Rng
 from node.runtime.observe.metrics.identity import IdentityMetrics
 from node.runtime.system.scheduling import align_delay_to_tick
 from node.services.documents.store import (
-    DocumentConflict,
     DocumentCorrupt,
     DocumentStore,
     SystemDocument,
 )
+from node.services.identity.announcements import (
+    announce_to_quorum,
+    decode_version_announcement,
+    encode_version_announcement,
+)
+from node.services.identity.directory_committer import DirectoryCommitter
 from node.services.identity.directory_encryption import (
     DOCUMENT,
     DecryptedDocument,
     DirectoryCipher,
-    extract_document,
 )
 from node.services.identity.directory_repair import DirectoryRepair
 from node.services.identity.directory_store import DirectorySnapshot, DirectoryStore
-from node.services.identity.interfaces import DirectoryCopyStore, LogSegments, VersionBroadcaster
-from node.services.identity.steps import run_in_steps
+from node.services.identity.interfaces import DirectoryCopyStore, VersionBroadcaster
+from node.services.identity.replica_copy import ReplicaCopy
 
 VERSION_NAME = "identity"  # in heartbeats
-_FINAL_COPY_S = 0.5
 _READ = BACKGROUND_CALLS["identity_refresh"]
 
 
@@ -95,25 +93,27 @@ class DirectoryReplica:
         self._cipher = cipher
         self._store = DirectoryStore(documents, copies, cipher, guard, clock, can_use_log)
         self._repair = DirectoryRepair(documents, copies, cipher, clock, discarded_version)
-        self._document: SystemDocument | None = None  # the last intact one, or the drives' copy
+        self._copy = ReplicaCopy(copies, self._store, cipher)
+        self.committer = DirectoryCommitter(
+            documents,
+            self._store,
+            cipher,
+            clock,
+            below,
+            lambda deadline: self.read_fresh_snapshot(deadline=deadline),
+            self._install_own_change,
+        )
         self._guard = guard
         self._clock = clock
         self._rng = rng
         self._metrics = metrics
         self._publish = publish
         self._highest_seen = highest_seen
-        self._nodes_below_level = below
         self._log = structlog.get_logger("holdfast.identity")
         self.snapshot: DirectorySnapshot | None = None  # the current snapshot, however old
         self._verified = False  # whether the snapshot came from a quorum read
         self._head_version = 0  # of the last head that was read, which may still be loading
-        # As found at start-up, and whether it needs rewrapping.
-        self._local_copy: tuple[DirectorySnapshot, bool] | None = None
         self._local_copy_loaded = asyncio.Event()
-        # The copy to write to the local drives.
-        self._pending_copy: tuple[int, bytes, LogSegments | None] | None = None
-        self._oversized_version = -1  # a head of this process whose changes belong in a segment
-        self._rewrap = False
         self.problem = ""  # why the stored directory cannot be opened
         self._begun = float("-inf")  # when the last read began
         self._fresh_at = float("-inf")  # when the last successful read began
@@ -121,9 +121,7 @@ class DirectoryReplica:
         self._reading: asyncio.Task[Unavailable | None] | None = None
         self._refresh_task: asyncio.Task[None] | None = None
         self._startup: asyncio.Task[None] | None = None
-        self._copy_task: asyncio.Task[None] | None = None
         self._check_task: asyncio.Task[None] | None = None
-        self._changing = asyncio.Lock()
 
     # ---- lifecycle ------------------------------------------------------------------------------------
     def start(self) -> None:
@@ -137,13 +135,7 @@ class DirectoryReplica:
                 self._check_task = loop.create_task(checks, name="identity check")
 
     async def close(self) -> None:
-        every = (
-            self._refresh_task,
-            self._startup,
-            self._reading,
-            self._copy_task,
-            self._check_task,
-        )
+        every = (self._refresh_task, self._startup, self._reading, self._check_task)
         tasks = [task for task in every if task is not None]
         self._refresh_task = self._startup = None
         for task in tasks:
@@ -151,10 +143,7 @@ class DirectoryReplica:
         for task in tasks:
             with contextlib.suppress(asyncio.CancelledError):
                 await task
-        if self._pending_copy is not None:  # only a current copy can repair the document
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(_FINAL_COPY_S):
-                    await self._copies.write(*self._pending_copy)
+        await self._copy.close()
 
     # ---- reading --------------------------------------------------------------------------------------
 
@@ -239,7 +228,7 @@ class DirectoryReplica:
         if pause_s > 0:
             await self._clock.sleep(pause_s)
         begun = self._begun = self._clock.monotonic()
-        known = self._document  # a change that commits during this read is no sign of a loss
+        known = self._copy.document  # a change that commits during this read is no sign of a loss
 
         async def attempt(until: float) -> SystemDocument | DocumentCorrupt | None:
             try:
@@ -274,12 +263,12 @@ class DirectoryReplica:
             return found
         if not self._verified and self._startup is not None:
             await self._local_copy_loaded.wait()
-            known = self._document
+            known = self._copy.document
         version = 0 if found is None else found.version
         if isinstance(found, DocumentCorrupt):
             self._head_version = version  # an older copy must not authenticate anybody
             try:
-                return await self._repair.replace_corrupt_document(version, self._document)
+                return await self._repair.replace_corrupt_document(version, self._copy.document)
             except IamError as error:
                 raise self._report_problem(error) from error
         if known is not None and version < known.version:
@@ -313,10 +302,10 @@ class DirectoryReplica:
             raise self._report_problem(error) from error
         self.problem = ""
         if self._is_newer_than_replica(document):  # this process may have committed in the meantime
-            self._rewrap = opened.rewrap
+            self.committer.needs_rewrap = opened.rewrap
             self._verified = True
             self._set_snapshot(snapshot)
-            self._save_local_copy(snapshot, document.data)
+            self._copy.save(snapshot, document.data)
 
     async def _load_snapshot(self, opened: DecryptedDocument, version: int) -> DirectorySnapshot:
         if opened.is_head:
@@ -325,7 +314,7 @@ class DirectoryReplica:
             self._publish(VERSION_NAME, max(version, self._current_version()))
             if self._startup is not None:  # the local copy saves reading most of the log
                 await self._local_copy_loaded.wait()
-        previous = self.snapshot or (self._local_copy[0] if self._local_copy else None)
+        previous = self.snapshot or (self._copy.at_startup[0] if self._copy.at_startup else None)
         return await self._store.load_snapshot(opened, version, previous)
 
     def _set_snapshot(self, snapshot: DirectorySnapshot) -> None:
@@ -338,58 +327,18 @@ class DirectoryReplica:
         """Loads the copy from the local drives, and falls back to it if no quorum responds soon."""
         first = self._start_or_join_read()
         try:
-            await self._load_newest_usable_copy()
+            await self._copy.load(lambda: self._verified)
         finally:
             self._local_copy_loaded.set()
         await asyncio.wait({first}, timeout=limits.IDENTITY_STARTUP_QUORUM_TIMEOUT_S)
         self._fall_back_to_local_copy()
 
-    async def _load_newest_usable_copy(self) -> None:
-        copies = []
-        for data in await self._copies.read():
-            await self._cipher.derive_kek_for_local_copy(data)
-            try:
-                copies.append((*self._cipher.decrypt_local_copy(data), extract_document(data)))
-            except IamError as error:
-                self._log.warning("local copy of IAM directory unusable", problem=str(error))
-        for version, opened, document in sorted(copies, key=lambda copy: -copy[0]):
-            if self._verified:
-                return
-            self._document = self._document or SystemDocument(document, version, 0)
-            try:
-                snapshot = await self._store.load_snapshot(
-                    opened, version, None, is_local_copy=True
-                )
-            except IamError as error:
-                self._log.warning("local copy of IAM directory unusable", problem=str(error))
-            else:
-                self._local_copy = None if self._verified else (snapshot, opened.rewrap)
-                return
-
     def _fall_back_to_local_copy(self) -> None:
-        if self.snapshot is not None or self._local_copy is None:
+        if self.snapshot is not None or self._copy.at_startup is None:
             return
-        snapshot, self._rewrap = self._local_copy
+        snapshot, self.committer.needs_rewrap = self._copy.at_startup
         self._set_snapshot(snapshot)
         self._log.warning("no quorum for IAM directory; using local copy", version=snapshot.version)
-
-    def _save_local_copy(self, snapshot: DirectorySnapshot, document: bytes) -> None:
-        assert snapshot.data_key is not None
-        self._local_copy = None
-        self._document = SystemDocument(document, snapshot.version, 0)
-        data = self._cipher.encode_local_copy(document, snapshot.version, snapshot.data_key)
-        self._pending_copy = snapshot.version, data, self._store.describe_segments(snapshot)
-        self._schedule_local_copy_write()
-
-    def _schedule_local_copy_write(self) -> None:
-        """Writes the current copy to the drives that lack it. Every refresh calls this again."""
-        if self._pending_copy is None or (
-            self._copy_task is not None and not self._copy_task.done()
-        ):
-            return
-        self._copy_task = asyncio.get_running_loop().create_task(
-            self._copies.write(*self._pending_copy), name="identity copy"
-        )
 
     # ---- the refresh ----------------------------------------------------------------------------------
     async def _refresh_loop(self) -> None:
@@ -402,23 +351,19 @@ class DirectoryReplica:
             if self._clock.monotonic() - succeeded_at >= _READ.attempt_s:
                 self._metrics.count_config_timeout("iam")
             self._metrics.set_identity_lag(self.lag_s)
-            self._schedule_local_copy_write()
+            self._copy.schedule_write()
             with contextlib.suppress(HoldfastError, IamError):  # the next tick tries again
                 await self._maintain_documents()
 
     async def _maintain_documents(self) -> None:
         deadline = self._clock.monotonic() + limits.IDENTITY_CATCH_UP_TIMEOUT_S
-        if self._is_rewrite_due():
-            is_rewrap = self._rewrap
-            await self._compare_and_swap(lambda directory: directory, deadline, rewrite=True)
+        if self.committer.is_rewrite_due(self._current_version()):
+            is_rewrap = self.committer.needs_rewrap
+            await self._commit_and_announce(lambda directory: directory, deadline, rewrite=True)
             if is_rewrap:
                 self._log.info("IAM directory rewrapped with current cluster secret")
         if self._verified and self.snapshot is not None:
             await self._store.delete_abandoned_segments(self.snapshot, deadline)
-
-    def _is_rewrite_due(self) -> bool:
-        """Returns whether the document needs wrapping with a new cluster secret, or holds a large import."""
-        return self._rewrap or 0 < self._oversized_version == self._current_version()
 
     # ---- changing -------------------------------------------------------------------------------------
     async def update(
@@ -432,13 +377,13 @@ class DirectoryReplica:
         """
 
         async def attempt(until: float) -> Directory:
-            return await self._compare_and_swap(modify, until, is_copy=is_copy)
+            return await self._commit_and_announce(modify, until, is_copy=is_copy)
 
         return await self._guard.run_with_retries(
             "admin", "change", ADMIN["change"], None, attempt, deadline=deadline
         )
 
-    async def _compare_and_swap(
+    async def _commit_and_announce(
         self,
         modify: Callable[[Directory], Directory],
         deadline: float,
@@ -446,64 +391,17 @@ class DirectoryReplica:
         rewrite: bool = False,
         is_copy: bool = False,
     ) -> Directory:
-        async with self._changing:
-            while self._clock.monotonic() < deadline:
-                base = await self.read_fresh_snapshot(deadline=deadline)
-                directory = modify(base.directory)
-                if directory is base.directory and not (rewrite and self._is_rewrite_due()):
-                    return directory
-                # Older nodes identify owners by user name only.
-                if not is_copy and not self._nodes_below_level(IDENTITIES):
-                    directory = await run_in_steps(
-                        assign_owner_names_in_steps(base.directory, directory)
-                    )
-                if base.head is None:
-                    self._check_format_supported(base.directory, directory)
-                data_key = base.data_key or self._cipher.new_data_key()
-                data, head = await self._store.prepare_document(base, directory, data_key, deadline)
-                try:
-                    written = await self._documents.write(
-                        DOCUMENT, data, expected=base.version, deadline=deadline
-                    )
-                except DocumentConflict:
-                    continue
-                self._rewrap = False
-                if head is not None and not rewrite and len(data) > 4 * limits.IDENTITY_HEAD_BYTES:
-                    self._oversized_version = written.version
-                if written.version > self._current_version():
-                    snapshot = DirectorySnapshot(directory, written.version, data_key, head)
-                    self._set_snapshot(snapshot)
-                    self._save_local_copy(snapshot, data)
-                break
-            else:
-                raise Unavailable("the IAM directory kept changing concurrently; try again")
-        found = await run_in_steps(find_changed_policy_warnings(base.directory, directory))
-        for policy, warnings in found.items():
-            self._log.warning("policy has warnings", policy=policy, doubts=warnings)
-        await self._announce_version_to_quorum(written.version, deadline)
+        directory, version = await self.committer.commit(
+            modify, deadline, rewrite=rewrite, is_copy=is_copy
+        )
+        if version is not None:
+            await announce_to_quorum(self._broadcaster, self._clock, self.nodes, version, deadline)
         return directory
 
-    def _check_format_supported(self, old: Directory, new: Directory) -> None:
-        """Rejects a format that some nodes cannot read, because they could then authenticate only root."""
-        if not self._nodes_below_level(MINIO_POLICIES):
-            return
-        if (needed := oldest_sufficient_format(new)) > oldest_sufficient_format(old):
-            self.require_feature_level({2: IDENTITIES, 3: KEYS, 4: MINIO_POLICIES}[needed])
-
-    def require_feature_level(self, level: int) -> None:
-        """Raises NodesTooOld unless every node supports the feature level."""
-        if nodes := self._nodes_below_level(level):
-            raise NodesTooOld(level, nodes)
-
-    async def _announce_version_to_quorum(self, version: int, deadline: float) -> None:
-        others_needed = self.nodes // 2
-        until = min(deadline, self._clock.monotonic() + limits.IDENTITY_CATCH_UP_TIMEOUT_S)
-        applied = await self._broadcaster.broadcast(version, needed=others_needed, deadline=until)
-        if applied < others_needed:
-            raise OutcomeUnknown(
-                f"the change is stored, but only {applied + 1} nodes have applied it so far; "
-                "the others will when they are reachable"
-            )
+    def _install_own_change(self, snapshot: DirectorySnapshot, document: bytes) -> None:
+        if snapshot.version > self._current_version():
+            self._set_snapshot(snapshot)
+            self._copy.save(snapshot, document)
 
     def _current_version(self) -> int:
         return -1 if self.snapshot is None else self.snapshot.version
@@ -515,18 +413,3 @@ class DirectoryReplica:
         deadline = self._clock.monotonic() + limits.IDENTITY_CATCH_UP_TIMEOUT_S
         found = await self.wait_for_version(version, deadline=deadline)
         return encode_version_announcement(found.version)
-
-
-def encode_version_announcement(version: int) -> bytes:
-    return msgspec.msgpack.encode(version)
-
-
-def confirms_version(response: bytes, version: int) -> bool:
-    return decode_version_announcement(response) >= version
-
-
-def decode_version_announcement(payload: bytes) -> int:
-    try:
-        return msgspec.msgpack.decode(payload, type=int)
-    except msgspec.DecodeError as error:
-        raise HoldfastError(f"invalid IAM directory version: {error}") from None

@@ -257,7 +257,7 @@ class IdentityService:
 
     def require_minio_policy_support(self) -> None:
         """Raises NodesTooOld unless every node can read policies in MinIO's dialect."""
-        self.replica.require_feature_level(MINIO_POLICIES)
+        self.replica.committer.require_feature_level(MINIO_POLICIES)
 
     def is_account(self, owner: str) -> bool:
         """Returns whether an owner name is that of an account, rather than root or a user of the default account."""

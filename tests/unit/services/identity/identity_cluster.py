@@ -16,15 +16,12 @@ from node.base.errors import HoldfastError, QuorumLost
 from node.runtime.guard.guard import Guard
 from node.runtime.interfaces import Clock
 from node.services.documents.store import DocumentConflict, DocumentCorrupt, SystemDocument
+from node.services.identity.announcements import confirms_version, encode_version_announcement
 from node.services.identity.directory_encryption import DirectoryCipher, KeyEncryptionKeys
 from node.services.identity.directory_log import segment_name
 from node.services.identity.interfaces import LogSegments
 from node.services.identity.key_usage import KeyUsageTracker
-from node.services.identity.replica import (
-    DirectoryReplica,
-    confirms_version,
-    encode_version_announcement,
-)
+from node.services.identity.replica import DirectoryReplica
 from node.services.identity.service import IdentityService
 from tests.fakes.virtual_time import LoopClock, SeededRng
 

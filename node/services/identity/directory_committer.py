@@ -1,0 +1,113 @@
+"""Stores a change of the IAM directory by compare-and-swap, in a format that every node can read."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+
+import structlog
+
+from iam.actions import find_changed_policy_warnings
+from iam.errors import NodesTooOld
+from iam.ids import assign_owner_names_in_steps
+from iam.model import Directory
+from iam.stored import oldest_sufficient_format
+from node.base import limits
+from node.base.config.feature_levels import IDENTITIES, KEYS, MINIO_POLICIES
+from node.base.errors import Unavailable
+from node.runtime.interfaces import Clock
+from node.services.documents.store import (
+    DocumentConflict,
+    DocumentStore,
+)
+from node.services.identity.directory_encryption import (
+    DOCUMENT,
+    DirectoryCipher,
+)
+from node.services.identity.directory_store import DirectorySnapshot, DirectoryStore
+from node.services.identity.steps import run_in_steps
+
+
+class DirectoryCommitter:
+    def __init__(
+        self,
+        documents: DocumentStore,
+        store: DirectoryStore,
+        cipher: DirectoryCipher,
+        clock: Clock,
+        below: Callable[[int], tuple[str, ...]],
+        read: Callable[[float], Awaitable[DirectorySnapshot]],
+        install: Callable[[DirectorySnapshot, bytes], None],
+    ) -> None:
+        """`read(deadline)` returns a fresh snapshot, and `install` receives each stored one with its document."""
+        self._documents = documents
+        self._store = store
+        self._cipher = cipher
+        self._clock = clock
+        self._read = read
+        self._install = install
+        self._oversized_version = -1  # a head of this process whose changes belong in a segment
+        self.needs_rewrap = False
+        self._changing = asyncio.Lock()
+        self._nodes_below_level = below
+        self._log = structlog.get_logger("holdfast.identity")
+
+    def is_rewrite_due(self, version: int) -> bool:
+        """Returns whether the document needs wrapping with a new cluster secret, or holds a large import."""
+        return self.needs_rewrap or 0 < self._oversized_version == version
+
+    async def commit(
+        self,
+        modify: Callable[[Directory], Directory],
+        deadline: float,
+        *,
+        rewrite: bool,
+        is_copy: bool,
+    ) -> tuple[Directory, int | None]:
+        """Returns the directory and its new version, which is None if nothing had to be stored."""
+        async with self._changing:
+            while self._clock.monotonic() < deadline:
+                base = await self._read(deadline)
+                directory = modify(base.directory)
+                if directory is base.directory and not (
+                    rewrite and self.is_rewrite_due(base.version)
+                ):
+                    return directory, None
+                # Older nodes identify owners by user name only.
+                if not is_copy and not self._nodes_below_level(IDENTITIES):
+                    directory = await run_in_steps(
+                        assign_owner_names_in_steps(base.directory, directory)
+                    )
+                if base.head is None:
+                    self._check_format_supported(base.directory, directory)
+                data_key = base.data_key or self._cipher.new_data_key()
+                data, head = await self._store.prepare_document(base, directory, data_key, deadline)
+                try:
+                    written = await self._documents.write(
+                        DOCUMENT, data, expected=base.version, deadline=deadline
+                    )
+                except DocumentConflict:
+                    continue
+                self.needs_rewrap = False
+                if head is not None and not rewrite and len(data) > 4 * limits.IDENTITY_HEAD_BYTES:
+                    self._oversized_version = written.version
+                self._install(DirectorySnapshot(directory, written.version, data_key, head), data)
+                break
+            else:
+                raise Unavailable("the IAM directory kept changing concurrently; try again")
+        found = await run_in_steps(find_changed_policy_warnings(base.directory, directory))
+        for policy, warnings in found.items():
+            self._log.warning("policy has warnings", policy=policy, doubts=warnings)
+        return directory, written.version
+
+    def _check_format_supported(self, old: Directory, new: Directory) -> None:
+        """Rejects a format that some nodes cannot read, because they could then authenticate only root."""
+        if not self._nodes_below_level(MINIO_POLICIES):
+            return
+        if (needed := oldest_sufficient_format(new)) > oldest_sufficient_format(old):
+            self.require_feature_level({2: IDENTITIES, 3: KEYS, 4: MINIO_POLICIES}[needed])
+
+    def require_feature_level(self, level: int) -> None:
+        """Raises NodesTooOld unless every node supports the feature level."""
+        if nodes := self._nodes_below_level(level):
+            raise NodesTooOld(level, nodes)
