@@ -18,8 +18,8 @@ from node.api.s3.app import S3App, SharedPortApi, create_app
 from node.app.core import ProcessCore
 from node.app.engine import NodeEngine
 from node.app.machine import App
+from node.app.status.exchange import StatusExchange
 from node.app.status.interfaces import NodeStatusSource
-from node.app.status.reports import StatusExchange
 from node.runtime.observe.health import HealthChecks
 from node.runtime.observe.log import get_logger
 from node.services.identity.openid import IdTokenVerifier

@@ -10,8 +10,8 @@ from node.app.engine import NodeEngine
 from node.app.job_runner import PeriodicJob
 from node.app.maintenance import Maintenance
 from node.app.status.drive_metrics import update_drive_metrics
+from node.app.status.exchange import StatusExchange
 from node.app.status.interfaces import NodeStatusSource
-from node.app.status.reports import StatusExchange
 from node.app.status.sets import assess_sets, may_have_unreadable_keys, update_set_metrics
 from node.cluster.drives.monitored_drive import DriveState
 from node.services.replication.resync import rescan_after_outbox_overflow
@@ -101,7 +101,9 @@ def build_main_process_jobs(
         PeriodicJob("status-reports", exchange.poll_peers, exchange.is_poll_due),
         make_periodic_job("drive-review", review_drives),
         make_periodic_job("pools", pools.run_once, pools.has_pending_pool_addition),
-        make_periodic_job("drive-locations", exchange.locate_drives, exchange.have_drives_changed),
+        make_periodic_job(
+            "drive-locations", exchange.local.locate_drives, exchange.local.have_drives_changed
+        ),
         make_periodic_job("smart", smart),
         *([make_periodic_job("vault-token", token.run_once)] if token else []),
         # repair

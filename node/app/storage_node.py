@@ -31,8 +31,8 @@ from node.app.state_log import (
     log_drive_state_change,
     log_peer_status_change,
 )
+from node.app.status.exchange import StatusExchange
 from node.app.status.health import add_set_states, build_health_snapshot
-from node.app.status.reports import StatusExchange
 from node.app.status.sets import assess_sets
 from node.app.supervisor import WorkerSupervisor
 from node.app.topology_sync import run_topology_sync_loop

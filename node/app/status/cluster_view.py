@@ -24,18 +24,18 @@ from node.app.status import pools as pool_status
 from node.app.status import replication as replication_status
 from node.app.status import upgrade as upgrade_status
 from node.app.status import vault_keys as encryption_status
-from node.app.status.interfaces import NodeStatusSource
-from node.app.status.notices import collect_operator_notices
-from node.app.status.reports import (
+from node.app.status.admin_messages import (
     ActivateDriveRequest,
-    NodeReport,
     PauseRepairRequest,
     ReadLogRequest,
     ReadTraceRequest,
     ReloadJobSettingsRequest,
     StartScrubRequest,
-    StatusExchange,
 )
+from node.app.status.exchange import StatusExchange
+from node.app.status.interfaces import NodeStatusSource
+from node.app.status.notices import collect_operator_notices
+from node.app.status.reports import NodeReport
 from node.app.status.safe_shutdown import NodeReadiness, ReadinessRequest, StopNodeRequest
 from node.app.status.sets import assess_sets, sum_free_bytes
 from node.app.status.uploads import IncompleteUploads
@@ -95,7 +95,7 @@ class ClusterAdminService:
         ready, details = self._node.health.check_read_ready()
         now = node.core.clock.monotonic()
         reports = {name: (now - at, report) for name, (at, report) in self._exchange.cached.items()}
-        reports[node.core.settings.node] = (0.0, self._exchange.build_local_report())
+        reports[node.core.settings.node] = (0.0, self._exchange.local.build_report())
         by_node = self._exchange.reports_of_online_nodes()
         online = by_node.values()
         sets = assess_sets(engine.cluster, by_node) if engine is not None else []
@@ -206,7 +206,7 @@ class ClusterAdminService:
                 if drive.state == "corrupt"
             }
             data_guards.require_readable_catalogs(self._require_engine().cluster, damaged)
-        report = self._exchange.build_local_report()
+        report = self._exchange.local.build_report()
         return repair_status.describe_redundancy_scan(self._core.settings.node, report)
 
     async def start_scrub(self, *, deadline: float) -> models.ScrubStatus:
@@ -279,7 +279,7 @@ class ClusterAdminService:
         cluster = node.formation.bootstrap.cluster
         peers = node.core.membership.peer_states()
         drives = {name: reports.drives for name, (_, reports) in self._exchange.cached.items()}
-        drives[node.core.settings.node] = self._exchange.build_local_report().drives
+        drives[node.core.settings.node] = self._exchange.local.build_report().drives
         levels = [peer.versions.get(LEVEL, OLDEST) for peer in peers]
         move = None
         if cluster and cluster.former_weights:
@@ -317,7 +317,7 @@ class ClusterAdminService:
     def upgrade_status(self) -> models.Upgrade:
         self._exchange.record_status_viewed()
         reports = {name: report for name, (_, report) in self._exchange.cached.items()}
-        reports[self._core.settings.node] = self._exchange.build_local_report()
+        reports[self._core.settings.node] = self._exchange.local.build_report()
         return upgrade_status.describe_upgrade(self._node, reports)
 
     async def finalize_upgrade(self, *, deadline: float) -> models.Upgrade:

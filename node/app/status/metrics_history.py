@@ -8,9 +8,10 @@ from itertools import accumulate
 import msgspec
 
 from node.api.admin import models
+from node.app.status.admin_messages import MetricsHistoryRequest
+from node.app.status.exchange import StatusExchange
 from node.app.status.interfaces import NodeStatusSource
 from node.app.status.node_logs import require_configured_node
-from node.app.status.reports import MetricsHistoryRequest, StatusExchange
 from node.cluster.quorum.fan_out import FanOut
 from node.cluster.rpc.methods import RpcMethod
 from node.runtime.observe.metric_types import CALL_BOUNDS_S, REQUEST_BOUNDS_S

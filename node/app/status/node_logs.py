@@ -6,15 +6,15 @@ import msgspec
 
 from node.api.admin import models
 from node.app.status import support_bundle
-from node.app.status.interfaces import NodeStatusSource
-from node.app.status.reports import (
+from node.app.status.admin_messages import (
     AdminRequest,
     LogPage,
     ReadLogRequest,
     ReadTraceRequest,
-    StatusExchange,
     TracePage,
 )
+from node.app.status.exchange import StatusExchange
+from node.app.status.interfaces import NodeStatusSource
 from node.app.status.support_bundle import SupportBundle, SupportBundleRequest
 from node.base.errors import ClientError, Unavailable
 

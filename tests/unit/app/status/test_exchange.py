@@ -9,7 +9,9 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.app.status.reports import ActivateDriveRequest, NodeReport, StatusExchange
+from node.app.status.admin_messages import ActivateDriveRequest
+from node.app.status.exchange import StatusExchange
+from node.app.status.reports import NodeReport
 from node.base.errors import Unavailable
 from node.base.limits import STATUS_REPORT_IDLE_INTERVAL_S, STATUS_REPORT_INTERVAL_S
 from node.cluster.drives.monitored_drive import DriveState, LocalDriveStatus
@@ -106,7 +108,7 @@ def test_empty_drive_is_reported_unformatted_only_if_bootstrap_skipped_it(
     )
     node.dispatcher = SimpleNamespace(local_drives=lambda: (drive,))
     node.bootstrap = SimpleNamespace(left_empty={1} if left_out else set())
-    (reported,) = StatusExchange(node).build_local_report().drives  # type: ignore[arg-type]
+    (reported,) = StatusExchange(node).local.build_report().drives  # type: ignore[arg-type]
     assert reported.state == state
 
 

@@ -1,0 +1,151 @@
+"""Builds this node's status report from its drives and background jobs."""
+
+from __future__ import annotations
+
+from node.app.status.interfaces import NodeStatusSource
+from node.app.status.reports import (
+    DriveReport,
+    ErasureSetScanReport,
+    NodeReport,
+    RebalanceReport,
+    RedundancyScanReport,
+)
+from node.cluster.drives.monitored_drive import DriveState, LocalDriveStatus
+from node.runtime.system.drive_locations import DriveLocation
+from node.services.repair.scan.scanner import RedundancyScanner
+
+
+class LocalReporter:
+    def __init__(self, node: NodeStatusSource) -> None:
+        self._node, self._core = node, node.core
+        self._locations: dict[str, DriveLocation] = {}
+        self._located_drives: int | None = None  # the mask of the drives that were online then
+
+    def have_drives_changed(self) -> bool:
+        return self._core.dispatcher.online_drives_bitmask() != self._located_drives
+
+    async def locate_drives(self) -> None:
+        machine, drives = self._core.machine, self._core.dispatcher
+        online = drives.online_drives_bitmask()
+        in_use = DriveState.STARTING, DriveState.UNFORMATTED, DriveState.ONLINE  # others may hang
+        paths = tuple(each.path for each in drives.local_drives() if each.state in in_use)
+        self._locations = await machine.files.run(machine.locate_drives, paths)
+        self._located_drives = online
+
+    def _build_drive_report(self, drive: LocalDriveStatus) -> DriveReport:
+        usage = drive.usage
+        maintenance = self._node.maintenance
+        stuck = maintenance.rollback_recovery.stuck.get(drive.path, "") if maintenance else ""
+        problem = ". ".join(filter(None, (drive.detail, stuck)))
+        state = drive.state
+        if (
+            state is DriveState.UNFORMATTED
+            and drive.index not in self._node.formation.bootstrap.left_empty
+        ):
+            state = DriveState.STARTING  # it is being formatted
+        known = drive.index, drive.path, drive.drive_id.hex(), state.name.lower()
+        if usage is None:
+            return DriveReport(*known, problem=problem)
+        # The scrubber's own state is newer than the last drive check.
+        scrub = (
+            maintenance.scrubber.states.get(drive.drive_id, usage.scrub)
+            if maintenance
+            else usage.scrub
+        )
+        return DriveReport(
+            *known,
+            usage.total_bytes,
+            usage.free_bytes,
+            scrub.finished_s,
+            scrub.started_s > 0,
+            scrub.faults,
+            usage.full,
+            scrub.keys,
+            scrub.size_bytes,
+            usage.keys_estimate,
+            problem,
+            uses_segments=usage.uses_segments,
+            unconverted_bytes=usage.unconverted_bytes,
+            live_bytes=usage.live_bytes if usage.formatted else None,
+            reclaimable_bytes=usage.reclaimable_bytes if usage.formatted else None,
+            delay_s=drive.delay_s,
+            saturated=drive.saturated,
+            reserve_bytes=usage.reserve_bytes,
+            location=self._locations.get(drive.path, DriveLocation()),
+        )
+
+    def build_report(self) -> NodeReport:
+        node = self._node
+        drives = tuple(
+            self._build_drive_report(drive) for drive in node.core.dispatcher.local_drives()
+        )
+        maintenance = node.maintenance
+        if maintenance is None:
+            return NodeReport(drives)
+        status, resolver = maintenance.repairs.status, maintenance.resolver.status
+        moving = maintenance.rebalancer.status
+        now = node.core.clock.monotonic()
+        # Drive checks are seconds old, while the repair job's count may be almost a minute old.
+        depths = [
+            d.usage.repair_queue for d in node.core.dispatcher.local_drives() if d.usage is not None
+        ]
+        runs = tuple(maintenance.engine.scheduler.build_reports())
+        rebuilds = tuple(
+            (r.subject, r.done, r.total, r.done / r.rate_per_s if r.rate_per_s else 0.0, r.blocked)
+            for r in runs
+            if r.job == "rebuild"
+        )
+        moves = [run for run in runs if run.job == "rebalance"]
+        left, rate = sum(run.remaining for run in moves), sum(run.rate_per_s for run in moves)
+        return NodeReport(
+            drives,
+            max(depths, default=status.queue),
+            status.oldest_s,
+            resolver.undecided,
+            status.repaired,
+            maintenance.engine.scheduler.is_paused("repair"),
+            rebuilds,
+            _build_redundancy_scan_report(maintenance.redundancy_scanner, now),
+            resolver.oldest_s,
+            RebalanceReport(moving.moved, moving.moved_bytes, left, rate, moving.problem),
+            maintenance.engine.lifecycle.status,
+            maintenance.replication.status.problem,
+            maintenance.engine.inventories.problem,
+            node.alerts.active,
+            node.core.clock.now(),
+            node.alerts.pending,
+            jobs=runs,
+            fewest_shards=maintenance.repairs.count_fewest_shards(),
+        )
+
+
+def _build_redundancy_scan_report(scanner: RedundancyScanner, now: float) -> RedundancyScanReport:
+    """Returns the report of this node's redundancy scan. `now` is monotonic time."""
+    last, progress = scanner.last, scanner.progress
+    sets: tuple[ErasureSetScanReport, ...] = ()
+    if last is not None:
+        sets = tuple(
+            ErasureSetScanReport(
+                each.index,
+                each.n,
+                each.k,
+                each.objects,
+                each.tombstones,
+                each.degraded_tombstones,
+                each.unreadable,
+                dict(each.by_shards),
+                each.all_drives_responded,
+                each.is_healthy,
+                tuple(sorted(each.unresponsive)),
+                {shards: objects for shards, objects in each.unverified.items() if objects},
+            )
+            for each in last.sets
+        )
+    finished_s = last.finished_s if last is not None else 0.0
+    if progress is None:
+        return RedundancyScanReport(
+            finished_s, sets, seconds=0.0 if scanner.is_running else -1.0, problem=scanner.problem
+        )
+    return RedundancyScanReport(
+        finished_s, sets, progress.keys, progress.expected, now - progress.began, scanner.problem
+    )
