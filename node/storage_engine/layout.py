@@ -107,6 +107,12 @@ def parse_slot(data: bytes) -> int | None:
     return None
 
 
+def has_several_sets(data: bytes) -> bool:
+    with contextlib.suppress(msgspec.MsgspecError):
+        return sum(len(pool.sets) for pool in msgspec.json.decode(data, type=_Topology).pools) > 1
+    return False
+
+
 def has_no_parity(data: bytes) -> bool:
     """Returns whether format.json lists the drive in an erasure set without parity."""
     with contextlib.suppress(msgspec.MsgspecError):

@@ -201,7 +201,7 @@ def test_a_forced_rebuild_keeps_the_old_files_and_waits_for_a_source(servers: Se
     assert all((first / file).exists() for file in shards) and not find_errors(node, bodies)
 
 
-@pytest.mark.light
+@pytest.mark.full
 def test_no_rebuild_is_offered_for_an_unmounted_single_drive(servers: Servers) -> None:
     node = Holdfast(servers, "data")
     node.path.rename(node.path.with_name("unmounted"))

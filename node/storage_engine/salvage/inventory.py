@@ -50,6 +50,7 @@ class Inventory:
         self._engine = engine
         self._drive = drive
         self._report = report
+        self._has_several_sets = layout.has_several_sets(layout.read_format(str(drive)))
         self._measure_segment = lru_cache(4096)(self._restore_segment)
         self._check_bucket_once = lru_cache(4096)(self._check_bucket)
 
@@ -82,6 +83,8 @@ class Inventory:
                 self._report(_describe(name, RECORD_LOST))
 
     def _check_bucket(self, bucket: bytes) -> None:
+        if self._has_several_sets:
+            return  # the bucket's record may belong to another one
         value = self._engine.get(row := row_format.REGISTER + BUCKET_KEY_PREFIX + bucket)
         entries = row_format.decode_register(row, value).entries if value else ()
         if not entries or rec.is_tombstone(entries[-1].record):
