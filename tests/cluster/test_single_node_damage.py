@@ -161,7 +161,7 @@ def test_the_old_drive_supplies_what_a_damaged_mirror_cannot(
         file = find_file(second, body)
         file.write_bytes(file.read_bytes().replace(body[:64], bytes(64)))
     start_without_waiting(node)
-    replace = partial(node.command, "drive", command, f"{name}{first}", code=None)
+    replace = partial(node.command, "drive", command, f"{name}{first}", "--force", code=None)
     until("the rebuild", lambda: re.search("is rebuilding|; repair will restore", replace()))
     node.wait_ready()
     assert find_errors(node, bodies).keys() == lost
@@ -208,6 +208,35 @@ def test_no_rebuild_is_offered_for_an_unmounted_single_drive(servers: Servers) -
     node.path.mkdir()
     until("the remedy", lambda: "mount the disk" in node.command("status", "--json", code=None))
     assert "drive accept" not in node.command("status", "--check", code=1)
+
+
+@pytest.mark.light
+def test_a_drive_with_shards_that_another_has_missed_is_not_given_up(servers: Servers) -> None:
+    node = Holdfast(servers, drives=3)
+    first, third = node.dir / "disk1", node.dir / "disk3"
+    node.stop()
+    unmounted = third.rename(node.dir / "unmounted")
+    third.mkdir()
+    node.start()
+    bodies = put_objects(node, 100, 30_000, 900_000)
+    node.stop()
+    shutil.rmtree(third)
+    unmounted.rename(third)
+    (first / "catalog/CURRENT").unlink()
+    start_without_waiting(node)
+    until("the loss", lambda: "key1" in node.command("heal", "unreadable", code=None))
+    rebuild = ("drive", "rebuild", f"{node.env['HOLDFAST_NODE']}{first}")
+    assert "too few shards of" in " ".join(node.command(*rebuild, code=1).split())
+    assert not (first / "retired").exists()
+
+    node.command(*rebuild, "--force")
+    until("the rebuild", lambda: "drive rebuild finished" in node.log())
+    node.stop()
+    node.command("drive", "salvage", first, "--from", first / "retired")
+    node.start()
+    assert not find_errors(node, bodies)
+    until("the repair", lambda: "are healthy" in node.command("heal", "--scan", code=None))
+    assert "no unreadable" in node.command("heal", "unreadable")
 
 
 def test_a_full_drive_serves_deletes_and_revocations(servers: Servers) -> None:

@@ -309,7 +309,7 @@ class ClusterAdminService:
         self, old: str, new: str, *, force: bool, deadline: float
     ) -> models.Pools:
         if not force and not await data_guards.wait_for_data_elsewhere(self._node, old):
-            data_guards.require_data_elsewhere(self._require_engine().cluster, old)
+            await data_guards.require_data_elsewhere(self._require_engine().cluster, old)
         await self._require_maintenance().pools.replace_node(old, new, deadline=deadline)
         return self.list_pools()
 

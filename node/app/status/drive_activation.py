@@ -5,9 +5,7 @@ from __future__ import annotations
 from node.app.status import data_guards
 from node.app.status.interfaces import NodeStatusSource
 from node.base.errors import ClientError, DriveFailed
-from node.base.limits import (
-    BOOTSTRAP_TIMEOUT_S,
-)
+from node.base.limits import BOOTSTRAP_TIMEOUT_S
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
 
@@ -23,7 +21,7 @@ async def put_drive_into_service(
         return
     if not force or len(node.core.settings.volumes) == 1:
         cluster = node.require_engine(explain=True).cluster
-        data_guards.require_data_elsewhere(cluster, cluster.me, path)
+        await data_guards.require_data_elsewhere(cluster, cluster.me, path)
     if rebuild:
         deadline = node.core.clock.monotonic() + BOOTSTRAP_TIMEOUT_S
         try:

@@ -1,11 +1,14 @@
-"""A drive or node may be given up exactly if every set keeps k other complete drives."""
+"""A drive or node may be given up exactly if every set keeps k other drives that have missed nothing."""
 
 import itertools
 from types import SimpleNamespace
+from unittest import mock
 
 import pytest
 
+from node.app.status import data_guards
 from node.app.status.data_guards import wait_for_data_elsewhere
+from node.base.protocol.drive_ops import BacklogSummary
 from tests.fakes.virtual_time import LoopClock, run_virtual
 
 
@@ -13,7 +16,12 @@ from tests.fakes.virtual_time import LoopClock, run_virtual
     ("nodes", "drives", "k"),
     [(1, 1, 1), (1, 2, 1), (1, 3, 2), (1, 4, 2), (2, 2, 2), (2, 2, 3), (2, 1, 2)],
 )
-def test_every_combination_of_complete_drives(nodes: int, drives: int, k: int) -> None:
+@pytest.mark.parametrize("stale", [(), (0,), (1,), (0, 2)])
+def test_every_combination_of_complete_drives(nodes, drives, k, stale, monkeypatch) -> None:
+    summary = mock.Mock(BacklogSummary, groups=[SimpleNamespace(missed=stale, count=1)])
+    monkeypatch.setattr(
+        data_guards, "run_ops_on_slots", mock.AsyncMock(return_value={0: [summary]})
+    )
     slots = [
         SimpleNamespace(node=f"n{n}", path=f"/{d}") for n in range(nodes) for d in range(drives)
     ]
@@ -28,8 +36,9 @@ def test_every_combination_of_complete_drives(nodes: int, drives: int, k: int) -
 
     async def scenario() -> None:
         for complete in itertools.product((0, 1), repeat=len(slots)):
-            assert await is_allowed(complete, "n0", "/0") == (sum(complete[1:]) >= k)
-            assert await is_allowed(complete, "n0", None) == (sum(complete[drives:]) >= k)
+            current = [each and slot not in stale for slot, each in enumerate(complete)]
+            assert await is_allowed(complete, "n0", "/0") == (sum(current[1:]) >= k)
+            assert await is_allowed(complete, "n0", None) == (sum(current[drives:]) >= k)
             assert await is_allowed(complete, "of another set", None)
 
     run_virtual(scenario())
