@@ -75,4 +75,4 @@ def test_an_unmounted_disk_and_a_lost_version_are_named(
     page.get_by_role("link", name="Unreadable objects").click()
     expect(page.get_by_role("row").filter(has_text=f"lost/{KEY}")).to_contain_text(version)
     check_access(page)
-    expect(page.get_by_role("cell", name="damaged data")).to_be_in_viewport()
+    expect(page.get_by_role("cell", name="drives offline: do not delete")).to_be_in_viewport()
