@@ -15,6 +15,11 @@ STUCK_AFTER_S = 60.0
 FREE_SPACE = (
     "delete objects, old versions or incomplete uploads (`holdfast bucket uploads`), or add space"
 )
+_CHECK_DISK = "check the disk, its cable and its mount, and that the node's user owns the directory"
+_MOUNT_CORRECT_DISK = (
+    "mount each disk at its original path (see `holdfast logs`); "
+    "a replacement must be empty and owned by the node's user"
+)
 # The other alerts describe load or past events, or repeat what the status itself shows.
 ALERT_REMEDIES = {
     "CertificateExpiring": "renew the certificate",
@@ -113,7 +118,7 @@ def _describe_failed_drive(name: str, drive: Drive) -> RequiredAction:
     return RequiredAction(
         kind="drive",
         problem=f"{problem} ({drive.problem})" if drive.problem else problem,
-        remedy="check the disk, its cable and its mount",
+        remedy=_MOUNT_CORRECT_DISK if drive.state == "wrong" else _CHECK_DISK,
     )
 
 

@@ -63,3 +63,10 @@ def test_status_warns_once_about_an_unmounted_disk() -> None:
         print_status(status.model_dump(), console)
     assert shown.get().count("  ! ") == 1
     assert "holdfast drive accept node1:9002:/data/disk1" in shown.get()
+
+
+@pytest.mark.parametrize(("state", "is_swapped"), [("wrong", True), ("condemned", False)])
+def test_a_swapped_disk_is_not_treated_as_a_failing_one(state: str, is_swapped: bool) -> None:
+    status = healthy_status().model_copy(update=with_drive(state=state))
+    (action,) = list_required_actions(status, models.Alerts())
+    assert ("original path" in action.remedy) == is_swapped
