@@ -25,7 +25,9 @@ def test_every_combination_of_complete_drives(nodes, drives, k, stale, monkeypat
     slots = [
         SimpleNamespace(node=f"n{n}", path=f"/{d}") for n in range(nodes) for d in range(drives)
     ]
-    view = SimpleNamespace(index=0, slots=slots, n=len(slots), geometry=SimpleNamespace(k=k))
+    view = SimpleNamespace(
+        index=0, slots=slots, n=len(slots), geometry=SimpleNamespace(k=k, m=len(slots) - k)
+    )
 
     async def is_allowed(complete: tuple[int, ...], node: str, path: str | None) -> bool:
         voting = frozenset(itertools.compress(itertools.count(), complete))
