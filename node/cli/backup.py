@@ -14,7 +14,12 @@ import typer
 
 from node.base.errors import ConfigError
 from node.cli.admin_requests import AdminApi, Command
-from node.cli.backup_files import read_backup_file, read_passphrase, write_backup_file
+from node.cli.backup_files import (
+    check_backup_path,
+    read_backup_file,
+    read_passphrase,
+    write_backup_file,
+)
 from node.cli.client import RequestFailed
 from node.cli.terminal_output import make_plain_console, print_line
 from node.services.backup import encryption
@@ -34,6 +39,7 @@ def create_backup(api: AdminApi, file: File, passphrase_file: PassphraseFile = N
 
     The file contains no objects. It replaces only an earlier backup of the same cluster, and only when it is complete.
     """
+    check_backup_path(file)
     passphrase = read_passphrase(passphrase_file, is_new=True)
     try:
         backup = _fetch_backup(api)
@@ -60,6 +66,7 @@ def restore_backup(
     Nothing is overwritten, and an interrupted restore can be repeated. Nothing changes if the cluster has other
     identities, or another bucket with a name from the backup.
     """
+    check_backup_path(file)
     try:
         data = read_backup_file(file)
         backup = encryption.decrypt_file(data, lambda: read_passphrase(passphrase_file))

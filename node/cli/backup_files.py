@@ -41,6 +41,11 @@ def _prompt(is_new: bool) -> str:
     return passphrase
 
 
+def check_backup_path(path: Path) -> None:
+    if str(path) == "-":
+        raise ConfigError("name the backup file; `-` is accepted only for --passphrase-file")
+
+
 def read_backup_file(path: Path) -> bytes:
     """Also reads a pipe. Raises InvalidBackup above the size limit."""
     try:
@@ -61,7 +66,8 @@ def write_backup_file(path: Path, data: bytes, cluster_id: str) -> None:
     try:
         if not _is_replaceable(path, cluster_id):
             raise ConfigError(
-                f"{path} exists and is not a backup of this cluster; choose another name"
+                f"{path} exists and is not a backup of this cluster; choose another name. If this cluster "
+                "was restored from it, rename the file once the restore is complete"
             )
         descriptor, temporary = tempfile.mkstemp(dir=target.parent, prefix=".holdfast-backup-")
         try:

@@ -61,7 +61,13 @@ def fill_bucket(node, s3):
 def replicate_unversioned_bucket(s3, target):
     at = {"Bucket": "early"}
     s3.create_bucket(**at)
-    s3.put_object(**at, Key="k", Body=b"before", ServerSideEncryption="AES256")
+    s3.put_object(
+        **at,
+        Key="k",
+        Body=b"before",
+        ServerSideEncryption="AES256",
+        StorageClass="REDUCED_REDUNDANCY",
+    )
     target.create_bucket(**at)
     for side in (s3, target):
         side.put_bucket_versioning(**at, VersioningConfiguration={"Status": "Enabled"})
@@ -94,8 +100,7 @@ def wait_for_lifecycle_scan(s3):
 
 def run_commands(cluster, commands):
     for program, *words in commands:
-        assert program == "holdfast"
-        cluster.command(*words)
+        {"holdfast": cluster.command, "mv": os.rename}[program](*words)
 
 
 def test_documented_steps_restore_a_lost_cluster():
@@ -148,6 +153,7 @@ def test_documented_steps_restore_a_lost_cluster():
         wait_for_lifecycle_scan(app)
         assert not is_cold(app)
 
+        assert "rename" in new.run(*CREATE[0][1:]).stderr  # the restore may still need the file
         run_commands(new, FINISH)
         until("the resync", lambda: is_replicated(new), step_s=0.5)
         until("lifecycle rules to apply again", lambda: is_cold(app), step_s=0.5)
@@ -158,6 +164,7 @@ def test_documented_steps_restore_a_lost_cluster():
         assert restored == data.with_default_encryption(bucket)
         early = app.get_object(Bucket="early", Key="k")
         assert (early["Body"].read(), early["ServerSideEncryption"]) == (b"before", "AES256")
+        assert early.get("StorageClass", "STANDARD") == "STANDARD"
         assert list_versions(target.s3) == list_versions(app)
         app.put_object_tagging(**AT, Key="kms", Tagging={"TagSet": [{"Key": "a", "Value": "b"}]})
         until("the tag's replica", lambda: target.s3.get_object_tagging(**AT, Key="kms")["TagSet"])
@@ -166,6 +173,5 @@ def test_documented_steps_restore_a_lost_cluster():
 
         new.kill(2)
         until("the loss of the write quorum", lambda: not new.ready(1))
-        os.remove("cluster.backup")
         run_commands(new, CREATE)
         assert "buckets 4" in new.command(*RESTORE[0][1:], "--dry-run")

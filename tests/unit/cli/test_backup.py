@@ -95,6 +95,7 @@ def test_a_restore_refuses_bad_files_and_replaces_nothing(node):
         "huge": "limit",
         "passphrase": "not a",
         "none": "read",
+        "-": "name the",
     }.items():
         assert problem in run(node, "restore", name, code=2)
     Path("passphrase").write_text("another one")
@@ -133,6 +134,7 @@ def test_a_failed_backup_keeps_the_earlier_one(node):
         node.stop()  # which empties its cache
         node.start()
         assert "photos" in run(node, "create", "file", code=1)
+    run(node, "create", "-", code=2)
     assert Path("file").read_bytes() == earlier and sorted(os.listdir()) == ["file", "passphrase"]
 
     Path("lost-cluster").write_bytes(FILE.read_bytes())
