@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from datetime import UTC, datetime
 from typing import Annotated
 
@@ -32,7 +33,8 @@ def rewind_bucket(
         typer.Option(
             "--force",
             help="Treat each key without a version of that time as newer, even if a lifecycle rule or a write "
-            "without versioning may have removed that version. Such keys are otherwise skipped.",
+            "without versioning may have removed that version. Such keys are otherwise skipped. Also needed "
+            "if no key is that old, so that all get a delete marker.",
         ),
     ] = False,
 ) -> None:
@@ -56,19 +58,24 @@ def rewind_bucket(
     moment = _parse_moment(to)
     with BucketSession(api.load_config(), bucket) as session:
         rewinder = Rewinder(session, prefix, moment, dry_run=dry_run, force=force)
-        rewinder.run()
-    counts = rewinder.counts
-    print_line(
-        f"{'dry run: ' if dry_run else ''}{counts['restored']:,} restored, {counts['deleted']:,} marked as "
-        f"deleted, {counts['unchanged']:,} unchanged, {counts['skipped']:,} skipped"
-    )
+        try:
+            rewinder.run()
+        except KeyboardInterrupt:
+            print_line("the rewind was interrupted; repeat the command to continue", err=True)
+            raise
+        finally:
+            if counts := rewinder.counts:
+                print_line(
+                    f"{'dry run: ' if dry_run else ''}{counts['restored']:,} restored, {counts['deleted']:,} "
+                    f"marked as deleted, {counts['unchanged']:,} unchanged, {counts['skipped']:,} skipped"
+                )
     raise typer.Exit(1 if counts["skipped"] else 0)
 
 
 def _parse_moment(text: str) -> datetime:
     example = "write it as 2026-03-01T14:30Z for UTC, or as 2026-03-01T15:30+01:00"
     try:
-        moment = datetime.fromisoformat(text)
+        moment = datetime.fromisoformat(re.sub(r" ?UTC$", "Z", text))  # as alerts print it
     except ValueError:
         raise ConfigError(f"{text!r} is not a time: {example}") from None
     if moment.tzinfo is None:  # a container's local time is rarely its owner's

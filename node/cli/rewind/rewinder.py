@@ -16,7 +16,7 @@ from node.cli.terminal_output import print_line
 
 _THREADS = 8
 _BATCH_KEYS = 100
-_MAX_OUTAGES = 8  # consecutive keys for which the node was unreachable or full
+_MAX_OUTAGES = 8  # consecutive keys for which the node was unreachable, or it or the bucket full
 Outcome = Literal["restored", "deleted", "unchanged", "skipped"]
 _PLANNED = {"restored": "would restore", "deleted": "would delete", "skipped": "would skip"}
 
@@ -35,6 +35,7 @@ class Rewinder:
 
     def run(self) -> None:
         """Prints a line for each key that is not unchanged. Raises RequestFailed if it cannot continue."""
+        self._check_selection()
         if self._expiration_days is not None:
             print_line(
                 f"warning: a lifecycle rule deletes noncurrent versions after {self._expiration_days} days. "
@@ -52,6 +53,19 @@ class Rewinder:
             self._copier.interrupted.set()
             pool.shutdown(cancel_futures=True)
 
+    def _check_selection(self) -> None:
+        """Catches a mistyped prefix or year. The bucket's age cannot, because migrated versions are older."""
+        where = self._session.bucket + (f" under {self._prefix!r}" if self._prefix else "")
+        problem = f"there are no versions in {where}"
+        for history in list_histories(self._session, self._prefix, self._moment):
+            if self._force or history.earlier is not None:
+                return
+            problem = (
+                f"no version in {where} is as old as {self._moment.isoformat()}: check the time, "
+                "or use --force to mark every key there as deleted"
+            )
+        raise RequestFailed(problem)
+
     def _require_versioning(self) -> None:
         if self._session.get_setting("versioning").findtext("{*}Status") != "Enabled":
             raise RequestFailed(
@@ -66,7 +80,9 @@ class Rewinder:
             return
         reason = f": {result}" if outcome == "skipped" else ""
         print_line(f"{_PLANNED[outcome] if self._dry_run else outcome} {key!r}{reason}")
-        is_outage = isinstance(result, RequestFailed) and result.status in (0, 507)
+        is_outage = isinstance(result, RequestFailed) and (
+            result.status in (0, 507) or str(result).startswith("QuotaExceeded:")
+        )
         self._outages = self._outages + 1 if is_outage else 0
         if self._outages >= _MAX_OUTAGES:
             raise RequestFailed(f"the rewind is incomplete; correct this and repeat it: {result}")

@@ -5,11 +5,13 @@ from __future__ import annotations
 import random
 import uuid
 from datetime import UTC, datetime, timedelta, timezone
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from node.base.limits import MIN_PART_BYTES
+from node.cli.client import RequestFailed
 from node.cli.rewind.session import BucketSession
 from tests.cluster.dev_cluster import run_cli
 from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, make_s3_client
@@ -131,6 +133,10 @@ def test_a_rewind_restores_what_clients_saw(world, s3, monkeypatch, seed: int) -
     for prefix in ("", rng.choice(("a", "a/", "a +", "ä")), ""):
         (moment, then), now = rng.choice(snapshots[:-1]), snapshots[-1][1]
         before = bucket.list_versions()
+        if not any(key.startswith(prefix) and time <= moment for key, _, time in before):
+            bucket.rewind(moment, "--prefix", prefix, code=1)
+            assert bucket.list_versions() == before
+            continue
         plan = bucket.rewind(moment, "--prefix", prefix, "--dry-run")
         assert bucket.list_versions() == before
         bucket.rewind(moment, "--prefix", prefix)
@@ -216,7 +222,13 @@ def test_locked_versions_stay_and_default_encryption_causes_no_second_copy(world
 
 
 @pytest.mark.parametrize("cause", ["lifecycle", "null version"])
-def test_a_key_whose_history_may_be_incomplete_needs_force(bucket: Bucket, cause: str) -> None:
+def test_a_key_whose_history_may_be_incomplete_needs_force(
+    bucket: Bucket, cause: str, monkeypatch
+) -> None:
+    bucket.put("old", b"old")
+    moment = mark_moment()
+    later = SimpleNamespace(now=lambda _: moment + timedelta(days=3))
+    monkeypatch.setattr("node.cli.rewind.rewinder.datetime", later)
     if cause == "lifecycle":
         rule = {
             "Status": "Enabled",
@@ -228,14 +240,14 @@ def test_a_key_whose_history_may_be_incomplete_needs_force(bucket: Bucket, cause
         bucket.set_versioning("Suspended")
     bucket.put("key", b"new")
     bucket.set_versioning("Enabled")
-    moment = mark_moment() - timedelta(days=3)
     bucket.rewind(moment, code=1)
-    assert bucket.read_bodies() == {"key": b"new"}
+    assert bucket.read_bodies() == {"key": b"new", "old": b"old"}
     bucket.rewind(moment, "--force")
-    assert bucket.read_bodies() == {}
+    assert bucket.read_bodies() == {"old": b"old"}
 
 
 def test_bad_times_missing_rights_and_suspended_versioning_change_nothing(bucket: Bucket) -> None:
+    bucket.put("old", b"old")
     moment = mark_moment()
     bucket.put("key", b"new")
     before = bucket.list_versions()
@@ -246,3 +258,36 @@ def test_bad_times_missing_rights_and_suspended_versioning_change_nothing(bucket
     bucket.set_versioning("Suspended")
     bucket.rewind(moment, "--force", code=1)
     assert bucket.list_versions() == before
+
+
+def test_a_mistyped_year_or_prefix_is_refused(bucket: Bucket) -> None:
+    bucket.put("key", b"new")
+    for text in ("2020-01-01T00:00Z", "2020-01-01 00:00 UTC", "2020-01-01 00:00:00 UTC"):
+        for options in ((), ("--dry-run",)):
+            assert "2020-01-01T00:00:00+00:00" in bucket.rewind(text, *options, code=1)
+    assert "'nope'" in bucket.rewind(mark_moment(), "--prefix", "nope", "--force", code=1)
+    assert bucket.read_bodies() == {"key": b"new"}
+    bucket.rewind("2020-01-01T00:00Z", "--force")
+    assert bucket.read_bodies() == {}
+
+
+@pytest.mark.parametrize(
+    ("error", "code"), [(KeyboardInterrupt(), 130), (RequestFailed("QuotaExceeded: full", 403), 1)]
+)
+def test_a_rewind_that_stops_early_says_how_to_continue(bucket, monkeypatch, error, code) -> None:
+    def fail_after_first(session: BucketSession, method: str, key: str, *rest: Any) -> Any:
+        if method == "PUT" and key != "a":
+            raise error
+        return request(session, method, key, *rest)
+
+    keys, request = "abcdefghij", BucketSession.request
+    for body in (b"old", b"new"):
+        moment = mark_moment()
+        for key in keys:
+            bucket.put(key, body)
+    with monkeypatch.context() as patch:
+        patch.setattr(BucketSession, "request", fail_after_first)
+        output = bucket.rewind(moment, code=code)
+    assert "1 restored" in output and "repeat" in output and "'j'" not in output
+    bucket.rewind(moment)
+    assert bucket.read_bodies() == dict.fromkeys(keys, b"old")
