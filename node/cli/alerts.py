@@ -17,7 +17,8 @@ def _send_test_message(api: AdminApi, as_json: AsJson = False) -> None:
     """Make a node send a test message to each target in its HOLDFAST_ALERT_URLS. Exits with code 1 if any fails.
 
     Targets are named by their position and scheme, because URLs contain passwords. Any node of a cluster can become
-    the sender, so test each one with --endpoint.
+    the sender, so test each one with --endpoint. A failure stays in `holdfast status` until a message succeeds or the
+    node restarts. A node that waits for its drives sends alerts, but cannot authenticate this command.
     """
     client = AdminClient(replace(api.load_config(), timeout_s=_TIMEOUT_S))
     response = client.request("POST", "/admin/v1/alerts/test")

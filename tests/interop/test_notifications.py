@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import email
 import email.policy
 import json
+import re
+import ssl
+import subprocess
 import threading
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -19,6 +23,7 @@ from node.app.notifications.delivery import send_message
 from node.app.notifications.messages import Message
 from node.base.config.options import Secret
 from node.cli.client import AdminClient, load_client_config
+from tests.servers.certificates import Certificates
 from tests.servers.holdfast import PROGRAM, ROOT_SETTINGS, Holdfast
 from tests.servers.hung import HungServer
 from tests.servers.process import Servers, free_port, until
@@ -30,6 +35,7 @@ class Inbox:
     def __init__(self) -> None:
         self.mails: list[Any] = []
         self.posts: list[dict[str, str]] = []
+        self.tls: ssl.SSLContext | None = None  # of the webhook
         self.smtp_port, self.http_port = free_port(), free_port()
         self.mail_url = f"mailto://ann:{SECRET}@127.0.0.1:{self.smtp_port}?from=nas@example.com&to=ann@example.com"
         self.hook_url = f"json://127.0.0.1:{self.http_port}/{SECRET}"
@@ -44,6 +50,15 @@ def inbox() -> Iterator[Inbox]:
     found = Inbox()
 
     class Webhook(BaseHTTPRequestHandler):
+        def setup(self) -> None:
+            if found.tls:
+                self.request = found.tls.wrap_socket(self.request, server_side=True)
+            super().setup()
+
+        def finish(self) -> None:
+            super().finish()
+            self.request.close()
+
         def log_message(self, *_: Any) -> None:
             """The request log would become part of a command's output."""
 
@@ -87,10 +102,12 @@ def test_the_test_command_reports_each_target_and_reveals_no_secret(inbox: Inbox
             assert result in line
         assert [mail["To"] for mail in inbox.mails] == ["ann@example.com"]
         assert [post["type"] for post in inbox.posts] == ["info"]
+        actions = node.command("status", "--check", code=1)
+        assert re.findall(r"target (\d)", actions) == ["3", "4", "5", "6"]
         admin = AdminClient(load_client_config(ROOT_SETTINGS, endpoint=node.url))
         name = admin.request("GET", "/admin/v1/cluster")["node"]
         bundle = admin.request("GET", "/admin/v1/nodes/diagnosis", query=[("node", name)])
-        shown = f"{output}{node.log()}{bundle}{admin.request('GET', '/admin/v1/config')}"
+        shown = f"{output}{actions}{node.log()}{bundle}{admin.request('GET', '/admin/v1/config')}"
         assert "HOLDFAST_ALERT_URLS" in shown and SECRET not in shown
 
 
@@ -107,6 +124,23 @@ def test_a_refused_start_is_reported_once_and_as_text(inbox: Inbox, tmp_path: Pa
     assert "critical" in mail["Subject"] and "NodeNotServing" in text and "Remedy" in text
     assert mail.get_content_type() == "text/plain" and str(drive) in text
     assert {each.name for each in drive.rglob("*")} == {"catalog", "CURRENT"}
+
+
+@pytest.mark.parametrize("variable", ["SSL_CERT_FILE", "SSL_CERT_DIR", None])
+def test_https_targets_use_the_trust_store_of_the_node(
+    inbox, tmp_path, monkeypatch, variable
+) -> None:
+    files, inbox.tls = Certificates(tmp_path), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    inbox.tls.load_cert_chain(files.crt, files.key)
+    subprocess.run(["openssl", "rehash", tmp_path], check=True)
+    if variable:
+        monkeypatch.setenv(variable, files.ca if variable == "SSL_CERT_FILE" else str(tmp_path))
+    url = Secret(inbox.hook_url.replace("json", "jsons"))
+    error = asyncio.run(send_message(url, Message("title", "body", "info")))
+    if variable:
+        assert not error and len(inbox.posts) == 1
+    else:
+        assert "SSL_CERT_FILE" in error and not inbox.posts
 
 
 async def test_a_delivery_to_a_hung_server_ends() -> None:

@@ -7,6 +7,7 @@ import errno
 import re
 from collections import Counter, defaultdict
 from dataclasses import replace
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -28,15 +29,16 @@ class Targets:
         self.attempts: Counter[str] = Counter()
         self.hung: set[str] = set()
         self.response_s = 0.0
+        self.error = ""
 
     async def send(self, url: Secret, message: Message | None) -> str:
-        if message is None:
-            return ""
+        if self.error or message is None:
+            return self.error
         self.attempts[url.value] += 1
         if url.value in self.hung:
             await asyncio.sleep(delivery.SEND_TIMEOUT_S)
             return "timed out"
-        self.text[url.value] += message.body + "\n"
+        self.text[url.value] += f"{message.title}\n{message.body}\n"
         await asyncio.sleep(self.response_s)
         return ""
 
@@ -134,6 +136,34 @@ def test_a_lost_file_that_only_the_scrub_notices_is_reported_until_it_is_replace
     simulate(scenario, seed=1, nodes=1, drives=1)
 
 
+def test_an_unreadable_object_does_not_hide_later_losses(targets) -> None:
+    async def lose(world: SimulatedCluster, key: str) -> None:
+        await world.client.request(1, "PUT", f"/photos/{key}", body=bytes(1 << 21))
+        await asyncio.sleep(20)
+        disk = world.drive(1, 1).disk
+        for path in [path for path, _ in disk.files() if "shards/" in path]:
+            disk.unlink(*disk.parent(f"{disk.path}/{path}"))
+        world.maintenance(1).scrubber.request_scrub()
+
+    async def scenario(world: SimulatedCluster) -> None:
+        await world.start()
+        await world.client.request(1, "PUT", "/photos")
+        await lose(world, "a")
+        await targets.wait_for(world, "Unreadable objects: 1")
+        for key in "bc":
+            await lose(world, key)
+            await asyncio.sleep(60)
+        await targets.wait_for(world, "Unreadable objects: 3")
+        for key in "bc":
+            await world.client.request(1, "DELETE", f"/photos/{key}")
+        await asyncio.sleep(320)
+        await lose(world, "d")
+        await targets.wait_for(world, "Unreadable objects: 2")
+
+    simulate(scenario, seed=1, nodes=1, drives=1)
+    assert re.findall(r"FIRING ObjectsUnreadable .* (\d)", targets.text[MAIL]) == ["1", "3", "2"]
+
+
 def test_a_wrong_cluster_secret_is_reported(targets) -> None:
     async def scenario(world: SimulatedCluster) -> None:
         await world.start()
@@ -183,6 +213,44 @@ def test_a_hung_target_is_shown_and_retried_and_affects_no_other(targets) -> Non
     assert targets.history(MAIL)["DriveFull"] == ["RESOLVED"]
 
 
+@pytest.mark.full
+def test_a_failed_check_on_any_node_is_shown_on_all_until_a_test_succeeds(targets) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
+        def count_notices() -> list[int]:
+            return [len(each.list_notices()) for each in notifiers]
+
+        targets.error = "invalid URL"
+        await world.start()
+        notifiers = [world.boxes[n].node.notifier for n in (1, 2, 3)]
+        assert count_notices() == [2, 2, 2]
+        await world.until(lambda: count_notices() == [6, 6, 6], 90)
+        for targets.error, tested, expected in (("", (1, 2, 3), 0), ("refused", (3,), 2)):
+            for number in tested:
+                await world.on(number, notifiers[number - 1].send_test_message())
+            await asyncio.sleep(25)
+            assert count_notices() == [expected] * 3
+
+    simulate(scenario, seed=1, nodes=3, drives=1)
+
+
+def test_a_target_that_recovers_after_the_end_learns_only_the_true_end(targets) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
+        await world.start()
+        node, disk = world.boxes[1].node, world.drive(1, 1).disk
+        targets.hung.add(MAIL)
+        disk.used_bytes = int(disk.size_bytes * 0.96)
+        await targets.wait_for(world, "FIRING DriveFull", CHAT)
+        disk.used_bytes = 0
+        await world.until(lambda: not node.alerts.active, 60)
+        ends = [datetime.fromtimestamp(node.core.clock.now() + s, UTC) for s in (0, 15)]
+        targets.hung.clear()
+        await targets.wait_for(world, "RESOLVED DriveFull")
+        assert any(f" to {end:%Y-%m-%d %H:%M} UTC" in targets.text[MAIL] for end in ends)
+
+    simulate(scenario, seed=1, nodes=1, drives=1)
+    assert targets.history(MAIL)["DriveFull"] == ["RESOLVED"]
+
+
 def test_the_survivor_reports_that_the_sender_and_the_quorum_are_lost(targets) -> None:
     async def scenario(world: SimulatedCluster) -> None:
         await world.start()
@@ -191,6 +259,10 @@ def test_the_survivor_reports_that_the_sender_and_the_quorum_are_lost(targets) -
         await asyncio.sleep(1)
         world.power_off(1)
         await targets.wait_for(world, "FIRING WriteQuorumLost")
+        title = "critical: Erasure set 0 has lost write quorum"
+        assert re.search(f"{title}.*\nOffline nodes: {world.names[0]}\n", targets.text[MAIL]), (
+            targets.text[MAIL]
+        )
         await asyncio.sleep(100)
         world.power_on(1)
         await targets.wait_for(world, "RESOLVED WriteQuorumLost")

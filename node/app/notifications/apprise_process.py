@@ -14,9 +14,14 @@ import smtplib
 import socket
 import ssl
 import sys
+from collections.abc import Callable
 from typing import Any
 
 import apprise
+
+from node.runtime.network.http_client import add_system_authorities
+
+_X509_NAME_MISMATCH = (62, 64)  # OpenSSL's codes for a host name and for an IP address
 
 
 class _FailureRecorder(logging.Handler):
@@ -36,13 +41,15 @@ def _describe_error(error: BaseException) -> str:
         error = cause
     match error:
         case smtplib.SMTPAuthenticationError():
-            return "the mail server refused the user or password"
+            return "the mail server refused the user or password (percent-encode both in the URL)"
         case smtplib.SMTPRecipientsRefused():
             return "the mail server refused the recipient"
         case smtplib.SMTPResponseException():
             return f"SMTP status {error.smtp_code}"
-        case ssl.SSLCertVerificationError():
-            return "the server's certificate is not trusted"
+        case ssl.SSLCertVerificationError(verify_code=code) if code in _X509_NAME_MISMATCH:
+            return "the server's certificate is for another host name"  # OpenSSL's text quotes it
+        case ssl.SSLCertVerificationError(verify_message=reason):
+            return f"the server's certificate is not trusted ({reason}; for a private CA, set SSL_CERT_FILE on the node)"
         case ssl.SSLError():
             return "the TLS handshake failed"
         case socket.gaierror():
@@ -52,6 +59,21 @@ def _describe_error(error: BaseException) -> str:
         case OSError(errno=int(number)):
             return os.strerror(number).lower()
     return type(error).__name__
+
+
+def _use_trust_store_of_node() -> None:
+    """Apprise takes no TLS context, and most of its services would trust only the bundle of certifi."""
+
+    def with_authorities(wrap: Callable[..., object]) -> Callable[..., object]:
+        def load_and_wrap(context: ssl.SSLContext, *arguments: object, **options: object) -> object:
+            context.load_default_certs()
+            add_system_authorities(context)
+            return wrap(context, *arguments, **options)
+
+        return load_and_wrap
+
+    for name in ("wrap_socket", "wrap_bio"):
+        setattr(ssl.SSLContext, name, with_authorities(getattr(ssl.SSLContext, name)))
 
 
 def _send(url: str, message: dict[str, Any] | None) -> str:
@@ -74,5 +96,6 @@ if __name__ == "__main__":
     request = json.load(sys.stdin.buffer)
     signal.alarm(request["lifetime_s"])  # ends this process even if the node is killed
     output, sys.stdout = sys.stdout, sys.stderr
+    _use_trust_store_of_node()
     output.write(_send(request["url"], request["message"]))
     output.flush()

@@ -48,9 +48,15 @@ class Ledger:
             changed_ms = _next_change_ms(known, now_s)
         self.merge([Incident(alert, True, changed_ms, (node,), dict.fromkeys(targets, 0))])
 
-    def record_resolved(self, incident: Incident, now_s: float) -> None:
+    def record_worse(self, alert: Alert, now_s: float) -> None:
+        """Makes a firing alert due again, with its new summary."""
+        known = self.incidents[alert.key]
+        alert = replace(alert, since_s=known.alert.since_s)
+        self.merge([replace(known, alert=alert, changed_ms=_next_change_ms(known, now_s))])
+
+    def record_resolved(self, incident: Incident, ended_s: float) -> None:
         self.merge(
-            [replace(incident, is_firing=False, changed_ms=_next_change_ms(incident, now_s))]
+            [replace(incident, is_firing=False, changed_ms=_next_change_ms(incident, ended_s))]
         )
 
     def record_delivery(self, target: str, incidents: Iterable[Incident]) -> None:

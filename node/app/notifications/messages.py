@@ -10,10 +10,12 @@ import msgspec
 
 from node.app.notifications.ledger import Incident
 from node.base.escaping import escape_line
-from node.runtime.observe.alerts import load_alert_rules
+from node.runtime.observe.alerts import NODE_NOT_SERVING, load_alert_rules
 
 MAX_INCIDENTS = 20  # in one message; the others follow in the next
 _KINDS = {"critical": "failure", "warning": "warning", "info": "info"}
+# These make the best titles, because they say what clients notice.
+_OUTAGES = (NODE_NOT_SERVING, "ReadQuorumLost", "WriteQuorumLost")
 
 
 class Message(msgspec.Struct, frozen=True):
@@ -29,20 +31,24 @@ def select_most_urgent(incidents: Iterable[Incident]) -> list[Incident]:
             not incident.is_firing,
             severity != "critical",
             severity == "info",
+            incident.alert.name not in _OUTAGES,
             incident.alert.key,
         )
 
     return sorted(incidents, key=rank)[:MAX_INCIDENTS]
 
 
-def build_message(incidents: Sequence[Incident], notices: Iterable[str] = ()) -> Message:
+def build_message(
+    incidents: Sequence[Incident], notices: Iterable[str] = (), offline_nodes: Sequence[str] = ()
+) -> Message:
     """The first incident determines the title."""
     first = incidents[0]
     state = first.alert.severity if first.is_firing else "resolved"
     more = f" (and {len(incidents) - 1} more)" if len(incidents) > 1 else ""
+    offline = [f"Offline nodes: {', '.join(offline_nodes)}"] if offline_nodes else []
     return Message(
         _build_title(f"{state}: {first.alert.summary}{more}"),
-        "\n\n".join([*map(_describe, incidents), *(f"Note: {each}" for each in notices)]),
+        "\n\n".join([*offline, *map(_describe, incidents), *(f"Note: {each}" for each in notices)]),
         _KINDS.get(state, "success"),
     )
 

@@ -32,6 +32,7 @@ from node.runtime.observe.alerts import NODE_NOT_SERVING, Alert, AlertMonitor
 INTERVAL_S = 10.0
 START_DELAY_S = 30.0  # for drives and peers to come online with their copies of the ledger
 RESOLVE_AFTER_S = 120.0  # outlasts flapping, and the gap in the metrics of a restarted node
+REPEAT_AFTER_S = 300.0  # between messages about further losses, which a scrub finds one by one
 HANDOVER_S = 60.0  # the longest wait for a peer that may be sending
 FIRST_RETRY_S, MAX_RETRY_S = 30.0, 900.0
 _CALL_S = 2.0
@@ -51,13 +52,15 @@ class NodeAlerts(msgspec.Struct, frozen=True):
     is_serving: bool  # otherwise it lacks most metrics, and an absent alert means nothing
     is_sending: bool
     incidents: tuple[Incident, ...] = ()  # those that differ from the request's
+    notices: tuple[str, ...] = ()  # about the targets that fail on this node
 
 
 @dataclass(slots=True)
 class _Target:
     name: str
     url: Secret
-    error: str = ""
+    error: str = ""  # of the last delivery
+    check_error: str = ""  # of the validation or a test message; it does not delay deliveries
     backoff_s: float = 0.0
     retry_at: float = -math.inf
     task: asyncio.Task[None] | None = None
@@ -77,14 +80,13 @@ class AlertNotifier:
             self._ledger, settings.node, settings.local_drive_paths, core.machine.files
         )
         self._clear_since: dict[str, float] = {}
+        self._fewest_losses: dict[int, int] = {}  # since the incident with this `changed_ms`
         self._waiting_since = math.inf
-        self._notices_of_sender: tuple[str, ...] = ()
+        self._notices_of_peers: tuple[str, ...] = ()
 
     async def run(self) -> None:
         core = self._core
-        await core.clock.sleep(START_DELAY_S)
-        for target in self._targets:  # a mistyped URL must not stay unnoticed until the first alert
-            self._record_result(target, await delivery.send_message(target.url, None))
+        await asyncio.gather(core.clock.sleep(START_DELAY_S), self._validate_urls())
         core.membership.set_heartbeat_value(_CAN_SEND, 1)
         while True:
             try:
@@ -92,6 +94,13 @@ class AlertNotifier:
             except Exception:  # a bug here must not stop the node
                 core.log.error("alert notification failed", reason=traceback.format_exc())
             await core.clock.sleep(INTERVAL_S)
+
+    async def _validate_urls(self) -> None:
+        """A mistyped URL must not stay unnoticed until the first alert."""
+        for target in self._targets:
+            if error := await delivery.send_message(target.url, None):
+                target.check_error = error
+                self._core.log.warning("alert target failed", target=target.name, reason=error)
 
     async def stop(self) -> None:
         """Lets running deliveries finish, so that the next sender does not repeat them."""
@@ -113,25 +122,33 @@ class AlertNotifier:
         sends = (delivery.send_message(target.url, message) for target in self._targets)
         errors = await asyncio.gather(*sends)
         for target, error in zip(self._targets, errors, strict=True):
+            target.check_error = error
             if not error:
                 self._record_result(target, "")
         return {target.name: error for target, error in zip(self._targets, errors, strict=True)}
 
     def list_notices(self) -> tuple[str, ...]:
-        if (sender := self._find_sender()) != self._core.settings.node:
-            return self._notices_of_sender if sender else ()
-        return tuple(self._describe_failure(target) for target in self._targets if target.error)
+        """Describes the failing targets of all nodes, because any node can become the sender."""
+        of_peers = self._notices_of_peers if self._find_sender() else ()
+        return (*self._describe_failures(), *of_peers)
 
-    def _describe_failure(self, target: _Target) -> str:
-        return (
+    def _describe_failures(self, without: _Target | None = None) -> tuple[str, ...]:
+        is_sender = (
+            self._is_sender()
+        )  # other nodes do not retry, so their last delivery is outdated
+        return tuple(
             f"{self._core.settings.node} cannot send alerts to target {target.name} of HOLDFAST_ALERT_URLS: "
-            f"{target.error}; correct that, and run `holdfast alerts test` on that node"
+            f"{error}; correct that, and run `holdfast alerts test` on that node"
+            for target in self._targets
+            if target is not without
+            and (error := (is_sender and target.error) or target.check_error)
         )
 
     # ---- every node -----------------------------------------------------------------------------
     def handle_request(self, request: AlertSyncRequest) -> NodeAlerts:
         self._ledger.merge(request.incidents)
-        self._notices_of_sender = request.notices
+        own = f"{self._core.settings.node} "
+        self._notices_of_peers = tuple(each for each in request.notices if not each.startswith(own))
         sent = {each.alert.key: each for each in request.incidents}
         newer = (each for key, each in self._ledger.incidents.items() if sent.get(key) != each)
         return replace(self._build_report(), incidents=tuple(newer))
@@ -154,6 +171,7 @@ class AlertNotifier:
             self._monitor.pending,
             is_serving=not waiting,
             is_sending=self._is_sender() or bool(self._list_deliveries()),
+            notices=self._describe_failures(),
         )
 
     def _can_send(self, node: str) -> bool:
@@ -208,6 +226,7 @@ class AlertNotifier:
         }
         for report in reports.values():
             self._ledger.merge(report.incidents)
+        self._notices_of_peers = tuple(n for peer in sorted(reports) for n in reports[peer].notices)
         return reports
 
     def _should_wait_for_peer(self, reports: Mapping[str, NodeAlerts]) -> bool:
@@ -225,6 +244,7 @@ class AlertNotifier:
         for node, report in reports.items():
             for alert in report.firing:
                 ledger.record_firing(alert, node, (t.name for t in self._targets), clock.now())
+        self._repeat_for_new_losses(reports)
         # After a restart, an alert is pending again although its cause never ended.
         present = {a.key for report in reports.values() for a in report.firing + report.pending}
         serving = {node for node, report in reports.items() if report.is_serving}
@@ -243,18 +263,38 @@ class AlertNotifier:
         }
         for key, since in self._clear_since.items():
             if now - since >= RESOLVE_AFTER_S:
-                ledger.record_resolved(ledger.incidents[key], clock.now())
+                ledger.record_resolved(ledger.incidents[key], clock.now() - (now - since))
+
+    def _repeat_for_new_losses(self, reports: Mapping[str, NodeAlerts]) -> None:
+        """An object that stays unreadable must not hide later losses."""
+        alerts = {node: a for node, report in reports.items() for a in report.firing if a.losses}
+        if not alerts:
+            return
+        worst, now_s = max(alerts.values(), key=lambda a: a.losses), self._core.clock.now()
+        known = self._ledger.incidents[worst.key]
+        fewest = self._fewest_losses.get(known.changed_ms, known.alert.losses)
+        if worst.losses > fewest:
+            if abs(now_s - known.changed_ms / 1000) >= REPEAT_AFTER_S:
+                self._ledger.record_worse(worst, now_s)
+        elif all(node in reports and reports[node].is_serving for node in known.nodes):
+            pending = (a.losses for report in reports.values() for a in report.pending)
+            # A node that has just restarted counts too.
+            self._fewest_losses = {known.changed_ms: min(fewest, max([worst.losses, *pending]))}
 
     def _start_delivery_if_due(self, target: _Target) -> None:
         clock = self._core.clock
         if (target.task and not target.task.done()) or clock.monotonic() < target.retry_at:
             return
-        if due := select_most_urgent(self._ledger.list_undelivered(target.name, clock.now())):
+        undelivered = self._ledger.list_undelivered(target.name, clock.now())
+        # An alert that has already ended is sent when it resolves, or when it returns.
+        if due := select_most_urgent(
+            i for i in undelivered if not (i.is_firing and i.alert.key in self._clear_since)
+        ):
             target.task = asyncio.create_task(self._deliver(target, due))
 
     async def _deliver(self, target: _Target, incidents: list[Incident]) -> None:
-        failing = (each for each in self._targets if each.error and each is not target)
-        message = build_message(incidents, map(self._describe_failure, failing))
+        offline = list(filter(self._core.membership.is_offline, self._core.peers.peers))
+        message = build_message(incidents, self._describe_failures(without=target), offline)
         error = await delivery.send_message(target.url, message)
         self._record_result(target, error)
         if not error:
@@ -268,3 +308,5 @@ class AlertNotifier:
         target.retry_at = self._core.clock.monotonic() + target.backoff_s
         if error:
             self._core.log.warning("alert target failed", target=target.name, reason=error)
+        else:
+            target.check_error = ""

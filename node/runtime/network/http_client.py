@@ -130,13 +130,18 @@ def client_tls_context() -> ssl.SSLContext:
     It is cached, because loading the certificates takes longer than a request.
     """
     context = ssl.create_default_context()
+    add_system_authorities(context)
+    return context
+
+
+def add_system_authorities(context: ssl.SSLContext) -> None:
+    """Completes a context that has loaded its default certificates."""
     # OpenSSL reads these variables instead of the system's locations, so the system's are added again.
     system = ssl.get_default_verify_paths()
     if "SSL_CERT_FILE" in os.environ and Path(system.openssl_cafile).is_file():
         context.load_verify_locations(cafile=system.openssl_cafile)
     if "SSL_CERT_DIR" in os.environ and Path(system.openssl_capath).is_dir():
         context.load_verify_locations(capath=system.openssl_capath)
-    return context
 
 
 def _describe_failure(error: BaseException) -> str:

@@ -70,6 +70,7 @@ class Alert(msgspec.Struct, array_like=True, frozen=True):
     )
     drive: str = ""
     cause: str = ""  # only in notifications
+    losses: int = 0  # the number of objects, for ObjectsUnreadable
 
 
 def build_not_serving_alert(node: str, since_s: float, cause: str) -> Alert:
@@ -123,7 +124,9 @@ class RuleEvaluator:
             summary = self._render_summary(rule, labels, value)
             fields = dict(labels, instance=self._instance)
             key, drive = _build_key(rule, fields), fields.get("drive", "")
-            alert = Alert(rule.name, rule.severity, summary, self.window.time_s - age_s, key, drive)
+            since_s = self.window.time_s - age_s
+            losses = int(value) if rule.name == "ObjectsUnreadable" else 0
+            alert = Alert(rule.name, rule.severity, summary, since_s, key, drive, losses=losses)
             (firing if age_s >= rule.hold_s else pending).append(alert)
         return EvaluationResult(tuple(firing), tuple(pending))
 
