@@ -98,7 +98,8 @@ def _print_scrub_result(response: dict[str, Any], faults: int, *, can_repair: bo
         )
     elif faults:
         terminal.print(
-            f"{faults} errors found and queued for repair; run `holdfast heal` to see the progress"
+            f"{faults} errors found and queued for repair, which needs enough intact shards: `holdfast heal` "
+            "shows the progress, and `holdfast heal unreadable` what cannot be repaired"
         )
     else:
         terminal.print("no errors found")
