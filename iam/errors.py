@@ -267,12 +267,12 @@ class WrongSecret(SecretError):
 
     def __init__(self) -> None:
         super().__init__(
-            "the cluster secret cannot decrypt this cluster's identity data: start this node "
+            "the cluster secret cannot decrypt this cluster's identity data. If it was generated, holdfast.env "
+            "is missing or wrong: restore that file to a drive and restart the node. Otherwise, start this node "
             "with the same HOLDFAST_CLUSTER_SECRET as the other nodes; if it was just "
             "changed, also set the previous one in HOLDFAST_CLUSTER_SECRET_PREVIOUS. Without a "
             "cluster secret, the root password is the secret, so set the previous password there, or in "
-            "MINIO_ROOT_PASSWORD_OLD on a node that uses MinIO's variables. If the secret was generated, "
-            "restore holdfast.env to a drive and restart the node"
+            "MINIO_ROOT_PASSWORD_OLD on a node that uses MinIO's variables"
         )
 
 

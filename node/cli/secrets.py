@@ -42,10 +42,11 @@ def separate_secret(
         raise ConfigError("give folders or --env-file, not both")
     if env_file:
         is_new = separation.separate_in_env_file(env_file)
-        steps = (
+        steps: tuple[str, ...] = (
             f"Added the cluster secret to {env_file}. Back that file up. Then:",
             "1. Copy its last two lines to every other node, and restart each node.",
-            "2. A minute later, remove the last line everywhere. Only then change the root password.",
+            "2. Wait until `holdfast status --check` passes: until then, users and keys need the last line.",
+            "3. Remove that line everywhere. Only then change the root password.",
         )
     else:
         resolved = resolve_settings({}, get_os_environ(), folders=folders or ())

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from node.services.identity.directory_encryption import extract_document, read_kek_ids
-from tests.servers.holdfast import PASSWORD, PROGRAM, USER, Holdfast
+from tests.cluster.dev_cluster import run_cli
+from tests.servers.holdfast import PASSWORD, PROGRAM, ROOT_SETTINGS, USER, Holdfast
 from tests.servers.process import Servers, until
 
 pytestmark = pytest.mark.light
@@ -76,6 +77,46 @@ def test_a_secret_is_separated_from_the_password_and_then_moved_off_the_drive(se
     node.restart()
     check(node)
     assert not list(node.path.glob("holdfast.env*"))
+
+
+def test_the_check_fails_for_as_long_as_the_previous_secret_is_needed(servers):
+    node = Holdfast(servers, "disk{1...2}")
+    fill(node)
+    node.stop()
+    (servers.dir / "disk2").rename(servers.dir / "unmounted")
+    node.env["HOLDFAST_CLUSTER_SECRET"] = "a-secret-that-no-drive-has"
+    node.process = servers.start(node.name, [PROGRAM, "serve", node.path], **node.env)
+
+    def run_check():
+        return run_cli(ROOT_SETTINGS, "status", "--check", "--endpoint", node.url)
+
+    until("the warning", lambda: "keep the previous secret" in run_check().stdout, step_s=0.3)
+    assert "status --check" in node.log()
+    node.stop()
+    (servers.dir / "unmounted").rename(servers.dir / "disk2")
+    node.start()
+    until("the check to pass", lambda: run_check().returncode == 0, step_s=0.3)
+    for drive in ("disk1", "disk2"):
+        (servers.dir / drive / "holdfast.env").unlink()
+    node.restart()
+    check(node)
+
+
+def test_the_log_and_the_status_ask_for_a_lost_file(servers):
+    node = Holdfast(servers, "data")
+    fill(node)
+    until("the copy of the identities", (node.path / "identity").exists)
+    node.stop()
+    (node.path / "holdfast.env").rename(servers.dir / "saved")
+    (node.path / "holdfast.env.copy").unlink()
+    node.process = servers.start(node.name, [PROGRAM, "serve", node.path], **node.env)
+    until("the error", lambda: "IAM directory cannot be opened" in node.log())
+    actions = node.command("status", "--check", code=1)
+    assert "holdfast.env is missing" in actions and "not loaded yet" not in actions
+    assert "secrets separate" not in node.log()
+    (servers.dir / "saved").rename(node.path / "holdfast.env")
+    node.restart()
+    check(node)
 
 
 @pytest.mark.parametrize(

@@ -68,8 +68,14 @@ def prepare_launch(resolved: ResolvedSettings) -> Launch:
         stored = stored_secrets.load_secrets(resolved, folders)
     if is_single and is_new and not stored.values:
         stored = stored_secrets.generate_secrets(resolved, folders)
-    settings = _build_settings(resolved, stored)
     has_password = resolved.values["root_password"].text is not None
+    try:
+        settings = _build_settings(resolved, stored)
+    except ConfigError as error:
+        if is_new or has_password or stored.values or resolved.is_minio_start:
+            raise
+        hint = f"If this node generated its credentials, restore {SECRETS_NAME} to a drive instead"
+        raise ConfigError(f"{error}\n{hint}") from error
     uses_file = not has_password and "root_password" in stored.values
     if not has_password:
         check_fallback(settings, stored, folders)
@@ -83,7 +89,7 @@ def prepare_launch(resolved: ResolvedSettings) -> Launch:
     warnings = (
         *settings.warnings,
         *_write_drive_files(files, folders),
-        *stored_secrets.list_secret_warnings(resolved, settings, stored),
+        *stored_secrets.list_secret_warnings(resolved, settings, stored, folders),
         *mount_checks.list_file_system_warnings(folders),
     )
     if is_single:

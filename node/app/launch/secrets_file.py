@@ -9,9 +9,11 @@ from __future__ import annotations
 
 import contextlib
 import enum
+import errno
 import hashlib
 import os
 import re
+import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -30,6 +32,7 @@ _VARIABLES = {
 }
 _CHECKSUM_LINE = re.compile(r"^# checksum (\S*)", re.MULTILINE)
 _KEK_LINE = re.compile(r"^# previous key ([0-9a-f]{64})\s*$", re.MULTILINE)
+_ADVICE = "# Do not edit: another cluster secret here makes users and keys unreadable. See docs/operate/secrets.md.\n"
 _HEADER = (
     "# The secrets of this node. Back them up: its users and keys cannot be read without them.\n"
 )
@@ -52,6 +55,7 @@ class SecretsCopy:
     text: str = field(default="", repr=False)
     problem: str = ""
     has_io_error: bool = False  # the drive may recover
+    is_access_denied: bool = False
 
 
 def read_copies(folder: str) -> list[SecretsCopy]:
@@ -67,12 +71,17 @@ def _read_copy(path: Path) -> SecretsCopy:
         variables = parse_env_text(text)
     except (FileNotFoundError, NotADirectoryError):
         return SecretsCopy(path, CopyState.MISSING)
+    except PermissionError:  # as after a restore with sudo
+        quoted = shlex.quote(str(path))
+        remedy = f"as root, run `chown {os.geteuid()} {quoted} && chmod 600 {quoted}`"
+        problem = f"cannot be read by this user: {remedy}, and restart the node"
+        return SecretsCopy(path, CopyState.DAMAGED, problem=problem, is_access_denied=True)
     except (OSError, ValueError) as error:
         return SecretsCopy(
             path,
             CopyState.DAMAGED,
             problem=f"cannot be read ({error})",
-            has_io_error=not isinstance(error, ValueError | PermissionError),
+            has_io_error=isinstance(error, OSError),
         )
     values = {name: variables[key] for name, key in _VARIABLES.items() if variables.get(key)}
     if kek := _KEK_LINE.search(text):
@@ -86,19 +95,20 @@ def _read_copy(path: Path) -> SecretsCopy:
 
 def repair_copy(copy: SecretsCopy, values: Mapping[str, str]) -> bool:
     """Makes the file an intact copy of `values`, durably. Returns whether it lacked them. Raises OSError."""
+    if copy.is_access_denied:  # it may be the only copy of the right secret
+        raise PermissionError(errno.EACCES, f"{copy.path.name} {copy.problem}")
     first_line = f"# checksum {_compute_checksum(values)}\n"
-    advice = "# To edit a value: stop the node, and delete the checksum and all other copies of this file.\n"
     owner = copy.path.with_name(layout.FORMAT_NAME)
     if copy.values == values and copy.state >= CopyState.UNCHECKED:
         if copy.state is CopyState.UNCHECKED:  # keeps the operator's own lines
-            text = first_line + advice + copy.text.replace(advice, "")
+            text = first_line + _ADVICE + copy.text.replace(_ADVICE, "")
             write_private_file(copy.path, text.encode(), owner)
         return False
     if any(not values.get(name, "").startswith(text) for name, text in copy.values.items()):
         # This may be an edit, or the last copy of another node's secrets.
         name = f"{layout.SECRETS_NAME}.replaced-{_compute_checksum(copy.values)}"
         write_private_file(copy.path.with_name(name), copy.text.encode(), owner)
-    lines = [first_line, advice, _HEADER]
+    lines = [first_line, _ADVICE, _HEADER]
     if PASSWORD_KEK in values:
         lines.append(f"# previous key {values[PASSWORD_KEK]}\n")
     lines += [_format_assignment(key, values[n]) for n, key in _VARIABLES.items() if n in values]

@@ -83,17 +83,20 @@ def describe_unusable_copies(resolved: ResolvedSettings, drives: Sequence[Folder
         return []
     # A failed drive also fails to open a file that it never had. Only a working one shows that there is none.
     is_any_working = any(drive.format for drive in drives)
-    errors = [
-        f"{copy.path} {copy.problem}"
+    unusable = [
+        copy
         for drive in drives
         for copy in drive.secrets
         if copy.problem and (copy.path.name in drive.credential_files or not is_any_working)
     ]
+    errors = [f"{copy.path} {copy.problem}" for copy in unusable]
+    if all(copy.is_access_denied for copy in unusable):
+        return errors
     remedy = (
         f"no intact copy of the secrets was found: mount every drive, restore {layout.SECRETS_NAME} from a backup, "
-        "or set its variables. If you edited it, delete its checksum line"
+        "or set its variables. If you edited it, undo that, and set the new values as variables"
     )
-    return [*errors, remedy] if errors else []
+    return [*errors, remedy]
 
 
 def _choose_copy(copies: Sequence[SecretsCopy], drives: Sequence[Folder]) -> SecretsCopy | None:
@@ -117,10 +120,26 @@ def _choose_copy(copies: Sequence[SecretsCopy], drives: Sequence[Folder]) -> Sec
     return usable[0] if usable else None
 
 
+def _is_secret_missing(settings: Settings, drives: Sequence[Folder]) -> bool:
+    """Returns whether the root password is the node's only secret, and does not open its identities."""
+    if settings.cluster_secret or settings.previous_cluster_secret or settings.adopted_cluster:
+        return False
+    cluster_id = max((drive.cluster_id for drive in drives), default=b"")
+    if not cluster_id or not (known := list_identity_kek_ids(drives)):
+        return False
+    return kek_id(derive_kek(settings.root_password.value, cluster_id)) not in known
+
+
 def list_secret_warnings(
-    resolved: ResolvedSettings, settings: Settings, stored: StoredSecrets
+    resolved: ResolvedSettings, settings: Settings, stored: StoredSecrets, folders: Sequence[Folder]
 ) -> list[str]:
     is_cluster = len(settings.node_names) > 1
+    if _is_secret_missing(settings, select_own_drives(folders)):
+        restore = "" if is_cluster else f"restore {layout.SECRETS_NAME} to a drive or "
+        return [
+            f"the secret that encrypts users and keys is missing: {restore}set HOLDFAST_CLUSTER_SECRET, and "
+            "restart the node. If it never had a cluster secret, set the previous root password again"
+        ]
     if settings.cluster_secret is None:
         argument = "--env-file FILE" if is_cluster else "FOLDER..."
         return [
@@ -131,8 +150,8 @@ def list_secret_warnings(
         return [f"set HOLDFAST_CLUSTER_SECRET on every node to the value in {stored.path}"]
     if "cluster_secret" in stored.values and not stored.is_used_by(settings):
         return [
-            "the drives still hold the previous cluster secret: when the node has been ready for a minute, delete "
-            f"{layout.SECRETS_NAME}* from every drive and restart it"
+            "the drives still hold the previous cluster secret, which is needed until `holdfast status --check` "
+            f"passes. Only then, back up and delete {layout.SECRETS_NAME}* on every drive, and restart the node"
         ]
     return []
 

@@ -17,6 +17,8 @@ from typing import Any
 
 HealthResult = tuple[bool, dict[str, Any]]
 
+IDENTITIES_NOT_LOADED = "identities are not loaded yet"
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SetLayout:
@@ -173,7 +175,7 @@ def _local_readiness_problems(snapshot: ClusterSnapshot) -> list[str]:
         [snapshot.not_ready_reason] if snapshot.not_ready_reason else _bootstrap_problems(snapshot)
     )
     if not snapshot.identity_ready:
-        reasons.append("identities are not loaded yet")
+        reasons.append(IDENTITIES_NOT_LOADED)
     return reasons
 
 

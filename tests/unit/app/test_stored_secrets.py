@@ -140,6 +140,7 @@ def test_a_restored_backup_wins_over_a_wrong_secret_that_got_a_checksum():
 def test_the_file_can_be_sourced_reformatted_and_edited():
     first, file = format_drives(serve("data")), Path("data/holdfast.env")
     original = file.read_text()
+    assert "Do not edit" in original and "delete" not in original
     text = original.replace("HOLDFAST_", "export HOLDFAST_") + "# mine\nEDITOR=vi\n"
     file.write_text(text, encoding="utf-16", newline="\r\n")
     before = snapshot(Path())
@@ -210,11 +211,43 @@ def test_a_node_that_sees_only_a_failed_drive_waits_for_the_other(monkeypatch, h
     assert serve("disk{1...2}", **OWN).settings.cluster_secret == (secret if has_secret else None)
 
 
+@pytest.mark.parametrize("has_spare", [True, False])
+def test_a_file_of_another_user_is_kept_and_needs_chown(monkeypatch, has_spare):
+    def open_file(path, *arguments, real=Path.open, **options):
+        if path.name == "holdfast.env":
+            raise PermissionError(errno.EACCES, "Permission denied")
+        return real(path, *arguments, **options)
+
+    format_drives(serve("data", **OWN))
+    Path("data/holdfast.env").write_text("HOLDFAST_CLUSTER_SECRET=restored-with-sudo")
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "open", open_file)
+        if has_spare:
+            (advice,) = serve("data", **OWN).settings.warnings
+        else:
+            delete("data/holdfast.env.copy")
+            with pytest.raises(ConfigError) as refused:
+                serve("data", **OWN)
+            advice = str(refused.value)
+    assert f"chown {os.geteuid()} " in advice and "backup" not in advice
+    assert "sudo" in Path("data/holdfast.env").read_text()
+
+
+def test_lost_generated_credentials_name_their_file():
+    format_drives(serve("data"))
+    delete("data/holdfast.env*")
+    with pytest.raises(ConfigError, match=r"restore holdfast\.env"):
+        serve("data")
+
+
 def test_a_lost_secret_is_never_replaced_by_a_new_one():
     format_drives(serve("data", **OWN))
     delete("data/holdfast.env*")
     before = snapshot(Path())
-    assert serve("data", **OWN).settings.cluster_secret is None
+    settings = serve("data", **OWN).settings
+    (warning,) = settings.warnings
+    assert settings.cluster_secret is None
+    assert "restore holdfast.env" in warning and "separate" not in warning
     with pytest.raises(ConfigError, match="restore"):
         separate("data", **OWN)
     assert snapshot(Path()) == before

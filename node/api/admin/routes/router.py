@@ -28,6 +28,7 @@ from node.api.admin.runbooks import find_runbook
 from node.api.admin.services import RouteServices, get_request_deadline
 from node.base import limits
 from node.base.errors import CodedError
+from node.runtime.observe.health import IDENTITIES_NOT_LOADED
 
 PREFIX = "/admin/v1"
 
@@ -64,10 +65,11 @@ async def get_cluster_status(services: RouteServices) -> models.ClusterStatus:
     await services.view.refresh_usage()
     cluster = services.view.cluster_status()
     notices = list(cluster.notices)
-    if cluster.ready:  # the identity service has started
-        if services.identity.directory_error_message:
-            notices.append(services.identity.directory_error_message)
-        if (lag_s := services.identity.directory_lag_s) > limits.IDENTITY_CATCH_UP_TIMEOUT_S:
+    if cluster.cluster_id:  # the identity service has started
+        if problem := services.identity.directory_error_message:  # waiting does not help
+            notices = [problem, *(each for each in notices if each != IDENTITIES_NOT_LOADED)]
+        lag_s = services.identity.directory_lag_s
+        if cluster.ready and lag_s > limits.IDENTITY_CATCH_UP_TIMEOUT_S:
             notices.append(
                 f"identities are {lag_s:.0f} s out of date: only the root user can authenticate"
             )
