@@ -49,7 +49,7 @@ def _describe_error(error: BaseException) -> str:
         case ssl.SSLCertVerificationError(verify_code=code) if code in _X509_NAME_MISMATCH:
             return "the server's certificate is for another host name"  # OpenSSL's text quotes it
         case ssl.SSLCertVerificationError(verify_message=reason):
-            return f"the server's certificate is not trusted ({reason}; for a private CA, set SSL_CERT_FILE on the node)"
+            return f"the server's certificate is not trusted ({reason}; for a private CA, set SSL_CERT_FILE)"
         case ssl.SSLError():
             return "the TLS handshake failed"
         case socket.gaierror():

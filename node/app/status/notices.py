@@ -38,7 +38,7 @@ def collect_operator_notices(
     ]
     found += node.core.metrics.list_warnings()
     found += node.notifier.list_notices()
-    if node.engine is not None and node.engine.identity.replica.needs_previous_secret:
+    if node.engine is not None and node.engine.identity.replica.committer.needs_rewrap:
         found.append(
             "users and keys are not yet encrypted with the new cluster secret, which needs a cluster that "
             "accepts writes: keep the previous secret and every holdfast.env until then"

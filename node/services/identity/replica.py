@@ -148,10 +148,6 @@ class DirectoryReplica:
     # ---- reading --------------------------------------------------------------------------------------
 
     @property
-    def needs_previous_secret(self) -> bool:
-        return self._rewrap
-
-    @property
     def uses_log(self) -> bool:
         return self.snapshot is not None and self.snapshot.head is not None
 
