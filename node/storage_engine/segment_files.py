@@ -6,12 +6,14 @@ import contextlib
 import ctypes
 import errno
 import os
+from functools import cached_property
 
 from node.storage_engine import layout
 from node.storage_engine.drive_folder import DriveFolder
 from node.storage_engine.vectored_io import write_all
 
 BLOCK_BYTES = 4096
+_COPY_BYTES = 1 << 20
 _BTRFS_MAGIC = 0x9123683E
 _PUNCH_HOLE = 0x03  # FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE
 
@@ -32,7 +34,12 @@ class SegmentFile:
         os.fdatasync(self._descriptor)
 
     def measure_size(self) -> int:
-        return os.fstat(self._descriptor).st_size
+        return os.lseek(self._descriptor, 0, os.SEEK_END)  # cheaper than fstat
+
+    @cached_property
+    def identity(self) -> tuple[int, int]:
+        status = os.fstat(self._descriptor)
+        return status.st_dev, status.st_ino
 
     def disable_readahead(self) -> None:
         with contextlib.suppress(OSError):
@@ -85,6 +92,31 @@ class SegmentDirectory:
     def open(self, number: int, *, writable: bool = False) -> SegmentFile:
         flags = (os.O_RDWR if writable else os.O_RDONLY) | os.O_CLOEXEC
         return SegmentFile(os.open(self._file_path(number), flags))
+
+    def measure_in_place(self, number: int, file: SegmentFile) -> int | None:
+        """Returns the size of an open segment, or None if its name no longer leads to it."""
+        try:
+            there = os.stat(self._file_path(number))
+        except FileNotFoundError:
+            return None
+        return there.st_size if (there.st_dev, there.st_ino) == file.identity else None
+
+    def restore(self, number: int, file: SegmentFile, synced: int) -> None:
+        """Copies an open segment back to its name, durably.
+
+        A file with that name may come from a backup, so its first `synced` bytes are kept.
+        """
+        try:
+            target = self.create(number)
+        except FileExistsError:
+            target = self.open(number, writable=True)
+        with contextlib.closing(target):
+            offset = min(synced, target.measure_size())
+            while data := file.read(offset, _COPY_BYTES):
+                target.write(offset, [memoryview(data)])
+                offset += len(data)
+            target.sync()
+        self.sync()
 
     def sync(self) -> None:
         """Makes the creation and removal of files, and of the directory itself, durable."""

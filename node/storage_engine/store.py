@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import mmap
 import os
 import sys
@@ -318,6 +319,8 @@ class DriveStore:
     def close(self, timeout_s: float) -> None:
         """Closes cleanly if that is possible within the timeout. Otherwise the next start runs a sweep."""
         is_maintenance_stopped = self._maintenance.stop(timeout_s)
+        with contextlib.suppress(DriveError):  # the next start reports what could not be saved
+            self._check_open_files()
         self._reclaimer.stop(timeout_s)
         tidy = (
             self._flusher.stop(timeout_s)
@@ -398,7 +401,7 @@ class DriveStore:
                 DriveFault.WRONG_DRIVE, "format.json was replaced or removed", condemns=True
             )
         took_s = layout.run_health_check(path)
-        self.catalog.engine.persist_synced_sequence()
+        self._check_open_files()
         self._ballast.adjust_size()
         total, free = self._space.refresh()
         catalog = self.catalog
@@ -423,6 +426,11 @@ class DriveStore:
             unconverted_bytes=catalog.estimate_unconverted_bytes(),
             journal_problem=get_journal_problem(catalog.engine),
         )
+
+    def _check_open_files(self) -> None:
+        for owner in (self.catalog.segments, self.catalog.engine):
+            for message in owner.check_open_files():
+                self._log(f"{message}. Keep other programs out of the drive's folder")
 
     def _log(self, message: str) -> None:
         print(f"drive {self._options.path}: {message}", file=sys.stderr, flush=True)

@@ -58,6 +58,9 @@ class MemorySegments:
     def sync(self) -> None:
         """Does nothing: a new file survives, if only empty."""
 
+    def measure_in_place(self, number: int, file: MemorySegment) -> int | None:
+        return len(file.data) if self.files.get(number) is file else None
+
     def quarantine(self, number: int) -> None:
         del self.files[number]
 

@@ -129,8 +129,9 @@ class SimEngine:
     def sync_wal(self) -> None:
         self.flush_to(self._log.written)
 
-    def persist_synced_sequence(self) -> None:
+    def check_open_files(self) -> list[str]:
         """Does nothing, because the simulated catalog has no files that could be damaged."""
+        return []
 
     def flush_to(self, batch: int) -> None:
         self._touch("fsync")

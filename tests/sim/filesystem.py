@@ -281,7 +281,7 @@ class SimOs:
 
     O_RDONLY, O_RDWR, O_CREAT = os.O_RDONLY, os.O_RDWR, os.O_CREAT
     O_DIRECTORY, O_CLOEXEC, O_DIRECT = os.O_DIRECTORY, os.O_CLOEXEC, os.O_DIRECT
-    O_EXCL = os.O_EXCL
+    O_EXCL, SEEK_END = os.O_EXCL, os.SEEK_END
     POSIX_FADV_RANDOM, POSIX_FADV_DONTNEED = 1, 4
     path = posixpath
 
@@ -338,6 +338,10 @@ class SimOs:
         end = min(offset + length, len(inode.data))
         disk.write(inode, bytes(max(0, end - offset)), offset)
         inode.holes.update(range(-(-offset // _PAGE), end // _PAGE))
+
+    def lseek(self, descriptor: int, offset: int, whence: int) -> int:
+        assert whence == os.SEEK_END
+        return int(self.fstat(descriptor).st_size) + offset
 
     def fstat(self, descriptor: int) -> Any:
         return _stat(self._files.opened(descriptor).what)

@@ -20,6 +20,7 @@ import rocksdict
 from node.base import limits
 from node.base.protocol.drive_ops import DriveFault
 from node.storage_engine.catalog.compaction_plan import BlobFile, CatalogSizes, TableFile
+from node.storage_engine.catalog.log_watch import LogWatch
 from node.storage_engine.catalog.synced_sequence import SyncedSequence
 from node.storage_engine.errors import DriveError
 
@@ -70,6 +71,7 @@ class RocksDatabase:
         except Exception as error:
             raise _classify_open_error(_to_drive_error(error, "open")) from error
         self._synced = SyncedSequence(path)
+        self._watch = LogWatch(path, self)
         _lower_compaction_priority()
 
     @staticmethod
@@ -123,10 +125,24 @@ class RocksDatabase:
             self._db.flush_wal(True)
         except Exception as error:
             raise _to_drive_error(error, "log sync", writing=True) from error
+        self._watch.check_logs(sequence)
         return sequence
 
-    def persist_synced_sequence(self) -> None:
+    def check_open_files(self) -> list[str]:
+        """Repairs and describes damage to the files in use, and persists the synced sequence number."""
+        messages = self._watch.check_all()
+        if self._synced.restore():
+            messages.append("catalog/synced was deleted, replaced or truncated; wrote it again")
         self._synced.sync()
+        return messages
+
+    def find_first_needed_log(self) -> int:
+        return int(self._db.property_int_value("rocksdb.min-log-number-to-keep") or 0)
+
+    def flush_memtables(self) -> None:
+        for files in (self.row_files, self.shard_files):
+            if any(files.count_memtable_entries()):  # while closing, even an empty flush fails
+                files.flush()
 
     def latest_sequence_number(self) -> int:
         """Returns the sequence number of the latest write, which continues across reopening."""
@@ -187,6 +203,7 @@ class RocksDatabase:
 
     def close(self) -> None:
         """Closes the database, once all iterators are dropped. Safe to call twice."""
+        self._watch.close()
         self._synced.close()
         self.row_files.release()
         self.shard_files.release()

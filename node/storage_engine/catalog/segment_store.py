@@ -11,10 +11,11 @@ compaction and conversion make, which are synced before any row refers to them, 
 from __future__ import annotations
 
 import contextlib
+import errno
 import math
 import struct
 import threading
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from node.base.limits import INLINE_SHARD_BYTES, MIB
@@ -63,7 +64,7 @@ class _WrittenSegment:
 
 
 class SegmentStore:
-    """The shards in a drive's segments. Callers hold the serving lock, except for `sync`."""
+    """The shards in a drive's segments. Callers hold the serving lock, except for `sync` and the check."""
 
     def __init__(self, catalog: CatalogRows, directory: SegmentDirectory) -> None:
         self._catalog = catalog
@@ -73,6 +74,9 @@ class SegmentStore:
         self.next_number = 0
         # Where the lost part of a segment begins: 0 if its file is gone, or the size of a truncated file.
         self.missing: dict[int, int] = {}
+        self.needs_file_check = False  # an open file was damaged, so others may be too
+        self.truncated: set[int] = set()  # while they were open
+        self._messages: list[str] = []
         self.audit_from: int | None = None  # the next segment whose counter is to be audited
         self.position: Position = (0, 0)  # the end of the last append
         self.marked = self.position
@@ -81,6 +85,7 @@ class SegmentStore:
         self.was_changed = False  # by an operation; maintenance resets it
         self._active: _WrittenSegment | None = None
         self._written: list[_WrittenSegment] = []
+        self._appending = threading.RLock()  # lets a sync seal the active segment
         self._syncing = threading.Lock()
         self._sync_failure: DriveError | None = None
         self._readers: dict[int, SegmentFile] = {}  # least recently used first
@@ -108,13 +113,16 @@ class SegmentStore:
     def append(self, key: bytes, epoch: bytes, shard: drive_ops.Shard) -> ShardLocation:
         """Stores a shard. If it raises DriveError (NO_SPACE or IO), no shard or counter has changed."""
         checksum = row_format.compute_checksum(key + epoch, shard)
-        try:
-            active = self._active or self._start_segment()
-            active.file.write(active.size, [memoryview(shard), memoryview(checksum)])
-        except OSError as error:
-            raise from_os_error(error, "appending to a segment", writing=True) from error
-        location = ShardLocation(active.number, active.size, len(shard) + len(checksum))
-        active.size += location.length
+        with self._appending:
+            try:
+                if (active := self._active) and active.file.measure_size() < active.size:
+                    self.seal(active.number)  # another append would hide the truncation
+                active = self._active or self._start_segment()
+                active.file.write(active.size, [memoryview(shard), memoryview(checksum)])
+            except OSError as error:
+                raise from_os_error(error, "appending to a segment", writing=True) from error
+            location = ShardLocation(active.number, active.size, len(shard) + len(checksum))
+            active.size += location.length
         self.position = (active.number, active.size)
         self.appended_bytes += location.length
         self.was_changed = True
@@ -151,27 +159,63 @@ class SegmentStore:
 
     def seal(self, number: int) -> None:
         """Ends the appends to a segment. The next `sync` closes it."""
-        if self._active is not None and self._active.number == number:
-            self._active.is_sealed = True
-            self._active = None
+        with self._appending:
+            if self._active is not None and self._active.number == number:
+                self._active.is_sealed = True
+                self._active = None
 
     # ---- durability ----
     def sync(self) -> None:
         """Syncs all appends, then writes the mark. It is durable with the next sync of the log. Thread-safe."""
         # The kernel reports a failure to only one sync, so syncs must not overlap, and none may follow a failure.
         with self._syncing:
-            if self._sync_failure is not None:
-                raise self._sync_failure
             position, appended = self.position, self.appended_bytes
-            try:
-                for segment in tuple(self._written):
-                    self._sync_segment(segment)
-            except OSError as error:
-                self._sync_failure = sync_error(error)
-                raise self._sync_failure from error
+            self._apply_to_written(self._sync_segment)
             if position != self.marked:
                 self.write_mark(position)
             self.synced_bytes = appended
+
+    def check_open_files(self) -> list[str]:
+        """Checks the files as a sync does, and describes the damage found since the last call. Thread-safe."""
+        if not self._syncing.acquire(blocking=bool(self._messages)):
+            return []  # the running sync checks them
+        try:
+            self._apply_to_written(self._check_file)
+            messages, self._messages = self._messages, []
+        finally:
+            self._syncing.release()
+        return messages
+
+    def _apply_to_written(self, action: Callable[[_WrittenSegment], object]) -> None:
+        if self._sync_failure is not None:
+            raise self._sync_failure
+        try:
+            for segment in tuple(self._written):
+                action(segment)
+        except OSError as error:
+            self._sync_failure = sync_error(error)
+            raise self._sync_failure from error
+
+    def _check_file(self, segment: _WrittenSegment) -> bool:
+        """Returns whether the file is intact, and otherwise saves what it can and closes it. Raises OSError."""
+        number, size = segment.number, segment.size
+        found = self.directory.measure_in_place(number, segment.file)
+        if found is not None and found >= size:
+            return True
+        self.seal(number)
+        name = f"segments/{number:010d}"
+        if found is None:
+            self.directory.restore(number, segment.file, segment.synced)
+            self._messages.append(f"{name} was deleted or replaced while in use; restored it")
+        if found is not None or segment.file.measure_size() < segment.size:
+            if segment.size > segment.synced:  # the next process drops these writes
+                raise OSError(errno.EIO, f"{name} was truncated during a write")
+            self.truncated = self.truncated | {number}  # the audit may be reading the set
+            self._messages.append(f"{name} was truncated while in use")
+        self.needs_file_check = True
+        self._written.remove(segment)
+        segment.file.close()
+        return False
 
     def _sync_segment(self, segment: _WrittenSegment) -> None:
         is_sealed = segment.is_sealed  # read first: the size is final once it is set
@@ -180,7 +224,9 @@ class SegmentStore:
             segment.file.sync()
             if not segment.synced:
                 self.directory.sync()
-            segment.synced = size
+        if not self._check_file(segment):
+            return
+        segment.synced = size
         if is_sealed:
             self._written.remove(segment)
             segment.file.close()

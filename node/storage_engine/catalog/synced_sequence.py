@@ -35,7 +35,10 @@ class SyncedSequence:
         self._path = os.path.join(catalog_path, NAME)
         self._descriptor = -1
         with contextlib.suppress(OSError):
-            self._descriptor = os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
+            self._descriptor = self._open()
+
+    def _open(self) -> int:
+        return os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
 
     def advance(self, number: int) -> None:
         with self._lock:
@@ -45,6 +48,20 @@ class SyncedSequence:
                 except OSError:
                     return
                 self._written = number
+
+    def restore(self) -> bool:
+        """Writes the file again if it has lost the number, and returns whether it did."""
+        if self._written <= read_synced_sequence(os.path.dirname(self._path)):
+            return False
+        with self._lock, contextlib.suppress(OSError):
+            # The first read may have overlapped a write.
+            is_lost = self._written > read_synced_sequence(os.path.dirname(self._path))
+            if is_lost and (previous := self._descriptor) >= 0:
+                self._descriptor, self._durable = self._open(), 0
+                os.close(previous)
+                os.pwrite(self._descriptor, _RECORD.pack(self._written, ~self._written), 0)
+                return True
+        return False
 
     def sync(self) -> None:
         """Makes the number durable. It opens the file again, so that it needs no lock that writes wait for."""

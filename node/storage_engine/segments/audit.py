@@ -21,14 +21,16 @@ class SegmentAuditor:
         self._queued: set[int] = set()  # missing segments whose repairs this process has queued
 
     def check_files(self) -> Steps:
-        """Finds missing files, rechecks those that were truncated at start-up, and queues the repair of lost shards.
+        """Finds missing files, rechecks those known to be truncated, and queues the repair of lost shards.
 
         The entries keep referring to such a file until they are repaired, so nothing is lost if it is restored.
         """
         segments = self._catalog.segments
+        segments.needs_file_check = False
         expected = set(segments.table.list_numbers())
         gone = dict.fromkeys(expected.difference((yield self._list_files)), 0)
-        missing = gone | segments.find_truncated(segments.missing.keys() - gone)
+        suspects = segments.missing.keys() | (segments.truncated & expected)
+        missing = gone | segments.find_truncated(suspects.difference(gone))
         self._queued = {n for n in self._queued if missing.get(n) == segments.missing.get(n, -1)}
         segments.missing = missing
         for number in sorted(missing.keys() - self._queued):

@@ -209,7 +209,7 @@ class SegmentMaintenance:
         self._space.refresh()
         is_low = self._measure_shortage() > 0
         audit_from = None if _AUDIT in self._retry_at else self._segments.audit_from
-        if now >= self._next_file_check:
+        if now >= self._next_file_check or self._segments.needs_file_check:
             self._next_file_check = now + limits.DRIVE_HOUSEKEEPING_S
             self._subject, self._job = _AUDIT, self._auditor.check_files()
         elif (found := self._choose_reclamation(now, is_low)) is not None:

@@ -87,6 +87,17 @@ class StagedFile:
             else:
                 self.written.append(run)
 
+    def require_written_bytes(self) -> None:
+        """Raises DriveError if another program has truncated the file, which the next write would hide."""
+        end = self.written[-1][1] if self.direct is None else self.direct.offset
+        if os.lseek(self.descriptor, 0, os.SEEK_END) < end:
+            raise DriveError(DriveFault.IO, f"{self.path} was truncated during the upload")
+
+    def require_in_place(self) -> None:
+        """Raises DriveError if the file was replaced, and OSError if it was deleted."""
+        if not os.path.samestat(os.stat(self.path), os.fstat(self.descriptor)):
+            raise DriveError(DriveFault.IO, f"{self.path} was replaced during the upload")
+
     def switch_to_buffered_io(self) -> None:
         """Writes the pending partial block and switches to buffered I/O. Raises OSError."""
         if self.direct is not None:
@@ -326,6 +337,9 @@ class ShardFiles:
             stage.direct = self._open_for_direct_io(stage.path, header)
             if stage.direct is None:
                 write_all(stage.descriptor, [memoryview(header)], 0)
+        except FileNotFoundError as error:  # the next process creates it, and scrubs the drive
+            detail = f"the folder {os.path.dirname(stage.path)} is missing"
+            raise DriveError(DriveFault.IO, detail, condemns=True) from error
         except OSError as error:
             raise from_os_error(error, "creating a shard file", writing=True) from error
         stage.broken = None
@@ -347,6 +361,7 @@ class ShardFiles:
         self._space.reserve_space(op.length)
         began = time.monotonic()
         try:
+            stage.require_written_bytes()
             direct = stage.direct
             if direct is not None and not self._space.is_low():
                 direct.preallocate(op.offset + op.length)
@@ -376,9 +391,11 @@ class ShardFiles:
                 f"the file has bytes {there}, but {size} bytes were expected",
             )
         try:
+            stage.require_written_bytes()
             stage.switch_to_buffered_io()
             if not self._relaxed:
                 os.fsync(stage.descriptor)
+            stage.require_in_place()
             if stage.path != stage.target:
                 self._quarantine_replaced_file(stage.target)
                 os.rename(stage.path, stage.target)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import mmap
 import queue
@@ -66,6 +67,10 @@ class Version:
     data_id: bytes = b""
 
 
+class WriteRefused(Exception):
+    """The drive returned an error for a commit."""
+
+
 class LocalDrive:
     """Use it as a context manager. `acknowledged` has the newest version of each key that it wrote."""
 
@@ -111,7 +116,9 @@ class LocalDrive:
         else:
             record = object_record(epoch, base, size=size) if size else tombstone(epoch, base)
             op = drive_ops.Commit(key, record, shard)
-        assert self.ask(op).accepted
+        if isinstance(reply := self.ask(op), drive_ops.Failed):
+            raise WriteRefused(reply)
+        assert reply.accepted
         self.ask(drive_ops.MarkCommitted(key, epoch))
         self.acknowledged[key] = Version(epoch, shard, data_id)
 
@@ -146,8 +153,11 @@ class LocalDrive:
 
 
 def read_files(drive: Path) -> dict[str, bytes]:
-    files = (file for file in drive.rglob("*") if file.is_file())
-    return {str(file.relative_to(drive)): file.read_bytes() for file in sorted(files)}
+    found = {}
+    for file in sorted(filter(Path.is_file, drive.rglob("*"))):
+        with contextlib.suppress(FileNotFoundError):  # RocksDB deletes a log after its flush
+            found[str(file.relative_to(drive))] = file.read_bytes()
+    return found
 
 
 def copy_drive(source: Path, target: Path) -> None:

@@ -10,6 +10,7 @@ import pytest
 
 from node.base.protocol import drive_ops
 from node.storage_engine import format_copy, layout
+from node.storage_engine.catalog.log_watch import LogWatch
 from tests.contract.drive_harness import new_epoch, object_record
 from tests.contract.storage_engine.damaged_drive import (
     DELETED,
@@ -103,8 +104,9 @@ def test_a_format_that_an_older_release_rewrote_wins_over_the_copy(tmp_path: Pat
     ids=lambda op: type(op).__name__,
 )
 def test_nothing_is_created_in_a_folder_that_took_the_drives_place(
-    tmp_path: Path, op: drive_ops.DriveOp
+    tmp_path: Path, op: drive_ops.DriveOp, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr(LogWatch, "check_logs", lambda *_: None)  # it would stop the journal sooner
     with LocalDrive(path := tmp_path / "drive") as drive:
         drive.format(1)
         drive.ask(drive_ops.EnableSegments())
