@@ -664,7 +664,9 @@ def patch_storage_engine(room: SimDrives) -> Iterator[SimDrives]:
         for module in (drive_opening, server):
             stack.enter_context(mock.patch.object(module, "RocksDatabase", SimEngine))
         stack.enter_context(
-            mock.patch.object(drive_opening, "prepare_journaled_database", lambda *_: SimEngine)
+            mock.patch.object(
+                drive_opening, "prepare_journaled_database", lambda *_, **__: SimEngine
+            )
         )
         stack.enter_context(mock.patch.object(store, "WalFlusher", SimSyncer))
         stack.enter_context(mock.patch.object(store, "CatalogReclaimer", SimReclaimer))
