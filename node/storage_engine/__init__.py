@@ -12,6 +12,7 @@ Operations that arrive together form one atomic batch, and a write is acknowledg
 - shards/: writing, reading, verifying and deleting shard files
 - salvage/: the journal of a drive without parity, and the recovery of its catalog
 - layout: the drive's directory, format.json and free space
+- write_throttle: keeps the writes to a nearly full drive within its reserve
 - format_copy, drive_folder: the repair of format.json, and the detection of a swapped folder
 - ack_record, sync_failure_recovery: detection of lost writes after a failed sync
 - message_reader, worker_handoff, vectored_io, errors: socket framing, system calls and errors

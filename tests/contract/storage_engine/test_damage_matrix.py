@@ -46,7 +46,7 @@ DISPENSABLE_FILES = {
     "bookkeeping": r"catalog/(IDENTITY|LOCK|LOG.*)|check",
     "synced": r"catalog/synced",
     "format": r"format\.json",
-    "format copy": r"catalog/format\.copy",
+    "format copy": r"(catalog|journal)/format\.copy",
     "journal": r"journal/\d+",
     "journal marker": r"journal/current",
 }
