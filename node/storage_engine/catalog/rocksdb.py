@@ -116,16 +116,19 @@ class RocksDatabase:
 
     def sync_wal(self) -> None:
         """Syncs the write-ahead log, making all earlier writes durable. Releases the GIL."""
-        self._synced.advance(self.sync_log())
+        self._confirm_sync(self.sync_log())
+
+    def _confirm_sync(self, sequence: int) -> None:
+        self._watch.check_logs(sequence)
+        self._synced.advance(sequence)
 
     def sync_log(self) -> int:
-        """Like `sync_wal`, but returns the synced sequence number instead of recording it."""
+        """Like `sync_wal`, but returns the synced sequence number instead of confirming it."""
         try:
             sequence: int = self._db.latest_sequence_number()
             self._db.flush_wal(True)
         except Exception as error:
             raise _to_drive_error(error, "log sync", writing=True) from error
-        self._watch.check_logs(sequence)
         return sequence
 
     def check_open_files(self) -> list[str]:

@@ -2,7 +2,8 @@
 
 A log that ends early looks the same after a power failure as after damage. This number tells them apart. It is written
 after each sync of the log and before the replies, so it is never too high. No write waits for its own sync, so after a
-power failure it can be as old as the last health check. A missing or corrupt file claims nothing.
+power failure it can be as old as the last health check. Beside a complete journal, which has the same number, it always
+can. A missing or corrupt file claims nothing.
 """
 
 from __future__ import annotations

@@ -99,11 +99,19 @@ class JournaledDatabase(RocksDatabase):
         self.journal.write(rows, shards)
 
     def sync_wal(self) -> None:
-        # Recorded last, so that a journal which ends before this number has lost frames.
-        self._synced.advance(self.journal.sync())
+        journal = self.journal
+        sequence = journal.sync()
+        # A complete journal both reveals and restores what a damaged log loses, so this can wait for a health check.
+        if not (journal.is_active and journal.last.position.passes):
+            self._confirm_sync(sequence)
+
+    def check_open_files(self) -> list[str]:
+        self._synced.advance(self.journal.last.sequence)
+        return super().check_open_files()
 
     def close(self) -> None:
         self.upkeep.stop()
+        self._synced.advance(self.journal.last.sequence)
         self.journal.mark_end()
         self.journal.close()
         super().close()
