@@ -200,6 +200,8 @@ def test_compaction_gives_up_a_shard_only_after_a_second_read_error(is_transient
 def test_a_missing_file_loses_only_its_shards_and_queues_their_repair(restarts: bool) -> None:
     async def scenario(drive: SegmentDrive) -> None:
         versions = await drive.put_all(range(6), 9 * KIB)
+        drive.catalog.segments.seal(2)  # a segment that still takes appends would be restored
+        drive.catalog.segments.sync()
         await drive.check()  # opens the descriptors
         del drive.disk.directory("/node/drive/segments").names["0000000002"]
         if restarts:
