@@ -12,6 +12,7 @@ import shutil
 import subprocess
 import time
 from collections.abc import Iterator
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -137,6 +138,7 @@ def test_every_runbook_command_runs(cluster: ClusterHarness, tmp_path, monkeypat
         s3.request_expecting_status("PUT", "/photos")
         enabled = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
         s3.request_expecting_status("PUT", "/photos", [("versioning", "")], enabled)
+        s3.request_expecting_status("PUT", "/photos/2025/photo", [], b"to rewind")
     assert cluster.put_object(1, "runbook", 1) == 200
     settings = {
         "HOLDFAST_ENDPOINT": "http://{}:{}".format(*world.s3_address(1)),
@@ -154,6 +156,7 @@ def test_every_runbook_command_runs(cluster: ClusterHarness, tmp_path, monkeypat
     ):
         command = " ".join(words).replace("BUCKET", "photos")
         command = re.sub(r"NODE:PATH|node2:9002/data/disk3", drive, command)
+        command = re.sub(r"--to \d\S+", f"--to {datetime.now(UTC).isoformat()}", command)
         if command in ran or command.startswith("node "):  # see test_node_commands.py
             continue
         with world.client_network():
