@@ -56,7 +56,7 @@ class DriveAdmin(Protocol):
     """Implemented by the StatusExchange, which in turn reports on the maintenance."""
 
     def is_any_drive_rebuilding(self) -> bool: ...
-    async def put_drive_into_service(self, path: str, *, rebuild: bool) -> None: ...
+    async def put_drive_into_service(self, path: str, *, rebuild: bool, force: bool) -> None: ...
 
 
 class Maintenance:
@@ -87,7 +87,9 @@ class Maintenance:
         )
 
         log = get_logger("holdfast.rebuild")
-        rebuild = partial(admin.put_drive_into_service, rebuild=True)
+        # RollbackRecovery checks the quorum itself. Unreadable objects must not keep all others degraded, and the
+        # old contents stay in retired/.
+        rebuild = partial(admin.put_drive_into_service, rebuild=True, force=True)
         self.rebuilder = DriveRebuilder(cluster, drives, path.repairer, log, job("rebuild"))
         self.rollback_check = RollbackCheck(cluster.me, drives, core.peers, core.membership, clock)
         self.rollback_recovery = RollbackRecovery(cluster, drives, rebuild, clock, log)
