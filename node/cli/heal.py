@@ -123,7 +123,7 @@ def _list_unreadable_objects(
 ) -> None:
     """List the object versions that cannot be read. Exits with code 1 if there are any, or the list is incomplete.
 
-    The list has the damage found so far, and survives restarts. A redundancy scan finds missing shards, and `holdfast
+    The list has the known damage, and survives restarts. A redundancy scan finds missing shards, and `holdfast
     heal scrub` finds corrupt data. An entry disappears when its version is repaired or no longer exists.
     """
     if scan:

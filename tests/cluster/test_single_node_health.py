@@ -146,10 +146,10 @@ def test_an_abandoned_upload_is_shown_and_aborted(node: Holdfast) -> None:
 @pytest.mark.light
 def test_corruption_is_found_and_never_served(node: Holdfast) -> None:
     s3, body = node.client("s3"), os.urandom(3_000_000)
-    s3.create_bucket(Bucket="rotten")
+    s3.create_bucket(Bucket="damaged")
     shards = (node.path if node.path.name == ONE_DRIVE else node.path.with_name("disk1")) / "shards"
     before = set(shards.rglob("*"))
-    s3.put_object(Bucket="rotten", Key="k", Body=body)
+    s3.put_object(Bucket="damaged", Key="k", Body=body)
     (file,) = until(
         "the shard", lambda: [f for f in set(shards.rglob("*")) - before if f.is_file()]
     )
@@ -160,19 +160,19 @@ def test_corruption_is_found_and_never_served(node: Holdfast) -> None:
     if node.path.name == ONE_DRIVE:
         assert "cannot be repaired" in shown
         with pytest.raises((ClientError, BotoCoreError)):
-            s3.get_object(Bucket="rotten", Key="k")["Body"].read()
+            s3.get_object(Bucket="damaged", Key="k")["Body"].read()
         s3.put_object_tagging(
-            Bucket="rotten", Key="k", Tagging={"TagSet": [{"Key": "a", "Value": "b"}]}
+            Bucket="damaged", Key="k", Tagging={"TagSet": [{"Key": "a", "Value": "b"}]}
         )
         assert json.loads(node.command("heal", "unreadable", "--json", code=1))["objects"] == [
             {
-                "bucket": "rotten",
+                "bucket": "damaged",
                 "key": "k",
                 "version": "null",
                 "reason": "damaged data",
                 "remedy": "",
             }
         ]
-        s3.put_object(Bucket="rotten", Key="k", Body=body)
+        s3.put_object(Bucket="damaged", Key="k", Body=body)
     node.command("heal", "unreadable")
-    assert read_or_none(s3, "rotten", "k") == body
+    assert read_or_none(s3, "damaged", "k") == body

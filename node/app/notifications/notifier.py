@@ -133,9 +133,8 @@ class AlertNotifier:
         return (*self._describe_failures(), *of_peers)
 
     def _describe_failures(self, without: _Target | None = None) -> tuple[str, ...]:
-        is_sender = (
-            self._is_sender()
-        )  # other nodes do not retry, so their last delivery is outdated
+        # Other nodes do not retry, so their last delivery is outdated.
+        is_sender = self._is_sender()
         return tuple(
             f"{self._core.settings.node} cannot send alerts to target {target.name} of HOLDFAST_ALERT_URLS: "
             f"{error}; correct that, and run `holdfast alerts test` on that node"

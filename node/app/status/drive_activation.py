@@ -41,7 +41,7 @@ async def _accept_rolled_back_drive(node: NodeStatusSource, index: int) -> bool:
     known = node.maintenance.rollback_check.drive_watermarks(drive.drive_id)
     deadline = node.core.clock.monotonic() + BOOTSTRAP_TIMEOUT_S
     if not await node.maintenance.rollback_recovery.is_needed_as_it_is(drive.drive_id):
-        return True  # its rebuild starts by itself
+        return True  # its rebuild starts automatically
     try:
         await node.core.dispatcher.request_by_drive_index(
             index, drive_ops.AcceptRollback(known), deadline=deadline
