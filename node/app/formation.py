@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 
 from node.app.core import ProcessCore
+from node.cluster.layout.agreement import LayoutAgreement
 from node.cluster.rpc.server import CallContext
 from node.cluster.state.bootstrap import ClusterBootstrap
 from node.cluster.state.bootstrap_rpc import ClusterHandshake, RpcFormatFileClient
@@ -36,6 +37,7 @@ class ClusterFormation:
             log=get_logger("holdfast.forming"),
             prepare_drive=prepare_drive,
         )
+        self.agreement = LayoutAgreement(self.bootstrap)
         self.handshake = ClusterHandshake(settings.node, core.dispatcher, self.bootstrap, get_check)
         self.upgrade = UpgradeFinalizer(
             settings=settings,

@@ -40,7 +40,7 @@ RETIRED = "retired"
 # Without parity: a second copy of the catalog's rows, and the originals that a salvage has replaced.
 JOURNAL, SALVAGED = "journal", "salvaged"
 # Equals node.cluster.drives.format_file.VERSION, which drive processes do not import.
-FORMAT_VERSION = 3
+FORMAT_VERSION = 4
 # The generated secrets of a single node (node.app.launch.stored_secrets).
 SECRETS_NAME, SPARE_SECRETS_NAME = "holdfast.env", "holdfast.env.copy"
 # Empty files that record which root credentials were used (node.app.launch.credential_history).

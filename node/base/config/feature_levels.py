@@ -25,4 +25,5 @@ SOURCE_NAMES = 4  # migrated versions that keep the source's version id or an ET
 MINIO_POLICIES = 4  # MinIO's policy syntax: format 4 of the stored directory, and bucket policies
 SEGMENTS = 5  # small shards in segment files: format.json version 3
 SCALE = 6  # the identity log, read events, lifecycle rules without days; 0.2.0 verifies repairs
-NEWEST = 6
+LAYOUT = 7  # the stored layout: format.json version 4
+NEWEST = 7

@@ -5,6 +5,9 @@ topology from its own drives. A replacement drive gets a new id and increments i
 (nodes, weights and any placement change in progress) has a single revision. The higher generation or revision wins,
 so matrices merge in any order and a returning old drive is distinguished from its replacement.
 
+From version 4, the file holds a *stored layout*: it also lists the nodes and drives by id, and every change, including
+a replacement, is a revision that a majority has chosen (node.cluster.layout.agreement). The higher revision wins.
+
 `state` is `forming` until every drive of the cluster or joining pool is formatted, then `formed`. One formed drive
 proves that all were written, so an interrupted bootstrap is never mistaken for a cluster with empty drives.
 
@@ -26,11 +29,12 @@ from erasure.errors import GeometryError
 from erasure.geometry import Geometry, group_drives
 from node.base.errors import ConfigError
 from node.base.limits import MAX_NODE_DRIVES, MIB
+from node.cluster.drives.members import LayoutDrive, LayoutNode, MemberState
 
 MAX_FORMAT_BYTES = 4 * MIB  # four times the size needed for MAX_VOLUMES drives
 T = TypeVar("T")
 
-VERSION = 3
+VERSION = 4
 ID_BYTES = 16
 
 
@@ -46,7 +50,8 @@ class BootstrapState(enum.StrEnum):
 class Pool(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     """A group of nodes and their erasure sets. `generations` counts the drive replacements in each slot of `sets`.
 
-    A removed pool stays in the list, so that pool and set numbers never change.
+    A removed pool stays in the list, so that pool and set numbers never change. In a stored layout, `nodes` and
+    `drives_per_node` describe the pool when it was created, because spares may have taken over slots since.
     """
 
     nodes: tuple[str, ...]
@@ -65,6 +70,14 @@ class Pool(msgspec.Struct, frozen=True, kw_only=True, dict=True):
             for set_index, members in enumerate(sets)
             for position, (node, drive) in enumerate(members)
         }
+
+    def replace_drive(self, row: int, position: int, drive_id: str) -> Pool:
+        generation = self.generations[row][position] + 1
+        return msgspec.structs.replace(
+            self,
+            sets=_replace_matrix_cell(self.sets, row, position, drive_id),
+            generations=_replace_matrix_cell(self.generations, row, position, generation),
+        )
 
     def merge_drive_replacements(self, other: Pool) -> Pool:
         """Returns this pool with, in each slot, the drive of the higher generation."""
@@ -95,6 +108,9 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     share of the keys. `former_weights` is set while keys may still be placed by the previous weights.
     `coming_weights` takes effect once the nodes of a new pool are serving. `uses_segments` is never cleared, so it
     needs no revision (node.cluster.state.upgrade).
+
+    The fields after `pools` belong to a stored layout. `voters` choose its next revision and are the lock servers;
+    `voters_revision` counts their changes. Requests under a placement older than `sealed` are refused.
     """
 
     cluster_id: str
@@ -111,6 +127,58 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     coming_weights: tuple[int, ...] | None = None
     uses_segments: bool = False
     pools: tuple[Pool, ...]
+    members: tuple[LayoutNode, ...] = ()
+    drives: tuple[LayoutDrive, ...] = ()
+    voters: tuple[str, ...] = ()
+    voters_revision: int = 0
+    sealed: int = 0
+
+    @property
+    def has_layout(self) -> bool:
+        return bool(self.members)
+
+    @cached_property
+    def nodes_by_id(self) -> dict[str, LayoutNode]:
+        return {node.id: node for node in self.members}
+
+    @cached_property
+    def drives_by_id(self) -> dict[str, LayoutDrive]:
+        return {drive.id: drive for drive in self.drives}
+
+    @cached_property
+    def slots_by_id(self) -> dict[str, tuple[int, int, int]]:
+        """Maps the id of each drive that holds a slot to (pool, set, slot)."""
+        return {
+            drive_id: (number, row, position)
+            for number, pool in enumerate(self.pools)
+            if not pool.removed
+            for row, ids in enumerate(pool.sets)
+            for position, drive_id in enumerate(ids)
+        }
+
+    def drives_of(self, node: str) -> tuple[LayoutDrive, ...]:
+        return tuple(drive for drive in self.drives if drive.node == node)
+
+    @property
+    def spares(self) -> tuple[LayoutDrive, ...]:
+        active = (drive for drive in self.drives if drive.state is MemberState.ACTIVE)
+        return tuple(drive for drive in active if drive.id not in self.slots_by_id)
+
+    def nodes_of_pool(self, number: int) -> tuple[str, ...]:
+        """Returns the nodes that hold the slots of a pool that has not been removed."""
+        pool = self.pools[number]
+        if not self.has_layout:
+            return pool.nodes
+        return tuple(dict.fromkeys(self.drives_by_id[d].node for ids in pool.sets for d in ids))
+
+    @property
+    def lock_servers(self) -> tuple[str, ...]:
+        """The voters or, without a stored layout, the nodes of the pools that own keys before and after a change."""
+        if self.has_layout:
+            return self.voters
+        shares = zip(self.pools, self.weights, self.former_weights or self.weights, strict=True)
+        owners = (pool for pool, now, before in shares if now and before)
+        return tuple(node for pool in owners for node in pool.nodes) or self.nodes
 
     @property
     def is_placement_changing(self) -> bool:
@@ -127,12 +195,17 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
     @cached_property
     def nodes(self) -> tuple[str, ...]:
-        """Returns the nodes of all pools that have not been removed, in order."""
+        """Returns the ids of the cluster's nodes, in order."""
+        if self.has_layout:
+            return tuple(node.id for node in self.members if node.is_member)
         return tuple(node for pool in self.pools if not pool.removed for node in pool.nodes)
 
     @cached_property
     def _slots_by_drive(self) -> dict[tuple[str, int], tuple[int, int, int]]:
         """Maps (node, drive index) to (pool, set, slot). A removed pool's node may have joined another pool."""
+        if self.has_layout:
+            slots = self.slots_by_id
+            return {(d.node, d.number): slots[d.id] for d in self.drives if d.id in slots}
         removed_first = sorted(enumerate(self.pools), key=lambda found: not found[1].removed)
         return {
             slot: (set_index, *place)
@@ -140,10 +213,15 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
             for slot, place in pool.slots_by_drive.items()
         }
 
+    @cached_property
+    def _drives_by_number(self) -> dict[tuple[str, int], LayoutDrive]:
+        return {(drive.node, drive.number): drive for drive in self.drives}
+
     @property
     def cluster_wide_fields(self) -> object:
         fields = (self.weights, self.former_weights, self.coming_weights)
-        return (self.revision, self.placement, fields, self.uses_segments, self.pools)
+        layout = tuple(getattr(self, name) for name in _LAYOUT_FIELDS)
+        return (self.revision, self.placement, fields, self.uses_segments, self.pools, layout)
 
     @property
     def _revision_sort_key(self) -> tuple[int, bytes]:
@@ -153,11 +231,13 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         return self.revision, msgspec.msgpack.encode(fields)
 
     def has_active_drive(self, node: str, drive: int) -> bool:
+        if self.has_layout:
+            return (node, drive) in self._drives_by_number
         place = self._slots_by_drive.get((node, drive))
         return place is not None and not self.pools[place[0]].removed
 
     def has_drive_in_any_pool(self, node: str, drive: int) -> bool:
-        return (node, drive) in self._slots_by_drive
+        return (node, drive) in self._slots_by_drive or (node, drive) in self._drives_by_number
 
     def is_alone_in_set(self, node: str, drive: int) -> bool:
         place = self._slots_by_drive.get((node, drive))
@@ -165,6 +245,8 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
     def drive_id_at(self, node: str, drive: int) -> str:
         """Returns the hex id of the drive in this slot."""
+        if self.has_layout:
+            return self._drives_by_number[node, drive].id
         pool, set_index, position = self._slots_by_drive[node, drive]
         return self.pools[pool].sets[set_index][position]
 
@@ -182,12 +264,7 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     def replace_drive(self, node: str, drive: int, drive_id: str) -> DriveFormat:
         """Returns the format with a new drive in this slot and the slot's generation incremented."""
         set_index, row, position = self._slots_by_drive[node, drive]
-        pool, generation = self.pools[set_index], self.replacement_count_at(node, drive) + 1
-        changed = msgspec.structs.replace(
-            pool,
-            sets=_replace_matrix_cell(pool.sets, row, position, drive_id),
-            generations=_replace_matrix_cell(pool.generations, row, position, generation),
-        )
+        changed = self.pools[set_index].replace_drive(row, position, drive_id)
         pools = (*self.pools[:set_index], changed, *self.pools[set_index + 1 :])
         mine = drive_id if (node, drive) == (self.node, self.drive) else self.drive_id
         return msgspec.structs.replace(self, pools=pools, drive_id=mine)
@@ -201,6 +278,8 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
             return self if self.state is BootstrapState.FORMED else other
         if self.cluster_wide_fields == other.cluster_wide_fields:
             return self  # the usual case, which each periodic probe meets once per drive
+        if self.has_layout or other.has_layout:
+            return max(self, other, key=lambda each: (each.has_layout, each.revision))
         is_other_newer = other._revision_sort_key > self._revision_sort_key
         newer, older = (other, self) if is_other_newer else (self, other)
         pools = [
@@ -215,12 +294,19 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         return combined.copy_for_drive(newer.node, newer.drive)
 
     def is_compatible(self, other: DriveFormat) -> bool:
+        if self.has_layout or other.has_layout:
+            return self.cluster_id == other.cluster_id
         # A revision has exactly one node list; replacing a node creates a new revision.
         same = (self.revision, self.state) == (other.revision, other.state)
         return self.cluster_id == other.cluster_id and all(
             mine.has_same_layout(theirs) and not (same and mine.nodes != theirs.nodes)
             for mine, theirs in zip(self.pools, other.pools, strict=False)
         )
+
+
+# Computes the next layout from the newest one. It may be called several times, and raises ClientError to refuse.
+LayoutEdit = Callable[[DriveFormat], DriveFormat]
+_LAYOUT_FIELDS = ("members", "drives", "voters", "voters_revision", "sealed")
 
 
 def _replace_matrix_cell(
@@ -277,8 +363,12 @@ def _upgrade_to_v3(old: Json) -> Json:
     return {**old, "version": 3, "uses_segments": False}
 
 
+def _upgrade_to_v4(old: Json) -> Json:
+    return {**old, "version": 4}
+
+
 # Pure upgrades from each version to the next. They must preserve the meaning.
-STEPS: dict[int, Callable[[Json], Json]] = {1: _upgrade_to_v2, 2: _upgrade_to_v3}
+STEPS: dict[int, Callable[[Json], Json]] = {1: _upgrade_to_v2, 2: _upgrade_to_v3, 3: _upgrade_to_v4}
 
 
 def _downgrade_to_v1(value: Json) -> Json:
@@ -294,6 +384,8 @@ def encode_format(value: DriveFormat) -> bytes:
     """Encodes a format as readable, deterministic JSON."""
     version = _min_format_version(value)
     fields = {"version": version, **msgspec.to_builtins(value)}
+    if version < 4:
+        fields = {name: field for name, field in fields.items() if name not in _LAYOUT_FIELDS}
     if version < 3:
         del fields["uses_segments"]
     if version == 1:
@@ -302,6 +394,8 @@ def encode_format(value: DriveFormat) -> bytes:
 
 
 def _min_format_version(value: DriveFormat) -> int:
+    if value.has_layout:
+        return 4
     if value.uses_segments:
         return 3
     return 2 if value.has_changed_pools else 1
@@ -360,10 +454,24 @@ def _validate_format(value: DriveFormat) -> None:
         all(_is_valid_id(text) for text in (value.cluster_id, value.drive_id, *ids)), "invalid id"
     )
     _require(value.durability in ("strict", "relaxed"), "unknown durability")
+    if value.has_layout:
+        _validate_layout(value)
+        return
     _require((value.node, value.drive) in value._slots_by_drive, "its slot is not in the matrix")
     _require(
         value.drive_id_at(value.node, value.drive) == value.drive_id, "its id is not in its slot"
     )
+
+
+def _validate_layout(value: DriveFormat) -> None:
+    _require(len(value.nodes_by_id) == len(value.members), "a node is listed twice")
+    counts = {len(value.drives), len(value.drives_by_id), len(value._drives_by_number)}
+    _require(len(counts) == 1, "a drive is listed twice")
+    for drive in value.drives:
+        _require(_is_valid_id(drive.id) and 0 <= drive.number < MAX_NODE_DRIVES, "invalid drive")
+        _require(drive.node in value.nodes_by_id, "a drive has no node")
+    _require(value.slots_by_id.keys() <= value.drives_by_id.keys(), "a slot has no drive")
+    _require(bool(value.voters) and set(value.voters) <= value.nodes_by_id.keys(), "invalid voters")
 
 
 def _validate_pool(pool: Pool) -> None:

@@ -32,7 +32,7 @@ from datetime import UTC, datetime
 
 from msgspec.structs import replace as replace_fields
 
-from node.base.config.feature_levels import SEGMENTS
+from node.base.config.feature_levels import LAYOUT, SEGMENTS
 from node.base.config.settings import Settings
 from node.base.errors import ClientError, Unavailable
 from node.base.limits import BOOTSTRAP_REPORT_S, BOOTSTRAP_TIMEOUT_S
@@ -44,6 +44,7 @@ from node.cluster.drives.format_file import (
     new_format,
     new_pool,
 )
+from node.cluster.drives.layout_edits import derive_layout
 from node.cluster.drives.startup_classification import (
     ClassificationResult,
     DriveClassification,
@@ -257,6 +258,8 @@ class ClusterBootstrap:
             created=created.isoformat().replace("+00:00", "Z"),
         )
         lowest_level = min(self._get_feature_levels().values())
+        if lowest_level >= LAYOUT:
+            return derive_layout(plan, self._settings.volumes)
         return replace_fields(plan, uses_segments=lowest_level >= SEGMENTS)
 
     # ---- in a formed cluster -----------------------------------------------------------------------

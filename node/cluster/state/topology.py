@@ -9,13 +9,14 @@ from hashlib import blake2b
 
 import msgspec
 
-from erasure.geometry import Geometry, group_drives
+from erasure.geometry import Geometry
 from erasure.placement import pool_index_for_key, set_index_for_key
 from erasure.sites import default_pool_parity
 from node.base.config.settings import ConfiguredPool, Settings
 from node.base.config.volumes import sites_by_node
 from node.cluster.drives.format_file import DriveFormat, Pool
-from node.cluster.drives.startup_classification import configured_drives
+from node.cluster.drives.layout_edits import derive_layout
+from node.cluster.drives.members import LayoutDrive, MemberState
 
 # Incremented for every change that nodes of different versions would misinterpret.
 PROTOCOL_VERSION = 1
@@ -23,12 +24,13 @@ PROTOCOL_VERSION = 1
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DriveSlot:
-    """One drive of a set. `drive` is its index on its node."""
+    """One drive of a set. `drive` is its number on its node. A vacant slot's drive never serves again."""
 
     node: str
     drive: int
     drive_id: bytes
     path: str
+    is_vacant: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -66,6 +68,10 @@ class Topology:
     former_weights: tuple[int, ...] | None = None
     revision: int = 0
     sites: Mapping[str, str] = field(default_factory=dict)
+    has_layout: bool = False  # the layout is stored, and a majority can change it
+    voters: tuple[str, ...] = ()  # empty: all nodes
+    voters_revision: int = 0
+    sealed: int = 0  # requests under an older placement revision are refused
     is_upgrade_finalized: bool = (
         True  # older releases can no longer join (node.cluster.state.upgrade)
     )
@@ -94,17 +100,10 @@ class Topology:
     def pool_may_hold_objects(self, pool: int) -> bool:
         return any(each[pool] for each in (self.weights, self.former_weights or self.weights))
 
-    @cached_property
+    @property
     def lock_servers(self) -> tuple[str, ...]:
-        """The nodes whose majority grants a lock: those of the pools that own keys both before and after a change.
-
-        They therefore stay the same during the change, and the nodes of a drained pool may be stopped.
-        """
-        weights = [self.weights, self.former_weights or self.weights]
-        passive = {
-            slot.node for s in self.sets for slot in s.slots if not all(w[s.pool] for w in weights)
-        }
-        return tuple(node for node in self.nodes if node not in passive) or self.nodes
+        """The nodes whose majority grants a lock."""
+        return self.voters or self.nodes
 
     def is_at_other_site(self, node: str) -> bool:
         return self.sites.get(node) != self.sites.get(self.me)
@@ -125,12 +124,12 @@ class Topology:
 
 def build_topology(settings: Settings, cluster: DriveFormat) -> Topology:
     """Builds the topology of a formed cluster. `cluster` must already be validated against the settings."""
-    listed = {(place.node, place.drive): place.path for place in configured_drives(settings)}
+    layout = cluster if cluster.has_layout else derive_layout(cluster, settings.volumes)
     sets: list[ErasureSet] = []
     first_index = 0
     for number, pool in enumerate(cluster.pools):
         if not pool.removed:
-            sets += _build_erasure_sets(pool, number, first_index, listed)
+            sets += _build_erasure_sets(pool, number, first_index, layout.drives_by_id)
         first_index += len(pool.sets)
     return Topology(
         cluster_id=bytes.fromhex(cluster.cluster_id),
@@ -143,23 +142,28 @@ def build_topology(settings: Settings, cluster: DriveFormat) -> Topology:
         former_weights=cluster.former_weights,
         revision=cluster.placement,
         sites=sites_by_node(settings.volumes),
+        has_layout=cluster.has_layout,
+        voters=layout.voters,
+        voters_revision=layout.voters_revision,
+        sealed=layout.sealed,
         is_upgrade_finalized=cluster.uses_segments,
     )
 
 
 def _build_erasure_sets(
-    pool: Pool, number: int, first_index: int, listed: Mapping[tuple[str, int], str]
+    pool: Pool, number: int, first_index: int, drives: Mapping[str, LayoutDrive]
 ) -> list[ErasureSet]:
     found = []
-    for row, members in enumerate(group_drives([pool.drives_per_node] * len(pool.nodes))):
+    for row, ids in enumerate(pool.sets):
         slots = tuple(
             DriveSlot(
-                node=pool.nodes[node],
-                drive=drive,
-                drive_id=bytes.fromhex(pool.sets[row][position]),
-                path=listed.get((pool.nodes[node], drive), ""),
+                node=drive.node,
+                drive=drive.number,
+                drive_id=bytes.fromhex(drive.id),
+                path=drive.path,
+                is_vacant=drive.state is MemberState.LOST,
             )
-            for position, (node, drive) in enumerate(members)
+            for drive in (drives[drive_id] for drive_id in ids)
         )
         n = len(slots)
         found.append(

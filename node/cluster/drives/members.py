@@ -1,0 +1,42 @@
+"""The nodes and drives of a stored layout (node.cluster.drives.format_file), which are known by id."""
+
+from __future__ import annotations
+
+import enum
+
+import msgspec
+
+
+class MemberState(enum.StrEnum):
+    ACTIVE = "active"
+    LEAVING = "leaving"  # serves until its data has moved, and is then removed
+    LOST = "lost"  # never serves again; any slot that it still has is vacant
+    RELEASED = "released"  # a drive whose set was dropped; its node empties it and makes it a spare
+    REMOVED = "removed"  # a node that has left, listed so that it learns this when it returns
+
+
+class LayoutNode(msgspec.Struct, frozen=True, kw_only=True):
+    """A node. Its id is the name under which it joined, and never changes. `address` is its last known host:port."""
+
+    id: str
+    address: str
+    site: str = ""
+    state: MemberState = MemberState.ACTIVE
+
+    @property
+    def is_member(self) -> bool:
+        return self.state in (MemberState.ACTIVE, MemberState.LEAVING)
+
+
+class LayoutDrive(msgspec.Struct, frozen=True, kw_only=True):
+    """A drive. An active one that is in no erasure set is a spare.
+
+    An id holds at most one slot in its life, so an emptied drive gets a new one. `number` is unique within the node,
+    and is the drive's bit in heartbeat masks. `path` is where the node last found it.
+    """
+
+    id: str
+    node: str
+    number: int
+    path: str
+    state: MemberState = MemberState.ACTIVE

@@ -1,0 +1,1 @@
+"""Changes the cluster's layout: its nodes, drives and erasure sets."""
