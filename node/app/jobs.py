@@ -104,6 +104,7 @@ def build_main_process_jobs(
         make_periodic_job(
             "drive-locations", exchange.local.locate_drives, exchange.local.have_drives_changed
         ),
+        make_periodic_job("layout", maintenance.layout.run_once, maintenance.layout.is_due),
         make_periodic_job("smart", smart),
         *([make_periodic_job("vault-token", token.run_once)] if token else []),
         # repair

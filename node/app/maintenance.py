@@ -18,6 +18,8 @@ from node.app.core import ProcessCore
 from node.app.engine import NodeEngine
 from node.app.formation import ClusterFormation
 from node.base.errors import ClientError
+from node.cluster.layout.assessment import Facts
+from node.cluster.layout.controller import LayoutController, Observations
 from node.cluster.quorum.cluster import (
     DRIVES_AVOIDED,
     DRIVES_ONLINE,
@@ -56,6 +58,8 @@ class DriveAdmin(Protocol):
     """Implemented by the StatusExchange, which in turn reports on the maintenance."""
 
     def is_any_drive_rebuilding(self) -> bool: ...
+    def collect_drive_facts(self) -> Facts: ...
+    async def require_data_elsewhere(self, node: str, path: str) -> None: ...
     async def put_drive_into_service(self, path: str, *, rebuild: bool, force: bool) -> None: ...
 
 
@@ -71,6 +75,15 @@ class Maintenance:
         documents, lister, uploads = path.documents, path.lister, engine.objects.uploads
         self.pools = _build_pool_manager(core, formation, engine.lock_service)
         self.rebalancer = _build_rebalancer(core, formation.bootstrap, path, job("rebalance"))
+        observations = Observations(
+            collect_facts=admin.collect_drive_facts,
+            have_old_requests_ended=self.rebalancer.have_old_requests_ended,
+            is_rebuild_paused=partial(engine.scheduler.is_paused, "rebuild"),
+            require_data_elsewhere=admin.require_data_elsewhere,
+        )
+        self.layout = LayoutController(
+            core.settings, cluster, formation.bootstrap, formation.agreement, observations
+        )
 
         log = get_logger("holdfast.repair")
         self.repairs = repairs = RepairQueue(cluster, drives, job("repair"), metrics.repair)
@@ -183,6 +196,7 @@ def _build_pool_manager(
         members=core.membership,
         shake_hands=formation.shake_hands,
         topology_lock=topology_lock,
+        change_layout=formation.agreement.change,
         clock=core.clock,
         rng=core.rng,
         log=get_logger("holdfast.pools"),

@@ -10,6 +10,7 @@ from enum import StrEnum
 
 from node.api.admin.models import ClusterStatus, ErasureSet, Node
 from node.api.admin.required_actions import list_other_notices
+from node.base.config.sizes import format_size
 from node.base.limits import RESOLVE_AFTER_S
 
 STALE_S = 10.0  # older status reports are shown with their age
@@ -220,14 +221,3 @@ def format_duration(seconds: float) -> str:
         if seconds >= 2 * length:
             return f"{seconds / length:.0f} {unit}"
     return f"{seconds:.0f} s"
-
-
-def format_size(count_bytes: float) -> str:
-    value = float(count_bytes)
-    if value < 1024:
-        return f"{value:.0f} B"
-    for unit in ("KiB", "MiB", "GiB", "TiB"):
-        value /= 1024
-        if value < 1024:
-            return f"{value:.3g} {unit}" if value < 999.5 else f"{value:.0f} {unit}"
-    return f"{value / 1024:,.3g} PiB"

@@ -13,7 +13,7 @@ from collections.abc import Callable
 import msgspec
 
 from node.app.notifications.notifier import AlertSyncRequest
-from node.app.status import drive_activation, safe_shutdown, support_bundle
+from node.app.status import data_guards, drive_activation, safe_shutdown, support_bundle
 from node.app.status.admin_messages import (
     ActivateDriveRequest,
     AdminRequest,
@@ -25,6 +25,7 @@ from node.app.status.admin_messages import (
     ReloadJobSettingsRequest,
     TracePage,
 )
+from node.app.status.drive_facts import build_drive_facts
 from node.app.status.interfaces import NodeStatusSource
 from node.app.status.local_report import LocalReporter
 from node.app.status.reports import (
@@ -41,6 +42,7 @@ from node.base.limits import (
     TRACE_DETAILS_PAGE,
     TRACE_DETAILS_S,
 )
+from node.cluster.layout.assessment import Facts
 from node.cluster.quorum.fan_out import FanOut
 from node.cluster.rpc.methods import RpcMethod
 from node.cluster.rpc.server import CallContext
@@ -209,6 +211,12 @@ class StatusExchange:
             return True
         alive = self._core.membership.online_peers()
         return any(r.list_runs("rebuild") for peer, (_, r) in self.cached.items() if peer in alive)
+
+    def collect_drive_facts(self) -> Facts:
+        return build_drive_facts(self.reports_of_online_nodes())
+
+    async def require_data_elsewhere(self, node: str, path: str) -> None:
+        await data_guards.require_data_elsewhere(self._node.require_engine().cluster, node, path)
 
     async def send_admin_request(
         self, peer: str, admin_request: AdminRequest, *, deadline: float

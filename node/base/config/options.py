@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ipaddress
 import itertools
+import math
 import re
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -145,6 +146,14 @@ def _make_choice_parser(*choices: str) -> Callable[[str], str]:
         return text.lower()
 
     return parse
+
+
+def _parse_delay(text: str) -> float:
+    if text.lower() == "off":
+        return math.inf
+    if not (match := re.fullmatch(r"([1-9]\d{0,5}) ?([smhd])", text.lower())):
+        raise ValueError(f"{text!r} is not a delay; write 90s, 30m, 12h, 7d or off")
+    return float(match[1]) * {"s": 1, "m": 60, "h": 3600, "d": 86_400}[match[2]]
 
 
 def _parse_lifecycle_day_seconds(text: str) -> float:
@@ -436,6 +445,10 @@ OPTIONS: tuple[Option, ...] = (
            help="file in which a node records its URLs, for `holdfast` commands on its machine; the image sets it"),
     Option(name="feature_level", parse=_parse_feature_level, default=str(NEWEST),
            help="set to an older version's level to keep a downgrade to that version possible"),
+    Option(name="drive_failure_delay", parse=_parse_delay, default="1h",
+           help="how long a drive may fail before a spare takes over from it, or off"),
+    Option(name="node_failure_delay", parse=_parse_delay, default="1d",
+           help="how long a node may be offline before spares take over from its drives, or off"),
     Option(name="lifecycle_day_s", parse=_parse_lifecycle_day_seconds, default="86400",
            help="length of a day in seconds for lifecycle rules and inventories; change it only in tests"),
     Option(name="guard", parse=_make_choice_parser("on", "off"), default="on",

@@ -107,6 +107,8 @@ class Settings:
     replication_targets_file: str | None = None  # read again for renewed credentials
     storage_classes: Mapping[str, str] = field(default_factory=dict)  # TARGET/BUCKET by name
     openid_logins: Mapping[str, OpenIdProviderConfig] = field(default_factory=dict)  # by name
+    drive_failure_delay_s: float = 3600.0
+    node_failure_delay_s: float = 86400.0
     lifecycle_day_s: float = 86400.0
     endpoint: str | None = None
     memory_limit_bytes: int = 512 * MIB
@@ -244,6 +246,8 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
         replication_targets_file=resolved.values["replication_targets"].path,
         storage_classes=parsed["storage_classes"] or {},
         openid_logins=parsed["openid_logins"] or {},
+        drive_failure_delay_s=parsed["drive_failure_delay"],
+        node_failure_delay_s=parsed["node_failure_delay"],
         lifecycle_day_s=parsed["lifecycle_day_s"],
         endpoint=parsed["endpoint"],
         memory_limit_bytes=parsed["memory_limit"],

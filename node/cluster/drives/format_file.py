@@ -60,6 +60,15 @@ class Pool(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     sets: tuple[tuple[str, ...], ...]
     generations: tuple[tuple[int, ...], ...]
     removed: bool = False
+    is_retiring: bool = False  # it is removed as soon as it holds no keys
+
+    @property
+    def geometry(self) -> Geometry:
+        return Geometry(k=len(self.sets[0]) - self.parity, n=len(self.sets[0]))
+
+    @property
+    def drive_ids(self) -> tuple[str, ...]:
+        return tuple(drive_id for ids in self.sets for drive_id in ids)
 
     @cached_property
     def slots_by_drive(self) -> dict[tuple[str, int], tuple[int, int]]:
@@ -169,7 +178,7 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         pool = self.pools[number]
         if not self.has_layout:
             return pool.nodes
-        return tuple(dict.fromkeys(self.drives_by_id[d].node for ids in pool.sets for d in ids))
+        return tuple(dict.fromkeys(self.drives_by_id[d].node for d in pool.drive_ids))
 
     @property
     def lock_servers(self) -> tuple[str, ...]:
@@ -184,6 +193,13 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     def is_placement_changing(self) -> bool:
         """Returns whether a placement change is in progress, which blocks the next one."""
         return self.former_weights is not None or self.coming_weights is not None
+
+    @property
+    def final_weights(self) -> tuple[int, ...]:
+        return self.coming_weights or self.weights
+
+    def may_hold_keys(self, pool: int) -> bool:
+        return bool(self.weights[pool] or (self.former_weights and self.former_weights[pool]))
 
     @property
     def has_changed_pools(self) -> bool:
@@ -386,6 +402,8 @@ def encode_format(value: DriveFormat) -> bytes:
     fields = {"version": version, **msgspec.to_builtins(value)}
     if version < 4:
         fields = {name: field for name, field in fields.items() if name not in _LAYOUT_FIELDS}
+        for pool in fields["pools"]:
+            del pool["is_retiring"]
     if version < 3:
         del fields["uses_segments"]
     if version == 1:

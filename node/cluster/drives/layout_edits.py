@@ -81,3 +81,46 @@ def replace_drive(layout: DriveFormat, old: str, new: str, path: str) -> DriveFo
     if old in layout.slots_by_id:
         layout = hand_over_slots(layout, {old: new})
     return put_drive(drop_drives(layout, [old]), replace(former, id=new, path=path, state=state))
+
+
+def start_move(cluster: DriveFormat, weights: tuple[int, ...]) -> DriveFormat:
+    """Places keys by `weights`, and keeps the old weights until they have moved."""
+    return replace(
+        cluster,
+        placement=cluster.placement + 1,
+        weights=weights,
+        former_weights=cluster.weights,
+        coming_weights=None,
+    )
+
+
+def drop_pool(cluster: DriveFormat, number: int) -> DriveFormat:
+    """Removes a pool that holds no keys, and releases its drives."""
+    assert not cluster.may_hold_keys(number) and not cluster.final_weights[number]
+    pools = list(cluster.pools)
+    pools[number] = replace(pools[number], removed=True)
+    active = {d.id for d in cluster.drives if d.state is MemberState.ACTIVE}
+    released = active.intersection(pools[number].drive_ids)
+    return set_drive_states(replace(cluster, pools=tuple(pools)), released, MemberState.RELEASED)
+
+
+def drop_departed_members(layout: DriveFormat) -> DriveFormat:
+    """Removes the leaving drives without a slot, and the leaving and lost nodes without a slot or a vote.
+
+    A leaving node keeps its drives to the end, because they store its votes. Returns `layout` itself if none is due.
+    """
+    for node in layout.members:
+        if node.state in (MemberState.LEAVING, MemberState.LOST) and node.id not in layout.voters:
+            ids = {drive.id for drive in layout.drives_of(node.id)}
+            if ids.isdisjoint(layout.slots_by_id):
+                layout = put_node(
+                    drop_drives(layout, ids), replace(node, state=MemberState.REMOVED)
+                )
+    departed = {
+        drive.id
+        for drive in layout.drives
+        if drive.state is MemberState.LEAVING
+        and drive.id not in layout.slots_by_id
+        and layout.nodes_by_id[drive.node].state is MemberState.ACTIVE
+    }
+    return drop_drives(layout, departed) if departed else layout

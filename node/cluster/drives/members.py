@@ -40,3 +40,6 @@ class LayoutDrive(msgspec.Struct, frozen=True, kw_only=True):
     number: int
     path: str
     state: MemberState = MemberState.ACTIVE
+
+    def __str__(self) -> str:
+        return f"{self.node}{self.path}"

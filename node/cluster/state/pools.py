@@ -1,12 +1,12 @@
-"""Changes the cluster's topology: adds, drains and removes pools, and replaces nodes.
+"""Implements the commands that work with the volume list: adds, drains and removes pools, and replaces nodes.
 
-Each command takes a cluster-wide lock, checks every node, and stores the next revision of the cluster format
-(node.cluster.drives.format_file) on this node. Heartbeats announce the revision, and outdated nodes fetch it
-(node.app.topology_sync).
+With a stored layout, each command is an edit that a majority chooses (node.cluster.layout). Without one, it takes a
+cluster-wide lock, checks every node, and stores the next revision of the cluster format on this node. Heartbeats
+announce the revision, and outdated nodes fetch it (node.app.topology_sync).
 
 A pool joins in two steps. The first lists its nodes, so that they start. The second gives it its share of the keys,
-and is taken by the first node that sees all of them serving (`run_once`; every node would produce the same
-revision). node.services.object_jobs.rebalance then relocates objects and ends the change (`finish_rebalance`).
+and is taken by the layout's controller or, without one, by the first node that sees all of them serving (`run_once`;
+every node would produce the same revision). node.services.object_jobs.rebalance then relocates the objects.
 
 The new drives are written first, in state `forming`. If power fails before the revision that lists them is stored,
 the cluster is unchanged, and `pool add` continues with the ids already written.
@@ -15,14 +15,16 @@ the cluster is unchanged, and `pool add` continues with the ids already written.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Iterable
-from contextlib import AbstractAsyncContextManager
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from functools import partial
+from typing import Protocol
 
 from msgspec.structs import replace
 
 from erasure.errors import ErasureError
 from erasure.geometry import Geometry
-from node.base.config.feature_levels import OLDEST, POOLS, SEGMENTS
+from node.base.config.feature_levels import LAYOUT, OLDEST, POOLS, SEGMENTS
 from node.base.config.settings import ConfiguredPool, Settings
 from node.base.errors import ClientError, HoldfastError, Unavailable
 from node.base.limits import BOOTSTRAP_TIMEOUT_S, POOLS_STEP_S
@@ -31,16 +33,20 @@ from node.cluster.drives.format_file import (
     BootstrapState,
     DriveFormat,
     FormatError,
+    LayoutEdit,
     Pool,
     decode_format,
     encode_format,
     new_pool,
 )
+from node.cluster.drives.layout_edits import add_members_of_listed_pool, start_move
+from node.cluster.drives.members import MemberState
 from node.cluster.drives.startup_classification import find_node_replacements
 from node.cluster.state.bootstrap import ClusterBootstrap
 from node.cluster.state.format_files import FormatFileClient
 from node.cluster.state.lock_server import LOCKS_RECOVERING
 from node.cluster.state.membership import Membership, PeerStatus
+from node.cluster.state.pool_edits import remove_pool, replace_node, require_no_move, require_pool
 from node.cluster.state.topology import choose_parity
 from node.runtime.interfaces import Clock, Rng
 from node.runtime.observe.log import Log
@@ -52,6 +58,12 @@ REVISION = "revision"  # of the cluster format on the node's drives
 LISTED = "listed"  # a digest of the node's volume list
 CAPACITY = "capacity_gib"  # total of its drives
 FREE = "free_gib"  # likewise
+
+
+class ChangeLayout(Protocol):
+    async def __call__(
+        self, edit: LayoutEdit, *, deadline: float, lost: Collection[str] = ()
+    ) -> DriveFormat: ...
 
 
 class PoolManager:
@@ -66,13 +78,14 @@ class PoolManager:
         members: Membership,
         shake_hands: Callable[[str, float], Awaitable[tuple[str, ...]]],
         topology_lock: Callable[[float], AbstractAsyncContextManager[Callable[[], None]]],
+        change_layout: ChangeLayout,
         clock: Clock,
         rng: Rng,
         log: Log,
     ) -> None:
         """`shake_hands(node, deadline)` exchanges formats with a node and returns the differences.
 
-        `alone(deadline)` takes the lock for these commands and yields a check that it is still held.
+        `topology_lock(deadline)` takes the lock for these commands and yields a check that it is still held.
         """
         self._settings = settings
         self._bootstrap = bootstrap
@@ -80,6 +93,7 @@ class PoolManager:
         self._members = members
         self._shake_hands = shake_hands
         self._topology_lock = topology_lock
+        self._change_layout = change_layout
         self._clock = clock
         self._rng = rng
         self._log = log
@@ -88,100 +102,96 @@ class PoolManager:
     # ---- commands --------------------------------------------------------------------------------
     async def add(self, parity: int | None, *, deadline: float) -> int:
         """Adds the first listed pool that is not yet part of the cluster. Returns its zero-based number."""
-        async with self._topology_lock(deadline) as check_lock:
-            cluster = await self._sync_format_and_require_no_rebalance(deadline)
+        async with self._changing(deadline) as commit:
+            cluster = require_no_move(self._require_cluster_format())
             listed = self._find_new_pool(cluster)
-            await self._handshake_with_nodes(listed.nodes, deadline)
-            self._require_support_for_drive_format(cluster, listed.nodes)
-            self._require_same_volume_list((*cluster.nodes, *listed.nodes))
+            await self._require_ready_to_join(cluster, listed.nodes, deadline)
             await self._wait_for_capacity_reports((*cluster.nodes, *listed.nodes))
-            plan = await self._build_format_with_new_pool(cluster, listed, parity)
-            await self._format_new_drives(plan, listed)
-            check_lock()
-            await self._commit_topology_change(plan)
-        return len(plan.pools) - 1
+            pool = await self._build_pool(cluster, listed, parity)
+            await self._format_new_drives(self._add_pool(pool, cluster), listed)
+            await commit(partial(self._add_pool, pool))
+        return len(cluster.pools)
 
     async def drain(self, number: int, *, force: bool, deadline: float) -> None:
         """Starts moving a pool's objects to the other pools. `force` skips the free space check."""
-        async with self._topology_lock(deadline) as check_lock:
-            cluster = await self._sync_format_and_require_no_rebalance(deadline)
-            _require_pool(cluster, number)
+
+        def edit(cluster: DriveFormat) -> DriveFormat:
             if not cluster.weights[number]:
-                raise ClientError(f"pool {number + 1} is already drained")
-            remaining_weights = tuple(
-                0 if i == number else w for i, w in enumerate(cluster.weights)
-            )
-            if not any(remaining_weights):
+                return cluster
+            weights = tuple(0 if i == number else w for i, w in enumerate(cluster.weights))
+            if not any(weights):
                 raise ClientError(
                     f"pool {number + 1} is the only pool that accepts objects: add another one first"
                 )
-            await self._wait_for_capacity_reports(cluster.nodes)
             if not force:
-                self._require_space_to_drain_pool(cluster, number, remaining_weights)
-            check_lock()
-            await self._commit_topology_change(
-                _build_format_with_pool_weights(cluster, remaining_weights)
-            )
+                self._require_space_to_drain_pool(cluster, number, weights)
+            return start_move(require_no_move(cluster), weights)
+
+        async with self._changing(deadline) as commit:
+            known = require_no_move(self._require_cluster_format())
+            require_pool(known, number)
+            if not known.weights[number]:
+                raise ClientError(f"pool {number + 1} is already drained")
+            await self._wait_for_capacity_reports(known.nodes)
+            await commit(edit)
 
     async def remove(self, number: int, *, deadline: float) -> None:
         """Removes a drained pool. Its nodes may already be offline."""
-        async with self._topology_lock(deadline) as check_lock:
-            known = self._require_cluster_format()
-            pool = _require_pool(known, number)
-            cluster = await self._sync_format_and_require_no_rebalance(deadline, leaving=pool.nodes)
-            pool = _require_pool(cluster, number)
-            if cluster.weights[number]:
-                raise ClientError(
-                    f"pool {number + 1} holds objects: run `holdfast pool drain {number + 1}` first"
-                )
-            pools = list(cluster.pools)
-            pools[number] = replace(pool, removed=True)
-            check_lock()
-            await self._commit_topology_change(
-                _build_next_format_revision(cluster, pools=tuple(pools))
-            )
+        pool = require_pool(self._require_cluster_format(), number)
+        async with self._changing(deadline, absent=pool.nodes) as commit:
+            await commit(partial(remove_pool, number=number))
 
     async def replace_node(self, old: str, new: str, *, deadline: float) -> None:
-        """Gives the slots of `old` to the node `new`, which has empty drives and replaces it in every volume list."""
-        async with self._topology_lock(deadline) as check_lock:
-            known = self._require_cluster_format()
-            if old not in known.nodes:
-                raise ClientError(f"{old} is not a node of the cluster: {', '.join(known.nodes)}")
-            if (old, new) not in find_node_replacements(self._settings, known):
-                raise ClientError(
-                    f"this node does not list {new} instead of {old}: replace {old} with "
-                    f"{new} in HOLDFAST_VOLUMES on every node, start {new}, and restart the "
-                    "others one by one"
-                )
-            if self._members.is_unconfigured_node_online(old):
-                raise ClientError(f"{old} is still online: stop it permanently before replacing it")
-            cluster = await self._sync_format_with_peers(deadline, leaving=(old,))
-            await self._handshake_with_nodes((new,), deadline)
-            self._require_support_for_drive_format(cluster, (new,))
-            self._require_same_volume_list((*(node for node in cluster.nodes if node != old), new))
-            pools = tuple(
-                replace(p, nodes=tuple(new if n == old and not p.removed else n for n in p.nodes))
-                for p in cluster.pools
+        """Gives the slots of `old` to the node `new`, which has empty drives and replaces it in the volume list."""
+        known, listed = self._require_cluster_format(), self._settings.node_names
+        if old not in known.nodes and not known.drives_of(old):
+            raise ClientError(f"{old} is not a node of the cluster: {', '.join(known.nodes)}")
+        is_listed = known.has_layout and new in listed and new not in known.nodes
+        if not is_listed and (old, new) not in find_node_replacements(self._settings, known):
+            raise ClientError(
+                f"this node does not list {new} instead of {old}: replace {old} with "
+                f"{new} in HOLDFAST_VOLUMES on every node, start {new}, and restart the "
+                "others one by one"
             )
-            check_lock()
-            await self._commit_topology_change(_build_next_format_revision(cluster, pools=pools))
+        if self._is_online(old) or self._members.is_unconfigured_node_online(old):
+            raise ClientError(f"{old} is still online: stop it permanently before replacing it")
+        async with self._changing(deadline, absent=(old,), lost=(old,)) as commit:
+            await self._require_ready_to_join(known, (new,), deadline, absent=(old,))
+            await commit(partial(replace_node, old=old, new=new, volumes=self._settings.volumes))
+
+    @asynccontextmanager
+    async def _changing(
+        self, deadline: float, *, absent: Collection[str] = (), lost: Collection[str] = ()
+    ) -> AsyncIterator[Callable[[LayoutEdit], Awaitable[object]]]:
+        """Yields the function that commits an edit. Without a stored layout, only `absent` nodes may be offline."""
+        if self._require_cluster_format().has_layout:
+            yield partial(self._change_layout, deadline=deadline, lost=lost)
+            return
+        async with self._topology_lock(deadline) as check_lock:
+            staying = [n for n in self._require_cluster_format().nodes if n not in absent]
+            await self._handshake_with_nodes(staying, deadline)
+            self._require_feature_level(staying)
+
+            async def commit(edit: LayoutEdit) -> None:
+                check_lock()
+                await self._commit_without_layout(edit(self._require_cluster_format()))
+
+            yield commit
 
     # ---- steps -----------------------------------------------------------------------------------
     def has_pending_pool_addition(self) -> bool:
         cluster = self._bootstrap.cluster
-        return bool(self.awaited) or (cluster is not None and cluster.coming_weights is not None)
+        return bool(self.awaited or (cluster and cluster.coming_weights and not cluster.has_layout))
 
     async def run_once(self) -> None:
         """Gives a new pool its share as soon as all nodes know of it and are serving."""
         cluster = self._bootstrap.cluster
-        if cluster is None or cluster.coming_weights is None:
+        if cluster is None or cluster.has_layout or cluster.coming_weights is None:
             self.awaited = ()
             return
         self.awaited = tuple(self._list_unready_nodes(cluster))
         if not self.awaited:
-            await self._commit_topology_change(
-                _build_format_with_pool_weights(cluster, cluster.coming_weights)
-            )
+            await self._commit_without_layout(start_move(cluster, cluster.coming_weights))
 
     def _list_unready_nodes(self, cluster: DriveFormat) -> Iterable[str]:
         for node in cluster.nodes:
@@ -197,38 +207,29 @@ class PoolManager:
             raise Unavailable("the node is waiting for its cluster")
         return cluster
 
-    async def _sync_format_and_require_no_rebalance(
-        self, deadline: float, *, leaving: Collection[str] = ()
-    ) -> DriveFormat:
-        """Returns the format that all nodes agree on. Raises ClientError while another change is in progress."""
-        cluster = await self._sync_format_with_peers(deadline, leaving=leaving)
-        if cluster.is_placement_changing:
-            raise ClientError(
-                "objects are being relocated between pools, and only one change can run at a "
-                "time: `holdfast pool list` shows the progress"
-            )
-        return cluster
-
-    async def _sync_format_with_peers(
-        self, deadline: float, *, leaving: Collection[str]
-    ) -> DriveFormat:
-        """Exchanges formats with every node except those `leaving`, and returns the merged result."""
-        targets = [node for node in self._require_cluster_format().nodes if node not in leaving]
-        await self._handshake_with_nodes(targets, deadline)
-        self._require_feature_level(targets)
-        return self._require_cluster_format()
-
     def _require_feature_level(self, members: Collection[str]) -> None:
         _refuse_older_nodes(
             POOLS, nodes_below_feature_level(self._settings.node, self._members, POOLS, members)
         )
 
-    def _require_support_for_drive_format(
-        self, cluster: DriveFormat, joining: Collection[str]
+    async def _require_ready_to_join(
+        self,
+        cluster: DriveFormat,
+        joining: Collection[str],
+        deadline: float,
+        absent: Collection[str] = (),
     ) -> None:
+        await self._handshake_with_nodes(joining, deadline)
         if cluster.uses_segments:
-            old = nodes_below_feature_level(self._settings.node, self._members, SEGMENTS)
-            _refuse_older_nodes(SEGMENTS, [node for node in old if node in joining])
+            level = LAYOUT if cluster.has_layout else SEGMENTS
+            old = nodes_below_feature_level(self._settings.node, self._members, level)
+            _refuse_older_nodes(level, [node for node in old if node in joining])
+        # The members of a stored layout learn of the new nodes from it.
+        members = () if cluster.has_layout else cluster.nodes
+        self._require_same_volume_list(n for n in (*members, *joining) if n not in absent)
+
+    def _is_online(self, node: str) -> bool:
+        return node == self._settings.node or node in self._members.online_peers()
 
     async def _handshake_with_nodes(self, nodes: Iterable[str], deadline: float) -> None:
         targets = [node for node in nodes if node != self._settings.node]
@@ -269,8 +270,10 @@ class PoolManager:
 
     # ---- adding a pool ---------------------------------------------------------------------------
     def _find_new_pool(self, cluster: DriveFormat) -> ConfiguredPool:
+        members = {*cluster.nodes, *(n.address for n in cluster.members if n.is_member)}
+        members.update(n.id for n in cluster.members if n.state is MemberState.LOST)
         for listed in self._settings.pools:
-            if not set(listed.nodes) & set(cluster.nodes):
+            if members.isdisjoint(listed.nodes):
                 return listed
         raise ClientError(
             "every listed pool is already part of the cluster: append a + and the new nodes "
@@ -278,10 +281,9 @@ class PoolManager:
             "one by one"
         )
 
-    async def _build_format_with_new_pool(
+    async def _build_pool(
         self, cluster: DriveFormat, listed: ConfiguredPool, parity: int | None
-    ) -> DriveFormat:
-        """Returns the format of the first step, which includes the new pool with no share."""
+    ) -> Pool:
         pool = new_pool(
             nodes=listed.nodes_interleaved_by_site,
             drives_per_node=listed.drives_per_node,
@@ -293,28 +295,28 @@ class PoolManager:
             Geometry(k=n - pool.parity, n=n)
         except ErasureError as error:
             raise ClientError(str(error)) from error
-        weights = cluster.weights
+        return pool
+
+    def _add_pool(self, pool: Pool, cluster: DriveFormat) -> DriveFormat:
+        """Returns the format of the first step, which includes the new pool with no share."""
+        if pool in cluster.pools:
+            return cluster
+        if members := set(pool.nodes).intersection(require_no_move(cluster).nodes):
+            raise ClientError(f"{min(members)} has joined the cluster in the meantime")
+        number, weights = len(cluster.pools), cluster.weights
+        grown = replace(cluster, pools=(*cluster.pools, pool))
+        if cluster.has_layout:
+            grown = add_members_of_listed_pool(grown, number, self._settings.volumes)
         if sum(weight > 0 for weight in weights) == 1:  # a sole pool's weight moves no key
-            weights = tuple(
-                self._placement_weight(p) if w else 0
-                for p, w in zip(cluster.pools, weights, strict=True)
-            )
-        return _build_next_format_revision(
-            cluster,
-            pools=(*cluster.pools, pool),
-            weights=(*weights, 0),
-            coming_weights=(*weights, self._placement_weight(pool)),
-        )
+            weights = tuple(w and self._placement_weight(grown, i) for i, w in enumerate(weights))
+        coming = (*weights, self._placement_weight(grown, number))
+        return replace(grown, weights=(*weights, 0), coming_weights=coming)
 
     def _require_space_to_drain_pool(
-        self, cluster: DriveFormat, number: int, remaining_weights: tuple[int, ...]
+        self, cluster: DriveFormat, number: int, weights: tuple[int, ...]
     ) -> None:
-        leaving = cluster.pools[number]
-        held = self._placement_weight(leaving) - self._usable_gib(leaving, FREE)
-        others = [
-            pool for pool, weight in zip(cluster.pools, remaining_weights, strict=True) if weight
-        ]
-        room = sum(self._usable_gib(pool, FREE) for pool in others)
+        held = self._placement_weight(cluster, number) - self._usable_gib(cluster, number, FREE)
+        room = sum(self._usable_gib(cluster, i, FREE) for i, w in enumerate(weights) if w)
         if held > room:
             raise ClientError(
                 f"pool {number + 1} holds up to {held} GiB and the others have {room} GiB "
@@ -324,6 +326,7 @@ class PoolManager:
     async def _wait_for_capacity_reports(self, nodes: Collection[str]) -> None:
         """Waits until the nodes report their capacity, which a node knows after its first drive checks."""
         until = self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S
+        nodes = list(filter(self._is_online, nodes))
         while unknown := [node for node in nodes if not self._heartbeat_value(node, CAPACITY)]:
             if self._clock.monotonic() >= until:
                 raise Unavailable(
@@ -331,18 +334,16 @@ class PoolManager:
                 )
             await self._clock.sleep(POOLS_STEP_S)
 
-    def _usable_gib(self, pool: Pool, heartbeat_field: str) -> int:
-        """Converts the raw GiB that a pool's nodes report in their heartbeats into GiB of object data."""
-        n = len(pool.sets[0])
-        return (
-            sum(self._heartbeat_value(node, heartbeat_field) for node in pool.nodes)
-            * (n - pool.parity)
-            // n
-        )
+    def _usable_gib(self, cluster: DriveFormat, number: int, heartbeat_field: str) -> int:
+        """Returns a pool's GiB of object data, from the average drive of its online nodes."""
+        pool = cluster.pools[number]
+        nodes = list(filter(self._is_online, cluster.nodes_of_pool(number)))
+        raw_gib = sum(self._heartbeat_value(node, heartbeat_field) for node in nodes)
+        drives = sum(len(cluster.drives_of(node)) or pool.drives_per_node for node in nodes)
+        return raw_gib * pool.geometry.k * len(pool.sets) // max(drives, 1)
 
-    def _placement_weight(self, pool: Pool) -> int:
-        """Returns the pool's usable capacity in GiB."""
-        return max(self._usable_gib(pool, CAPACITY), 1)
+    def _placement_weight(self, cluster: DriveFormat, number: int) -> int:
+        return max(self._usable_gib(cluster, number, CAPACITY), 1)
 
     async def _assign_drive_ids(
         self, cluster: DriveFormat, listed: ConfiguredPool
@@ -385,6 +386,7 @@ class PoolManager:
     async def _format_new_drives(self, plan: DriveFormat, listed: ConfiguredPool) -> None:
         slots = [(node, drive) for node in listed.nodes for drive in range(listed.drives_per_node)]
         deadline = self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S
+        plan = replace(plan, revision=plan.revision + 1)
         files = {
             slot: encode_format(plan.copy_for_drive(*slot, BootstrapState.FORMING))
             for slot in slots
@@ -400,7 +402,10 @@ class PoolManager:
             if isinstance(result, BaseException):
                 raise result
 
-    async def _commit_topology_change(self, next_format: DriveFormat) -> None:
+    async def _commit_without_layout(self, changed: DriveFormat) -> None:
+        if changed.has_layout:
+            raise ClientError("the upgrade was finalized in the meantime: run the command again")
+        next_format = replace(changed, revision=changed.revision + 1)
         await self._bootstrap.commit_next_format_revision(next_format)
         self._log.info(
             "cluster topology changed", revision=next_format.revision, weights=next_format.weights
@@ -413,28 +418,6 @@ def _refuse_older_nodes(level: int, nodes: Collection[str]) -> None:
             f"this needs feature level {level}, which is not supported by "
             f"{', '.join(nodes)}: upgrade them first, or unset their HOLDFAST_FEATURE_LEVEL"
         )
-
-
-def _build_next_format_revision(cluster: DriveFormat, **changes: object) -> DriveFormat:
-    return replace(cluster, revision=cluster.revision + 1, **changes)
-
-
-def _build_format_with_pool_weights(cluster: DriveFormat, weights: tuple[int, ...]) -> DriveFormat:
-    """Returns the next revision, which places keys by `weights` and keeps the old weights for the relocation."""
-    return _build_next_format_revision(
-        cluster,
-        placement=cluster.placement + 1,
-        weights=weights,
-        former_weights=cluster.weights,
-        coming_weights=None,
-    )
-
-
-def _require_pool(cluster: DriveFormat, number: int) -> Pool:
-    if not 0 <= number < len(cluster.pools) or cluster.pools[number].removed:
-        numbers = [str(i + 1) for i, pool in enumerate(cluster.pools) if not pool.removed]
-        raise ClientError(f"there is no pool {number + 1}; the pools are {', '.join(numbers)}")
-    return cluster.pools[number]
 
 
 def _parse_format_of_interrupted_add(data: bytes, cluster: DriveFormat) -> DriveFormat | None:

@@ -251,6 +251,14 @@ class Rebalancer:
             for node in cluster.nodes
         )
 
+    def have_old_requests_ended(self) -> bool:
+        """Returns whether no online node has a request under an earlier placement."""
+        cluster = self._cluster
+        alive = {cluster.me, *cluster.membership.online_peers()}.intersection(cluster.nodes)
+        return all(
+            self._read_heartbeat_field(n, PLACING) >= cluster.topology.revision for n in alive
+        )
+
     def _all_sets_rebalanced(self) -> bool:
         revision = self._cluster.topology.revision
         return self._all_nodes_use_new_placement() and all(

@@ -27,6 +27,7 @@ from node.api.admin.services import RouteServices
 from node.api.console import health_summary
 from node.api.console.middleware import REQUEST_ID, build_csp_header
 from node.base import limits
+from node.base.config.sizes import format_size
 from node.base.errors import CodedError
 
 _CONSOLE = Path(__file__).parents[1]
@@ -89,7 +90,7 @@ def _compile_templates() -> jinja2.Environment:
     )
     templates.filters |= {
         "duration": health_summary.format_duration,
-        "size": health_summary.format_size,
+        "size": format_size,
         "time": format_utc_time,
         "iso": lambda seconds: format_utc_time(seconds).replace(" ", "T") + "Z",
         "segment": lambda text: quote(text, safe=""),

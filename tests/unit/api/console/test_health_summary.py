@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from node.api.admin import models
-from node.api.console.health_summary import Severity, format_duration, format_size, summarize_health
+from node.api.console.health_summary import Severity, format_duration, summarize_health
+from node.base.config.sizes import format_size
 from tests.fakes.console_server import degraded_status, healthy_status, make_drive, make_node
 
 

@@ -7,7 +7,7 @@ import contextlib
 from collections.abc import AsyncIterator, Callable
 
 from node.app.status.pools import current_rebalance_phase as change_of
-from node.base.config.feature_levels import NEWEST
+from node.base.config.feature_levels import NEWEST, SCALE
 from node.base.config.volumes import volume_list_hash
 from node.base.errors import Unavailable
 from node.cluster.drives.format_file import DriveFormat
@@ -44,7 +44,7 @@ class PoolNode:
             clock=self.clock,
             rng=SeededRng(world.drives.seed),
             may_be_taken=may_be_taken,
-            peer_feature_level=lambda peer: world.drives.levels[peer],
+            peer_feature_level=lambda _peer: SCALE,  # too old for a stored layout
             log=RecordingLog(),
         )
         self.pools = PoolManager(
@@ -54,6 +54,7 @@ class PoolNode:
             members=self,
             shake_hands=self.exchange_handshakes,
             topology_lock=self.alone,
+            change_layout=None,
             clock=self.clock,
             rng=SeededRng(world.drives.seed + 1000),
             log=RecordingLog(),
@@ -96,6 +97,9 @@ class PoolNode:
 
     def peer_states(self) -> tuple[PeerState, ...]:
         return tuple(self.peer_state(n) for n in self.settings.node_names if n != self.name)
+
+    def online_peers(self) -> list[str]:
+        return [peer.name for peer in self.peer_states() if peer.status is PeerStatus.UP]
 
     def is_unconfigured_node_online(self, node: str) -> bool:
         return node in self.world.nodes and node not in self.world.drives.offline
