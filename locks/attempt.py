@@ -30,6 +30,8 @@ class LockService(Protocol):
     @property
     def servers(self) -> tuple[str, ...]: ...
     @property
+    def revision(self) -> int: ...
+    @property
     def new_owner(self) -> Callable[[], Owner]: ...
     def full(self) -> bool: ...
     def in_order_of_health(self) -> tuple[str, ...]: ...
@@ -63,6 +65,7 @@ class RoundRunner:
         self.resources = resources
         self.owner = service.new_owner()
         self.round = Round(servers, mode, queued=queued)
+        self.revision = service.revision
         self.begun_s = service.clock.monotonic()  # no grant can be older than this
         self.everywhere = False  # set by a refresh, from which any server may have adopted the lock
         self._service = service
@@ -116,7 +119,7 @@ class RoundRunner:
         servers = self.round.close()
         if self.everywhere:
             self.everywhere = False
-            servers = self._service.servers
+            servers = tuple(dict.fromkeys((*self._service.servers, *servers)))
         self._send_release(servers)
 
     def _send_to_unasked_servers(self) -> None:
@@ -130,7 +133,9 @@ class RoundRunner:
         policy = service.policy
         at_gate = self._queued and not self.round.granted
         waits_s = left_s * (policy.gate_share if at_gate else policy.answer_share)
-        message = Acquire(self.resources, self.round.mode, self.owner, waits_s, self._queued)
+        message = Acquire(
+            self.resources, self.round.mode, self.owner, waits_s, self._queued, self.revision
+        )
         self._times_asked += 1
         number = self._times_asked
 

@@ -14,6 +14,8 @@ from locks.attempt import Attempt, RoundRunner
 from locks.errors import LockBusy, LockFailure, LockLost, LockTimeout
 from locks.lease import LeaseKeeper
 from locks.messages import (
+    Acquire,
+    Granted,
     LockMode,
     Owner,
     Refresh,
@@ -26,7 +28,7 @@ from locks.messages import (
 )
 from locks.policy import LockPolicy
 from locks.ports import LockClock, LockObserver, LockRng, LockTransport, call_with_timeout
-from locks.round import LossCause
+from locks.round import LossCause, quorum_of
 
 T = TypeVar("T")
 
@@ -52,6 +54,7 @@ class HeldLock:
         self._service = service
         self._runner = pursuit
         self._keeper = keeper
+        self._later_grantors: set[str] = set()  # since the servers changed
         self._released = False
 
     def valid(self) -> bool:
@@ -97,6 +100,7 @@ class LockService:
         self.clock = clock
         self.policy = policy if policy is not None else LockPolicy()
         self.servers = servers
+        self.revision = 0
         self.new_owner = owner_factory
         self._transport = transport
         self._rng = rng
@@ -151,6 +155,13 @@ class LockService:
             self._observer.on_retry(named)
             await self.clock.sleep(delay_s)
         raise AssertionError("the last attempt returns or raises")
+
+    def set_servers(self, servers: tuple[str, ...], revision: int) -> None:
+        """Changes the servers for new rounds. Held locks move to them with their next refresh.
+
+        Write locks stay exclusive if the lists in use differ by at most one server; see `LockServer.oldest_revision`.
+        """
+        self.servers, self.revision = servers, revision
 
     def set_suspected(self, server: str, is_suspected: bool) -> None:
         """Marks a server as suspect. It still receives requests but is the last choice for the gate."""
@@ -222,7 +233,7 @@ class LockService:
         """Returns the lock for a round that was won, or None if its lease has already expired."""
         lease_s = min(self.policy.lease_s, runner.round.lease_s)
         keeper = LeaseKeeper(
-            servers=len(self.servers),
+            servers=len(runner.round.servers),
             quorum=runner.round.quorum,
             start_s=runner.begun_s,
             lease_s=lease_s,
@@ -259,19 +270,30 @@ class LockService:
             self._refresher = None
 
     def _send_refresh(self, held: HeldLock, now_s: float) -> None:
-        keeper = held._keeper
+        keeper, runner = held._keeper, held._runner
+        # A quorum of a changed list may need servers that have never granted this lock.
+        has_changed = runner.revision != self.revision
+        if has_changed:
+            keeper.set_quorum(len(self.servers), quorum_of(held.mode, len(self.servers)))
         number = keeper.begin_refresh(now_s)
-        message = Refresh(held.resources, held.owner, held.mode)
+        refresh = Refresh(held.resources, held.owner, held.mode, self.revision)
+        wait_s = self.policy.refresh_s * self.policy.answer_share
+        acquire = Acquire(held.resources, held.mode, held.owner, wait_s, True, self.revision)
 
         def then(server: str, reply: Reply | None) -> None:
+            if isinstance(reply, Granted):
+                held._later_grantors.add(server)
+                reply = Refreshed(True)
             if isinstance(reply, Refreshed) and held in self._held:
                 now_s = self.clock.monotonic()
                 keeper.on_answer(number, server, reply.ok, now_s)
                 if not keeper.valid(now_s):
                     self._mark_lost(held)
 
-        held._runner.everywhere = True
+        runner.everywhere = True
+        grantors = held._later_grantors.union(runner.round.granted)
         for server in self.servers:
+            message = acquire if has_changed and server not in grantors else refresh
             self.call(server, message, self.policy.refresh_s, then)
 
     def _mark_lost(self, held: HeldLock) -> None:

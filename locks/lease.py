@@ -68,13 +68,17 @@ class LeaseKeeper:
         """Returns when the next refresh should begin, or `now_s` if it is due."""
         return max(now_s, self._last_refresh_s + self._refresh_s)
 
+    def set_quorum(self, servers: int, quorum: int) -> None:
+        """Applies a changed list of servers to the refreshes that begin from now on."""
+        self._servers, self._quorum = servers, quorum
+
     def begin_refresh(self, now_s: float) -> int:
         """Records that a refresh is being sent to all servers. Returns its number for `on_answer`."""
         for number in [n for n, r in self._rounds.items() if r.start_s + self._span_s <= now_s]:
             del self._rounds[number]
         number = self._next_number
         self._next_number += 1
-        self._rounds[number] = _RefreshRound(now_s)
+        self._rounds[number] = _RefreshRound(now_s, self._servers, self._quorum)
         self._last_refresh_s = now_s
         return number
 
@@ -84,16 +88,18 @@ class LeaseKeeper:
         if refresh is None or not self.valid(now_s):
             return
         (refresh.ok if ok else refresh.lost).add(server)
-        if len(refresh.ok) >= self._quorum:
+        if len(refresh.ok) >= refresh.quorum:
             self.valid_until_s = max(self.valid_until_s, refresh.start_s + self._span_s)
-        elif len(refresh.lost) > self._servers - self._quorum:
+        elif len(refresh.lost) > refresh.servers - refresh.quorum:
             self._lost = True
 
 
 class _RefreshRound:
-    __slots__ = ("lost", "ok", "start_s")
+    __slots__ = ("lost", "ok", "quorum", "servers", "start_s")
 
-    def __init__(self, start_s: float) -> None:
+    def __init__(self, start_s: float, servers: int, quorum: int) -> None:
+        self.servers = servers
+        self.quorum = quorum
         self.start_s = start_s
         self.ok: set[str] = set()
         self.lost: set[str] = set()

@@ -33,6 +33,7 @@ class RefusalReason(IntEnum):
     EXPIRED = 5  # the caller no longer waits
     RELEASED = 6  # this attempt's release arrived before the request
     DEADLOCK = 7  # waiting would create a cycle of waiters
+    OUTDATED = 8  # the caller's list of servers has been replaced
 
 
 class Owner(msgspec.Struct, array_like=True, frozen=True, order=True):
@@ -51,6 +52,7 @@ class Acquire(msgspec.Struct, array_like=True, frozen=True, tag=1):
 
     `deadline_s` is how many more seconds the caller waits; nothing is granted after that.
     With `wait`, a request for a held lock is queued instead of refused.
+    `revision` numbers the list of servers among which the caller counts its quorum.
     """
 
     resources: tuple[str, ...]
@@ -58,6 +60,7 @@ class Acquire(msgspec.Struct, array_like=True, frozen=True, tag=1):
     owner: Owner
     deadline_s: float
     wait: bool = False
+    revision: int = 0
 
 
 class Release(msgspec.Struct, array_like=True, frozen=True, tag=2):
@@ -73,6 +76,7 @@ class Refresh(msgspec.Struct, array_like=True, frozen=True, tag=3):
     resources: tuple[str, ...]
     owner: Owner
     mode: LockMode = LockMode.WRITE
+    revision: int = 0
 
 
 class ListLocks(msgspec.Struct, array_like=True, frozen=True, tag=4):
@@ -143,7 +147,11 @@ _decoder: msgspec.msgpack.Decoder[Message] = msgspec.msgpack.Decoder(Message)
 
 
 def encode(message: Message) -> bytes:
-    return _encoder.encode(message)
+    data = _encoder.encode(message)
+    if (type(message) is Acquire or type(message) is Refresh) and not message.revision:
+        # Revision 0 is left out, as in releases without it: the array is one element, and one byte, shorter.
+        return b"%c%b" % (data[0] - 1, data[1:-1])
+    return data
 
 
 def decode(data: bytes) -> Message:

@@ -65,6 +65,7 @@ _CAUSES = {
     RefusalReason.RECOVERING: LossCause.UNREACHABLE,
     RefusalReason.EXPIRED: LossCause.UNREACHABLE,
     RefusalReason.RELEASED: LossCause.UNREACHABLE,
+    RefusalReason.OUTDATED: LossCause.UNREACHABLE,
 }
 # The cause that decides what the requester does next, strongest first.
 _CAUSE_PRIORITY = (

@@ -31,6 +31,7 @@ class LockServer:
 
     def __init__(self, table: LockTable) -> None:
         self.table = table
+        self.oldest_revision = 0  # nothing is granted or renewed under an older list of servers
         self._answers: dict[int, Answer] = {}  # by ticket
 
     def handle(self, message: Request, answer: Answer, now_s: float) -> None:
@@ -40,7 +41,8 @@ class LockServer:
         """
         table = self.table
         if type(message) is Acquire:
-            result = table.acquire(message, now_s)
+            is_outdated = message.revision < self.oldest_revision
+            result = _OUTDATED if is_outdated else table.acquire(message, now_s)
             if type(result) is Queued:
                 earlier = self._answers.get(result.ticket)
                 self._answers[result.ticket] = answer
@@ -55,7 +57,8 @@ class LockServer:
             if wait_results:
                 self._reply_to_waiters(wait_results)
         elif type(message) is Refresh:
-            answer(table.refresh(message, now_s))
+            is_outdated = message.revision < self.oldest_revision
+            answer(_OUTDATED if is_outdated else table.refresh(message, now_s))
         elif type(message) is ListLocks:
             limit = message.limit
             answer(Locks(tuple(table.snapshot(now_s, limit=limit)), table.size <= limit))
@@ -92,5 +95,6 @@ class LockServer:
     suspected = set_suspected
 
 
+_OUTDATED = Refused(RefusalReason.OUTDATED)
 _RELEASED = Released()
 _STILL_HELD = Refused(RefusalReason.HELD)

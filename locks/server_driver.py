@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from locks.messages import GetTable, Locks, Owner, Reply, Request
 from locks.ports import LockClock, LockTransport, call_with_timeout
@@ -52,9 +52,19 @@ class LockServerDriver:
         self._schedule_timer()
 
     async def recover(
-        self, transport: LockTransport, peers: Iterable[str], me: str, *, every_s: float = 1.0
+        self,
+        transport: LockTransport,
+        peers: Iterable[str],
+        me: str,
+        *,
+        every_s: float = 1.0,
+        has_same_servers: Callable[[], bool] = lambda: True,
     ) -> None:
-        """Requests the peers' tables after a start until this server may grant, for at most one lease."""
+        """Requests the peers' tables after a start until this server may grant, for at most one lease.
+
+        `has_same_servers` returns whether all holders count their quorums among `peers` and this server. Otherwise
+        the tables may lack a lock, and do not shorten the recovery.
+        """
         table = self.server.table
         message = GetTable(me, table.incarnation)
         names = tuple(peers)
@@ -68,7 +78,11 @@ class LockServerDriver:
             if isinstance(reply, Locks):
                 now_s = self._clock.monotonic()
                 table.adopt_table(
-                    peer, reply.entries, now_s, asked_s=asked_s, complete=reply.complete
+                    peer,
+                    reply.entries,
+                    now_s,
+                    asked_s=asked_s,
+                    complete=reply.complete and has_same_servers(),
                 )
                 self._tick()
 

@@ -75,6 +75,7 @@ class NodeEngine:
         )
         self.locks = siblings.build_lock_server(core, topology)
         self.lock_service = build_lock_service(core, topology, self.locks)
+        self._apply_voters()
         self.cluster = cluster = build_quorum_cluster(core, siblings, topology, self.locks)
         # Buckets and identities need each other, so the former get a function.
         path = build_data_path(core, siblings, cluster, self.lock_service, lambda: self.identity)
@@ -201,12 +202,16 @@ class NodeEngine:
         """Applies a changed topology (drives, pools or nodes) while requests continue."""
         self.topology = topology
         self.cluster.update_topology(topology)
-        self.lock_service.servers = topology.lock_servers
+        self._apply_voters()
         self.identity.set_node_count(len(topology.lock_servers))
         self._bind_drives_to_slots(topology)
         for probe in drives:
             if probe.is_wrong_drive:
                 self._core.dispatcher.bind_drive_id(probe.drive, b"")
+
+    def _apply_voters(self) -> None:
+        self.locks.apply_voters_revision(self.topology.voters_revision)
+        self.lock_service.set_servers(self.topology.lock_servers, self.topology.voters_revision)
 
     def _bind_drives_to_slots(self, topology: Topology) -> None:
         # A write should survive the loss of a node (with one node, of a drive), as far as parity allows.

@@ -14,6 +14,8 @@ from node.app.status.exchange import StatusExchange
 from node.app.status.interfaces import NodeStatusSource
 from node.app.status.sets import assess_sets, may_have_unreadable_keys, update_set_metrics
 from node.cluster.drives.monitored_drive import DriveState
+from node.cluster.layout.voters import VoterChanger
+from node.runtime.observe.log import get_logger
 from node.services.replication.resync import rescan_after_outbox_overflow
 
 PAUSE_READ_S = 5.0
@@ -32,6 +34,16 @@ def build_main_process_jobs(
     controls = engine.scheduler.controls
     rollback_check, pools = maintenance.rollback_check, maintenance.pools
     events, replication = maintenance.delivery, maintenance.replication
+    voters = VoterChanger(
+        me=engine.topology.me,
+        get_layout=lambda: node.formation.bootstrap.cluster,
+        is_leader=engine.cluster.is_leader,
+        agreement=node.formation.agreement,
+        locks=engine.locks,
+        membership=core.membership,
+        clock=core.clock,
+        log=get_logger("holdfast.layout"),
+    )
 
     async def repair() -> None:
         if not controls.known:
@@ -105,6 +117,7 @@ def build_main_process_jobs(
             "drive-locations", exchange.local.locate_drives, exchange.local.have_drives_changed
         ),
         make_periodic_job("layout", maintenance.layout.run_once, maintenance.layout.is_due),
+        PeriodicJob("voters", voters.run_once, voters.is_due),
         make_periodic_job("smart", smart),
         *([make_periodic_job("vault-token", token.run_once)] if token else []),
         # repair

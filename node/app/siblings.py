@@ -17,8 +17,7 @@ Notify = Callable[[bytes, float], Awaitable[object]]  # takes a message and a de
 
 
 def _build_own_lock_server(core: ProcessCore, topology: Topology) -> LockServer:
-    me, servers = topology.me, topology.lock_servers
-    return LockServer(me, servers, core.incarnation, core.clock, core.membership, core.peers)
+    return LockServer(topology, core.incarnation, core.clock, core.membership, core.peers)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -42,8 +42,7 @@ _GRANTED = Granted(LOCK_LEASE_S)
 
 class _SharedLockServer(LockServer):
     def __init__(self, core: ProcessCore, topology: Topology, slots: LockSlots) -> None:
-        me, servers = topology.me, topology.lock_servers
-        super().__init__(me, servers, core.incarnation, core.clock, core.membership, core.peers)
+        super().__init__(topology, core.incarnation, core.clock, core.membership, core.peers)
         self._slots = slots
 
 
@@ -62,6 +61,7 @@ class WorkerLockServer(_SharedLockServer):
             type(request) is Acquire
             and len(request.resources) == 1
             and request.deadline_s > 0
+            and request.revision >= self._slots.oldest_revision
             and self._slots.try_grant(request.resources[0], request.owner, self._clock.monotonic())
         ):
             return _GRANTED
@@ -100,6 +100,10 @@ class MainLockServer(_SharedLockServer):
     def start(self) -> None:
         super().start()
         self._tasks.append(asyncio.get_running_loop().create_task(self._sweep_periodically()))
+
+    def refuse_revisions_before(self, revision: int) -> None:
+        super().refuse_revisions_before(revision)
+        self._slots.set_oldest_revision(self._driver.server.oldest_revision)
 
     def collect_table(self) -> LockTable:
         self._adopt_grants(math.inf)

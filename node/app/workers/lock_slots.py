@@ -23,6 +23,8 @@ from node.runtime.system.shared_memory import SharedMemory
 SLOTS_PER_WORKER = 8192  # so that about one lock in a hundred collides with another
 _RECORD_BYTES = 512  # locks of longer names are left to the main process
 _HEAD = struct.Struct("<dH")  # when it was granted, and the length of the Release that ends it
+_REVISION = struct.Struct("<I")
+_TAIL_BYTES = _REVISION.size + 1
 _FREE, _GRANTED, _RESERVED = range(3)
 _RESERVE_ATTEMPTS = 32  # enough to outlast a worker that is running
 
@@ -38,17 +40,17 @@ class SlotBusy(Exception):
 
 
 class LockSlots:
-    """One process's view of the slots. The memory has their records, then their states, then `is_open`."""
+    """One process's view of the slots. The memory has their records and states, `oldest_revision` and `is_open`."""
 
     def __init__(self, memory: SharedMemory) -> None:
         self.memory = memory
         self._data = memory.data
-        self._count = (len(memory.data) - 1) // (_RECORD_BYTES + 1)
+        self._count = (len(memory.data) - _TAIL_BYTES) // (_RECORD_BYTES + 1)
         self._states = self._count * _RECORD_BYTES
 
     @classmethod
     def create(cls, count: int) -> LockSlots:
-        return cls(SharedMemory.create("holdfast-locks", count * (_RECORD_BYTES + 1) + 1))
+        return cls(SharedMemory.create("holdfast-locks", count * (_RECORD_BYTES + 1) + _TAIL_BYTES))
 
     def find_slot(self, resource: str) -> int:
         return zlib.crc32(resource.encode()) % self._count
@@ -57,6 +59,12 @@ class LockSlots:
     def is_open(self) -> bool:
         """Whether workers may grant, which they must not until the lock server has recovered."""
         return bool(self._data[-1])
+
+    @property
+    def oldest_revision(self) -> int:
+        """The oldest revision of the lock servers under which workers may grant."""
+        revision: int = _REVISION.unpack_from(self._data, -_TAIL_BYTES)[0]
+        return revision
 
     # ---- workers --------------------------------------------------------------------------------
     def try_grant(self, resource: str, owner: Owner, now_s: float) -> bool:
@@ -101,6 +109,9 @@ class LockSlots:
     def open(self) -> None:
         self._data[-1] = 1
 
+    def set_oldest_revision(self, revision: int) -> None:
+        self._data[-_TAIL_BYTES:-1] = _REVISION.pack(revision)  # pack_into would clear it first
+
     def reserve(self, slot: int) -> SlotGrant | None:
         """Closes a slot to the workers and returns the grant that it had. Raises SlotBusy."""
         if not any(self.memory.try_lock(slot) for _ in range(_RESERVE_ATTEMPTS)):
@@ -119,7 +130,7 @@ class LockSlots:
         self._data[self._states + slot] = _FREE
 
     def count_granted(self) -> int:
-        return self._data[self._states : -1].count(_GRANTED)
+        return self._data[self._states : -_TAIL_BYTES].count(_GRANTED)
 
     def list_granted(self) -> Iterator[tuple[int, float]]:
         """Yields the slots that have a grant, and its time. Workers keep changing them meanwhile."""

@@ -63,6 +63,7 @@ class Reachability:
     all_lock_servers: tuple[str, ...]
     lock_servers: tuple[SetMember, ...]  # online ones, with their drives in the set
     can_lock: bool  # the online lock servers are a majority
+    do_all_members_lock: bool  # every online member is a lock server
     not_offline: tuple[SetMember, ...]  # recipients of one-way messages
 
 
@@ -263,6 +264,7 @@ class Cluster:
             all_lock_servers=self.lock_servers,
             lock_servers=lock_servers,
             can_lock=len(lock_servers) > len(self.lock_servers) // 2,
+            do_all_members_lock=all(m.node in self.lock_servers for m in online_members),
             not_offline=members(self.non_offline_nodes()),
         )
 

@@ -260,7 +260,7 @@ class WriteCoordinator:
         view = attempt.view
         reach = self._cluster.reachability(view)
         able = sum(map(len, map(attempt.slots_with_data, reach.lock_servers)))
-        if not reach.can_lock or able < attempt.quorum:
+        if not (reach.can_lock and reach.do_all_members_lock) or able < attempt.quorum:
             return None
         resource = key_lock_resource(name)
         acquire, release = self.locks.encode_acquire_and_release(resource, deadline)

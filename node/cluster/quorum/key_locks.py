@@ -77,7 +77,8 @@ class KeyLocks:
         owner = Owner(self._cluster.me, self._incarnation, self._owner_count)
         resources = (resource,)
         timeout_s = min(LOCK_ATTEMPT_S, deadline - self._clock.monotonic())
-        acquire = Acquire(resources, LockMode.WRITE, owner, timeout_s)
+        revision = self._cluster.topology.voters_revision
+        acquire = Acquire(resources, LockMode.WRITE, owner, timeout_s, False, revision)
         return encode_lock(acquire), encode_lock(Release(resources, owner))
 
     # ---- lock and highest epochs --------------------------------------------------------------------------
@@ -85,7 +86,8 @@ class KeyLocks:
         self, view: SetView, key: bytes, name: tuple[str, str], epochs: bool, deadline: float
     ) -> LockedKey:
         """Locks a key and, with `epochs`, reads its highest epochs. Conditional writers read after locking."""
-        if not view.by_node.keys() <= set(self._cluster.lock_servers):
+        reachability = self._cluster.reachability(view)
+        if not reachability.do_all_members_lock:
             # Nodes of a pool that is joining or draining grant no locks, so the epochs are read after locking.
             return await self.wait_for_lock_and_read_epochs(view, key, name, epochs, deadline)
         wait_s = min(
@@ -95,7 +97,6 @@ class KeyLocks:
         request, release = self.encode_acquire_and_release(resource, deadline)
         fan_out: FanOut[str, bytes] = FanOut()
         states: dict[int, drive_ops.KeyState] = {}
-        reachability = self._cluster.reachability(view)
         members, round_ = reachability.lock_servers, new_lock_round(reachability)
         wanted = view.read_quorum if epochs else 0
         for member in members:

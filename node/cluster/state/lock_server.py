@@ -4,6 +4,8 @@ A restarted server skips recovery once it has seen every peer recovering since i
 new, so no earlier lock can have a quorum. The first server to notice opens before the others have seen it
 recovering, so it keeps publishing a digest of the processes that it had seen. A peer with the same digest counts it
 as new too.
+
+The peers' tables shorten a recovery only while the lock servers are not changing (node.cluster.layout.voters).
 """
 
 from __future__ import annotations
@@ -23,6 +25,7 @@ from node.base.limits import LOCK_LEASE_S, LOCK_TABLE_ENTRIES
 from node.cluster.rpc.client import PeerClient
 from node.cluster.rpc.methods import RpcMethod
 from node.cluster.state.membership import Membership, PeerStatus
+from node.cluster.state.topology import Topology
 from node.runtime.interfaces import Clock
 
 LOCK_TICK_S = 0.1
@@ -30,6 +33,11 @@ LOCK_WAITERS_PER_KEY = 256
 LOCKS_RECOVERING = "locks_recovering"
 # Heartbeat field: a digest of the processes that a server knew before it opened.
 LOCKS_MET = "locks_met"
+# Heartbeat fields: the range of the voters' revisions under which a node may hold locks,
+VOTERS_OLDEST = "voters_oldest"
+VOTERS_NEWEST = "voters_newest"
+# and the revision before which it has granted and renewed nothing for a lease.
+VOTERS_SETTLED = "voters_settled"
 
 
 class LockServer:
@@ -37,22 +45,26 @@ class LockServer:
 
     def __init__(
         self,
-        me: str,
-        nodes: tuple[str, ...],
+        topology: Topology,
         incarnation: int,
         clock: Clock,
         membership: Membership,
         peers: PeerClient,
     ) -> None:
-        self._me = me
-        self._others = tuple(node for node in nodes if node != me)
+        self._me = me = topology.me
+        # Recovery concerns the locks from before the start, so these three do not follow later changes.
+        self._first_revision = topology.voters_revision
+        self._other_servers = tuple(node for node in topology.lock_servers if node != me)
+        # A member without a vote keeps its locks while all servers restart.
+        holders = topology.nodes if topology.has_layout else topology.lock_servers
+        self._others = tuple(node for node in holders if node != me)
         self._clock = clock
         self._membership = membership
         self.table = LockTable(
             clock.monotonic(),
             incarnation,
             LOCK_LEASE_S,
-            peers=self._others,
+            peers=self._other_servers,
             writes_only=True,
             max_entries=LOCK_TABLE_ENTRIES,
             max_waiters=LOCK_WAITERS_PER_KEY,
@@ -62,6 +74,9 @@ class LockServer:
         self._tasks: list[asyncio.Task[None]] = []
 
     def start(self) -> None:
+        self.refuse_revisions_before(self._first_revision)  # as the previous process may have
+        if self._first_revision:
+            self._membership.set_heartbeat_value(VOTERS_OLDEST, self._first_revision)
         self._membership.add_peer_status_listener(self._on_peer_status_change)
         for peer in self._membership.peer_states():
             # A peer that is still unseen when this server starts granting has been unresponsive longer than a
@@ -74,8 +89,11 @@ class LockServer:
             return
         self._membership.set_heartbeat_value(LOCKS_RECOVERING, 1)
         loop = asyncio.get_running_loop()
+        recovery = self._driver.recover(
+            self.transport, self._other_servers, self._me, has_same_servers=self._has_same_servers
+        )
         self._tasks = [
-            loop.create_task(self._driver.recover(self.transport, self._others, self._me)),
+            loop.create_task(recovery),
             loop.create_task(self._skip_recovery_if_all_restarted()),
         ]
 
@@ -85,6 +103,29 @@ class LockServer:
             with contextlib.suppress(asyncio.CancelledError):
                 await task
         self._driver.close()
+
+    def apply_voters_revision(self, revision: int) -> None:
+        if revision:
+            self._membership.set_heartbeat_value(VOTERS_NEWEST, revision)
+            self.refuse_revisions_before(revision - 1)
+
+    def refuse_revisions_before(self, revision: int) -> None:
+        server = self._driver.server
+        server.oldest_revision = max(server.oldest_revision, revision)
+
+    def report_settled(self, revision: int) -> None:
+        """Publishes that this node has neither requested nor granted a lock under an older revision for a lease."""
+        self._membership.set_heartbeat_value(VOTERS_OLDEST, revision)
+        self._membership.set_heartbeat_value(VOTERS_SETTLED, revision)
+
+    def _has_same_servers(self) -> bool:
+        """Peers that are not up do not count, because this server would revoke their locks anyway."""
+        return all(
+            peer.versions.get(name, 0) == self._first_revision
+            for peer in self._membership.peer_states()
+            if peer.status is PeerStatus.UP and LOCKS_RECOVERING in peer.versions
+            for name in (VOTERS_OLDEST, VOTERS_NEWEST)
+        )
 
     async def handle_request(self, message: Request) -> Reply:
         """Returns the server's reply. A queued request gets it by the deadline in the message."""

@@ -90,6 +90,7 @@ _HOUSEKEEPING = (
     Schedule("pools", limits.POOLS_STEP_S, 5.0),
     Schedule("drive-locations", limits.GAUGES_INTERVAL_S, 10.0),
     Schedule("layout", limits.POOLS_STEP_S, 60.0),
+    Schedule("voters", 0.5, 10.0),
     Schedule("smart", HOUR_S, 60.0),
     Schedule("vault-token", 1.0, 30.0, label="vault_token"),
     Schedule("job-settings", 30.0, 10.0, label="pause"),

@@ -48,7 +48,9 @@ class SharedServer:
             incarnation=1,
         )
         node = SimpleNamespace(incarnation=1, clock=self.clock, membership=membership, peers=None)
-        topology = SimpleNamespace(me="me", lock_servers=("me", *peers))
+        topology = SimpleNamespace(
+            me="me", lock_servers=("me", *peers), voters_revision=0, has_layout=False
+        )
         self.slots, self.forwarded = LockSlots.create(slots), 0
         self.main = MainLockServer(node, topology, self.slots)
         self.workers = [WorkerLockServer(node, topology, self.slots, self) for _ in range(2)]

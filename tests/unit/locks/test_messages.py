@@ -61,6 +61,14 @@ def test_wire_form_is_fixed() -> None:
     assert tags == [1, 2, 3, 4, 5, 6, 16, 17, 17, 18, 19, 20]
 
 
+@pytest.mark.parametrize("message", [_ALL[0], _ALL[2]], ids=["Acquire", "Refresh"])
+def test_the_revision_is_appended_once_the_servers_have_changed(message: Message) -> None:
+    changed = msgspec.structs.replace(message, revision=300)
+    fields = msgspec.msgpack.decode(encode(message))
+    assert msgspec.msgpack.decode(encode(changed)) == [*fields, 300]
+    assert decode(encode(changed)) == changed
+
+
 def test_older_peer_may_leave_out_fields_with_defaults() -> None:
     short = msgspec.msgpack.encode([1, ["object:b/k"], 2, ["n", 3, 77], 0.75])
     assert decode(short) == Acquire(("object:b/k",), LockMode.WRITE, Owner("n", 3, 77), 0.75, False)

@@ -14,6 +14,7 @@ from node.base.errors import ClientError, Unavailable
 from node.cluster.drives.format_file import BootstrapState, FormatError
 from node.cluster.drives.startup_classification import check_settings_match_format
 from node.cluster.state.lock_server import LOCKS_RECOVERING, LockServer
+from node.cluster.state.topology import Topology
 from tests.fakes.virtual_time import LoopClock
 from tests.unit.cluster.state.bootstrap_cluster import PowerOff
 from tests.unit.cluster.state.pool_cluster import FIRST, GROWN, PoolCluster
@@ -252,6 +253,8 @@ async def test_single_node_publishes_that_its_lock_server_is_ready() -> None:
         set_heartbeat_value=published.__setitem__,
     )
     peers: Any = None
-    server = LockServer("node1:9002", ("node1:9002",), 1, LoopClock(), membership, peers)
+    me = "node1:9002"
+    topology = Topology(cluster_id=b"", nodes=(me,), me=me, sets=(), parity=0, durability="strict")
+    server = LockServer(topology, 1, LoopClock(), membership, peers)
     server.start()
     assert not server.table.recovering and published == {LOCKS_RECOVERING: 0}
