@@ -43,7 +43,7 @@ async def announce(launch: Launch, node: Node) -> None:
                 cleanup.callback(server.close)
         except OSError as error:
             node.core.log.warning("local commands cannot find the credentials", reason=str(error))
-        if len(settings.node_names) == 1:
+        if len(node.core.node_names) == 1:
             await _announce_single_node(launch, node, s3_url, console_url)
         await asyncio.Event().wait()  # keeps the server open until shutdown
 

@@ -58,13 +58,14 @@ class CertificateMonitor:
     async def _diagnose_tls_failures(self) -> None:
         """Checks this node's certificate, then the TLS connection to each unreachable peer."""
         me, mine, found = self._core.settings.node, self._certificates, {}
-        host = me.rpartition(":")[0].strip("[]")
+        table = self._core.peer_table
+        host = table.address.rpartition(":")[0].strip("[]")
         if own := await self._core.cpu.run(local_certificate_problem, mine, host):
             found[me] = f"peers reject the certificate of {me} (HOLDFAST_TLS_CERTIFICATE): {own}"
         else:
             for peer, failure in self._core.peers.link_failures().items():
                 if failure.reason == "unreachable" and (
-                    why := await peer_certificate_problem(mine, peer)
+                    why := await peer_certificate_problem(mine, table.peers.get(peer, peer))
                 ):
                     found[peer] = f"cannot connect to {peer}: {why}"
         for node, fault in found.items():

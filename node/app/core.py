@@ -19,6 +19,7 @@ from node.cluster.rpc.client import PeerClient
 from node.cluster.rpc.link import NodeCredentials
 from node.cluster.rpc.server import PeerServer
 from node.cluster.state.membership import Membership, PeerStatus
+from node.cluster.state.peer_directory import PeerDirectory, PeerTable
 from node.runtime.drive_client import DriveProcessOptions
 from node.runtime.guard.guard import Guard
 from node.runtime.guard.memory_budget import split_memory_limit
@@ -56,6 +57,7 @@ class ProcessCore:
         self.arena = machine.arena(self.memory.arena_bytes)
         self.drive_clients, self.dispatcher = self._build_drives()
         self.peers, self.membership, self.inbound = self._build_peer_network(index, get_storage)
+        self.set_peers(PeerDirectory(settings).table)
         self.tasks: list[asyncio.Task[None]] = []
         self.failure: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._servers: list[AsgiServer] = []
@@ -78,7 +80,6 @@ class ProcessCore:
         self, index: int, get_storage: Callable[[], StorageHandlers]
     ) -> tuple[PeerClient, Membership, PeerServer]:
         settings, guard = self.settings, self.guard
-        others = tuple(name for name in settings.node_names if name != settings.node)
         secret = settings.cluster_secret or settings.root_password
         previous = settings.previous_cluster_secret
         keys = ClusterKeys(secret.value.encode(), previous.value.encode() if previous else None)
@@ -86,7 +87,7 @@ class ProcessCore:
         incarnations = IncarnationTable()
         peers = PeerClient(
             me=me,
-            peers=others,
+            peers=(),
             wire=self.machine.wire,
             guard=guard,
             clock=self.clock,
@@ -98,7 +99,7 @@ class ProcessCore:
         )
         membership = Membership(
             me=me,
-            peers=others,
+            peers=(),
             links=peers,
             clock=self.clock,
             observer=self.metrics.guard,
@@ -110,7 +111,7 @@ class ProcessCore:
         )
         inbound = PeerServer(
             me=me,
-            peers=others,
+            peers=(),
             handlers={},
             upload=lambda *stream: get_storage().handle_shard_upload(*stream),
             download=lambda *stream: get_storage().handle_shard_download(*stream),
@@ -122,6 +123,17 @@ class ProcessCore:
         )
         membership.add_peer_status_listener(self._close_sessions_of_lost_peer)
         return peers, membership, inbound
+
+    def set_peers(self, table: PeerTable) -> None:
+        self.peer_table = table
+        self.peers.set_peers(table.peers, table.address)
+        self.inbound.set_peers(table.peers)
+        self.membership.set_peers(table)
+
+    @property
+    def node_names(self) -> tuple[str, ...]:
+        """The ids of this node and its current peers, in the cluster's order."""
+        return self.peer_table.nodes
 
     def _close_sessions_of_lost_peer(self, peer: str, _old: PeerStatus, new: PeerStatus) -> None:
         if new is PeerStatus.DEAD:

@@ -14,6 +14,7 @@ from node.app.launch.prepare import Launch
 from node.app.name_log import log_name_changes
 from node.app.notifications.failed_start import report_failed_start
 from node.app.open_files import describe_low_open_file_limit
+from node.app.own_entry import IdentityChanged
 from node.app.storage_node import Node, StaleIncarnationError
 from node.app.workers.fork_server import ForkServer
 from node.app.workers.launcher import ForkingLauncher, WorkerLauncher
@@ -62,6 +63,10 @@ async def run_until_shutdown(
         except StaleIncarnationError as error:
             log.warning("restarting with a later incarnation", reason=str(error))
             above = error.current
+        except IdentityChanged as error:
+            log.warning("restarting with a newer layout", reason=str(error))
+            settings = error.settings
+            configure(settings.log_level, node=settings.node, log_format=settings.log_format)
         except (ConfigError, FormatError) as error:
             log.error("node cannot run", reason=str(error))
             # A port is usually taken by the same node, which is serving.

@@ -26,6 +26,8 @@ from node.app.machine import Machine, build_real_machine
 from node.app.maintenance import Maintenance
 from node.app.no_workers import NoWorkers
 from node.app.notifications.notifier import AlertNotifier
+from node.app.own_entry import OwnEntry
+from node.app.peer_discovery import PeerDiscovery
 from node.app.state_log import (
     log_drive_fullness_change,
     log_drive_state_change,
@@ -47,7 +49,9 @@ from node.cluster.drives.monitored_drive import DriveProcessClient
 from node.cluster.drives.startup_classification import DriveClassification
 from node.cluster.rpc.client import LinkFailure
 from node.cluster.rpc.methods import RpcMethod
+from node.cluster.rpc.probes import is_probe
 from node.cluster.rpc.server import CallContext
+from node.cluster.state.peer_directory import PeerDirectory
 from node.cluster.state.pools import LEVEL, LISTED, NEWEST_LEVEL
 from node.cluster.state.topology import build_topology
 from node.runtime.observe.alerts import AlertMonitor
@@ -98,6 +102,9 @@ class Node:
             lambda: self.maintenance.rollback_check if self.maintenance else None,
             self._keeper.prepare_empty_drive,
         )
+        directory = PeerDirectory(settings)
+        self._discovery = PeerDiscovery(core, directory)
+        self._own_entry = OwnEntry(core, directory, self.formation)
         self.peer_server = machine.peer_server(core.inbound.accept, self._on_heartbeat)
         self.certificate_monitor: CertificateMonitor | None = None
         if certificates := machine.certificates:
@@ -119,6 +126,7 @@ class Node:
             if environment
             else NoWorkers(core, s3, self.peer_server)
         )
+        directory.listeners += (core.set_peers, self._workers.forward_peers)
 
     def require_engine(self, *, explain: bool = False) -> NodeEngine:
         """Returns the engine or raises NodeNotReady. `explain` names the cause, which only operators may see."""
@@ -143,16 +151,16 @@ class Node:
             await core.serve_http(console, settings.console_listen)
         except (OSError, RuntimeError) as error:
             raise CannotListen(f"cannot listen: {error}") from error
-        self._workers.start()
-        core.peers.start()
-        membership.start(core.machine.heartbeats(), self._on_heartbeat_response)
         membership.set_heartbeat_value(LEVEL, settings.feature_level)
         membership.set_heartbeat_value(NEWEST_LEVEL, feature_levels.NEWEST)
-        membership.set_heartbeat_value(LISTED, volume_list_hash(settings.volumes))
-        core.spawn(self._start_engine())
+        membership.set_heartbeat_value(LISTED, volume_list_hash(settings.volume_list))
+        await self._discovery.check_before_start()
+        self._workers.start()
+        if self._own_entry.has_left:
+            core.spawn(self._own_entry.run_as_former_member())
+        else:
+            self._join_peers()
         core.spawn(self.apps.preload_after_delay())
-        if core.peers.peers:
-            core.spawn(run_topology_sync_loop(core, self.formation, self._workers.siblings))
         if settings.minio_compatible:
             core.spawn(run_capacity_report_loop(core))
         if self.certificate_monitor is not None:
@@ -161,6 +169,15 @@ class Node:
             core.spawn(self.audit.run())
         if settings.alert_urls:
             core.spawn(self.notifier.run())
+
+    def _join_peers(self) -> None:
+        core = self.core
+        core.peers.start()
+        core.membership.start(core.machine.heartbeats(), self._on_heartbeat_response)
+        self._own_entry.start()
+        core.spawn(self._discovery.run())
+        core.spawn(self._start_engine())
+        core.spawn(run_topology_sync_loop(core, self.formation, self._workers.siblings))
 
     def _register_callbacks(self) -> None:
         core, drives, log = self.core, self.core.dispatcher, self.core.log
@@ -227,6 +244,7 @@ class Node:
         if self.maintenance is not None:
             await self.maintenance.stop()
             await self.maintenance.engine.stop()
+        self._discovery.stop()
         self.core.membership.stop()
         await self.core.peers.stop()
         await self.peer_server.stop(0.5)
@@ -255,10 +273,14 @@ class Node:
         return self._workers.announce_event_filters(event_feed.encode(filters))
 
     def _on_heartbeat(self, beat: bytes) -> bytes:
+        if is_probe(beat):
+            return self._discovery.answer_probe(beat)
+        if self._own_entry.has_left:
+            raise NodeNotReady("this node has left the cluster")
         response = self.core.membership.handle_heartbeat(beat)
         self._workers.forward_heartbeat("", beat, 0.0)
         return response
 
     def _on_heartbeat_response(self, peer: str, beat: bytes, rtt_s: float) -> None:
-        self.core.membership.on_heartbeat_response(peer, beat, rtt_s)
-        self._workers.forward_heartbeat(peer, beat, rtt_s)
+        if self.core.membership.on_heartbeat_response(peer, beat, rtt_s):
+            self._workers.forward_heartbeat(peer, beat, rtt_s)

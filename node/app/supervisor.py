@@ -51,6 +51,7 @@ from node.cluster.rpc.methods import RpcMethod
 from node.cluster.rpc.server import CallContext
 from node.cluster.rpc.wire.holdfast import peer_pb2 as pb
 from node.cluster.state.delay_history import compute_timeout_extension_s
+from node.cluster.state.peer_directory import PeerTable
 from node.runtime.guard.targets import RequestCounts
 from node.runtime.network.name_resolver import RESOLVER, AddressTable
 from node.runtime.observe.audit_log import AuditLog
@@ -192,6 +193,7 @@ class WorkerSupervisor:
 
     def _build_start_message(self, slot: WorkerSlot) -> ipc.WorkerStartMessage:
         return ipc.WorkerStartMessage(
+            node=self._core.settings.node,
             number=slot.number,
             index=slot.index,
             incarnation=self._core.incarnation,
@@ -204,6 +206,7 @@ class WorkerSupervisor:
         alive = self._core.membership.online_peers()
         heartbeats = tuple(beat for peer, beat in self._newest.items() if peer in alive)
         addresses, _ = RESOLVER.export()
+        line.notify(MessageType.PEERS, ipc.encode(self._core.peer_table))
         line.notify(MessageType.STATE, self._encode_state(heartbeats, addresses))
         if self._event_filters:
             line.notify(MessageType.EVENT_FILTERS, self._event_filters)
@@ -251,6 +254,10 @@ class WorkerSupervisor:
         self._core.inbound.handlers[RpcMethod.BUCKET] = on_bucket_change
         engine.scheduler.dispatcher.use_workers(len(self._slots), self.run_range_call)
         self._node.formation.bootstrap.add_format_listener(self.forward_cluster_format)
+
+    def forward_peers(self, table: PeerTable) -> None:
+        for line in self._worker_channels():
+            line.notify(MessageType.PEERS, ipc.encode(table))
 
     def forward_heartbeat(self, peer: str, beat: bytes, rtt_s: float) -> None:
         """Queues a heartbeat for the workers. `peer` is "" unless it is a response."""

@@ -50,6 +50,7 @@ from node.cluster.quorum.cluster import CLIENTS
 from node.cluster.quorum.epoch_cache import EpochCache
 from node.cluster.rpc.errors import PeerRefused
 from node.cluster.rpc.methods import DATA_LANES, LANES
+from node.cluster.state.node_identity import choose_peer_listen
 from node.cluster.state.pools import LEVEL
 from node.cluster.state.topology import build_topology
 from node.runtime.network.name_resolver import RESOLVER
@@ -86,6 +87,7 @@ class Worker:
         self._main: MessageChannel | None = None
         self.stopping = asyncio.Event()
         self._serves = asyncio.Event()
+        self._has_peers = asyncio.Event()
         self._format: messages.ClusterFormatUpdate | None = None
         self._cluster: DriveFormat | None = None
         self._format_known = asyncio.Event()
@@ -130,6 +132,7 @@ class Worker:
     def _build_message_handlers(self) -> Handlers:
         return {
             MessageType.STATE: self._on_state_update,
+            MessageType.PEERS: self._on_peers,
             MessageType.FORMAT: self._on_cluster_format_update,
             MessageType.IDENTITY: self._on_identity_change,
             MessageType.BUCKET: self._on_bucket_change,
@@ -137,6 +140,12 @@ class Worker:
             MessageType.EVENT_FILTERS: self._on_event_filters,
             MessageType.STOP: self._on_stop,
         }
+
+    def _on_peers(self, payload: bytes) -> bytes:
+        self.core.set_peers(messages.decode_peers(payload))
+        if self.core.peers.peers:
+            self._has_peers.set()
+        return b""
 
     def _on_state_update(self, payload: bytes) -> bytes:
         core = self.core
@@ -250,16 +259,18 @@ class Worker:
         core.inbound.handlers |= served
         self._serves.set()
         self._send_activity_report()
-        if core.peers.peers and self._wanted_data_port is not None:
+        if self._wanted_data_port is not None:
+            await self._has_peers.wait()
             await self._open_data_port(self._wanted_data_port)
 
     async def _open_data_port(self, port: int) -> None:
         """Retries until the port is free: a killed predecessor may still hold it. Clients are served meanwhile."""
         core = self.core
+        host, _ = choose_peer_listen(core.settings, core.peer_table.address)
         pause_s = _FIRST_LISTEN_RETRY_S
         while True:
             try:
-                self._data_port = await self._data_server.start(core.settings.peer_listen[0], port)
+                self._data_port = await self._data_server.start(host, port)
             except OSError as error:
                 core.log.warning("worker cannot open its data port", port=port, reason=str(error))
                 await core.clock.sleep(pause_s)

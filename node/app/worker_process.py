@@ -20,6 +20,7 @@ from node.app.workers.shared_tables import SharedTables
 from node.base.config.settings import Settings
 from node.base.errors import HoldfastError
 from node.base.limits import DRAIN_S
+from node.cluster.state.node_identity import rename_node
 from node.runtime.drive_client import WorkerDriveClient
 from node.runtime.network.event_loop import run_event_loop
 from node.runtime.observe.log import configure, get_logger, report_dropped_lines
@@ -34,8 +35,9 @@ def run_worker(settings: Settings, message: bytes, descriptors: list[int]) -> No
     queue_stderr(report_dropped_lines)
     raise_open_file_limit()
     sys.setswitchinterval(0.0005)  # as in node.app.process
-    configure(settings.log_level, node=settings.node, log_format=settings.log_format)
     start = messages.decode_start(message)
+    settings = rename_node(settings, start.node)
+    configure(settings.log_level, node=settings.node, log_format=settings.log_format)
     connection, drive_socket, listener = (socket.socket(fileno=each) for each in descriptors[:3])
     drives = [WorkerDriveClient(path) for path in settings.local_drive_paths]
 

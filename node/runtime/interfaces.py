@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol, TypeVar
 
 from node.base.errors import HoldfastError
@@ -114,12 +114,16 @@ class DataConnection(PeerConnection, Protocol):
 class PeerTransport(Protocol):
     """The byte transport to peers, on which node.cluster.rpc builds authentication, calls and transfers."""
 
-    def dial(self, peer: str, lane: str) -> PeerConnection:
+    def dial(self, address: str, lane: str) -> PeerConnection:
         """Returns a new connection for a lane (node.cluster.rpc.methods.Lane). Never blocks or raises."""
         ...
 
-    def dial_data_port(self, peer: str, port: int) -> DataConnection:
+    def dial_data_port(self, address: str, port: int) -> DataConnection:
         """Like `dial`, for another port of the peer's host."""
+        ...
+
+    async def probe(self, address: str, message: bytes) -> bytes:
+        """Returns the response of the heartbeat handler there, or raises TargetFailed. The caller sets the timeout."""
         ...
 
 
@@ -128,14 +132,14 @@ class HeartbeatSender(Protocol):
 
     def start(
         self,
-        peers: Sequence[str],
+        get_addresses: Callable[[], Mapping[str, str]],
         interval_s: float,
         build_heartbeat: Callable[[str], bytes],
         on_reply: Callable[[str, bytes, float], None],
     ) -> None:
-        """Sends `build_heartbeat(peer)`, unless it is empty, to each peer every interval.
+        """Sends `build_heartbeat(peer)`, unless it is empty, to each peer's current address every interval.
 
-        `build_heartbeat` may run on another thread. `on_reply(peer, response, rtt_s)` runs on the event loop.
+        Both functions may run on another thread. `on_reply(peer, response, rtt_s)` runs on the event loop.
         """
         ...
 

@@ -60,7 +60,7 @@ def failures_while_nodes_take_turns(seed: int) -> list[str]:
     async def scenario(world: SimulatedCluster) -> None:
         await world.start()
         assert (await world.client.request(1, "PUT", "/bucket")).status == 200
-        for pair in permutations(world.network.hosts, 2):  # as on a busy machine
+        for pair in permutations(world.names, 2):  # as on a busy machine
             world.network.clog[pair] = rng.uniform(0.0, 0.02)
         clients = [asyncio.ensure_future(client(world, number)) for number in range(8)]
         for number in rng.sample(list(world.boxes), 4):

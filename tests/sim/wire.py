@@ -10,9 +10,10 @@ from __future__ import annotations
 
 import asyncio
 import collections
+import contextlib
 import contextvars
 import random
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -27,6 +28,7 @@ Beat = Callable[[bytes], bytes]
 
 KEEPALIVE_S = KEEPALIVE_INTERVAL_S + SLOWEST_PEER_S
 _CONNECT_S = 20.0
+_NOWHERE = "nowhere"  # the host behind every unassigned address, which never has power
 _WATCH_S = 1.0
 _WINDOW = 4  # messages in flight per stream
 
@@ -53,14 +55,24 @@ class Network:
 
     def __init__(self, names: Sequence[str], rng: random.Random) -> None:
         self.rng = rng
-        self.hosts = {name: Host(name) for name in names}
+        self.hosts = {_NOWHERE: Host(_NOWHERE, powered=False)}
+        self.addresses: dict[str, str] = {}  # by host name, which never changes
         self.cut: set[tuple[str, str]] = set()
         self.clog: dict[tuple[str, str], float] = {}
         self.messages = 0
         self.on_message: Callable[[str, str], None] = lambda source, target: None
         self._connections: dict[Connection, None] = {}
         self.context = contextvars.copy_context()  # a message in flight belongs to no process
-        self.uplinks = {name: Uplink(self.context) for name in names}
+        self.uplinks: dict[str, Uplink] = {}
+        for name in names:
+            self.add_host(name)
+
+    def add_host(self, name: str) -> None:
+        self.hosts[name], self.uplinks[name] = Host(name), Uplink(self.context)
+        self.addresses[name] = name
+
+    def find_host(self, address: str) -> str:
+        return next((name for name, at in self.addresses.items() if at == address), _NOWHERE)
 
     def latency_s(self, source: str, target: str) -> float:
         return self.rng.uniform(0.00008, 0.0012) + self.clog.get((source, target), 0.0)
@@ -410,11 +422,18 @@ class SimWire:
     def __init__(self, network: Network, proc: SimProcess, name: str) -> None:
         self._network, self._life, self._name = network, proc, name
 
-    def dial(self, peer: str, lane: str) -> Connection:
-        return Connection(self._network, self._life, self._name, peer, 0)
+    def dial(self, address: str, lane: str) -> Connection:
+        return self.dial_data_port(address, 0)
 
-    def dial_data_port(self, peer: str, port: int) -> Connection:
-        return Connection(self._network, self._life, self._name, peer, port)
+    def dial_data_port(self, address: str, port: int) -> Connection:
+        target = self._network.find_host(address)
+        return Connection(self._network, self._life, self._name, target, port)
+
+    async def probe(self, address: str, message: bytes) -> bytes:
+        with contextlib.closing(self.dial(address, "heartbeat")) as connection:
+            stream = connection.open("probe")
+            await stream.send(message)
+            return await stream.receive() or b""
 
 
 class SimDataServer:
@@ -449,8 +468,14 @@ class SimPeerServer:
     async def start(self, host: str, port: int, data_port: int | None) -> int:
         if data_port is not None:
             self.data_port = await self._data_server.start(host, data_port)
-        self._host.proc, self._host.accept, self._host.beat = self._life, self._accept, self._beat
+        self._host.proc, self._host.accept, self._host.beat = self._life, self._serve, self._beat
         return port
+
+    async def _serve(self, kind: str, stream: Stream) -> None:
+        if kind == "probe":
+            await stream.send(self._beat(await stream.receive() or b""))
+        else:
+            await self._accept(kind, stream)
 
     async def stop(self, _grace_s: float = 0.0) -> None:
         await self._data_server.stop()
@@ -472,25 +497,25 @@ class SimHeartbeatSender:
 
     def start(
         self,
-        peers: Sequence[str],
+        get_addresses: Callable[[], Mapping[str, str]],
         interval_s: float,
         make: Callable[[str], bytes],
         answered: Callable[[str, bytes, float], None],
     ) -> None:
         self._make, self._answered = make, answered
-        self._every(tuple(peers), interval_s)
+        self._every(get_addresses, interval_s)
 
-    def _every(self, peers: tuple[str, ...], interval_s: float) -> None:
+    def _every(self, get_addresses: Callable[[], Mapping[str, str]], interval_s: float) -> None:
         if self._stopped:
             return
-        for peer in peers:
-            self.retry_now(peer)
-        self.proc.after(interval_s, self._every, peers, interval_s)
+        for node, address in get_addresses().items():
+            self._send(node, self.network.find_host(address))
+        self.proc.after(interval_s, self._every, get_addresses, interval_s)
 
-    def retry_now(self, peer: str) -> None:
+    def _send(self, node: str, peer: str) -> None:
         if self._make is None or self._stopped:
             return
-        beat, loop = self._make(peer), asyncio.get_running_loop()
+        beat, loop = self._make(node), asyncio.get_running_loop()
         if not beat:
             return
         sent_at, network = loop.time(), self.network
@@ -527,7 +552,7 @@ class SimHeartbeatSender:
             rtt_s = loop.time() - sent_at
             if not self._stopped and rtt_s <= timeout_s and self._answered is not None:
                 waiting[:] = [at for at in waiting if at > sent_at]
-                self._answered(peer, answer, rtt_s)
+                self._answered(node, answer, rtt_s)
 
         def leave() -> None:
             loop.call_later(network.latency_s(self.name, peer), arrive, context=network.context)

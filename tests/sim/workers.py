@@ -220,7 +220,8 @@ class SimWorkerEnvironment:
             there.link(here)
             return here
 
-        worker = Worker(world.settings(box), machine, start, tables, connect, 0)
+        assert box.node is not None
+        worker = Worker(box.node.core.settings, machine, start, tables, connect, 0)
         await worker.start()
         ends = [
             worker.wait_for_main_process_exit(),

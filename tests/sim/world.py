@@ -21,7 +21,7 @@ import hashlib
 import random
 import warnings
 from collections import Counter, deque
-from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeVar
@@ -32,13 +32,24 @@ import structlog
 from node.api.s3.pipeline import S3Pipeline
 from node.app.http_apps import HttpApps
 from node.app.machine import Machine
+from node.app.own_entry import IdentityChanged
 from node.app.storage_node import Node, StaleIncarnationError
 from node.base.config.options import Secret
 from node.base.config.settings import Settings
 from node.base.config.volumes import Volume
 from node.base.config.workers import extra_drive_memory_bytes
 from node.base.limits import MIB
+from node.cluster.drives.format_file import (
+    DriveFormat,
+    FormatError,
+    LayoutEdit,
+    decode_format,
+    encode_format,
+)
+from node.cluster.drives.layout_edits import put_node
+from node.cluster.drives.members import LayoutNode
 from node.cluster.drives.monitored_drive import DriveState
+from node.cluster.state.node_identity import identify_node, rename_volumes
 from node.runtime.guard.breaker import BreakerState
 from node.runtime.system.shutdown import ShutdownSignal
 from tests.fakes.key_derivation import quick_key_derivation
@@ -126,6 +137,12 @@ class SimMachine:
     wall_offset_s: float = 0.0
     starts: int = 0
     cuts: int = 0
+    volumes: tuple[Volume, ...] = ()  # its volume list, if that differs from the world's
+    seed_format: bytes = b""  # until its drives are formatted
+
+    @property
+    def address(self) -> str:
+        return self.world.network.addresses[self.name]
 
     def __post_init__(self) -> None:
         self.apps: dict[int, dict[SimProcess, Any]] = {}  # by port; each worker has one
@@ -240,6 +257,48 @@ class SimulatedCluster:
         await self.until(self.all_serving, timeout_s)
         await self.wait_healthy(timeout_s)
 
+    def add_machine(self, drives: int = 4, site: str = "") -> int:
+        """Adds a machine without power, whose volume list names only itself. Returns its number."""
+        number = max(self.boxes) + 1
+        name = f"node{number}:9002"
+        self.names += (name,)
+        self.network.add_host(name)
+        self.network.hosts[name].powered = False
+        box = self.boxes[number] = SimMachine(self, number, name, [])
+        paths = [f"/node{number}/disk{d}" for d in range(1, drives + 1)]
+        box.drives += [self.room.add(path, box.wall_s) for path in paths]
+        box.volumes = tuple(
+            Volume(host=f"node{number}", port=9002, path=p, site=site) for p in paths
+        )
+        return number
+
+    async def join(self, number: int, via: int = 1, timeout_s: float = 120.0) -> None:
+        """Makes an added machine a member, powers it on and waits until it serves."""
+        box = self.boxes[number]
+        entry = LayoutNode(id=box.address, address=box.address, site=box.volumes[0].site)
+        layout = await self.change_layout(lambda before: put_node(before, entry), via)
+        box.seed_format = encode_format(layout)
+        self.power_on(number)
+        await self.until(lambda: box.serving, timeout_s)
+
+    async def change_layout(
+        self, edit: LayoutEdit, via: int = 1, lost: Sequence[str] = ()
+    ) -> DriveFormat:
+        running = self.boxes[via].node
+        assert running is not None
+        change = running.formation.agreement.change(edit, deadline=self.now + 30, lost=lost)
+        return await self.on(via, change)
+
+    def change_addresses(self, addresses: Mapping[int, str], *, everywhere: bool = False) -> None:
+        """Moves stopped machines. Each one's own list gets its new address or, with `everywhere`, all lists get all."""
+        for box in self.boxes.values():
+            edited = (n for n in addresses if everywhere or n == box.number)
+            names = {self.boxes[n].address: addresses[n] for n in edited}
+            box.volumes = rename_volumes(box.volumes or self.volumes, names)
+        for number, address in addresses.items():
+            assert self.boxes[number].proc is None
+            self.network.addresses[self.boxes[number].name] = address
+
     def power_on(self, number: int) -> None:
         """Powers on a machine. Its process starts about `BOOT_S` later."""
         box = self.boxes[number]
@@ -333,10 +392,13 @@ class SimulatedCluster:
         proc.spawn(self._serve(box, proc), "main")
 
     async def _serve(self, box: SimMachine, proc: SimProcess) -> None:
-        above = 0
+        above, formats = 0, [_read_format(drive) for drive in box.drives]
+        if any(formats):
+            box.seed_format = b""
+        settings = identify_node(self.settings(box), formats)
         while True:
             made = box.node = Node(
-                self.settings(box),
+                settings,
                 self.machine(box, proc),
                 above=above,
                 ending=self._ending(box, proc),
@@ -344,12 +406,16 @@ class SimulatedCluster:
                 if self.workers > 1
                 else None,
             )
-            await made.start()
             try:
+                await made.start()
                 await made.core.failure
             except StaleIncarnationError as error:  # as node.app.process.run_until_shutdown does
                 above = error.current
                 self.note(box.name, "starts again under a later incarnation")
+                await made.stop()
+            except IdentityChanged as error:
+                settings = error.settings
+                self.note(box.name, f"starts again: {error}")
                 await made.stop()
             except Exception as error:
                 self.add_anomaly(
@@ -368,8 +434,9 @@ class SimulatedCluster:
 
     def settings(self, box: SimMachine) -> Settings:
         return Settings(
-            volumes=self.volumes,
-            node=box.name,
+            volumes=box.volumes or self.volumes,
+            node=box.address,
+            seed_format=box.seed_format,
             root_user=ROOT,
             root_password=Secret(ROOT_SECRET),
             cluster_secret=Secret("a secret of the simulated cluster"),
@@ -496,6 +563,13 @@ class SimulatedCluster:
             self.add_anomaly(f"tasks outlive the simulation: {left[:3]}")
         for proc in self.processes:
             proc.running = False
+
+
+def _read_format(drive: SimDrive) -> DriveFormat | None:
+    try:
+        return decode_format(bytes(drive.disk.file(f"{drive.path}/format.json").data))
+    except (OSError, FormatError):
+        return None
 
 
 @contextlib.contextmanager

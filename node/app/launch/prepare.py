@@ -22,6 +22,7 @@ from node.base.config.settings import Settings, build_settings, parse_setting_va
 from node.base.config.sources import ResolvedSettings
 from node.base.config.volumes import node_names
 from node.base.errors import ConfigError
+from node.cluster.state.node_identity import identify_node
 from node.storage_engine.layout import SECRETS_NAME
 
 
@@ -95,7 +96,7 @@ def prepare_launch(resolved: ResolvedSettings) -> Launch:
     if is_single:
         mount_checks.remember_mounts(folders)
     return Launch(
-        settings=replace(settings, warnings=warnings),
+        settings=identify_node(replace(settings, warnings=warnings), (f.format for f in folders)),
         is_first_start=is_new,
         is_minio_start=resolved.is_minio_start,
         credentials_file=stored.path if uses_file else "",

@@ -181,7 +181,7 @@ class AlertNotifier:
         return is_online and bool(membership.peer_heartbeat_value(node, _CAN_SEND))
 
     def _find_sender(self) -> str:
-        return next(filter(self._can_send, self._core.settings.node_names), "")
+        return next(filter(self._can_send, self._core.node_names), "")
 
     def _is_sender(self) -> bool:
         return self._find_sender() == self._core.settings.node
@@ -250,7 +250,7 @@ class AlertNotifier:
 
         def is_clear(incident: Incident) -> bool:
             """A drive's alert does not resolve because its node went offline, but does if the node was removed."""
-            reporters = set(incident.nodes).intersection(self._core.settings.node_names)
+            reporters = set(incident.nodes).intersection(self._core.node_names)
             is_known = bool(serving & reporters if reporters else serving)
             return is_known and incident.alert.key not in present
 

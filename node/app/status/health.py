@@ -13,13 +13,14 @@ from node.runtime.observe.health import ClusterSnapshot, SetLayout
 
 def build_health_snapshot(node: NodeStatusSource) -> ClusterSnapshot:
     engine, me = node.engine, node.core.settings.node
-    members = node.core.settings.node_names if engine is None else engine.cluster.nodes
+    members = node.core.node_names if engine is None else engine.cluster.nodes
     names = members if me in members else (*members, me)
     # Heartbeats use a separate channel: a peer that sends them but is not yet connected cannot serve reads.
     online_peers = node.core.membership.online_peers()
     linked = (peer for peer in online_peers if peer in names and node.core.peers.is_connected(peer))
     alive = frozenset((me, *linked))
-    differences = node.formation.handshake.incompatible_peers()
+    incompatible = node.formation.handshake.incompatible_peers().items()
+    differences = {peer: why for peer, why in incompatible if peer in node.core.node_names}
     too_old = tuple(
         f.message for f in node.core.peers.link_failures().values() if f.reason == TOO_OLD
     )

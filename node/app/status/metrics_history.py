@@ -33,7 +33,7 @@ async def collect_metrics_history(
 ) -> models.MetricsHistory:
     """Returns the metrics of one node, or of all nodes. Does not wait for offline or unresponsive nodes."""
     me, request = node.core.settings.node, MetricsHistoryRequest(coarse)
-    queried_nodes = tuple(dict.fromkeys((me, *node.core.settings.node_names)))
+    queried_nodes = tuple(dict.fromkeys((me, *node.core.node_names)))
     if only_node:
         require_configured_node(node, only_node)
         queried_nodes = (only_node,)

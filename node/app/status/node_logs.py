@@ -106,6 +106,6 @@ async def send_admin_request(
 
 
 def require_configured_node(node: NodeStatusSource, name: str) -> None:
-    names = node.core.settings.node_names
+    names = node.core.node_names
     if name not in names:
         raise ClientError(f"there is no node {name}; the nodes are {', '.join(names)}")

@@ -8,6 +8,7 @@ from collections.abc import Callable
 import msgspec
 
 from node.cluster.drives.drive_load import DriveLoad
+from node.cluster.state.peer_directory import PeerTable
 from node.runtime.guard.targets import RequestCounts
 from node.runtime.network.name_resolver import AddressTable
 from node.runtime.observe.ring_buffers import TracedRequest
@@ -35,6 +36,7 @@ class MessageType(enum.IntEnum):
     BUCKET = 5  # invalidates a cached bucket
     # sent by the main process
     STATE = 6
+    PEERS = 30  # a PeerTable
     FORMAT = 7
     IDENTITY = 8  # announces a new version of the identities
     STOP = 9
@@ -45,6 +47,7 @@ class MessageType(enum.IntEnum):
 class WorkerStartMessage(msgspec.Struct, array_like=True, frozen=True):
     """The start parameters of a worker. `number` is never reused in this node; `index` is its slot, from 1."""
 
+    node: str  # the id, which the node may have learned after the fork server started
     number: int
     index: int
     incarnation: int
@@ -122,6 +125,7 @@ encode = msgspec.msgpack.Encoder().encode
 decode_start = msgspec.msgpack.Decoder(WorkerStartMessage).decode
 decode_state_update = msgspec.msgpack.Decoder(NodeStateUpdate).decode
 decode_format_update = msgspec.msgpack.Decoder(ClusterFormatUpdate).decode
+decode_peers = msgspec.msgpack.Decoder(PeerTable).decode
 decode_report = msgspec.msgpack.Decoder(WorkerReport).decode
 decode_relayed = msgspec.msgpack.Decoder(RelayedRequest).decode
 decode_response = msgspec.msgpack.Decoder(RelayedResponse).decode

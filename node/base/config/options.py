@@ -376,7 +376,7 @@ _previous_secret = _make_secret_parser(MIN_PASSWORD_CHARACTERS, "the previous cl
 OPTIONS: tuple[Option, ...] = (
     Option(name="volumes", parse=parse_volumes, if_unset="required",
            help="drives of all nodes, such as node{1...4}:9002/data/disk{1...4}"),
-    Option(name="node", parse=str.lower, help="this node's host:port in the volume list",
+    Option(name="node", parse=str.lower, help="this node's host:port, as in the volume list if that names hosts",
            if_unset="required if the list has several nodes"),
     Option(name="root_user", parse=_parse_root_user, help="access key of the root user", from_file=True,
            if_unset="required"),

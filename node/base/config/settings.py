@@ -49,6 +49,7 @@ from node.base.errors import ConfigError
 from node.base.limits import MAX_NODE_DRIVES, MIB, MIN_PASSWORD_CHARACTERS
 
 Durability = Literal["strict", "relaxed"]
+SINGLE_NODE_PEER_LISTEN = ("127.0.0.1", 0)
 
 
 class InvalidConfig(ConfigError):
@@ -78,7 +79,11 @@ class Settings:
     """The validated configuration of one node."""
 
     volumes: tuple[Volume, ...]
-    node: str  # "host:port" of this node in the volume list
+    node: str  # this node's id, and its name in `volumes` (node.cluster.state.node_identity)
+    address: str = ""  # HOLDFAST_NODE, if that may differ from the id
+    listed_volumes: tuple[Volume, ...] = ()  # as configured, if this node is renamed in `volumes`
+    launch_format: bytes = field(default=b"", repr=False)  # the layout that gave the node its id
+    seed_format: bytes = field(default=b"", repr=False)  # the layout that a joining node received
     root_user: str
     root_password: Secret
     cluster_secret: Secret | None = None
@@ -133,6 +138,16 @@ class Settings:
     @property
     def node_names(self) -> tuple[str, ...]:
         return node_names(self.volumes)
+
+    @property
+    def volume_list(self) -> tuple[Volume, ...]:
+        """The volume list as configured, whose names are addresses."""
+        return self.listed_volumes or self.volumes
+
+    @property
+    def configured_address(self) -> str:
+        """Where peers reach this node, or "" if only the layout says so."""
+        return self.address or ("" if self.volume_list[0].host == LOCAL_HOST else self.node)
 
     @property
     def local_drive_paths(self) -> tuple[str, ...]:
@@ -218,6 +233,7 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
     return Settings(
         volumes=volumes,
         node=node,
+        address="" if parsed["node"] in (None, node) else parsed["node"],
         root_user=parsed["root_user"],
         root_password=parsed["root_password"],
         cluster_secret=parsed["cluster_secret"],
@@ -318,6 +334,10 @@ def _resolve_node_name(
         return node
     if node is None and len(names) == 1:
         return names[0]
+    if node is not None and volumes[0].host == LOCAL_HOST:
+        if _parse_own_address(node) is None:
+            problems.append(f"HOLDFAST_NODE={node}: write host:port, as in node1:9002")
+        return names[0]
     listed = ", ".join(names)
     if node is None:
         problems.append(
@@ -328,6 +348,14 @@ def _resolve_node_name(
     hint = f"; did you mean {near[0]}?" if near else ""
     problems.append(f"HOLDFAST_NODE={node} is not in HOLDFAST_VOLUMES, which has {listed}{hint}")
     return None
+
+
+def _parse_own_address(address: str | None) -> Volume | None:
+    try:
+        first = parse_volume_entries([f"{address}/drive"])[0]
+    except ConfigError:
+        return None
+    return first if first.node == address else None
 
 
 def group_into_pools(volumes: tuple[Volume, ...]) -> tuple[ConfiguredPool, ...]:
@@ -392,10 +420,14 @@ def _set_default_peer_listen_address(
     if value.text is not None:
         return
     mine = next((volume for volume in volumes or () if volume.node == node), None)
+    mine = _parse_own_address(parsed["node"]) or mine
     if mine is None:
         parsed["peer_listen"], origin = ("0.0.0.0", 9002), "default"
     elif mine.host == LOCAL_HOST:
-        parsed["peer_listen"], origin = ("127.0.0.1", 0), "default (a single node has no peers)"
+        parsed["peer_listen"], origin = (
+            SINGLE_NODE_PEER_LISTEN,
+            "default (a single node has no peers)",
+        )
     else:
         parsed["peer_listen"], origin = ("0.0.0.0", mine.port), "default (port of this node)"
     text = format_host_port(*parsed["peer_listen"])

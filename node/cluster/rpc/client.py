@@ -8,7 +8,7 @@ the peer's data ports (node.cluster.rpc.data_link).
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import TypeVar
@@ -54,6 +54,10 @@ class LinkFailure:
     current: int = 0
 
 
+def _describe_stranger(node: str) -> str:
+    return f"{node} is not in the volume list of this node, or has left the cluster"
+
+
 class PeerClient:
     """Sends calls to the nodes named in `peers`. Any other node is treated as offline."""
 
@@ -72,9 +76,9 @@ class PeerClient:
         grpc_only: bool = False,
     ) -> None:
         """`worker` is this process's index within the node, and the node's number of workers."""
-        assert me.node not in peers
         validate_policy_tables(method.name for method in RpcMethod)
-        self.peers = tuple(peers)
+        self.peers: tuple[str, ...] = ()
+        self._me, self._wire, self._rng, self._incarnations = me, wire, rng, incarnations
         self._guard = guard
         self._clock = clock
         self._request_id = request_id
@@ -84,68 +88,101 @@ class PeerClient:
         self.links: dict[tuple[str, Lane], PeerLink] = {}
         self.data_links: dict[tuple[str, Lane], DataLink] = {}
         self._routes: dict[tuple[str, RpcMethod], _Route] = {}
-        # This node's position among the nodes that call each peer.
-        self._ranks = {p: sum(other < me.node for other in peers if other != p) for p in peers}
+        self._ranks: dict[str, int] = {}  # this node's position among the callers of each peer
         self._worker = worker
         self._grpc_only = grpc_only
         self._unreachable_data_ports: set[str] = set()  # by peer, once logged
         self._log = get_logger("holdfast.node")
+        self._on_activity: Callable[[str], None] = lambda _peer: None
+        self._get_extension_s: Callable[[], float] = float
+        self._is_running = False
+        self.streams = TransferContext(guard=guard, clock=clock, request_id=request_id)
+        self.set_peers({peer: peer for peer in peers}, me.node)
 
-        def build(
-            kind: type[L],
-            peer: str,
-            lane: Lane,
-            on_ready: Callable[[PeerLink], None],
-            on_lost: Callable[[PeerLink, HoldfastError], None],
-        ) -> L:
-            return kind(
-                peer,
-                lane,
-                me=me,
-                wire=wire,
-                incarnations=incarnations,
-                clock=clock,
-                rng=rng,
-                on_ready=on_ready,
-                on_lost=on_lost,
+    # ---- peers that come and go ----
+    def set_peers(self, addresses: Mapping[str, str], own_address: str) -> None:
+        """Applies the peers' addresses by id. Calls to a former peer fail as if it were offline."""
+        me = self._me.node
+        assert me not in addresses
+        before, self.peers = self.peers, tuple(addresses)
+        lower = sum(peer < me for peer in addresses)
+        self._ranks = {peer: lower - (peer < me) for peer in addresses}
+        for peer in before:
+            if peer not in addresses:
+                self._remove_peer(peer)
+        for peer in addresses:
+            if peer not in before:
+                self._add_peer(peer)
+        for link in self._all_links:
+            link.set_addresses(addresses[link.peer], own_address)
+            if self._is_running and link.peer not in before:
+                link.start()
+
+    def _add_peer(self, peer: str) -> None:
+        for lane in LINK_LANES:
+            self.links[peer, lane] = self._build_link(PeerLink, peer, lane)
+            self._guard.get_target("peer", peer, lane)
+        for lane in DATA_LANES:
+            self.data_links[peer, lane] = self._build_link(DataLink, peer, lane)
+        for method in RpcMethod:
+            lane = LANES[method] if LANES[method] is not Lane.HEARTBEAT else Lane.CONTROL
+            self._routes[peer, method] = (
+                self.links[peer, lane],
+                self.data_links.get((peer, lane)),
+                self._guard.get_target("peer", peer, lane),
             )
 
-        for peer in self.peers:
-            for lane in LINK_LANES:
-                self.links[peer, lane] = build(
-                    PeerLink, peer, lane, self._on_link_ready, self._on_link_lost
-                )
-                guard.get_target("peer", peer, lane)
-            for lane in DATA_LANES:
-                self.data_links[peer, lane] = build(
-                    DataLink, peer, lane, self._on_data_link_ready, self._on_data_link_lost
-                )
-            for method in RpcMethod:
-                lane = LANES[method] if LANES[method] is not Lane.HEARTBEAT else Lane.CONTROL
-                target = guard.get_target("peer", peer, lane)
-                self._routes[peer, method] = (
-                    self.links[peer, lane],
-                    self.data_links.get((peer, lane)),
-                    target,
-                )
-        self._all_links = (*self.links.values(), *self.data_links.values())
-        self.streams = TransferContext(guard=guard, clock=clock, request_id=request_id)
+    def _remove_peer(self, peer: str) -> None:
+        for method in RpcMethod:
+            del self._routes[peer, method]
+        self._guard.remove_peer(peer)
+        for lane in LINK_LANES:
+            self.links.pop((peer, lane)).close(_describe_stranger(peer))
+        for lane in DATA_LANES:
+            self.data_links.pop((peer, lane)).close(_describe_stranger(peer))
+        self._failures.pop(peer, None)
+        self._linked_once.discard(peer)
+        self._unreachable_data_ports.discard(peer)
+
+    def _build_link(self, kind: type[L], peer: str, lane: Lane) -> L:
+        link = kind(
+            peer,
+            lane,
+            me=self._me,
+            wire=self._wire,
+            incarnations=self._incarnations,
+            clock=self._clock,
+            rng=self._rng,
+            on_ready=self._on_data_link_ready if kind is DataLink else self._on_link_ready,
+            on_lost=self._on_data_link_lost if kind is DataLink else self._on_link_lost,
+        )
+        link.on_peer_activity = self._on_activity
+        link.get_timeout_extension_s = self._get_extension_s
+        return link
+
+    @property
+    def _all_links(self) -> tuple[PeerLink, ...]:
+        return (*self.links.values(), *self.data_links.values())
 
     # ---- lifecycle ----
     def start(self) -> None:
+        self._is_running = True
         for link in self._all_links:
             link.start()
 
     async def stop(self) -> None:
+        self._is_running = False
         await asyncio.gather(*(link.stop() for link in self._all_links))
 
     def set_peer_activity_callback(self, callback: Callable[[str], None]) -> None:
         """Registers a callback for every batch received from a peer, which shows that it is online."""
+        self._on_activity = callback
         for link in self._all_links:
             link.on_peer_activity = callback
 
     def set_timeout_extension_source(self, source: Callable[[], float]) -> None:
         """Lets handshakes take longer while the whole cluster is slow (see node.cluster.state.membership)."""
+        self._get_extension_s = source
         for link in self._all_links:
             link.get_timeout_extension_s = source
 
@@ -163,6 +200,8 @@ class PeerClient:
 
     def on_peer_offline(self, peer: str) -> None:
         """Fails all calls to a peer that membership has declared offline."""
+        if peer not in self._ranks:
+            return
         self._guard.mark_offline(peer)
         for lane in LINK_LANES:
             # Transfers that still move keep their connection; they have their own progress timeout.
@@ -195,7 +234,8 @@ class PeerClient:
                 self._send_breaker_probe(direct if direct and direct.is_usable else link, now)
 
     def is_connected(self, peer: str, lane: Lane = Lane.FAST) -> bool:
-        return self.links[(peer, lane)].state is LinkState.READY
+        link = self.links.get((peer, lane))
+        return link is not None and link.state is LinkState.READY
 
     def link_failures(self) -> dict[str, LinkFailure]:
         """Returns the connection failure of each unreachable peer, for the console and the readiness page."""
@@ -214,7 +254,7 @@ class PeerClient:
         route = self._routes.get((peer, method))
         if route is None:
             unlisted: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
-            unlisted.set_exception(TargetDown(f"{peer} is not in the volume list of this node"))
+            unlisted.set_exception(TargetDown(_describe_stranger(peer)))
             return unlisted
         link, direct, target = route
         if direct is not None and direct.is_usable:
@@ -243,21 +283,26 @@ class PeerClient:
 
     async def open_upload(self, peer: str, header: bytes, *, deadline: float) -> ShardUpload:
         """Opens a byte stream to a peer, which ends with the peer's reply."""
-        link = self._choose_stream_link(peer)
-        target = self._guard.get_target("peer", peer, Lane.BULK)
+        link, target = self._choose_stream_route(peer)
         upload = ShardUpload(self.streams, link, target, header, deadline)
         await upload.open()
         return upload
 
     def open_download(self, peer: str, header: bytes, *, deadline: float) -> ShardDownload:
         """Returns a byte stream from a peer, which opens on the first read."""
-        link = self._choose_stream_link(peer)
-        target = self._guard.get_target("peer", peer, Lane.BULK)
+        link, target = self._choose_stream_route(peer)
         return ShardDownload(self.streams, link, target, header, deadline)
 
-    def _choose_stream_link(self, peer: str) -> PeerLink:
-        direct = self.data_links[peer, Lane.BULK]
-        return direct if direct.can_open_stream() else self.links[peer, Lane.BULK]
+    def _choose_stream_route(self, peer: str) -> tuple[PeerLink, CallTarget]:
+        direct = self.data_links.get((peer, Lane.BULK))
+        if direct is None:
+            closed = self._build_link(PeerLink, peer, Lane.BULK)
+            closed.close(_describe_stranger(peer))
+            target = self._guard.get_target("former peer", "a former peer", Lane.BULK)
+            target.breaker.force_open()
+            return closed, target
+        link = direct if direct.can_open_stream() else self.links[peer, Lane.BULK]
+        return link, self._guard.get_target("peer", peer, Lane.BULK)
 
     def _send_breaker_probe(self, link: PeerLink, now: float) -> None:
         policy = _POLICIES[RpcMethod.HELLO]

@@ -47,7 +47,7 @@ class DataLink(PeerLink):
         if not self.port:
             raise TargetDown(f"{self.peer} offers no data port")
         self._dialed_port = self.port
-        self._connection = self._wire.dial_data_port(self.peer, self.port)
+        self._connection = self._wire.dial_data_port(self.address, self.port)
         return self._connection
 
 

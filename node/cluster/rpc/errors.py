@@ -18,12 +18,21 @@ class PeerRefused(TargetFailed):
 
 WRONG_SECRET = "wrong_secret"
 WRONG_TARGET = "wrong_target"
+WRONG_ADDRESS = "wrong_address"
 WRONG_PROTOCOL = "wrong_protocol"
 TOO_OLD = "too_old"
 STALE_INCARNATION = "stale_incarnation"
 UNKNOWN_NODE = "unknown_node"
 UNKNOWN_SESSION = "unknown_session"
 BAD_MESSAGE = "bad_message"
+
+
+def wrong_address_error(node: str, claimed: str, expected: str) -> PeerRefused:
+    return PeerRefused(
+        WRONG_ADDRESS,
+        f"node {node} is at {expected}; it can move to {claimed} with its drives, "
+        "once it has stopped there",
+    )
 
 
 _NEED_ARGUMENTS = (

@@ -110,6 +110,8 @@ class PeerLink:
         on_lost: Callable[[PeerLink, HoldfastError], None],
     ) -> None:
         self.peer = peer
+        self.address = peer
+        self.own_address = me.node
         self.lane = lane
         self.state = LinkState.DIALLING
         self.session: LinkSession | None = None
@@ -231,11 +233,22 @@ class PeerLink:
         )
 
     async def stop(self) -> None:
-        self.state = LinkState.STOPPED
+        self.close("this node is stopping")
+        if self._task is not None:
+            await asyncio.gather(self._task, return_exceptions=True)
+
+    def close(self, reason: str) -> None:
+        """Ends the link for good, without waiting for its task."""
+        self.state, self._last_error = LinkState.STOPPED, TargetFailed(reason)
         if self._task is not None:
             self._task.cancel()
-            await asyncio.gather(self._task, return_exceptions=True)
-        self._fail_pending_calls(TargetFailed("this node is stopping"))
+        self._fail_pending_calls(self._last_error)
+
+    def set_addresses(self, address: str, own_address: str) -> None:
+        """Sets the addresses for the next session. A working one is authenticated, so it continues."""
+        if (address, own_address) != (self.address, self.own_address):
+            self.address, self.own_address = address, own_address
+            self.restart_connection_attempt()
 
     def end_reconnect_backoff(self) -> None:
         if self._pause is not None and not self._pause.done():
@@ -294,6 +307,8 @@ class PeerLink:
                 # An attempt aborted by `restart_connection_attempt` sent nothing, so its calls stay queued.
                 if self._worked or not self._skip_backoff:
                     self._fail_pending_calls(self._last_error)
+            if stopped:
+                return
             failures = self.failures = 0 if self._worked else self.failures + 1
             self._on_lost(self, self._last_error)
             if self._skip_backoff:
@@ -324,7 +339,7 @@ class PeerLink:
 
     # ---- one session -----------------------------------------------------------------------------------
     def _dial(self) -> PeerConnection:
-        return self._wire.dial(self.peer, self.lane)
+        return self._wire.dial(self.address, self.lane)
 
     async def _run_session(self) -> None:
         connection = self._dial()
@@ -361,6 +376,7 @@ class PeerLink:
             target=self.peer,
             incarnation=self._me.incarnation,
             lane=self.lane,
+            address="" if self.own_address == self._me.node else self.own_address,
             nonce=self._rng.bytes(auth.NONCE_BYTES),
         )
         hello.proofs.extend(auth.build_hello_proofs(self._me.keys, hello))

@@ -35,6 +35,7 @@ from node.cluster.rpc.errors import (
     WRONG_TARGET,
     PeerRefused,
     encode_error,
+    wrong_address_error,
 )
 from node.cluster.rpc.link import NodeCredentials
 from node.cluster.rpc.methods import RpcMethod
@@ -99,7 +100,7 @@ class PeerServer:
         self.set_request_id = set_request_id
         self.on_peer_activity = on_life
         self.refused: dict[str, int] = {}  # rejected callers, by reason
-        self._peers = frozenset(peers)
+        self._peers = {peer: peer for peer in peers}  # addresses by id
         self._upload = upload
         self._download = download
         self._sessions: dict[bytes, _InboundSession] = {}
@@ -120,6 +121,13 @@ class PeerServer:
                 PeerRefused(BAD_MESSAGE, "malformed peer message")
             ) from error
 
+    def set_peers(self, addresses: Mapping[str, str]) -> None:
+        """Admits these callers from now on, and closes the links of all others."""
+        self._peers = dict(addresses)
+        for session in list(self._sessions.values()):
+            if session.peer not in addresses:
+                session.close()
+
     def disconnect_peer(self, peer: str) -> None:
         """Closes the links and stalled transfers of a peer that was declared offline."""
         for session in list(self._sessions.values()):
@@ -139,6 +147,8 @@ class PeerServer:
                 session = await self._authenticate_caller(stream)
         except TimeoutError:
             raise TargetFailed("handshake timed out") from None
+        if session.peer not in self._peers:
+            return  # it was removed during the handshake
         self._sessions[session.name] = session
         try:
             await session.serve()
@@ -178,7 +188,7 @@ class PeerServer:
             raise self.record_rejected_caller(error) from None
         stream.mark_authenticated()
         if isinstance(stream, _AddressedStream):
-            stream.record_caller_address(hello.node)
+            stream.record_caller_address(hello.address or hello.node)
         self.close_stale_sessions(hello.node)
         await stream.send(pb.Verdict(accepted=True).SerializeToString())
         return _InboundSession(self, stream, hello.node, hello.incarnation, challenge.session, key)
@@ -203,10 +213,14 @@ class PeerServer:
             )
         if hello.node not in self._peers:
             raise PeerRefused(
-                UNKNOWN_NODE, f"{hello.node} is not in the volume list of {self.me.node}"
+                UNKNOWN_NODE,
+                f"{hello.node} is not in the volume list of {self.me.node}, or has left the cluster",
             )
         if hello.incarnation < self.incarnations.highest_seen(hello.node):
             raise self._stale_incarnation_error(hello.node)
+        # Only a heartbeat can announce a new address.
+        if (claimed := hello.address or hello.node) != self._peers[hello.node]:
+            raise wrong_address_error(hello.node, claimed, self._peers[hello.node])
 
     def _stale_incarnation_error(self, node: str) -> PeerRefused:
         current = self.incarnations.highest_seen(node)

@@ -109,6 +109,7 @@ class ClusterHandshake:
         self._dispatcher = dispatcher
         self._bootstrap = bootstrap
         self._rollback_check = rollback_check  # set once the cluster is known
+        self.on_peer_format: Callable[[DriveFormat], None] = bootstrap.merge_peer_format
         self._differences: dict[str, tuple[str, ...]] = {}
         # The last pair compared, by peer: (own, peer's).
         self._met: dict[str, tuple[DriveFormat, HandshakeMessage]] = {}
@@ -178,7 +179,7 @@ class ClusterHandshake:
         self._differences[peer] = tuple(found)
         if not found:
             try:
-                self._bootstrap.merge_peer_format(decode_format(hello.format))
+                self.on_peer_format(decode_format(hello.format))
             except FormatError as error:
                 self._differences[peer] = (f"{peer}: {error}",)
 

@@ -44,6 +44,7 @@ from node.cluster.state.delay_history import (
     compute_timeout_extension_s,
 )
 from node.cluster.state.failure_detector import DetectorTimeouts, FailureDetector, PeerStatus
+from node.cluster.state.peer_directory import PeerTable
 from node.runtime.guard.breaker import BreakerState
 from node.runtime.guard.guard import Guard
 from node.runtime.guard.targets import CallTarget
@@ -89,7 +90,6 @@ class _TrackedPeer:
         "name",
         "rtt_s",
         "sequence",
-        "sequences",
         "traffic_at",
         "unreported_rtt_s",
         "versions",
@@ -104,7 +104,6 @@ class _TrackedPeer:
         self.traffic_at = -math.inf  # last activity other than a heartbeat
         self.incarnation = 0
         self.sequence = 0
-        self.sequences = itertools.count(1)  # next() is atomic across both threads
         self.rtt_s = 0.0
         self.unreported_rtt_s = 0.0  # a peer that only responds cannot measure it
         self.versions: dict[str, int] = {}
@@ -135,6 +134,10 @@ class Membership:
         self._peers = {
             name: _TrackedPeer(name, FailureDetector(self._rules, now), now) for name in peers
         }
+        self._table = PeerTable((me.node, *peers), {name: name for name in peers}, me.node, "")
+        self._sequences = itertools.count(1)  # next() is atomic across both threads
+        # Sees each authenticated heartbeat first. It may change the peers, or raise PeerRefused.
+        self.screen_heartbeat: Callable[[pb.Beat], None] = lambda _beat: None
         self._alive: tuple[str, ...] = ()  # cached: every request reads it
         self.changes = 0  # counts status changes, to invalidate caches
         self._callbacks: list[OnChange] = []
@@ -160,7 +163,10 @@ class Membership:
         self._heartbeats = sender
         self._tick_at = self._clock.monotonic()
         sender.start(
-            tuple(self._peers), self._rules.interval_s, self.make_heartbeat_if_due, on_response
+            lambda: self._table.peers,
+            self._rules.interval_s,
+            self.make_heartbeat_if_due,
+            on_response,
         )
         self._schedule_next_peer_check()
 
@@ -170,6 +176,23 @@ class Membership:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
+
+    def set_peers(self, table: PeerTable) -> None:
+        """Tracks these peers from now on. Listeners see a former peer go offline."""
+        now, before = self._clock.monotonic(), self._peers
+        # Replaced rather than mutated, because the heartbeat thread reads both.
+        self._peers = {
+            name: before.get(name) or _TrackedPeer(name, FailureDetector(self._rules, now), now)
+            for name in table.peers
+        }
+        self._table = table
+        self._update_online_peers()
+        for name, peer in before.items():
+            if name not in self._peers:
+                if peer.detector.status is not PeerStatus.DEAD:
+                    for callback in self._callbacks:
+                        callback(name, peer.detector.status, PeerStatus.DEAD)
+                self._observer.remove_peer(name)
 
     def _schedule_next_peer_check(self) -> None:
         pause_s = align_delay_to_tick(self._clock.monotonic(), TICK_S)
@@ -271,6 +294,8 @@ class Membership:
         return known is None or known.detector.status in (PeerStatus.SUSPECT, PeerStatus.DEAD)
 
     def is_unconfigured_node_online(self, node: str) -> bool:
+        if node in self._alive:  # a member of a stored layout is a peer even if it is not listed
+            return True
         at = self._unlisted_seen_at.get(node)
         return at is not None and self._clock.monotonic() - at < STRANGER_S
 
@@ -320,14 +345,18 @@ class Membership:
         """Returns the heartbeat to send to a peer now, or b"" if a recent response already carried one."""
         if self._incarnations.is_too_old(peer, self._incarnations.highest_seen(peer)):
             return b""  # it must count this node as offline too
-        silent_s = self._clock.monotonic() - self._peers[peer].answered_at
+        if (known := self._peers.get(peer)) is None:
+            return b""
+        silent_s = self._clock.monotonic() - known.answered_at
         if peer < self._me.node and silent_s < ANSWERED_INTERVALS * self._rules.interval_s:
             return b""
         return self.make_heartbeat(peer)
 
     def make_heartbeat(self, peer: str) -> bytes:
         """Returns a signed heartbeat for a peer. Also called from the heartbeat thread."""
-        known = self._peers[peer]
+        known, table = self._peers.get(peer), self._table
+        if known is None:
+            return b""
         now = self._clock.monotonic()
         last_seen_at = known.last_seen_at
         rtt_s, known.unreported_rtt_s = known.unreported_rtt_s, 0.0
@@ -335,13 +364,15 @@ class Membership:
             node=self._me.node,
             target=peer,
             incarnation=self._me.incarnation,
-            sequence=next(known.sequences),
+            sequence=next(self._sequences),
             lag_ms=int(1000 * max(0.0, now - self._tick_at - TICK_S)),
             heard_ms=-1 if last_seen_at is None else int(1000 * max(0.0, now - last_seen_at)),
             versions=self._versions,
             rtt_ms=int(1000 * rtt_s),
             data_ports=self.data_ports,
             proves_first=True,
+            cluster_id=table.cluster_id,
+            address=table.address if table.cluster_id else "",
         )
         body = beat.SerializeToString()
         sealed = pb.Sealed(body=body, macs=self._me.keys.sign_heartbeat(body))
@@ -360,16 +391,18 @@ class Membership:
         self._record_heartbeat(beat)
         return beat.node
 
-    def on_heartbeat_response(self, peer: str, data: bytes, rtt_s: float) -> None:
+    def on_heartbeat_response(self, peer: str, data: bytes, rtt_s: float) -> bool:
+        """Returns whether the response was valid."""
         try:
             beat = self._verify_heartbeat(data, peer)
         except PeerRefused:
-            return  # counted; the detector will time out
+            return False  # counted; the detector will time out
         known = self._peers[peer]
         known.rtt_s = known.unreported_rtt_s = rtt_s
         known.detector.delays.record_delay(self._clock.monotonic(), rtt_s)
         self._observer.record_heartbeat_rtt(peer, rtt_s)
         self._record_heartbeat(beat)
+        return True
 
     def record_peer_activity(self, peer: str) -> None:
         """Records that a batch or a chunk of a transfer arrived from the peer."""
@@ -385,8 +418,8 @@ class Membership:
     def record_worker_traffic(self, traffic_at: Mapping[str, float]) -> None:
         """Counts a worker's traffic as activity, because heartbeats can be late on a congested network."""
         for name, at in traffic_at.items():
-            known = self._peers[name]
-            if at > known.detector.last_activity_at:
+            known = self._peers.get(name)
+            if known is not None and at > known.detector.last_activity_at:
                 known.last_seen_at = known.detector.last_activity_at = at
 
     def _verify_heartbeat(self, data: bytes, sender: str | None) -> pb.Beat:
@@ -399,6 +432,10 @@ class Membership:
             ) from None
         if not self._me.keys.verify_heartbeat(sealed.body, sealed.macs):
             raise self._record_rejected_heartbeat(wrong_secret_error(sender or beat.node))
+        try:
+            self.screen_heartbeat(beat)
+        except PeerRefused as error:
+            raise self._record_rejected_heartbeat(error) from None
         if beat.target != self._me.node:
             raise self._record_rejected_heartbeat(
                 PeerRefused(WRONG_TARGET, f"this is {self._me.node}, not {beat.target}")
@@ -460,14 +497,17 @@ class Membership:
         peer.sequence = 0
 
     # ---- status changes --------------------------------------------------------------------------
-    def _on_status_change(self, peer: _TrackedPeer, old: PeerStatus, new: PeerStatus) -> None:
-        peer.changed_at = self._clock.monotonic()
+    def _update_online_peers(self) -> None:
         self.changes += 1
         self._alive = tuple(
             name
             for name, each in self._peers.items()
             if each.detector.status in (PeerStatus.UP, PeerStatus.SUSPECT)
         )
+
+    def _on_status_change(self, peer: _TrackedPeer, old: PeerStatus, new: PeerStatus) -> None:
+        peer.changed_at = self._clock.monotonic()
+        self._update_online_peers()
         if new is PeerStatus.DEAD:
             self._links.on_peer_offline(peer.name)
         elif old in (PeerStatus.DEAD, PeerStatus.UNKNOWN):

@@ -13,10 +13,10 @@ from erasure.geometry import Geometry
 from erasure.placement import pool_index_for_key, set_index_for_key
 from erasure.sites import default_pool_parity
 from node.base.config.settings import ConfiguredPool, Settings
-from node.base.config.volumes import sites_by_node
 from node.cluster.drives.format_file import DriveFormat, Pool
 from node.cluster.drives.layout_edits import derive_layout
 from node.cluster.drives.members import LayoutDrive, MemberState
+from node.cluster.state.node_identity import find_sites
 
 # Incremented for every change that nodes of different versions would misinterpret.
 PROTOCOL_VERSION = 1
@@ -141,7 +141,7 @@ def build_topology(settings: Settings, cluster: DriveFormat) -> Topology:
         weights=cluster.weights,
         former_weights=cluster.former_weights,
         revision=cluster.placement,
-        sites=sites_by_node(settings.volumes),
+        sites=find_sites(settings, cluster),
         has_layout=cluster.has_layout,
         voters=layout.voters,
         voters_revision=layout.voters_revision,

@@ -130,6 +130,12 @@ class Guard:
                 for fail in list(target.waiting.values()):
                     fail(error)
 
+    def remove_peer(self, name: str) -> None:
+        """Fails all calls to a node that is no longer a peer, and forgets its breakers."""
+        self.mark_offline(name)
+        for key in [key for key in self._targets if key[:2] == ("peer", name)]:
+            del self._targets[key]
+
     def allow_breaker_probes(self, name: str) -> None:
         """Lets the breakers of a peer that is responding again admit one probe immediately."""
         for target in self._targets.values():

@@ -103,6 +103,10 @@ class MetricFamily(Collector, Generic[C]):
             found = self._cells.setdefault(values, self._create_cell())
         return found
 
+    def remove_series(self, first_label: str) -> None:
+        for values in [values for values in self._cells if values[0] == first_label]:
+            del self._cells[values]
+
     def cells_by_labels(self) -> Iterable[tuple[tuple[str, ...], C]]:
         return tuple(self._cells.items())
 

@@ -10,13 +10,14 @@ from __future__ import annotations
 import asyncio
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import grpc
 
 from node.base import limits
+from node.base.config.volumes import MAX_VOLUMES
 from node.cluster.rpc.transport.grpc_tls import client_credentials
 from node.cluster.rpc.transport.grpc_transport import (
     BEAT,
@@ -67,8 +68,9 @@ class _Channel:
 class _PeerChannels:
     """The channel to one peer, and the trial channels that may replace it. Any thread may call the methods."""
 
-    def __init__(self, peer: str, certificates: CertificateStore | None) -> None:
+    def __init__(self, peer: str, address: str, certificates: CertificateStore | None) -> None:
         self.peer = peer
+        self._address = address
         self._certificates = certificates
         self._current: _Channel | None = None  # until the peer's name resolves
         self._trials: list[_Channel] = []
@@ -109,8 +111,8 @@ class _PeerChannels:
             self._trials.clear()
 
     def _create_channel(self) -> _Channel | None:
-        addresses = RESOLVER.resolve_peer_nowait(split_host_port(self.peer)[0])
-        return _Channel(self.peer, addresses, self._certificates) if addresses else None
+        addresses = RESOLVER.resolve_peer_nowait(split_host_port(self._address)[0])
+        return _Channel(self._address, addresses, self._certificates) if addresses else None
 
     def _replace_current(self, channel: _Channel | None) -> None:
         if self._current is not None:
@@ -129,7 +131,7 @@ class GrpcHeartbeatSender:
 
     def start(
         self,
-        peers: Sequence[str],
+        get_addresses: Callable[[], Mapping[str, str]],
         interval_s: float,
         build_heartbeat: Callable[[str], bytes],
         on_reply: Callable[[str, bytes, float], None],
@@ -137,7 +139,7 @@ class GrpcHeartbeatSender:
         self._loop = asyncio.get_running_loop()
         self._thread = threading.Thread(
             target=self._send_periodically,
-            args=(peers, interval_s, build_heartbeat, on_reply),
+            args=(get_addresses, interval_s, build_heartbeat, on_reply),
             name="heartbeats",
             daemon=True,
         )
@@ -151,22 +153,28 @@ class GrpcHeartbeatSender:
 
     def _send_periodically(
         self,
-        peers: Sequence[str],
+        get_addresses: Callable[[], Mapping[str, str]],
         interval_s: float,
         build_heartbeat: Callable[[str], bytes],
         on_reply: Callable[[str, bytes, float], None],
     ) -> None:
-        routes = [_PeerChannels(peer, self._certificates) for peer in peers]
-        threads = (HEARTBEATS_IN_FLIGHT + _TRIALS_IN_FLIGHT) * len(routes)
-        pool = ThreadPoolExecutor(max(1, threads), thread_name_prefix="heartbeat")
+        routes: dict[tuple[str, str], _PeerChannels] = {}
+        # Threads start on demand, and each route limits its own.
+        threads = (HEARTBEATS_IN_FLIGHT + _TRIALS_IN_FLIGHT) * MAX_VOLUMES
+        pool = ThreadPoolExecutor(threads, thread_name_prefix="heartbeat")
         due = time.monotonic()
         while not self._stopping.wait(max(0.0, due - time.monotonic())):
             due = max(due + interval_s, time.monotonic() + interval_s / 2)
-            for route in routes:
+            wanted = get_addresses().items()
+            for former in routes.keys() - wanted:
+                routes.pop(former).close()
+            for added in wanted - routes.keys():
+                routes[added] = _PeerChannels(*added, self._certificates)
+            for route in routes.values():
                 beat = build_heartbeat(route.peer)
                 if beat and (reserved := route.reserve_channel()) is not None:
                     pool.submit(self._send_heartbeat, route, *reserved, beat, on_reply)
-        for route in routes:
+        for route in routes.values():
             route.close()
         pool.shutdown(wait=False, cancel_futures=True)
 

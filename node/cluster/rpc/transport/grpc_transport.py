@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import closing
 from functools import partial
 from typing import Any, ClassVar, NoReturn
 from urllib.parse import quote
@@ -199,6 +200,12 @@ class GrpcConnection:
     def open(self, kind: str) -> GrpcStream:
         return GrpcStream(partial(self._find_method, kind))
 
+    async def call_heartbeat_handler(self, message: bytes) -> bytes:
+        try:
+            return bytes(await (await self._open_channel()).unary_unary(BEAT)(message))
+        except _CLIENT_ERRORS as error:
+            _raise_stream_error(error)
+
     async def _find_method(self, kind: str) -> Any:
         channel = await self._open_channel()
         method = self._calls.get(kind)
@@ -241,11 +248,15 @@ class GrpcTransport:
     def __init__(self, certificates: CertificateStore | None = None) -> None:
         self._certificates = certificates
 
-    def dial(self, peer: str, lane: str) -> GrpcConnection:
-        return GrpcConnection(peer, self._certificates)
+    def dial(self, address: str, lane: str) -> GrpcConnection:
+        return GrpcConnection(address, self._certificates)
 
-    def dial_data_port(self, peer: str, port: int) -> TcpDataConnection:
-        return TcpDataConnection(split_host_port(peer)[0], port, self._certificates)
+    def dial_data_port(self, address: str, port: int) -> TcpDataConnection:
+        return TcpDataConnection(split_host_port(address)[0], port, self._certificates)
+
+    async def probe(self, address: str, message: bytes) -> bytes:
+        with closing(GrpcConnection(address, self._certificates)) as connection:
+            return await connection.call_heartbeat_handler(message)
 
 
 # ---- the listening side -----------------------------------------------------------------------------

@@ -97,6 +97,15 @@ class CallMetrics:
         self._suspicion.cell(peer).value = suspicion
         self._incarnation.cell(peer).value = float(incarnation)
 
+    def remove_peer(self, peer: str) -> None:
+        """Drops the series of a node that has left, which would otherwise raise alerts for ever."""
+        gauges = (self._breakers, self._up, self._suspicion, self._incarnation)
+        for family in (*gauges, self._transitions, self._lost, self._rtt):
+            family.remove_series(peer)
+        states = self._last_breaker_state.items()
+        self._last_breaker_state = {key: state for key, state in states if key[0] != peer}
+        self._peers.members.pop(peer, None)
+
     def record_heartbeat_rtt(self, peer: str, s: float) -> None:
         self._rtt.cell(peer).observe(s)
         if self._clock is not None:

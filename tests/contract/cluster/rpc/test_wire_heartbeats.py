@@ -219,7 +219,9 @@ async def relayed_heartbeats(delay_s: float) -> AsyncIterator[tuple[Relay, list[
     relay.delay_s = delay_s
     listener = await asyncio.start_server(relay.serve, "127.0.0.1", 0)
     name = f"127.0.0.1:{listener.sockets[0].getsockname()[1]}"
-    sender.start([name], 0.1, lambda _: b"beat", lambda _peer, _beat, rtt_s: rtts_s.append(rtt_s))
+    sender.start(
+        {name: name}.copy, 0.1, lambda _: b"beat", lambda _peer, _beat, rtt_s: rtts_s.append(rtt_s)
+    )
     try:
         yield relay, rtts_s
     finally:

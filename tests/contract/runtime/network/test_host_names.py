@@ -69,7 +69,9 @@ async def test_peer_is_reached_at_its_second_address_with_and_without_dns(
     try:
         for _ in range(2):
             sender, replied = GrpcHeartbeatSender(certificates), asyncio.Event()
-            sender.start([peer], 0.05, lambda _: b"beat", lambda *_, done=replied: done.set())
+            sender.start(
+                {peer: peer}.copy, 0.05, lambda _: b"beat", lambda *_, done=replied: done.set()
+            )
             try:
                 await asyncio.wait_for(replied.wait(), 30)
             finally:

@@ -11,7 +11,7 @@ class Raw(_message.Message):
     def __init__(self) -> None: ...
 
 class Hello(_message.Message):
-    __slots__ = ("protocol", "node", "target", "incarnation", "lane", "nonce", "proofs")
+    __slots__ = ("protocol", "node", "target", "incarnation", "lane", "nonce", "proofs", "address")
     PROTOCOL_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     TARGET_FIELD_NUMBER: _ClassVar[int]
@@ -19,6 +19,7 @@ class Hello(_message.Message):
     LANE_FIELD_NUMBER: _ClassVar[int]
     NONCE_FIELD_NUMBER: _ClassVar[int]
     PROOFS_FIELD_NUMBER: _ClassVar[int]
+    ADDRESS_FIELD_NUMBER: _ClassVar[int]
     protocol: int
     node: str
     target: str
@@ -26,7 +27,8 @@ class Hello(_message.Message):
     lane: str
     nonce: bytes
     proofs: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, protocol: _Optional[int] = ..., node: _Optional[str] = ..., target: _Optional[str] = ..., incarnation: _Optional[int] = ..., lane: _Optional[str] = ..., nonce: _Optional[bytes] = ..., proofs: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    address: str
+    def __init__(self, protocol: _Optional[int] = ..., node: _Optional[str] = ..., target: _Optional[str] = ..., incarnation: _Optional[int] = ..., lane: _Optional[str] = ..., nonce: _Optional[bytes] = ..., proofs: _Optional[_Iterable[bytes]] = ..., address: _Optional[str] = ...) -> None: ...
 
 class Challenge(_message.Message):
     __slots__ = ("node", "incarnation", "nonce", "session", "proofs", "error", "detail", "proves_first")
@@ -125,7 +127,7 @@ class Ending(_message.Message):
     def __init__(self, payload: _Optional[bytes] = ..., error: _Optional[str] = ..., detail: _Optional[str] = ...) -> None: ...
 
 class Beat(_message.Message):
-    __slots__ = ("node", "target", "incarnation", "sequence", "lag_ms", "heard_ms", "versions", "rtt_ms", "data_ports", "proves_first")
+    __slots__ = ("node", "target", "incarnation", "sequence", "lag_ms", "heard_ms", "versions", "rtt_ms", "data_ports", "proves_first", "cluster_id", "address")
     class VersionsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -143,6 +145,8 @@ class Beat(_message.Message):
     RTT_MS_FIELD_NUMBER: _ClassVar[int]
     DATA_PORTS_FIELD_NUMBER: _ClassVar[int]
     PROVES_FIRST_FIELD_NUMBER: _ClassVar[int]
+    CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
+    ADDRESS_FIELD_NUMBER: _ClassVar[int]
     node: str
     target: str
     incarnation: int
@@ -153,12 +157,49 @@ class Beat(_message.Message):
     rtt_ms: int
     data_ports: _containers.RepeatedScalarFieldContainer[int]
     proves_first: bool
-    def __init__(self, node: _Optional[str] = ..., target: _Optional[str] = ..., incarnation: _Optional[int] = ..., sequence: _Optional[int] = ..., lag_ms: _Optional[int] = ..., heard_ms: _Optional[int] = ..., versions: _Optional[_Mapping[str, int]] = ..., rtt_ms: _Optional[int] = ..., data_ports: _Optional[_Iterable[int]] = ..., proves_first: _Optional[bool] = ...) -> None: ...
+    cluster_id: str
+    address: str
+    def __init__(self, node: _Optional[str] = ..., target: _Optional[str] = ..., incarnation: _Optional[int] = ..., sequence: _Optional[int] = ..., lag_ms: _Optional[int] = ..., heard_ms: _Optional[int] = ..., versions: _Optional[_Mapping[str, int]] = ..., rtt_ms: _Optional[int] = ..., data_ports: _Optional[_Iterable[int]] = ..., proves_first: _Optional[bool] = ..., cluster_id: _Optional[str] = ..., address: _Optional[str] = ...) -> None: ...
 
 class Sealed(_message.Message):
-    __slots__ = ("body", "macs")
+    __slots__ = ("body", "macs", "is_probe")
     BODY_FIELD_NUMBER: _ClassVar[int]
     MACS_FIELD_NUMBER: _ClassVar[int]
+    IS_PROBE_FIELD_NUMBER: _ClassVar[int]
     body: bytes
     macs: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, body: _Optional[bytes] = ..., macs: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    is_probe: bool
+    def __init__(self, body: _Optional[bytes] = ..., macs: _Optional[_Iterable[bytes]] = ..., is_probe: _Optional[bool] = ...) -> None: ...
+
+class Probe(_message.Message):
+    __slots__ = ("nonce", "cluster_id", "revision")
+    NONCE_FIELD_NUMBER: _ClassVar[int]
+    CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    nonce: bytes
+    cluster_id: str
+    revision: int
+    def __init__(self, nonce: _Optional[bytes] = ..., cluster_id: _Optional[str] = ..., revision: _Optional[int] = ...) -> None: ...
+
+class ProbeReply(_message.Message):
+    __slots__ = ("node", "incarnation", "cluster_id", "address", "layout", "online")
+    class OnlineEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
+    NODE_FIELD_NUMBER: _ClassVar[int]
+    INCARNATION_FIELD_NUMBER: _ClassVar[int]
+    CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
+    ADDRESS_FIELD_NUMBER: _ClassVar[int]
+    LAYOUT_FIELD_NUMBER: _ClassVar[int]
+    ONLINE_FIELD_NUMBER: _ClassVar[int]
+    node: str
+    incarnation: int
+    cluster_id: str
+    address: str
+    layout: bytes
+    online: _containers.ScalarMap[str, str]
+    def __init__(self, node: _Optional[str] = ..., incarnation: _Optional[int] = ..., cluster_id: _Optional[str] = ..., address: _Optional[str] = ..., layout: _Optional[bytes] = ..., online: _Optional[_Mapping[str, str]] = ...) -> None: ...
