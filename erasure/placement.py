@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from fractions import Fraction
 from hashlib import blake2b
 
 from erasure.errors import GeometryError
@@ -70,6 +71,15 @@ def pool_index_for_key(cluster_id: bytes, bucket: str, key: str, weights: Sequen
                 return pool
             total -= weight
     return 0
+
+
+def rank_pool_in_move(pool: int, before: Sequence[int], after: Sequence[int]) -> int:
+    """Ranks pools so that a change of weights moves keys only to pools of a higher rank.
+
+    Keys move between two pools only because the newer one's share of itself and all older pools has changed.
+    """
+    old, new = (Fraction(each[pool], sum(each[: pool + 1]) or 1) for each in (before, after))
+    return pool * ((new > old) - (new < old))
 
 
 def set_index_for_key(cluster_id: bytes, bucket: str, key: str, sets: int) -> int:

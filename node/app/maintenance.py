@@ -20,6 +20,7 @@ from node.app.formation import ClusterFormation
 from node.base.errors import ClientError
 from node.cluster.layout.assessment import Facts
 from node.cluster.layout.controller import LayoutController, Observations
+from node.cluster.layout.move_steps import MoveSteps
 from node.cluster.quorum.cluster import (
     DRIVES_AVOIDED,
     DRIVES_ONLINE,
@@ -27,7 +28,6 @@ from node.cluster.quorum.cluster import (
     VIEW,
     SetView,
 )
-from node.cluster.state.bootstrap import ClusterBootstrap
 from node.cluster.state.pools import PoolManager
 from node.cluster.state.rollback_check import RollbackCheck
 from node.runtime.observe.log import get_logger
@@ -74,7 +74,8 @@ class Maintenance:
         drives, clock, metrics = core.dispatcher, core.clock, core.metrics
         documents, lister, uploads = path.documents, path.lister, engine.objects.uploads
         self.pools = _build_pool_manager(core, formation, engine.lock_service)
-        self.rebalancer = _build_rebalancer(core, formation.bootstrap, path, job("rebalance"))
+        steps = MoveSteps(formation.bootstrap, formation.agreement)
+        self.rebalancer = _build_rebalancer(core, steps, path, job("rebalance"))
         observations = Observations(
             collect_facts=admin.collect_drive_facts,
             have_old_requests_ended=self.rebalancer.have_old_requests_ended,
@@ -158,7 +159,7 @@ class Maintenance:
 
 
 def _build_rebalancer(
-    core: ProcessCore, bootstrap: ClusterBootstrap, path: DataPath, job: JobHandle
+    core: ProcessCore, steps: MoveSteps, path: DataPath, job: JobHandle
 ) -> Rebalancer:
     def expected_keys(view: SetView) -> int:
         drives = (d for d in core.dispatcher.local_drives() if d.drive_id in view.drive_of)
@@ -170,8 +171,7 @@ def _build_rebalancer(
         job,
         get_logger("holdfast.rebalance"),
         expected_keys,
-        lambda revision: bootstrap.finish_rebalance(revision),
-        lambda: bootstrap.is_format_stored,
+        steps,
     )
 
 

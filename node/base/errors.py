@@ -50,6 +50,10 @@ class PlacementChanged(Unavailable):
     """Objects are moving to other drives, and this node is still fetching the new placement."""
 
 
+class PlacementRefused(PlacementChanged):
+    """The drives know a newer layout, which this node is still fetching."""
+
+
 class Undecided(Unavailable):
     """The newest write of the key is in doubt and could not be resolved now."""
 

@@ -20,6 +20,7 @@ from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.batched_ops import OpResult, run_batched_ops
 from node.storage_engine.catalog.handlers import build_catalog_handlers
+from node.storage_engine.catalog.placement_gate import PlacementGate
 from node.storage_engine.catalog.reclaimer import CatalogReclaimer
 from node.storage_engine.catalog.wal_flusher import EncodedReply, WalFlusher
 from node.storage_engine.catalog.watermarks import WatermarkStore
@@ -112,11 +113,13 @@ class DriveStore:
             self.catalog, drive_id, ack_record, opened.found_sequence_number
         )
         self._rollback_checked = False
+        self._gate = PlacementGate(self.catalog)
         handlers = build_catalog_handlers(self.catalog, self._space, time.monotonic)
         self._handlers: dict[type, Callable[..., OpResult]] = handlers | {
             drive_ops.FinishRebuild: partial(
                 self._finish_rebuild, handlers[drive_ops.FinishRebuild]
             ),
+            drive_ops.Placed: partial(self._gate.run_placed_op, self.run_catalog_op),
             drive_ops.ShardPin: self._postpone_shard_deletion,
             drive_ops.StoreWatermarks: self._watermarks.store_watermarks,
         }
@@ -157,6 +160,8 @@ class DriveStore:
             self._rollback_checked = self._ack_record.has_passed_rollback_check
             if not self._rollback_checked:
                 raise DriveError(DriveFault.REBUILDING, "the rollback check has not finished")
+        if self.catalog.placement:
+            self._gate.check(op)
         return None if function is None else function(op)
 
     def start_file_op(self, call: int, op: drive_ops.DriveOp) -> None:

@@ -16,6 +16,7 @@ from dataclasses import dataclass, field
 from types import SimpleNamespace
 from typing import Any, TypeVar
 
+import msgspec
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
 from erasure.geometry import Geometry, default_parity, group_drives
@@ -76,6 +77,12 @@ def make_data(size: int, seed: int = 0) -> bytes:
 
 class NodePoweredOff(Exception):
     """The node that was serving the request lost power."""
+
+
+class _Placement(msgspec.Struct):
+    placement: int
+    sealed: int
+    former_weights: tuple[int, ...] | None
 
 
 class InlineCpu:
@@ -433,7 +440,7 @@ class FakeNode:
         self.machine: Any = SimpleNamespace(http=http, utilization=lambda: 1.0)
         self.number, self.epochs = 0, EpochCache()
         self.bootstrap: Any = SimpleNamespace(
-            finish_rebalance=world.finish_rebalance, is_format_stored=True
+            finish_rebalance=world.finish_rebalance, is_format_stored=True, cluster=world
         )
         self.status_exchange: Any = NullMetrics()
         self.guard = Guard(self.clock, self.rng, self.metrics)
@@ -455,7 +462,10 @@ class FakeNode:
         )
         core: Any = self
         formation: Any = SimpleNamespace(
-            bootstrap=self.bootstrap, format_files=None, shake_hands=None
+            bootstrap=self.bootstrap,
+            format_files=None,
+            shake_hands=None,
+            agreement=SimpleNamespace(change=world.change_layout),
         )
         self.engine = NodeEngine(
             core, Siblings(epochs=self.epochs), self.listeners, world.topology(name), _KEKS
@@ -510,6 +520,7 @@ class InProcessCluster:
         drives: int = 4,
         parity: int | None = None,
         pools: tuple[int, ...] = (),
+        has_layout: bool = False,
         seed: int = 1,
         arena_bytes: int = 64 * MIB,
         clock: Clock | None = None,
@@ -524,7 +535,11 @@ class InProcessCluster:
         assert sum(self.pools) == nodes
         self.weights: tuple[int, ...] = (1, *(0 for _ in self.pools[1:]))
         self.former_weights: tuple[int, ...] | None = None
-        self.revision = 0
+        self.coming_weights: tuple[int, ...] | None = None
+        self.has_layout = has_layout
+        self.revision = self.sealed = 0
+        self.uninformed: set[str] = set()  # nodes that learn of no change
+        self.vacant: set[bytes] = set()  # the ids of lost drives
         width = len(group_drives([drives] * self.pools[0])[0])
         self.parity = default_parity(self.pools[0], width // self.pools[0])
         self.parity = self.parity if parity is None else parity
@@ -587,8 +602,21 @@ class InProcessCluster:
             durability="strict",
             weights=self.weights,
             former_weights=self.former_weights,
+            coming_weights=self.coming_weights,
             revision=self.revision,
+            has_layout=self.has_layout,
+            voters=self._list_voters(),
+            sealed=self.sealed,
         )
+
+    def _list_voters(self) -> tuple[str, ...]:
+        """Without a layout, these are the nodes of the pools that own keys before and after a change."""
+        if self.has_layout:
+            return self.names
+        pools = [pool for pool, count in enumerate(self.pools) for _ in range(count)]
+        before = self.former_weights or self.weights
+        places = zip(self.names, pools, strict=True)
+        return tuple(name for name, pool in places if self.weights[pool] and before[pool])
 
     def _set(self, index: int, pool: int, places: list[tuple[str, int]]) -> ErasureSet:
         slots = tuple(
@@ -597,6 +625,7 @@ class InProcessCluster:
                 drive=drive,
                 drive_id=self.disks[node][drive].drive_id,
                 path=f"/{node}/disk{drive + 1}",
+                is_vacant=self.disks[node][drive].drive_id in self.vacant,
             )
             for node, drive in places
         )
@@ -614,8 +643,15 @@ class InProcessCluster:
     def set_weights(self, *weights: int, only: Iterable[int] = ()) -> None:
         """Changes the pool weights, which starts a rebalance. `only` limits which nodes learn of it."""
         self.former_weights, self.weights = self.weights, weights
+        self.coming_weights = None
         self.revision += 1
         self.publish_topology(only)
+
+    async def change_layout(self, edit: Callable[[Any], Any], **_: Any) -> None:
+        """Replaces the agreement, for edits of the placement."""
+        edited = edit(_Placement(self.revision, self.sealed, self.former_weights))
+        self.revision, self.sealed, self.former_weights = msgspec.structs.astuple(edited)
+        self.publish_topology()
 
     async def finish_rebalance(self, revision: int) -> None:
         if revision == self.revision and self.former_weights is not None:
@@ -626,6 +662,8 @@ class InProcessCluster:
     def publish_topology(self, only: Iterable[int] = ()) -> None:
         """Gives the current topology to the nodes numbered in `only`, or to all."""
         for node in [self.node(number) for number in only] or self.up():
+            if node.name in self.uninformed:
+                continue
             self.run_in(
                 node.process, lambda n=node: n.engine.apply_topology(self.topology(n.name), ())
             )

@@ -27,6 +27,7 @@ from node.runtime.system.shared_memory import create_memory_file
 from node.storage_engine.catalog.batched_ops import run_batched_ops
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.handlers import build_catalog_handlers
+from node.storage_engine.catalog.placement_gate import PlacementGate
 from node.storage_engine.errors import DriveError
 from node.storage_engine.segments.recovery import recover_segments
 from node.storage_engine.shards.deferred_unlink import DeferredUnlinks
@@ -186,6 +187,7 @@ class MemoryDrive:
         time = asyncio.get_running_loop().time
         self._handlers = build_catalog_handlers(self.catalog, disk, time)  # type: ignore[arg-type]
         self._handlers[drive_ops.ShardPin] = self._keep
+        self._gate = PlacementGate(self.catalog)
         self.stages: dict[bytes, bytearray] = {}
         self._identity_version = 0
         self._touched: dict[bytes, float] = {}  # last write to each staged file
@@ -261,13 +263,16 @@ class MemoryDrive:
         try:
             if drive_id != self.disk.drive_id and not isinstance(op, drive_ops.HealthCheck):
                 raise DriveError(DriveFault.WRONG_DRIVE, "another drive")
-            if isinstance(op, drive_ops.Batch):
-                return run_batched_ops(self._done, op)
             return self._done(op)
         except DriveError as error:
             return error.to_reply(), False
 
     def _done(self, op: drive_ops.DriveOp) -> tuple[drive_ops.Reply, bool]:
+        if isinstance(op, drive_ops.Placed):
+            return self._gate.run_placed_op(self._done, op)
+        if isinstance(op, drive_ops.Batch):
+            return run_batched_ops(self._done, op)
+        self._gate.check(op)
         self.disk.seen(op)
         fault = self.disk.refuse(op)
         if fault is not None:

@@ -50,7 +50,9 @@ class StorageHandlers:
 
     def handle_drive_ops(self, context: CallContext, payload: bytes) -> asyncio.Future[bytes]:
         request = messages.decode_drive_ops(payload)
-        return self._member.run_drive_ops(request.items, _encode_replies, deadline=context.deadline)
+        return self._member.run_drive_ops(
+            request.items, _encode_replies, request.stamp, deadline=context.deadline
+        )
 
     async def handle_lock_request(self, _context: CallContext, payload: bytes) -> bytes:
         return encode_lock(await self._locks.handle_request(decode_lock_request(payload)))

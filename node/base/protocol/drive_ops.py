@@ -37,6 +37,7 @@ class DriveFault(enum.StrEnum):
     CONDEMNED = "condemned"  # a sync failed; nothing is acknowledged until a recheck
     BAD_REQUEST = "bad_request"
     OLD_VIEW = "old_view"  # the commit was sent before a drive of the set was replaced
+    OLD_PLACEMENT = "old_placement"  # see Placed
     REBUILDING = "filling"  # a replacement drive has not recovered this key yet
 
 
@@ -558,10 +559,30 @@ class Batch(msgspec.Struct, array_like=True, frozen=True, tag=43):
     ops: tuple[bytes, ...]
 
 
+class Placed(msgspec.Struct, array_like=True, frozen=True, tag=90):
+    """Runs an encoded operation under its coordinator's placement revision. Sent only to local drives.
+
+    The drive first adopts `placement` and `sealed` if they are newer. Synced. An operation without this wrapper has
+    placement 0. The kinds below fail with OLD_PLACEMENT.
+    """
+
+    placement: int
+    sealed: int
+    op: Shard
+
+
+# These span keys, so the fence of a key that has moved cannot stop them.
+NEED_NEWEST_PLACEMENT = frozenset(
+    {Scan, ScanBuckets, ReadKeyChecksum, BucketFence, PurgeTombstones}
+)
+NEED_UNSEALED_PLACEMENT = frozenset(
+    {Read, Fence, Commit, CommitCopy, Repair, ListEntries, AdoptView}
+)
+
 # Tags 7 and 17 belonged to operations of 0.1.0 and must not be reused.
 DriveOp = (
     Read | Fence | Commit | MarkCommitted | Discard | Repair | BucketFence
-    | ScanBuckets
+    | ScanBuckets | Placed
     | ReadKeyChecksum
     | AdoptView | RestoreFence | ListTombstones | Scan | ListEntries | ListPending
     | CheckTombstoneAges | PurgeTombstones
@@ -582,7 +603,7 @@ _LABELS = {
     "EnqueueRepair": "Enqueue", "ShardPin": "ShardKeep", "HealthCheck": "Check",
     "FinishRebuild": "Filled", "ReadUsage": "Tallies", "StoreWatermarks": "Remember",
     "AcceptRollback": "Believe", "RetireContents": "Retire", "Batch": "Several",
-    "SaveScrubState": "ScrubMark",
+    "SaveScrubState": "ScrubMark", "Placed": "Several",
 }  # fmt: skip
 
 
@@ -918,6 +939,10 @@ Reply = (
 encode: Callable[[DriveOp | Reply], bytes] = msgspec.msgpack.Encoder().encode
 decode_op: Callable[[bytes | memoryview], DriveOp] = msgspec.msgpack.Decoder(DriveOp).decode
 decode_reply: Callable[[bytes | memoryview], Reply] = msgspec.msgpack.Decoder(Reply).decode
+
+
+def is_placement_refusal(reply: Reply) -> bool:
+    return isinstance(reply, Failed) and reply.fault == DriveFault.OLD_PLACEMENT
 
 
 def listing_page_digest(page: ListingPage) -> bytes:

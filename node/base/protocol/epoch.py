@@ -40,6 +40,10 @@ def placement_revision_of(epoch: bytes) -> int:
     return epoch_number(epoch) >> _REVISION_SHIFT
 
 
+def placement_revision_of_number(number: int) -> int:
+    return number >> _REVISION_SHIFT
+
+
 def first_epoch_of_revision(revision: int) -> bytes:
     """Returns an epoch above all writes before `revision`, used to fence the set that keys are leaving."""
     return make_epoch(revision << _REVISION_SHIFT, bytes(ATTEMPT_BYTES))

@@ -10,13 +10,13 @@ import asyncio
 import weakref
 from collections.abc import Callable, Collection, Coroutine, Iterable
 from dataclasses import dataclass
-from functools import cache
+from functools import cache, cached_property
 from typing import TypeVar
 
 import msgspec
 
 from erasure.geometry import Geometry
-from erasure.placement import compute_rotation, shard_of_slot
+from erasure.placement import compute_rotation, rank_pool_in_move, shard_of_slot
 from node.base.config.feature_levels import OLDEST
 from node.base.errors import PlacementChanged
 from node.base.protocol import drive_ops
@@ -29,7 +29,7 @@ from node.cluster.rpc.client import PeerClient
 from node.cluster.rpc.methods import RpcMethod
 from node.cluster.state.membership import Membership
 from node.cluster.state.pools import LEVEL
-from node.cluster.state.topology import ErasureSet, Topology
+from node.cluster.state.topology import ErasureSet, Stamp, Topology
 from node.runtime.guard.backpressure import Backpressure
 from node.runtime.interfaces import Clock
 
@@ -51,6 +51,7 @@ class SetMember:
     slots: tuple[int, ...]
     drives: tuple[bytes, ...]
     set_index: int = 0
+    stamp: Stamp = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -77,6 +78,9 @@ class SetView:
     def __init__(self, erasure_set: ErasureSet, topology: Topology) -> None:
         self._topology = topology
         self.revision = topology.revision
+        self.stamp = topology.stamp
+        self._pool = erasure_set.pool
+        self._owner: SetView | None = None
         # The first epoch of later placements.
         self.horizon = ep.first_epoch_of_revision(self.revision + 1)
         self.index = erasure_set.index
@@ -94,6 +98,7 @@ class SetView:
                 tuple(i for i, node in enumerate(self.node_of) if node == name),
                 tuple(slot.drive_id for slot in erasure_set.slots if slot.node == name),
                 erasure_set.index,
+                topology.stamp,
             )
             for name in names
         )
@@ -115,7 +120,17 @@ class SetView:
         if not self.is_rebalancing:
             return None
         found = self._topology.previous_set_for_key(bucket, key)
-        return None if found is None else SetView(found, self._topology)
+        if found is None:
+            return None
+        previous = SetView(found, self._topology)
+        previous._owner = self  # so a download from the previous set counts as a request in flight
+        return previous
+
+    @cached_property
+    def move_rank(self) -> int:
+        """Keys move only to sets of a higher rank."""
+        before, after = self._topology.former_weights, self._topology.weights
+        return rank_pool_in_move(self._pool, before, after) if before and self.stamp else 0
 
     def geometry_for(self, bucket: str) -> Geometry:
         return self.system_geometry if bucket == SYSTEM_BUCKET else self.geometry
@@ -182,6 +197,12 @@ class Cluster:
         # A pool that is waiting for its share or was drained owns no keys, and its nodes may be offline.
         self.views = tuple(
             SetView(s, topology) for s in topology.sets if topology.pool_may_hold_objects(s.pool)
+        )
+        coming = topology.coming_weights if topology.has_layout else None
+        self.coming_views = tuple(  # new sets, which will own keys once their move starts
+            SetView(s, topology)
+            for s in topology.sets
+            if coming and coming[s.pool] and not topology.pool_may_hold_objects(s.pool)
         )
         self._by_index = {view.index: view for view in self.views}
 
@@ -409,7 +430,7 @@ class Cluster:
         self, member: SetMember, key: bytes, lock: bytes, *, epochs: bool = True, deadline: float
     ) -> asyncio.Future[bytes]:
         """Sends PREPARE and returns an encoded PrepareResponse. `epochs`: also read the highest epochs."""
-        request = messages.PrepareRequest(lock, key, member.drives if epochs else ())
+        request = messages.PrepareRequest(lock, key, member.drives if epochs else (), member.stamp)
         if member.node == self.me:
             return self.member.handle_prepare(request, deadline=deadline)
         return self.peers.call(
@@ -430,8 +451,8 @@ class Cluster:
         self, member: SetMember, items: tuple[tuple[bytes, bytes], ...], *, deadline: float
     ) -> asyncio.Future[tuple[bytes, ...] | bytes]:
         if member.node == self.me:
-            return self.member.run_drive_ops(items, tuple, deadline=deadline)
-        request = messages.encode(messages.DriveOpsRequest(items))
+            return self.member.run_drive_ops(items, tuple, member.stamp, deadline=deadline)
+        request = messages.encode(messages.DriveOpsRequest(items, member.stamp))
         return self.peers.call(member.node, RpcMethod.DRIVE_OPS, request, deadline=deadline)  # type: ignore[return-value]
 
     def send_commit_notification(

@@ -61,6 +61,7 @@ class CommitAttempt:
         self.accepted = False
         self.is_found_aborted = False  # a lookup showed that more than n - W drives would refuse it
         self.is_unanimous = True  # every response so far was a lock grant and all yes
+        self.has_met_seal = False
         self.no: set[int] = set()
         self.gone: set[int] = set()  # refused because of the bucket generation
         # Refused by drives that do not remember the attempt's whole life: they may have accepted it before.
@@ -166,7 +167,7 @@ class CommitAttempt:
         if self.source is None:
             drives = tuple([(drive_of[s], b"" if shards is None else shards[s]) for s in slots])
             request = messages.CommitRequest(
-                self.key, self._encoded, drives, self._view_number, lock
+                self.key, self._encoded, drives, self._view_number, lock, member.stamp
             )
             response = self._cluster.send_commit(member, request, deadline=deadline)
         else:
@@ -332,6 +333,10 @@ class CommitAttempt:
                     self.unstaged.update(alike)
                 elif reply.fault == drive_ops.DriveFault.NO_SPACE:
                     self.full.update(alike)
+                elif reply.fault == drive_ops.DriveFault.OLD_PLACEMENT and not self._resent_to:
+                    # The drive may have accepted the write earlier, from a reader or before a resend.
+                    self.uncertain.update(alike)
+                    self.has_met_seal = True
                 elif reply.fault == drive_ops.DriveFault.IO:
                     self._missing_votes.update(alike)
                 self._faults |= dict.fromkeys(alike, f"{reply.fault} {reply.detail}")

@@ -25,7 +25,14 @@ import contextlib
 from collections.abc import Callable, Collection, Mapping
 
 from locks.round import Round, RoundState
-from node.base.errors import LockContended, NoSuchBucket, OutcomeUnknown, QuorumLost, Unavailable
+from node.base.errors import (
+    LockContended,
+    NoSuchBucket,
+    OutcomeUnknown,
+    PlacementRefused,
+    QuorumLost,
+    Unavailable,
+)
 from node.base.limits import (
     COMMIT_ATTEMPTS,
     FINISH_TIMEOUT_S,
@@ -175,6 +182,8 @@ class WriteCoordinator:
                     is_object = record.kind == RecordKind.OBJECT
                     self.epochs.record_own_write(view.index, key, record.epoch, is_object=is_object)
                     return record
+                if attempt.has_met_seal:
+                    raise PlacementRefused("the layout has changed; try again")
                 await check_write_quorum(self._cluster, view, (key,), deadline)
                 if former is None and (skip_absent or attempt.vote_count < view.read_quorum):
                     await self.locks.read_epochs(view, key, locked, deadline)

@@ -21,6 +21,7 @@ from node.cluster.drives.dispatcher import DriveDispatcher, peek_operation_name
 from node.cluster.quorum import messages
 from node.cluster.quorum.epoch_cache import EpochCache
 from node.cluster.state.lock_server import LockServer
+from node.cluster.state.topology import Stamp
 
 NOTIFY_BATCH_DELAY_S = 0.02  # commit notifications are collected for this long
 NOTIFY_PIGGYBACK_S = 0.03  # and then wait this long for a commit to travel with
@@ -32,6 +33,9 @@ Replies = tuple[bytes, ...]
 _BATCHABLE = frozenset(
     {"Read", "Fence", "Commit", "CommitCopy", "Decided", "Repair", "Repaired", "Enqueue"}
     | {"BucketFence"}
+)
+_PLACED = frozenset(
+    map(drive_ops.metric_label, drive_ops.NEED_NEWEST_PLACEMENT | drive_ops.NEED_UNSEALED_PLACEMENT)
 )
 _UNKNOWN_OP = drive_ops.encode(
     drive_ops.Failed(drive_ops.DriveFault.BAD_REQUEST, "unknown drive operation")
@@ -68,6 +72,8 @@ class LocalSetMember:
             if type(answer) is not Granted:
                 return _completed_response(messages.PrepareResponse(lock_reply))
         read = drive_ops.encode(drive_ops.Read(request.key))
+        if request.stamp:
+            read = drive_ops.encode(drive_ops.Placed(*request.stamp, read))
         return self._drives.submit_to_drives(
             [(drive, read) for drive in request.drives],
             lambda states: messages.encode(messages.PrepareResponse(lock_reply, states)),
@@ -100,7 +106,7 @@ class LocalSetMember:
             for drive, shard in request.drives
         ]
         return self._drives.submit_to_drives(
-            calls,
+            _add_stamp(calls, "Commit", request.stamp) if request.stamp else calls,
             lambda answers: messages.encode(messages.Replies(answers, lock_reply)),
             operation="Commit",
             deadline=deadline,
@@ -125,16 +131,20 @@ class LocalSetMember:
         self,
         items: Sequence[tuple[bytes, bytes]],
         combine: Callable[[Replies], T],
+        stamp: Stamp = None,
         *,
         deadline: float,
     ) -> asyncio.Future[T]:
         alike = len({op[1:2] for _, op in items}) == 1  # compares the type tags
         name = peek_operation_name(items[0][1]) if alike else None
         if name in _BATCHABLE and len(dict(items)) < len(items):
-            return self._run_ops_batched_by_drive(items, combine, name, deadline)
+            return self._run_ops_batched_by_drive(items, combine, name, stamp, deadline)
         if name is not None:
+            items = _add_stamp(items, name, stamp) if stamp else items
             return self._drives.submit_to_drives(items, combine, operation=name, deadline=deadline)
-        task = asyncio.get_running_loop().create_task(self._run_mixed_ops(items, combine, deadline))
+        task = asyncio.get_running_loop().create_task(
+            self._run_mixed_ops(items, combine, stamp, deadline)
+        )
         self._waiting.add(task)
         task.add_done_callback(self._waiting.discard)
         return task
@@ -144,6 +154,7 @@ class LocalSetMember:
         items: Sequence[tuple[bytes, bytes]],
         combine: Callable[[Replies], T],
         name: str,
+        stamp: Stamp,
         deadline: float,
     ) -> asyncio.Future[T]:
         places: dict[bytes, list[int]] = {}
@@ -164,11 +175,15 @@ class LocalSetMember:
             for drive, which in places.items()
         ]
         return self._drives.submit_to_drives(
-            calls, split_replies, operation=name, deadline=deadline
+            _add_stamp(calls, name, stamp), split_replies, operation=name, deadline=deadline
         )
 
     async def _run_mixed_ops(
-        self, items: Sequence[tuple[bytes, bytes]], combine: Callable[[Replies], T], deadline: float
+        self,
+        items: Sequence[tuple[bytes, bytes]],
+        combine: Callable[[Replies], T],
+        stamp: Stamp,
+        deadline: float,
     ) -> T:
         """Runs operations of several kinds, each under its own timeout policy."""
         found = [_UNKNOWN_OP] * len(items)
@@ -179,7 +194,10 @@ class LocalSetMember:
                 kinds.setdefault(name, []).append(index)
         asked = [
             self._drives.submit_to_drives(
-                [items[i] for i in which], tuple, operation=name, deadline=deadline
+                _add_stamp([items[i] for i in which], name, stamp),
+                tuple,
+                operation=name,
+                deadline=deadline,
             )
             for name, which in kinds.items()
         ]
@@ -233,6 +251,14 @@ class LocalSetMember:
             self._drives.submit_to_drives(
                 calls, len, operation="Decided", deadline=self._notify_deadline
             )
+
+
+def _add_stamp(
+    calls: Sequence[tuple[bytes, bytes]], name: str, stamp: Stamp
+) -> Sequence[tuple[bytes, bytes]]:
+    if not stamp or name not in _PLACED:
+        return calls
+    return [(drive, drive_ops.encode(drive_ops.Placed(*stamp, op))) for drive, op in calls]
 
 
 def _completed_response(

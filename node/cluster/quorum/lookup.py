@@ -37,6 +37,7 @@ from node.cluster.quorum import lost_votes, messages
 from node.cluster.quorum.cluster import Cluster, SetMember, SetView
 from node.cluster.quorum.fan_out import FanOut
 from node.cluster.quorum.latency_tracker import RequestKind
+from node.cluster.quorum.placement import check_not_refused
 from node.cluster.quorum.slot_requests import SkipNode, run_ops_on_slots
 
 _highest = attrgetter("highest")
@@ -117,10 +118,12 @@ class _Responses(msgspec.Struct):
     encoded: dict[bytes, bytes] = {}
     decoded: dict[bytes, Record] = {}
     cleared: dict[int, bytes] = {}  # rule 0 of node.base.protocol.read_rules
+    failures: list[drive_ops.Reply] = []
 
     def add_replies(self, answers: Iterable[tuple[int, drive_ops.Reply]]) -> None:
         for slot, state in answers:
             if not isinstance(state, drive_ops.KeyState):
+                self.failures.append(state)
                 continue
             self.states[slot] = state
             self.cleared.pop(slot, None)
@@ -257,6 +260,7 @@ class QuorumLookup:
                 )
                 wanted = view.read_quorum if late_rounds <= _ROUNDS_BEFORE_WAITING else view.n
                 continue
+            check_not_refused(collected.failures)
             resolving_rounds += 1
             if resolving_rounds > _RESOLVE_ROUNDS:
                 raise Undecided("the latest write of this key is in doubt")
@@ -473,6 +477,7 @@ class QuorumLookup:
     def _check_quorum(collected: _Responses) -> None:
         view = collected.view
         if len(collected.states) < view.read_quorum:
+            check_not_refused(collected.failures)
             raise QuorumLost(
                 f"no read quorum: {len(collected.states)} of {view.n} drives responded, {view.read_quorum} needed"
             )

@@ -9,14 +9,16 @@ from __future__ import annotations
 import msgspec
 
 from node.base.protocol.drive_ops import Shard
+from node.cluster.state.topology import Stamp
 
 
-class PrepareRequest(msgspec.Struct, array_like=True, frozen=True):
+class PrepareRequest(msgspec.Struct, array_like=True, frozen=True, omit_defaults=True):
     """Locks the key and then reads it on these drives, in one round. `lock` is a locks.messages request."""
 
     lock: bytes
     key: bytes
     drives: tuple[bytes, ...]
+    stamp: Stamp = None
 
 
 class PrepareResponse(msgspec.Struct, array_like=True, frozen=True):
@@ -26,7 +28,7 @@ class PrepareResponse(msgspec.Struct, array_like=True, frozen=True):
     states: tuple[bytes, ...] = ()
 
 
-class CommitRequest(msgspec.Struct, array_like=True, frozen=True):
+class CommitRequest(msgspec.Struct, array_like=True, frozen=True, omit_defaults=True):
     """Commits one record on `drives`, each given as (drive id, framed inline shard or b"").
 
     If `lock` has a locks.messages request, the drives are contacted only if the lock is granted.
@@ -37,6 +39,7 @@ class CommitRequest(msgspec.Struct, array_like=True, frozen=True):
     drives: tuple[tuple[bytes, Shard], ...]
     view: int = 0  # the set's view number, as the sender knows it
     lock: bytes = b""
+    stamp: Stamp = None
 
 
 class CommitNotification(msgspec.Struct, array_like=True, frozen=True):
@@ -51,10 +54,11 @@ class CommitNotification(msgspec.Struct, array_like=True, frozen=True):
     is_object: bool = False
 
 
-class DriveOpsRequest(msgspec.Struct, array_like=True, frozen=True):
+class DriveOpsRequest(msgspec.Struct, array_like=True, frozen=True, omit_defaults=True):
     """Runs drive operations, each given as (drive id, encoded operation)."""
 
     items: tuple[tuple[bytes, bytes], ...]
+    stamp: Stamp = None
 
 
 class Replies(msgspec.Struct, array_like=True, frozen=True):

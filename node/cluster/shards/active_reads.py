@@ -24,12 +24,12 @@ class ActiveReads:
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
-        self._readings: dict[object, tuple[float, int, Sequence[bytes]]] = {}  # oldest first
+        self._readings: dict[object, tuple[float, SetView, Sequence[bytes]]] = {}  # oldest first
 
     def register_read(self, view: SetView, data_ids: Sequence[bytes]) -> Callable[[], None]:
         """Registers a read and returns an idempotent function that ends it."""
         token = object()
-        self._readings[token] = (self._cluster.clock.monotonic(), view.index, data_ids)
+        self._readings[token] = (self._cluster.clock.monotonic(), view, data_ids)
 
         def end() -> None:
             self._readings.pop(token, None)
@@ -37,7 +37,7 @@ class ActiveReads:
         return end
 
     def needs_pin_renewal(self) -> bool:
-        began, _, _ = next(iter(self._readings.values()), (float("inf"), 0, ()))
+        began, _, _ = next(iter(self._readings.values()), (float("inf"), None, ()))
         return began <= self._cluster.clock.monotonic() - SHARD_KEEP_INTERVAL_S
 
     async def renew_shard_pins(self, deadline: float) -> None:
@@ -45,11 +45,13 @@ class ActiveReads:
         before = self._cluster.clock.monotonic() - SHARD_KEEP_INTERVAL_S
         deadline = min(deadline, self._cluster.clock.monotonic() + SHARD_KEEP_INTERVAL_S)
         cluster, requests = self._cluster, []
-        for view in cluster.views:
+        # A read may outlast the move that empties its set.
+        views = {view.index: view for _, view, _ in self._readings.values()}
+        for view in map(cluster.latest_set_view, views.values()):
             wanted = {
                 data_id: None
-                for began, index, data_ids in self._readings.values()
-                if began <= before and index == view.index
+                for began, used, data_ids in self._readings.values()
+                if began <= before and used.index == view.index
                 for data_id in data_ids
             }
             data_ids = tuple(wanted)

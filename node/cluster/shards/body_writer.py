@@ -32,6 +32,7 @@ from node.cluster.drives.dispatcher import DriveDispatcher
 from node.cluster.quorum.cluster import Cluster, SetView, ignore_result
 from node.cluster.shards import stripes
 from node.cluster.shards.buffers import wait_for_buffer
+from node.cluster.shards.download_streams import ShardStreamFactory
 from node.cluster.shards.upload_writers import ShardAssignment, ShardWriters, Stripe
 from node.runtime.guard.adaptive_window import AdaptiveWindow
 from node.runtime.guard.thread_timeout import await_with_timeout
@@ -278,6 +279,10 @@ class BodyWriter:
             work.add_done_callback(lambda _done: stripe.slab.release())
             raise
         await writers.write(stripe)  # closed writers release the buffer too
+
+    def open_sources(self) -> ShardStreamFactory:
+        """Returns a factory for reading staged files back. They need no pins."""
+        return ShardStreamFactory(self._cluster, self._drives, self._arena)
 
     def discard_staged(self, view: SetView, stored: StagedBody) -> None:
         if stored.staged:

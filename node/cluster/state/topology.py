@@ -21,6 +21,8 @@ from node.cluster.state.node_identity import find_sites
 # Incremented for every change that nodes of different versions would misinterpret.
 PROTOCOL_VERSION = 1
 
+Stamp = tuple[int, int] | None  # the placement revision and seal that drive requests carry
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DriveSlot:
@@ -66,6 +68,7 @@ class Topology:
     durability: str
     weights: tuple[int, ...] = (1,)
     former_weights: tuple[int, ...] | None = None
+    coming_weights: tuple[int, ...] | None = None
     revision: int = 0
     sites: Mapping[str, str] = field(default_factory=dict)
     has_layout: bool = False  # the layout is stored, and a majority can change it
@@ -96,6 +99,10 @@ class Topology:
     def _sets_by_pool(self) -> dict[int, tuple[ErasureSet, ...]]:
         pools = dict.fromkeys(s.pool for s in self.sets)
         return {pool: tuple(s for s in self.sets if s.pool == pool) for pool in pools}
+
+    @cached_property
+    def stamp(self) -> Stamp:
+        return (self.revision, self.sealed) if self.has_layout and self.revision else None
 
     def pool_may_hold_objects(self, pool: int) -> bool:
         return any(each[pool] for each in (self.weights, self.former_weights or self.weights))
@@ -140,6 +147,7 @@ def build_topology(settings: Settings, cluster: DriveFormat) -> Topology:
         durability=cluster.durability,
         weights=cluster.weights,
         former_weights=cluster.former_weights,
+        coming_weights=cluster.coming_weights,
         revision=cluster.placement,
         sites=find_sites(settings, cluster),
         has_layout=cluster.has_layout,

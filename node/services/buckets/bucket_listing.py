@@ -10,10 +10,10 @@ has to pass deleted buckets and those with other labels.
 
 from __future__ import annotations
 
-import asyncio
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 
 from node.base.errors import QuorumLost
 from node.base.limits import MAX_LIST_KEYS
@@ -23,6 +23,11 @@ from node.base.protocol import epoch as ep
 from node.base.protocol.bucket_labels import DOCUMENT_PREFIX, EVERY, UNLABELED
 from node.base.protocol.drive_ops import BucketIndexPage, IndexedBucket
 from node.cluster.quorum.cluster import SYSTEM_BUCKET, Cluster, SetView
+from node.cluster.quorum.placement import (
+    check_not_refused,
+    retry_on_new_placement,
+    scan_sources_first,
+)
 from node.cluster.quorum.slot_requests import run_ops_on_slots
 from node.services.buckets.bucket_documents import compute_labels, decode_bucket, get_stored_labels
 from node.services.buckets.listing import KeyLister, decode_entry_record
@@ -71,9 +76,9 @@ class BucketLister:
         while True:
             # One more shows that a page follows. The requests grow while they return unwanted buckets.
             wanted = min(limit + 1 - len(found) + skipped, MAX_LIST_KEYS)
-            candidates = await self._find_candidates(
-                drive_ops.ScanBuckets(label, prefix, after, wanted), deadline
-            )
+            scan = drive_ops.ScanBuckets(label, prefix, after, wanted)
+            find = partial(self._find_candidates, scan, deadline)
+            candidates = await retry_on_new_placement(self._cluster, find, deadline)
             summaries = await self._resolve_candidates(candidates, label, deadline)
             kept = [each for each in summaries if is_wanted_owner(each.owner)]
             found += kept
@@ -96,7 +101,11 @@ class BucketLister:
 
     async def count_indexed_buckets(self, *, deadline: float) -> int | None:
         """Returns the number of buckets, or None without an index. A bucket that is being relocated counts twice."""
-        by_set = await self._scan_index(self._cluster.views, drive_ops.ScanBuckets(), deadline)
+        by_set = await retry_on_new_placement(
+            self._cluster,
+            lambda: self._scan_index(self._cluster.views, drive_ops.ScanBuckets(), deadline),
+            deadline,
+        )
         if by_set is None:
             return None
         # The drives that missed writes are at the extremes.
@@ -158,7 +167,7 @@ class BucketLister:
         self, views: Sequence[SetView], op: drive_ops.ScanBuckets, deadline: float
     ) -> list[list[BucketIndexPage]] | None:
         """Returns the pages of at least R drives of each set, or None if the index cannot be used."""
-        by_set = await asyncio.gather(*(self._scan_set(view, op, deadline) for view in views))
+        by_set = await scan_sources_first(views, lambda view: self._scan_set(view, op, deadline))
         complete = [pages for pages in by_set if pages is not None]
         return complete if len(complete) == len(views) else None
 
@@ -179,6 +188,7 @@ class BucketLister:
             replies = await run_ops_on_slots(
                 cluster, view, requests, deadline=deadline, without=without
             )
+            check_not_refused(reply for (reply,) in replies.values())
             for slot, (reply,) in replies.items():
                 if isinstance(reply, BucketIndexPage):
                     pages[slot] = reply

@@ -13,7 +13,6 @@ it: no write can be acknowledged until the bucket has a new generation.
 
 from __future__ import annotations
 
-import asyncio
 from collections import Counter
 from collections.abc import Collection
 from dataclasses import dataclass
@@ -21,6 +20,7 @@ from dataclasses import dataclass
 from node.base.errors import DeadlineExceeded
 from node.base.protocol import drive_ops
 from node.cluster.quorum.cluster import Cluster, SetView
+from node.cluster.quorum.placement import scan_sources_first
 from node.cluster.quorum.slot_requests import run_ops_on_slots
 from node.services.buckets.listing import KeyLister, Slots
 
@@ -112,13 +112,13 @@ class EmptinessChecker:
         until = min(deadline, cluster.clock.monotonic() + _CHECKSUM_TIMEOUT_S)
 
         async def fetch(view: SetView) -> tuple[SetView, list[drive_ops.KeyChecksum]]:
-            ops = dict.fromkeys(range(view.n) if only is None else only[view.index], (op,))
+            ops = dict.fromkeys(range(view.n) if only is None else only.get(view.index, ()), (op,))
             found = await run_ops_on_slots(
                 cluster, view, ops, deadline=until, without=cluster.is_straggler
             )
             return view, [r for [r] in found.values() if isinstance(r, drive_ops.KeyChecksum)]
 
-        return await asyncio.gather(*map(fetch, cluster.views))
+        return await scan_sources_first(cluster.views, fetch)
 
 
 def _find_agreed_checksum(view: SetView, replies: Collection[drive_ops.KeyChecksum]) -> int | None:

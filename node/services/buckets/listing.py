@@ -14,13 +14,18 @@ from functools import partial
 
 import msgspec
 
+from node.base.errors import PlacementChanged
 from node.base.model.listings import ListedObject, ObjectListing
 from node.base.protocol import drive_ops
 from node.base.protocol import epoch as ep
 from node.base.protocol import record as records
 from node.base.protocol.record import RecordKind
 from node.cluster.quorum.cluster import SYSTEM_BUCKET, Cluster, SetView
-from node.cluster.quorum.lookup import QuorumLookup
+from node.cluster.quorum.lookup import LookupResult, QuorumLookup
+from node.cluster.quorum.placement import (
+    follows_placement,
+    group_sources_first,
+)
 from node.services.buckets.paged_scan import MAX_ROUND_KEYS, PagedScan, PageTimer
 from node.services.buckets.quorum_listing import QuorumPageFetcher, ScanSender
 from node.services.buckets.set_listing import (
@@ -121,6 +126,7 @@ class KeyLister:
         )
         return PagedScan(list_round, after, timer)
 
+    @follows_placement
     async def list_entries(
         self,
         bucket: str,
@@ -145,7 +151,9 @@ class KeyLister:
         scan = drive_ops.Scan(
             bucket, prefix, after, delimiter, limit, with_records, b"", max_skipped, b"", markers
         )
-        listings = await self._scan_sets(views, scan, only, timer)
+        groups = group_sources_first(views)
+        views = tuple(view for group in groups for view in group)
+        listings = [one for g in groups for one in await self._scan_sets(g, scan, only, timer)]
         page_end = find_earliest_end(listings)
         found: dict[Name, _SetEntry] = {}
         outranked: dict[Name, list[_SetEntry]] = {}
@@ -252,6 +260,8 @@ class KeyLister:
         found = await self._lookup.find_in_current_or_previous_set(
             view, key, former, deadline=deadline
         )
+        if view.is_rebalancing and not found.supersedes_previous_set:
+            found = await self._find_in_later_sets(found, deadline)
         record = found.record
         if record is None:
             return drive_ops.ListingEntry(entry.key, RecordKind.TOMBSTONE)
@@ -268,6 +278,18 @@ class KeyLister:
             record.checksums,
             records.storage_class_of(record),
         )
+
+    async def _find_in_later_sets(self, left: LookupResult, deadline: float) -> LookupResult:
+        """Finds a key that may have moved, and lost its previous copy, since the sets were scanned."""
+        views = self._cluster.views
+        if left.view.stamp and views[0].revision != left.view.revision:
+            raise PlacementChanged("the layout has changed; try again")
+        for view in views:
+            if view.move_rank > left.view.move_rank:
+                found = await self._lookup.find(view, left.key, deadline=deadline)
+                if found.supersedes_previous_set:
+                    return found
+        return left
 
     async def _scan_sets(
         self, views: Sequence[SetView], scan: drive_ops.Scan, only: Slots | None, timer: PageTimer
@@ -297,7 +319,7 @@ class KeyLister:
         fetchers = []
         for position, size in sizes.items():
             view = views[position]
-            drives = frozenset(range(view.n) if only is None else only[view.index])
+            drives = frozenset(range(view.n) if only is None else only.get(view.index, ()))
             following = _build_following_scan(scan, view, listings[position], size)
             fetchers.append(QuorumPageFetcher(self._cluster, view, following, drives, sender))
         # All sets take each step together, so that their scans share messages.

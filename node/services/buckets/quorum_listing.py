@@ -14,6 +14,7 @@ from node.base.protocol import drive_ops
 from node.cluster.quorum.cluster import Cluster, SetMember, SetView, unpack_replies
 from node.cluster.quorum.fan_out import FanOut
 from node.cluster.quorum.latency_tracker import RequestKind
+from node.cluster.quorum.placement import check_not_refused
 
 SCAN_KEY_S = 1e-4  # extra timeout per key of a page, for busy drives
 _SKIPPED_ROW_S = 5e-6  # extra timeout per row that a drive may skip
@@ -168,6 +169,7 @@ class QuorumPageFetcher:
             elif fan_out.pending:
                 break  # deadline reached
         if len(self.pages) < quorum:
+            check_not_refused(self._decoded.values())
             raise QuorumLost(
                 f"no read quorum for the listing: {len(self.pages)} of {self._view.n} drives "
                 f"responded, {quorum} needed"

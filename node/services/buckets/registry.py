@@ -19,14 +19,13 @@ from node.base.errors import (
     DeadlineExceeded,
     LockContended,
     NoSuchBucket,
-    QuorumLost,
 )
 from node.base.model.buckets import BucketInfo, BucketPage
 from node.base.model.names import check_dns_labels
-from node.base.protocol import bucket_labels, drive_ops
+from node.base.protocol import bucket_labels
 from node.base.protocol.bucket_labels import DEFAULT_ACCOUNT, DOCUMENT_PREFIX, EVERY
+from node.base.protocol.epoch import placement_revision_of_number
 from node.cluster.quorum.cluster import Cluster
-from node.cluster.quorum.slot_requests import run_ops_on_slots
 from node.runtime.guard.shares import Share
 from node.services.buckets.bucket_cache import BucketCache
 from node.services.buckets.bucket_documents import (
@@ -37,10 +36,11 @@ from node.services.buckets.bucket_documents import (
     encode_stored_bucket,
     get_stored_labels,
 )
+from node.services.buckets.bucket_fences import fence_bucket_writes
 from node.services.buckets.bucket_limit import BucketLimit
 from node.services.buckets.bucket_listing import BucketLister
 from node.services.buckets.emptiness import EmptinessUndecided, Fence
-from node.services.buckets.listing import KeyLister, Slots
+from node.services.buckets.listing import KeyLister
 from node.services.documents.store import DocumentConflict, DocumentStore, SystemDocument
 
 _RELABEL_PAGE = 32  # buckets that are rewritten concurrently
@@ -184,6 +184,7 @@ class BucketRegistry:
             expected=0 if previous is None else previous.version,
             owner=stored.owner,
             annotations=annotations,
+            above_deleted=previous is None,  # their generations are fenced
             deadline=deadline,
         )
 
@@ -271,7 +272,7 @@ class BucketRegistry:
             info = self.cache.add_bucket(decode_bucket(written))
             await self.cache.invalidate_peer_caches(name, info.generation, deadline)
             if at_once:
-                await self._fence_bucket_writes(name, document.version, deadline)
+                await fence_bucket_writes(self._cluster, name, document.version, deadline)
             return info
         raise LockContended("too many concurrent changes to the bucket")
 
@@ -288,7 +289,7 @@ class BucketRegistry:
             raise NoSuchBucket(bucket=name)
         if not await is_empty(None):
             raise BucketNotEmpty(bucket=name)
-        fenced = await self._fence_bucket_writes(name, document.version, deadline)
+        fenced = await fence_bucket_writes(self._cluster, name, document.version, deadline)
         self.cache.evict(name)
         try:
             empty = await is_empty(Fence(document.version, fenced))
@@ -305,8 +306,12 @@ class BucketRegistry:
                 DOCUMENT_PREFIX + name, expected=document.version, deadline=deadline
             )
         except DocumentConflict as error:
-            if await self._documents.read(DOCUMENT_PREFIX + name, deadline=deadline) is None:
+            current = await self._documents.read(DOCUMENT_PREFIX + name, deadline=deadline)
+            if current is None:
                 raise NoSuchBucket(bucket=name) from error
+            before, now = map(placement_revision_of_number, (document.version, current.version))
+            if now > before and current.data == document.data:  # a move gave it a new generation
+                return await self.delete(name, is_empty, deadline=deadline)
             raise CodedError(
                 "OperationAborted",
                 "A conflicting operation is in progress against this bucket. Try again.",
@@ -345,25 +350,3 @@ class BucketRegistry:
         """Rewrites the same document, which gives the bucket a generation above the fence."""
         written = await self._write_bucket(decode_stored_bucket(document.data), document, deadline)
         self.cache.add_bucket(decode_bucket(written))
-
-    async def _fence_bucket_writes(self, name: str, generation: int, deadline: float) -> Slots:
-        """Fences a generation on enough drives of every set that it cannot reach a quorum. Returns those slots."""
-        op, views = drive_ops.BucketFence(name, generation), self._cluster.views
-        by_set = await asyncio.gather(
-            *(
-                run_ops_on_slots(
-                    self._cluster, view, dict.fromkeys(range(view.n), (op,)), deadline=deadline
-                )
-                for view in views
-            )
-        )
-        fenced: dict[int, set[int]] = {}
-        for view, replies in zip(views, by_set, strict=True):
-            done = {slot for slot, (reply,) in replies.items() if isinstance(reply, drive_ops.Done)}
-            if len(done) < view.n // 2 + 1:
-                raise QuorumLost(
-                    f"no quorum to fence the bucket: {len(done)} of {view.n} drives confirmed, "
-                    f"{view.n // 2 + 1} needed"
-                )
-            fenced[view.index] = done
-        return fenced

@@ -16,6 +16,9 @@ from node.base.protocol.record import Part, Record, RecordKind
 from node.cluster.quorum.cluster import SYSTEM_BUCKET, Cluster, SetView
 from node.cluster.quorum.coordinator import WriteCoordinator
 from node.cluster.quorum.lookup import LookupResult, QuorumLookup
+from node.cluster.quorum.placement import (
+    follows_placement,
+)
 from node.cluster.shards import stripes
 from node.cluster.shards.inline_reader import read_inline_object
 from node.runtime.interfaces import Rng
@@ -56,6 +59,7 @@ class DocumentStore:
         self._writer = writer
         self._rng = rng
 
+    @follows_placement
     async def read(self, name: str, *, deadline: float) -> SystemDocument | None:
         """Returns the document, or None if it does not exist. Raises Unavailable if that cannot be determined."""
         view = self._cluster.set_for_key(SYSTEM_BUCKET, name)
@@ -66,6 +70,7 @@ class DocumentStore:
         )
         return await self._decode_document(name, found, deadline)
 
+    @follows_placement
     async def read_many(
         self, names: Sequence[str], *, deadline: float
     ) -> dict[str, SystemDocument]:
@@ -112,6 +117,7 @@ class DocumentStore:
             raise DocumentCorrupt(name, ep.epoch_number(record.epoch)) from error
         return SystemDocument(data, ep.epoch_number(record.epoch), record.mtime_ns, record.system)
 
+    @follows_placement
     async def write(
         self,
         name: str,
@@ -120,11 +126,13 @@ class DocumentStore:
         expected: int | None,
         owner: str = "",
         annotations: Mapping[str, str] | None = None,
+        above_deleted: bool = False,
         deadline: float,
     ) -> SystemDocument:
         """Replaces version `expected` (0: must not exist, None: any). Raises DocumentConflict on a mismatch.
 
-        `owner` and `annotations` are stored in the record, where every drive can read them.
+        `owner` and `annotations` are stored in the record, where every drive can read them. With `above_deleted`, the
+        version exceeds those of a deleted document whose tombstone has stayed in another erasure set.
         """
         view = self._cluster.set_for_key(SYSTEM_BUCKET, name)
         geometry = view.system_geometry
@@ -149,18 +157,21 @@ class DocumentStore:
                 system=dict(annotations or {}),
             )
 
+        is_raised = above_deleted and view.revision > 1
         written = await self._writer.write(
             view,
             (SYSTEM_BUCKET, name),
             make,
             shards={slot: frames[shard] for slot, shard in enumerate(view.shards[rotation])},
             condition=expected_version_condition(expected),
+            min_base=ep.min_epoch_after_relocation(view.revision - 1) if is_raised else ep.ZERO,
             former=view.previous_set_for_key(SYSTEM_BUCKET, name),
             deadline=deadline,
         )
         assert written is not None
         return SystemDocument(data, ep.epoch_number(written.epoch), now_ns, written.system)
 
+    @follows_placement
     async def delete(self, name: str, *, expected: int | None, deadline: float) -> None:
         view = self._cluster.set_for_key(SYSTEM_BUCKET, name)
         now_ns = int(self._clock.now() * 1e9)

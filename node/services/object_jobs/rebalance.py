@@ -3,12 +3,12 @@
 During a placement change, requests find a key in either its owning or its previous set. One node coordinates
 the scans of each set, whose key ranges run on all nodes (node.services.object_jobs.key_mover):
 1. Copy each misplaced key to its owning set (node.services.repair.relocate).
-2. Delete the previous copy after MOVE_GRACE_S, when no request can still be reading both sets, provided that the
-   new drives have verified the checksums of their shards.
-3. Confirm with a full scan that finds no misplaced key. It must start when every node is online, has the new
-   placement and has no request in flight under an older one, so that no key can arrive in a previous set.
+2. Delete the previous copy once the new drives have verified the checksums of their shards.
+3. When the online nodes have finished their requests under older placements, the leader seals those placements.
+4. Confirm with a full scan that finds no misplaced key. It starts once a majority of the set's drives has stored the
+   seal, so that no key can arrive in a previous set. When all sets are confirmed, the leader ends the change.
 
-When all sets are confirmed, the first node ends the change. An offline node delays the end but not the copying.
+Without a stored layout there are no seals, so step 4 waits for every node, and the first node ends the change.
 A scan's cursor is stored. Pending deletions are not: after a crash, the next scan finds those keys again.
 """
 
@@ -24,7 +24,9 @@ import msgspec
 
 from node.base.errors import HoldfastError, QuorumLost
 from node.base.limits import MAX_PENDING_MOVE_DELETES, MOVE_GRACE_S, REDUNDANCY_SCAN_PAGE
+from node.cluster.layout.move_steps import MoveSteps
 from node.cluster.quorum.cluster import Cluster, SetView
+from node.cluster.quorum.placement import find_voting_slots
 from node.runtime.observe.log import Log
 from node.services.documents.store import DocumentStore
 from node.services.jobs.job import JobHandle
@@ -90,7 +92,11 @@ class _MoveRanges:
     async def plan_range(self, cursor: bytes) -> tuple[bytes, bytes | None]:
         scan, keys = self.scan, REDUNDANCY_SCAN_PAGE
         end = await find_range_end(self.cluster, self.view, cursor, keys=keys)
-        request = MoveRequest(scan.revision, self.view.index, scan.began_s, cursor, end, keys)
+        # A process that knows the seal passes it to every drive that it scans.
+        sealed = scan.revision if scan.proof and self.view.stamp else 0
+        request = MoveRequest(
+            scan.revision, self.view.index, scan.began_s, cursor, end, keys, sealed=sealed
+        )
         if len(self.state.clear) >= MAX_PENDING_MOVE_DELETES:
             self.stopped_at, end = end, None
         return key_mover.encode(request), end
@@ -150,20 +156,16 @@ class Rebalancer:
         job: JobHandle,
         log: Log,
         expected: Callable[[SetView], int],
-        end_of_move: Callable[[int], Awaitable[None]],
-        is_stored: Callable[[], bool],
+        steps: MoveSteps,
     ) -> None:
-        """`expected(view)` estimates a set's keys. `end_of_move(revision)` ends the placement change.
-        `is_stored()` returns whether this node's topology is persisted on its drives.
-        """
+        """`expected(view)` estimates a set's keys."""
         self._cluster = cluster
         self._clock = cluster.clock
         self._documents = documents
         self._job = job
         self._log = log
         self._expected = expected
-        self._end_of_move = end_of_move
-        self._is_stored = is_stored
+        self._steps = steps
         self._sets: dict[int, _ErasureSetProgress] = {}
         self.status = RebalanceStatus()
 
@@ -186,12 +188,13 @@ class Rebalancer:
         problem = ""
         try:
             self._require_peers_have_placement()
+            await self._seal_if_due(revision)
             until = self._clock.monotonic() + MOVE_RUN_S
             for view in own:
                 state = self._sets.setdefault(view.index, _ErasureSetProgress())
                 await self._rebalance_set(view, state, until)
-            if cluster.me == cluster.nodes[0] and self._all_sets_rebalanced():
-                await self._end_of_move(cluster.topology.revision)
+            if self._ends_moves() and self._all_sets_rebalanced(revision):
+                await self._steps.finish(revision, self._new_deadline())
             kept = max((state.kept for state in self._sets.values()), default="")
             if kept and not self._job.paused:
                 raise QuorumLost(f"cannot delete a previous copy: {kept}")
@@ -202,6 +205,18 @@ class Rebalancer:
         self.status.problem = problem or ("paused" if self._job.paused else "")
         self._report_blockers(own, problem)
 
+    def _ends_moves(self) -> bool:
+        cluster = self._cluster
+        return (
+            cluster.is_leader() if cluster.topology.has_layout else cluster.me == cluster.nodes[0]
+        )
+
+    async def _seal_if_due(self, revision: int) -> None:
+        topology = self._cluster.topology
+        is_open = topology.has_layout and topology.sealed < revision
+        if is_open and self._ends_moves() and not self._list_nodes_with_old_requests():
+            await self._steps.seal(revision, self._new_deadline())
+
     def _is_coordinator(self, view: SetView) -> bool:
         alive = [member.node for member in self._cluster.online_members(view)]
         return rendezvous_rank(b"set %d" % view.index, self._cluster.me, alive) == 0
@@ -210,8 +225,11 @@ class Rebalancer:
         return self._job.track(_format_subject(view), total=self._expected(view), done=done)
 
     def _report_blockers(self, own: list[SetView], problem: str) -> None:
-        if not problem and not self._all_nodes_use_new_placement():
-            problem = "cannot finish until every node is online and uses the new placement"
+        if not problem and not self._is_old_placement_closed():
+            if not self._cluster.topology.has_layout:
+                problem = "cannot finish until every node is online and uses the new placement"
+            elif nodes := ", ".join(self._list_nodes_with_old_requests()):
+                problem = f"cannot finish until earlier requests have ended on {nodes}"
         left = [v for v in own if v.index not in self._sets or not self._sets[v.index].proven]
         self._job.untrack_all(keep=[_format_subject(view) for view in left])
         for view in left:
@@ -219,7 +237,7 @@ class Rebalancer:
 
     def heartbeat_fields(self) -> dict[str, int]:
         known = self._cluster.topology.revision
-        if not self._is_stored():
+        if not self._steps.is_placement_stored:
             known = max(known - 1, 0)  # a power failure would revert it
         found = {
             PLACEMENT: known,
@@ -243,25 +261,34 @@ class Rebalancer:
             ):
                 raise QuorumLost(f"{node} has not received the new placement yet")
 
-    def _all_nodes_use_new_placement(self) -> bool:
-        cluster = self._cluster
+    def _list_nodes_with_old_requests(self) -> list[str]:
+        """Includes the offline nodes, unless a seal will stop their requests."""
+        cluster, topology = self._cluster, self._cluster.topology
         alive = {cluster.me, *cluster.membership.online_peers()}
-        return all(
-            node in alive and self._read_heartbeat_field(node, PLACING) >= cluster.topology.revision
+        return [
+            node
             for node in cluster.nodes
-        )
+            if (node not in alive and not topology.has_layout)
+            or (node in alive and self._read_heartbeat_field(node, PLACING) < topology.revision)
+        ]
 
-    def have_old_requests_ended(self) -> bool:
-        """Returns whether no online node has a request under an earlier placement."""
-        cluster = self._cluster
-        alive = {cluster.me, *cluster.membership.online_peers()}.intersection(cluster.nodes)
-        return all(
-            self._read_heartbeat_field(n, PLACING) >= cluster.topology.revision for n in alive
-        )
+    def _is_old_placement_closed(self) -> bool:
+        topology = self._cluster.topology
+        if topology.has_layout:
+            return topology.sealed >= topology.revision
+        return not self._list_nodes_with_old_requests()
 
-    def _all_sets_rebalanced(self) -> bool:
-        revision = self._cluster.topology.revision
-        return self._all_nodes_use_new_placement() and all(
+    async def _store_seal(self, view: SetView) -> None:
+        """Raises QuorumLost unless every read quorum of the set now includes a sealed drive."""
+        sealed = len(await find_voting_slots(self._cluster, self._cluster.latest_set_view(view)))
+        if sealed <= view.n // 2:
+            raise QuorumLost(
+                f"cannot seal erasure set {view.index}: {sealed} of {view.n} drives are available, "
+                f"{view.n // 2 + 1} needed; reconnect or replace the others"
+            )
+
+    def _all_sets_rebalanced(self, revision: int) -> bool:
+        return self._is_old_placement_closed() and all(
             any(
                 self._read_heartbeat_field(m.node, _PROVEN.format(view.index)) == revision
                 for m in view.members
@@ -306,7 +333,9 @@ class Rebalancer:
     async def _begin_or_resume_scan(
         self, view: SetView, state: _ErasureSetProgress
     ) -> _ErasureSetScan:
-        is_proof = self._all_nodes_use_new_placement()
+        is_proof = self._is_old_placement_closed()
+        if is_proof and self._cluster.topology.has_layout:
+            await self._store_seal(view)
         scan = _ErasureSetScan(self.status.revision, is_proof, self._clock.now())
         if state.is_new:
             state.is_new = False

@@ -23,6 +23,7 @@ from node.base.errors import (
     InvalidPart,
     InvalidPartOrder,
     NoSuchUpload,
+    PlacementChanged,
     PreconditionFailed,
 )
 from node.base.limits import MAX_OBJECT_BYTES, MIN_PART_BYTES, PART_REPAIR_CONCURRENCY
@@ -47,7 +48,11 @@ from node.cluster.quorum.cluster import SYSTEM_BUCKET, Cluster, SetView
 from node.cluster.quorum.coordinator import WriteCoordinator
 from node.cluster.quorum.group_commit import tombstone_factory
 from node.cluster.quorum.lookup import QuorumLookup
+from node.cluster.quorum.placement import (
+    follows_placement,
+)
 from node.cluster.shards.body_writer import BodyWriter
+from node.cluster.shards.restaging import restage_body
 from node.runtime.interfaces import Rng
 from node.services.encryption import (
     DataKeyManager,
@@ -103,6 +108,7 @@ class MultipartUploader:
         self._encrypter = encrypter
 
     # ---- the upload -----------------------------------------------------------------------------
+    @follows_placement
     async def create(
         self, info: BucketInfo, key: str, new: NewObjectMetadata, *, deadline: float
     ) -> UploadInfo:
@@ -201,8 +207,8 @@ class MultipartUploader:
                 base=base,
                 kind=RecordKind.OBJECT,
                 mtime_ns=now_ns,
-                k=geometry.k,
-                n=geometry.n,
+                k=stored.geometry.k,
+                n=stored.geometry.n,
                 rotation=stored.rotation,
                 size=stored.part.size,
                 etag=stored.part.etag,
@@ -212,15 +218,22 @@ class MultipartUploader:
                 system=system,
             )
 
-        written = await self._writer.write(
-            view,
-            (SYSTEM_BUCKET, part_record_name(upload_id, number)),
-            make,
-            shards=stored.shards,
-            staged=stored.staged,
-            former=view.previous_set_for_key(bucket, key),
-            deadline=self._clock.monotonic() + budget_s,
-        )
+        while True:
+            try:
+                written = await self._writer.write(
+                    view,
+                    (SYSTEM_BUCKET, part_record_name(upload_id, number)),
+                    make,
+                    shards=stored.shards,
+                    staged=stored.staged,
+                    former=view.previous_set_for_key(bucket, key),
+                    deadline=self._clock.monotonic() + budget_s,
+                )
+                break
+            except PlacementChanged as error:
+                view, stored = await restage_body(
+                    self._body_writer, view, (bucket, key), stored, error, budget_s
+                )
         assert written is not None
         return PartInfo(
             number=number,
@@ -232,6 +245,7 @@ class MultipartUploader:
         )
 
     # ---- completion -----------------------------------------------------------------------------
+    @follows_placement
     async def complete(
         self,
         info: BucketInfo,
@@ -263,6 +277,8 @@ class MultipartUploader:
         min_part_bytes = 0 if ORIGIN in upload.system else MIN_PART_BYTES
         try:
             existing = await self._uploads.read_part_records(upload_id, deadline)
+            if view.revision != self._cluster.topology.revision:  # parts may be in other sets
+                raise PlacementChanged("the layout has changed; try again")
             self._validate_parts(parts, existing, min_part_bytes)
             await self._move_parts_to_current_set(
                 view, bucket, key, upload_id, parts, existing, deadline
@@ -420,6 +436,7 @@ class MultipartUploader:
             raise EntityTooLarge()
         return found
 
+    @follows_placement
     async def stop_completions(
         self, info: BucketInfo, key: str, *, deadline: float
     ) -> Record | None:

@@ -9,7 +9,7 @@ Both are system records in the key's erasure set.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 
 from node.base.errors import HoldfastError, NoSuchUpload
@@ -22,7 +22,11 @@ from node.base.protocol.record import Record, RecordKind
 from node.cluster.quorum.cluster import SYSTEM_BUCKET, Cluster, SetView
 from node.cluster.quorum.coordinator import WriteCoordinator
 from node.cluster.quorum.group_commit import GroupCommitter
-from node.cluster.quorum.lookup import QuorumLookup
+from node.cluster.quorum.lookup import LookupResult, QuorumLookup
+from node.cluster.quorum.placement import (
+    follows_placement,
+    retry_on_new_placement,
+)
 from node.services.buckets.listing import KeyLister, common_prefix, decode_entry_record
 from node.services.encryption import get_data_key_metadata
 
@@ -53,16 +57,21 @@ class UploadRecords:
         """Returns the upload's record, or raises NoSuchUpload."""
         if not _is_valid_upload_id(upload_id):
             raise NoSuchUpload(upload=upload_id)
-        view = self._cluster.set_for_key(bucket, key)
         name = records.catalog_key(SYSTEM_BUCKET, upload_record_name(bucket, key, upload_id))
-        former = view.previous_set_for_key(bucket, key)
-        found = await self._lookup.find_in_current_or_previous_set(
-            view, name, former, deadline=deadline
-        )
+
+        def find() -> Awaitable[LookupResult]:
+            view = self._cluster.set_for_key(bucket, key)
+            former = view.previous_set_for_key(bucket, key)
+            return self._lookup.find_in_current_or_previous_set(
+                view, name, former, deadline=deadline
+            )
+
+        found = await retry_on_new_placement(self._cluster, find, deadline)
         if found.record is None or found.record.kind != RecordKind.OBJECT:
             raise NoSuchUpload(upload=upload_id)
         return found.record
 
+    @follows_placement
     async def update_upload(
         self,
         bucket: str,
@@ -122,16 +131,22 @@ class UploadRecords:
     ) -> AsyncIterator[None]:
         """Deletes the upload's record before the block, and its part records in the background after it."""
         view = self._cluster.set_for_key(bucket, key)
-        previous_set = view.previous_set_for_key(bucket, key)
         name = upload_record_name(bucket, key, upload_id)
+
+        async def delete() -> None:
+            nonlocal view
+            view = self._cluster.set_for_key(bucket, key)
+            await self._delete_record(view, view.previous_set_for_key(bucket, key), name, deadline)
+
         try:
-            await self._delete_record(view, previous_set, name, deadline)
+            await retry_on_new_placement(self._cluster, delete, deadline)
         except BaseException:
             self._cluster.spawn_task(self.delete_parts_then_upload(view, bucket, key, upload_id))
             raise
         try:
             yield
         finally:
+            previous_set = view.previous_set_for_key(bucket, key)
             self._cluster.spawn_task(self.delete_parts(view, previous_set, upload_id))
 
     async def delete_parts_then_upload(

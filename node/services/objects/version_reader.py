@@ -12,6 +12,7 @@ from node.base.errors import (
     LatestIsDeleteMarker,
     NoSuchKey,
     NoSuchVersion,
+    PlacementChanged,
 )
 from node.base.model import cold_storage
 from node.base.model.encryption import METHOD
@@ -21,6 +22,9 @@ from node.base.protocol import drive_ops
 from node.base.protocol.record import Record, RecordKind, catalog_key
 from node.cluster.quorum.cluster import Cluster
 from node.cluster.quorum.lookup import LookupResult, QuorumLookup
+from node.cluster.quorum.placement import (
+    wait_for_new_placement,
+)
 from node.cluster.shards.download_streams import ShardStreamFactory
 from node.cluster.shards.inline_reader import read_inline_object
 from node.cluster.shards.object_reader import InMemoryReader, ShardedObjectReader
@@ -62,17 +66,21 @@ class VersionReader:
     ) -> LookupResult:
         """Returns the current or the given version. Raises NoSuchKey, NoSuchVersion or IsDeleteMarker."""
         view = self._cluster.set_for_key(bucket, key)
-        if version:
-            placed = KeyLocation(view, bucket, key)
-            return await self._find_version(placed, version, inline, deadline)
-        name = catalog_key(bucket, key)
-        if not view.is_rebalancing:
-            found = await self._lookup.find(view, name, inline=inline, deadline=deadline)
-        else:
-            previous_set = view.previous_set_for_key(bucket, key)
-            found = await self._lookup.find_in_current_or_previous_set(
-                view, name, previous_set, inline=inline, deadline=deadline
-            )
+        try:
+            if version:
+                placed = KeyLocation(view, bucket, key)
+                return await self._find_version(placed, version, inline, deadline)
+            name = catalog_key(bucket, key)
+            if not view.is_rebalancing:
+                found = await self._lookup.find(view, name, inline=inline, deadline=deadline)
+            else:
+                previous_set = view.previous_set_for_key(bucket, key)
+                found = await self._lookup.find_in_current_or_previous_set(
+                    view, name, previous_set, inline=inline, deadline=deadline
+                )
+        except PlacementChanged as error:
+            await wait_for_new_placement(self._cluster, view.stamp, error, deadline)
+            return await self.find(bucket, key, version, inline=inline, deadline=deadline)
         record = found.record
         if record is not None and record.kind == RecordKind.MARKER:
             raise LatestIsDeleteMarker(key, client_visible_id(record))

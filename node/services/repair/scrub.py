@@ -251,7 +251,10 @@ class Scrubber:
 
     async def _has_version(self, scrub: _ScrubPass, key: bytes, epoch: bytes) -> bool:
         """Returns whether the version still exists. Its file may have been deleted with it during the check."""
-        state = await self._run_drive_op(scrub, drive_ops.Read(key))
+        read: drive_ops.DriveOp = drive_ops.Read(key)
+        if stamp := self._cluster.topology.stamp:
+            read = drive_ops.Placed(*stamp, drive_ops.encode(read))
+        state = await self._run_drive_op(scrub, read)
         return isinstance(state, drive_ops.KeyState) and any(
             e.epoch == epoch for e in state.entries
         )

@@ -146,6 +146,8 @@ class Catalog:
         floor = self.get(row_format.ROW_FLOOR)
         if floor is not None:
             self.floor = row_format.verify_checksum(row_format.ROW_FLOOR, floor)
+        self.placement = self._get_number(row_format.ROW_PLACEMENT)
+        self.sealed = self._get_number(row_format.ROW_SEALED)
         self.view = self._get_number(row_format.ROW_VIEW)
         in_doubt = self.scan_rows(row_format.IN_DOUBT)
         for since_s, row in sorted((row_format.decode_timestamp(r, v), r) for r, v in in_doubt):

@@ -23,6 +23,8 @@ _KEPT_ROWS = frozenset(
     {
         row_format.ROW_FLOOR,
         row_format.ROW_VIEW,
+        row_format.ROW_PLACEMENT,
+        row_format.ROW_SEALED,
         row_format.ROW_FORMAT,
         row_format.ROW_REBUILDING,
         row_format.ROW_INCOMPLETE,

@@ -15,6 +15,9 @@ from node.base.model.versions import NULL, VERSIONING
 from node.base.protocol import record as records
 from node.base.protocol.record import Record, RecordKind
 from node.cluster.quorum.cluster import Cluster
+from node.cluster.quorum.placement import (
+    follows_placement,
+)
 from node.services.buckets.registry import BucketRegistry
 from node.services.buckets.stale_bucket_retry import retry_if_bucket_stale
 from node.services.documents.store import SystemDocument
@@ -51,6 +54,7 @@ class DeleteOperations(StoreOperations):
     batch_deleter: BatchDeleter
     object_lock: ObjectLockManager
 
+    @follows_placement
     async def delete(
         self,
         bucket: str,

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Collection
 from contextlib import nullcontext
 from dataclasses import dataclass
 
-from node.base.errors import LockContended
+from node.base.errors import LockContended, PlacementChanged
 from node.base.limits import COMMIT_ATTEMPTS
 from node.base.model.buckets import BucketInfo
 from node.base.model.cold_storage import with_pre_transition_parts
@@ -20,6 +20,9 @@ from node.base.protocol.record import Record
 from node.cluster.quorum.cluster import Cluster
 from node.cluster.quorum.coordinator import WriteCoordinator
 from node.cluster.quorum.lookup import LookupResult
+from node.cluster.quorum.placement import (
+    follows_placement,
+)
 from node.services.buckets.registry import BucketRegistry
 from node.services.buckets.stale_bucket_retry import (
     retry_if_bucket_stale,
@@ -58,8 +61,11 @@ class MetadataOperations(StoreOperations):
 
         `change` runs again after a concurrent write. If it raises, nothing is written.
         """
-        return await self._update_and_replicate(bucket, key, change, set(), version, deadline)
+        return await self._update_and_replicate(
+            bucket, key, change, set(), version, deadline=deadline
+        )
 
+    @follows_placement
     async def _update_and_replicate(
         self,
         bucket: str,
@@ -67,6 +73,7 @@ class MetadataOperations(StoreOperations):
         change: Callable[[Record], Record],
         subresources: Collection[Subresource],
         version: str,
+        *,
         deadline: float,
     ) -> Record:
         """Applies and replicates a client's change. `subresources` lists changes that the record does not show."""
@@ -107,6 +114,8 @@ class MetadataOperations(StoreOperations):
         async with lock if VERSIONING in info.settings else nullcontext():
             for _attempt in range(COMMIT_ATTEMPTS):
                 found = await find()
+                if found.view.revision != view.revision:
+                    raise PlacementChanged("the layout has changed; try again")
                 name = records.split_catalog_key(found.key)
                 if found.view.index != view.index:  # relocate the data first
                     await self.relocator.relocate(
@@ -186,7 +195,7 @@ class MetadataOperations(StoreOperations):
         async def touch(record: Record) -> None:
             known = version_id_or_null(record)
             await self._update_and_replicate(
-                bucket, key, lambda existing: existing, {aspect}, known, deadline
+                bucket, key, lambda existing: existing, {aspect}, known, deadline=deadline
             )
 
         return await self.object_lock.update_lock_state(

@@ -11,6 +11,9 @@ from node.base.model.versions import is_object_or_delete_marker
 from node.base.protocol.record import Record
 from node.cluster.quorum.cluster import Cluster
 from node.cluster.quorum.lookup import QuorumLookup
+from node.cluster.quorum.placement import (
+    follows_placement,
+)
 from node.services.objects.use_cases.base import StoreOperations
 from node.services.objects.version_finder import VersionFinder
 from node.services.objects.version_names import KeyLocation
@@ -59,6 +62,7 @@ class ReadOperations(StoreOperations):
             start, end = resolve_range(with_pre_transition_parts(record), byte_range, part_number)
         return await self.reader.open(found, start, end, customer_key, deadline=deadline)
 
+    @follows_placement
     async def find_version(
         self, bucket: str, key: str, version: str, *, deadline: float
     ) -> Record | None:

@@ -11,6 +11,7 @@ from node.base.errors import (
     HoldfastError,
     LockContended,
     NoSuchBucket,
+    PlacementChanged,
     QuorumLost,
     Undecided,
 )
@@ -25,6 +26,7 @@ from node.base.protocol import record as records
 from node.base.protocol.record import Record, RecordKind
 from node.cluster.quorum.cluster import Cluster
 from node.cluster.shards.body_writer import THROTTLED_SHARD_BYTES, BodyWriter
+from node.cluster.shards.restaging import restage_body
 from node.cluster.shards.upload_bodies import BytesBody, CopySourceBody
 from node.services.buckets.quota import QUOTA, QuotaEnforcer
 from node.services.buckets.registry import BucketRegistry
@@ -209,17 +211,24 @@ class WriteOperations(StoreOperations):
             release = await body_writer.commit_window.acquire()
         try:
             condition = None if conditions is NO_CONDITIONS else build_write_condition(conditions)
-            written = await self.commits.commit(
-                view,
-                info,
-                key,
-                make,
-                shards=stored.shards,
-                staged=stored.staged,
-                condition=condition,
-                # Receiving the body does not count against the commit's time budget.
-                deadline=cluster.clock.monotonic() + budget_s,
-            )
+            while True:
+                try:
+                    written = await self.commits.commit(
+                        view,
+                        info,
+                        key,
+                        make,
+                        shards=stored.shards,
+                        staged=stored.staged,
+                        condition=condition,
+                        # Receiving the body does not count against the commit's time budget.
+                        deadline=cluster.clock.monotonic() + budget_s,
+                    )
+                    break
+                except PlacementChanged as error:
+                    view, stored = await restage_body(
+                        body_writer, view, (info.name, key), stored, error, budget_s
+                    )
         except (ClientError, LockContended, QuorumLost, Undecided):
             # No attempt can still commit. After OutcomeUnknown one can, so the shards must be kept.
             body_writer.discard_staged(view, stored)

@@ -60,13 +60,13 @@ async def copy_bucket_fences(
         async with job.step():
             pages = await adopt_view(cluster, view, targets, after=after, limit=FENCE_PAGE)
             floor = max(floor, *(page.floor for page in pages.values()))
-            fences, after = _merge_fence_pages(pages.values(), after)
+            fences, after = merge_fence_pages(pages.values(), after)
             for begin in range(0, len(fences), FENCE_PAGE):
-                await _store_fences(cluster, view, targets, fences[begin : begin + FENCE_PAGE])
+                await store_fences(cluster, view, targets, fences[begin : begin + FENCE_PAGE])
     return floor
 
 
-def _merge_fence_pages(
+def merge_fence_pages(
     pages: Collection[drive_ops.FenceState], after: str
 ) -> tuple[list[drive_ops.BucketFence], str | None]:
     """Returns the fences after `after` as far as every page reaches, and that limit unless it is the end."""
@@ -80,7 +80,7 @@ def _merge_fence_pages(
     ], last
 
 
-async def _store_fences(
+async def store_fences(
     cluster: Cluster, view: SetView, targets: Collection[int], fences: list[drive_ops.BucketFence]
 ) -> None:
     deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S

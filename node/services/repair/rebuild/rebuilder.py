@@ -26,6 +26,7 @@ from collections.abc import Collection, Sequence
 from node.base.errors import DriveFailed, HoldfastError
 from node.base.limits import REPAIR_DEADLINE_S
 from node.base.protocol import drive_ops
+from node.base.protocol import epoch as ep
 from node.base.protocol.drive_ops import DriveFault
 from node.cluster.drives.dispatcher import DriveDispatcher
 from node.cluster.drives.monitored_drive import DriveState, LocalDriveStatus
@@ -34,6 +35,7 @@ from node.runtime.observe.log import Log
 from node.services.jobs.job import JobHandle
 from node.services.repair.key_repair import KeyRepairer, RepairTask
 from node.services.repair.rebuild.fences import adopt_view, copy_bucket_fences
+from node.services.repair.rebuild.new_sets import copy_fences_to_new_set
 from node.services.repair.rebuild.progress import RebuildProgress
 from node.services.repair.rebuild.ranges import describe_failure
 from node.services.repair.rebuild.scan import RebuildScan
@@ -65,6 +67,7 @@ class DriveRebuilder:
         self.rebuilds: dict[bytes, RebuildProgress] = {}
         self._finished: set[bytes] = set()  # finished, possibly before a drive check reports it
         self._retry_at = 0.0
+        self._new_set_problems: dict[int, str] = {}
 
     def is_due(self) -> bool:
         has_work = self._drives.rebuilding_drives_bitmask() or self.rebuilds
@@ -81,6 +84,9 @@ class DriveRebuilder:
                     is_due = view.index not in tasks and self._clock.monotonic() < until
                     if is_due and self._list_replacement_drives(view):
                         tasks[view.index] = asyncio.ensure_future(self._rebuild_set(view, until))
+                for view in self._cluster.coming_views:
+                    if view.index not in tasks and self._list_replacement_drives(view):
+                        tasks[view.index] = asyncio.ensure_future(self._prepare_new_set(view))
                 if tasks:
                     await asyncio.wait(tasks.values(), timeout=RECHECK_S)
                 for index in [index for index, task in tasks.items() if task.done()]:
@@ -117,6 +123,20 @@ class DriveRebuilder:
     def _forget_drive(self, drive_id: bytes) -> None:
         if (progress := self.rebuilds.pop(drive_id, None)) is not None:
             progress.tracker.finish()
+
+    async def _prepare_new_set(self, view: SetView) -> None:
+        drives = self._list_replacement_drives(view)
+        try:
+            await copy_fences_to_new_set(self._cluster, view, [*map(view.drive_of.index, drives)])
+            for drive_id in drives:
+                await self._send_to_drive(drive_id, drive_ops.FinishRebuild(ep.ZERO))
+                self._finished.add(drive_id)
+                self._drives.check_health_now(drive_id)
+        except HoldfastError as error:
+            self._retry_at = self._clock.monotonic() + RECHECK_S
+            if self._new_set_problems.get(view.index) != str(error):
+                self._new_set_problems[view.index] = str(error)
+                self._log.warning("new erasure set blocked", set=view.index, error=str(error))
 
     async def _rebuild_set(self, view: SetView, until: float) -> None:
         try:
