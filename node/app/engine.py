@@ -239,4 +239,5 @@ class NodeEngine:
         self.cluster.latencies.update_slow_nodes(self._core.metrics.quorum)
         self.cluster.update_rebuilding_nodes()
         self.cluster.update_drive_failures()
+        self.cluster.release_unused_views()
         self.cluster.backpressure.refresh()  # also publishes the delays of the drives

@@ -136,7 +136,11 @@ def build_main_process_jobs(
         ),
         PeriodicJob("unreadable", maintenance.unreadable.refresh_count, has_suspects),
         make_periodic_job("scrub", maintenance.scrubber.run_once),
-        make_periodic_job("rebalance", maintenance.rebalancer.run_once, has_settings),
+        make_periodic_job(
+            "rebalance",
+            maintenance.rebalancer.run_once,
+            lambda: has_settings() and maintenance.rebalancer.is_due(),
+        ),
         PeriodicJob(
             "upload-cleanup",
             lambda deadline: maintenance.upload_sweep.run_once(deadline=deadline),

@@ -207,7 +207,7 @@ MAX_REBUILD_RETRY_KEYS = 10_000  # keys still missing after a rebuild scan, retr
 ROLLBACK_WARN_AFTER_S = 30.0  # a rolled-back drive waits this long for peers before a warning
 
 # ---- rebalancing ---------------------------------------------------------------------------------
-MOVE_GRACE_S = 60.0  # the previous copy is kept this long, which outlasts any listing
+MOVE_GRACE_S = 60.0  # without a stored layout, the previous copy outlasts any listing
 MAX_PENDING_MOVE_DELETES = 50_000  # previous copies awaiting deletion
 
 

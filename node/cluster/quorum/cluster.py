@@ -7,6 +7,7 @@ replacement drive never responds for its predecessor.
 from __future__ import annotations
 
 import asyncio
+import gc
 import weakref
 from collections.abc import Callable, Collection, Coroutine, Iterable
 from dataclasses import dataclass
@@ -40,6 +41,8 @@ DRIVES_AVOIDED = "drives_avoided"  # heartbeat field: mask of drives that reads 
 VIEW = "view"  # heartbeat field: number of drive replacements that the node knows of
 CLIENTS = "clients"  # heartbeat field: client requests in the last half second
 LASTING_FAILURE_S = 60.0  # longer than a drive needs to restart and be checked
+_MAX_COLLECT_PAUSE_S = 30.0
+_PLACED_WITH_OBJECT = ("multipart/", "part/", records.VERSION_PREFIX)
 T = TypeVar("T")
 
 
@@ -132,6 +135,16 @@ class SetView:
         before, after = self._topology.former_weights, self._topology.weights
         return rank_pool_in_move(self._pool, before, after) if before and self.stamp else 0
 
+    def is_stray_write(self, key: bytes, epoch: bytes) -> bool:
+        """Returns whether a write is from a sealed placement, and its key now belongs to another set."""
+        topology, (bucket, name) = self._topology, records.split_catalog_key(key)
+        return (
+            epoch < ep.first_epoch_of_revision(topology.sealed)
+            and not (self.is_rebalancing and topology.sealed < self.revision)
+            and not (bucket == SYSTEM_BUCKET and name.startswith(_PLACED_WITH_OBJECT))
+            and topology.set_for_key(bucket, name).index != self.index
+        )
+
     def geometry_for(self, bucket: str) -> Geometry:
         return self.system_geometry if bucket == SYSTEM_BUCKET else self.geometry
 
@@ -191,6 +204,7 @@ class Cluster:
         """Applies a drive replacement or pool change to all requests that start from now on."""
         self._earlier = [seen for seen in self._earlier if seen() is not None]
         self._earlier += [weakref.ref(view) for view in self.views]
+        self._collect_at = self._collect_pause_s = 0.0
         self.nodes = topology.nodes
         self.lock_servers = topology.lock_servers
         self.topology = topology
@@ -224,6 +238,16 @@ class Cluster:
         )
         return min(own, self.worker_revisions()[1])
 
+    def release_unused_views(self) -> None:
+        """Frees old views that only a failed request's traceback cycle holds. Call it periodically."""
+        now, revision = self.clock.monotonic(), self.topology.revision
+        views = (seen() for seen in self._earlier)
+        if now >= self._collect_at and any(v is not None and v.revision < revision for v in views):
+            gc.collect()
+            # A download may hold its view for hours.
+            self._collect_pause_s = min(2 * self._collect_pause_s + 0.5, _MAX_COLLECT_PAUSE_S)
+            self._collect_at = now + self._collect_pause_s
+
     def set_replacement_count(self, view: SetView) -> int:
         return self._by_index.get(view.index, view).number
 
@@ -235,7 +259,7 @@ class Cluster:
     def is_leader(self) -> bool:
         """Returns whether this is the first online node, which runs cluster-wide jobs. Two may briefly both be."""
         alive = {self.me, *self.membership.online_peers()}
-        return next(node for node in self.nodes if node in alive) == self.me
+        return next((node for node in self.nodes if node in alive), None) == self.me
 
     def shard_rotation(self, view: SetView, bucket: str, key: str) -> int:
         return compute_rotation(self.cluster_id, bucket, key, len(view.members))

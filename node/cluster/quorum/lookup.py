@@ -582,6 +582,10 @@ class QuorumLookup:
         quorum = collected.quorums[verdict.epoch]
         needed = lost_votes.count_holders_needed(record)
         held = len(verdict.holders)
+        if held + verdict.unanswered < quorum and collected.view.is_stray_write(
+            collected.key, verdict.epoch
+        ):
+            forwarded.add(verdict.epoch)  # completing it would carry it past the seal, so fence it
         if held >= needed and held + verdict.acceptors >= quorum and verdict.epoch not in forwarded:
             forwarded.add(verdict.epoch)
             read = drive_ops.Read(collected.key, True)

@@ -64,7 +64,7 @@ _JOBS = (
             description="Finds objects to replicate."),
     JobSpec("migration", 1.0, DAY_S, share=25, label="migrate",
             description="Copies buckets from other servers."),
-    JobSpec("rebalance", 3.0, DAY_S, share=20, label="move",
+    JobSpec("rebalance", 0.5, DAY_S, share=20, label="move",
             description="Moves objects between pools."),
     JobSpec("lifecycle", 3.0, DAY_S, share=20,
             description="Applies lifecycle rules."),

@@ -63,6 +63,7 @@ class MoveRequest(msgspec.Struct, frozen=True, tag="move"):
     after: bytes
     until: bytes | None
     limit: int
+    sealed: int = 0  # the seal that the scan must carry to the drives
 
 
 class MoveResult(msgspec.Struct):

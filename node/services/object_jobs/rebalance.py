@@ -14,7 +14,6 @@ A scan's cursor is stored. Pending deletions are not: after a crash, the next sc
 
 from __future__ import annotations
 
-import gc
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -37,6 +36,10 @@ from node.services.object_jobs.key_mover import DeleteRequest, MisplacedKey, Mov
 from node.services.repair.work_assignment import rendezvous_rank
 
 MOVE_RUN_S = 50.0
+# With a stored layout, listings scan previous sets first and need no grace. This covers commit notifications.
+DELETE_DELAY_S = 0.25
+RETRY_S = 3.0  # between runs while blocked; shorter problems are normal while a new layout spreads
+RESCAN_S = 60.0  # after a scan that found nothing, while earlier requests may still add keys
 DELETE_RANGE_KEYS = 256
 CURSOR_DEADLINE_S = 10.0
 _CURSOR = "rebalance/set-{}"
@@ -72,7 +75,9 @@ class _ErasureSetProgress:
     scan: _ErasureSetScan | None = None
     is_new: bool = True  # this node has not looked for a stored scan yet
     proven: int = 0
+    rescan_at: float = 0.0
     clear: dict[MisplacedKey, float] = field(default_factory=dict)  # monotonic deletion times
+    failed: str = ""  # from the last complete scan
     kept: str = ""  # a previous copy that could not be deleted, and why
 
 
@@ -106,7 +111,7 @@ class _MoveRanges:
         scan.seen += moved.seen
         scan.misplaced += moved.misplaced
         scan.failed = moved.failed or scan.failed
-        due = self.cluster.clock.monotonic() + MOVE_GRACE_S
+        due = self.cluster.clock.monotonic() + (DELETE_DELAY_S if self.view.stamp else MOVE_GRACE_S)
         self.state.clear.update(dict.fromkeys(moved.moved, due))
         self.status.moved += len(moved.moved)
         self.status.moved_bytes += moved.moved_bytes
@@ -167,7 +172,13 @@ class Rebalancer:
         self._expected = expected
         self._steps = steps
         self._sets: dict[int, _ErasureSetProgress] = {}
+        self._blocked_since: float | None = None
+        self._retry_at = 0.0
         self.status = RebalanceStatus()
+
+    def is_due(self) -> bool:
+        has_work = self._cluster.is_rebalancing or self.status.revision != 0
+        return has_work and self._clock.monotonic() >= self._retry_at
 
     def _new_deadline(self) -> float:
         return self._clock.monotonic() + CURSOR_DEADLINE_S
@@ -178,12 +189,11 @@ class Rebalancer:
         revision = cluster.topology.revision if cluster.is_rebalancing else 0
         if self.status.revision != revision:
             self._sets.clear()
+            self._blocked_since = None
             self._job.untrack_all()
             self.status = RebalanceStatus(revision)
         if not cluster.is_rebalancing:
             return
-        if cluster.oldest_placement_revision_in_use() < revision:
-            gc.collect()  # a failed request's traceback cycle may still hold its view
         own = [view for view in cluster.views if self._is_coordinator(view)]
         problem = ""
         try:
@@ -195,15 +205,31 @@ class Rebalancer:
                 await self._rebalance_set(view, state, until)
             if self._ends_moves() and self._all_sets_rebalanced(revision):
                 await self._steps.finish(revision, self._new_deadline())
-            kept = max((state.kept for state in self._sets.values()), default="")
+            states = [self._sets[view.index] for view in own]
+            failed = max((state.failed for state in states), default="")
+            if failed and not self._job.paused:
+                raise QuorumLost(f"some keys cannot be moved, such as {failed}")
+            kept = max((state.kept for state in states), default="")
             if kept and not self._job.paused:
                 raise QuorumLost(f"cannot delete a previous copy: {kept}")
         except HoldfastError as error:
-            problem = str(error)
-            if problem != self.status.problem:
-                self._log.warning("rebalancing blocked", error=problem)
+            problem = self._note_problem(str(error))
+        else:
+            self._blocked_since = None
         self.status.problem = problem or ("paused" if self._job.paused else "")
         self._report_blockers(own, problem)
+
+    def _note_problem(self, problem: str) -> str:
+        """Returns the problem if it is to be reported."""
+        now = self._clock.monotonic()
+        if self._blocked_since is None:
+            self._blocked_since = now
+        if self._cluster.topology.has_layout and now - self._blocked_since < RETRY_S:
+            return ""
+        self._retry_at = now + RETRY_S
+        if problem != self.status.problem:
+            self._log.warning("rebalancing blocked", error=problem)
+        return problem
 
     def _ends_moves(self) -> bool:
         cluster = self._cluster
@@ -214,7 +240,7 @@ class Rebalancer:
     async def _seal_if_due(self, revision: int) -> None:
         topology = self._cluster.topology
         is_open = topology.has_layout and topology.sealed < revision
-        if is_open and self._ends_moves() and not self._list_nodes_with_old_requests():
+        if is_open and self._ends_moves() and self.have_old_requests_ended():
             await self._steps.seal(revision, self._new_deadline())
 
     def _is_coordinator(self, view: SetView) -> bool:
@@ -237,7 +263,7 @@ class Rebalancer:
 
     def heartbeat_fields(self) -> dict[str, int]:
         known = self._cluster.topology.revision
-        if not self._steps.is_placement_stored:
+        if not self._steps.is_placement_stored and not self._cluster.topology.has_layout:
             known = max(known - 1, 0)  # a power failure would revert it
         found = {
             PLACEMENT: known,
@@ -272,11 +298,14 @@ class Rebalancer:
             or (node in alive and self._read_heartbeat_field(node, PLACING) < topology.revision)
         ]
 
+    def have_old_requests_ended(self) -> bool:
+        return not self._list_nodes_with_old_requests()
+
     def _is_old_placement_closed(self) -> bool:
         topology = self._cluster.topology
         if topology.has_layout:
             return topology.sealed >= topology.revision
-        return not self._list_nodes_with_old_requests()
+        return self.have_old_requests_ended()
 
     async def _store_seal(self, view: SetView) -> None:
         """Raises QuorumLost unless every read quorum of the set now includes a sealed drive."""
@@ -307,6 +336,8 @@ class Rebalancer:
         if state.scan is None:
             if state.clear:
                 return  # a scan would only find these keys again
+            if now < state.rescan_at and not self._is_old_placement_closed():
+                return
             state.scan = await self._begin_or_resume_scan(view, state)
         scan = state.scan
         store_scan = partial(self._store_scan, view, scan)
@@ -317,15 +348,13 @@ class Rebalancer:
         if ranges.stopped_at is not None:
             await ranges.save_cursor(ranges.stopped_at)
             return
-        state.scan = None
+        state.scan, state.failed = None, scan.failed
         if scan.after:
             with suppress(HoldfastError):  # otherwise the next coordinator repeats its end
                 name = _CURSOR.format(view.index)
                 await self._documents.delete(name, expected=None, deadline=self._new_deadline())
-        if scan.failed:
-            raise QuorumLost(f"some keys cannot be moved, such as {scan.failed}")
         if not scan.misplaced:
-            state.kept = ""
+            state.kept, state.rescan_at = "", self._clock.monotonic() + RESCAN_S
         if scan.proof and not scan.misplaced:
             state.proven = revision
             self._log.info("erasure set rebalanced", set=view.index)
