@@ -5,7 +5,10 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 
 from node.app.core import ProcessCore
+from node.cluster.drives.layout_edits import derive_layout
 from node.cluster.layout.agreement import LayoutAgreement
+from node.cluster.layout.vote_files import VoteFiles
+from node.cluster.rpc.methods import RpcMethod
 from node.cluster.rpc.server import CallContext
 from node.cluster.state.bootstrap import ClusterBootstrap
 from node.cluster.state.bootstrap_rpc import ClusterHandshake, RpcFormatFileClient
@@ -37,7 +40,20 @@ class ClusterFormation:
             log=get_logger("holdfast.forming"),
             prepare_drive=prepare_drive,
         )
-        self.agreement = LayoutAgreement(self.bootstrap)
+        self.agreement = LayoutAgreement(
+            me=settings.node,
+            formats=self.bootstrap,
+            files=VoteFiles(self._list_vote_drives, core.dispatcher.request_by_drive_index),
+            online_peers=core.membership.online_peers,
+            call_peer=lambda peer, payload, deadline: core.peers.call(
+                peer, RpcMethod.LAYOUT, payload, deadline=deadline
+            ),
+            derive_layout=lambda cluster: derive_layout(cluster, settings.volumes),
+            clock=core.clock,
+            rng=core.rng,
+            log=get_logger("holdfast.layout"),
+        )
+        self.bootstrap.add_format_listener(lambda *_: self.agreement.wake())
         self.handshake = ClusterHandshake(settings.node, core.dispatcher, self.bootstrap, get_check)
         self.upgrade = UpgradeFinalizer(
             settings=settings,
@@ -48,6 +64,12 @@ class ClusterFormation:
             clock=core.clock,
             log=get_logger("holdfast.upgrade"),
         )
+
+    def _list_vote_drives(self) -> dict[str, int]:
+        return {f.format.drive_id: f.drive for f in self.bootstrap.local if f.format}
+
+    async def handle_layout_request(self, context: CallContext, payload: bytes) -> bytes:
+        return await self.agreement.handle_request(payload, deadline=context.deadline)
 
     async def shake_hands(self, peer: str, deadline: float) -> tuple[str, ...]:
         return await self.handshake.exchange_handshakes(peer, self._peers, deadline=deadline)

@@ -176,6 +176,7 @@ class Node:
         core.membership.start(core.machine.heartbeats(), self._on_heartbeat_response)
         self._own_entry.start()
         core.spawn(self._discovery.run())
+        core.spawn(self.formation.agreement.run())
         core.spawn(self._start_engine())
         core.spawn(run_topology_sync_loop(core, self.formation, self._workers.siblings))
 
@@ -196,6 +197,7 @@ class Node:
         unserved = (m for m in RpcMethod if m not in (RpcMethod.HELLO, RpcMethod.HEARTBEAT))
         core.inbound.handlers |= dict.fromkeys(unserved, not_yet) | {
             RpcMethod.FORMING: self.formation.handle_request,
+            RpcMethod.LAYOUT: self.formation.handle_layout_request,
             RpcMethod.INFO: self.status_exchange.handle_report_request,
             RpcMethod.ADMIN: self.status_exchange.handle_admin_request,
             RpcMethod.EVENTS: lambda _, payload: self.event_feed.handle_call(payload),

@@ -32,6 +32,7 @@ FORMAT_TEMPORARY = "format.json.new"
 IDENTITY_NAME = "identity"
 IDENTITY_LOG = "identity-log"
 _LOG_SEGMENT_NAME = re.compile(r"[0-9]+-[0-9]+(\.new)?")  # ".new" is left by an interrupted write
+VOTES_NAME = "votes"  # on the next layout (node.cluster.layout.vote_files)
 CHECK_NAME = "check"
 SPENT = "spent"  # marker in RETIRED: the rebuild has finished
 CATALOG, SHARDS, SEGMENTS, QUARANTINE = "catalog", "shards", "segments", "quarantine"
@@ -49,6 +50,7 @@ CREDENTIAL_FILES = frozenset(
     {SECRETS_NAME, SPARE_SECRETS_NAME, DEFAULT_CREDENTIALS, CONFIGURED_CREDENTIALS}
 )
 _OWN_FILES = CREDENTIAL_FILES | {FORMAT_TEMPORARY, CHECK_NAME, RETIRED, f"{SECRETS_NAME}.new"}
+_OWN_FILES |= {VOTES_NAME, f"{VOTES_NAME}.new"}
 _FILE_NAMES = frozenset({FORMAT_NAME, IDENTITY_NAME})  # a folder of this name would be in the way
 OWN_NAMES = _OWN_FILES | _FILE_NAMES | {CATALOG, SHARDS, SEGMENTS, QUARANTINE, IDENTITY_LOG}
 OWN_NAMES |= {JOURNAL, SALVAGED}
@@ -243,6 +245,16 @@ def is_empty_folder(path: str) -> bool:
 def write_format(path: str, data: bytes) -> None:
     """Writes format.json atomically and durably."""
     write_atomically(path, FORMAT_NAME, data)
+
+
+def read_votes(path: str) -> bytes:
+    try:
+        with open(os.path.join(path, VOTES_NAME), "rb") as file:
+            return file.read(DRIVE_MESSAGE_BYTES * 3 // 4)
+    except FileNotFoundError:
+        return b""
+    except OSError as error:
+        raise from_os_error(error, f"reading {VOTES_NAME}", writing=False) from error
 
 
 def write_atomically(path: str, name: str, data: bytes) -> None:

@@ -39,6 +39,8 @@ _DIRECTORY_OPS = frozenset(
     {
         drive_ops.FormatRead,
         drive_ops.FormatWrite,
+        drive_ops.VotesRead,
+        drive_ops.VotesWrite,
         drive_ops.RetireContents,
         drive_ops.AcceptRollback,
     }
@@ -232,6 +234,8 @@ class DriveServer:
                 return drive_ops.FileContents(layout.read_format(self._options.path))
             case drive_ops.FormatWrite():
                 return self._write_format(drive_id, op.data)
+            case drive_ops.VotesRead() | drive_ops.VotesWrite() if self.store is not None:
+                return self._access_votes(self.store, op)
             case drive_ops.RetireContents() | drive_ops.AcceptRollback() if self._options.no_parity:
                 raise DriveError(DriveFault.BAD_REQUEST, "no other drive has this drive's data")
             case drive_ops.RetireContents():
@@ -252,6 +256,19 @@ class DriveServer:
                     total, free, 0, 0, 0, 0.0, reserve_bytes=space.reserve_bytes, formatted=False
                 )
         raise self._closed
+
+    def _access_votes(
+        self, store: DriveStore, op: drive_ops.VotesRead | drive_ops.VotesWrite
+    ) -> drive_ops.Reply:
+        """Runs in the request loop, so that a write that timed out cannot overtake a later one."""
+        path = self._options.path
+        there = layout.read_format(path)
+        if not there or layout.parse_drive_id(there).hex() != op.drive_id:
+            raise DriveError(DriveFault.WRONG_DRIVE, "the drive is no longer at its path")
+        if isinstance(op, drive_ops.VotesRead):
+            return drive_ops.FileContents(layout.read_votes(path))
+        store.write_using_ballast(layout.VOTES_NAME, op.data)
+        return drive_ops.Done()
 
     def _accept_lost_writes(self, op: drive_ops.AcceptRollback) -> drive_ops.Reply:
         self._close_if_damaged()

@@ -43,6 +43,8 @@ _ALLOWED_BEFORE_ROLLBACK_CHECK = (
     drive_ops.HealthCheck,
     drive_ops.FormatRead,
     drive_ops.FormatWrite,
+    drive_ops.VotesRead,
+    drive_ops.VotesWrite,
     drive_ops.RetireContents,
     drive_ops.IdentityRead,
     drive_ops.IdentityWrite,
@@ -163,6 +165,15 @@ class DriveStore:
         if self.catalog.placement:
             self._gate.check(op)
         return None if function is None else function(op)
+
+    def write_using_ballast(self, name: str, data: bytes) -> None:
+        """Replaces a small file that is needed to add capacity, and so must fit on a full drive."""
+        while True:
+            try:
+                return layout.write_atomically(self._options.path, name, data)
+            except DriveError as error:
+                if error.fault is not DriveFault.NO_SPACE or not self._ballast.shrink():
+                    raise
 
     def start_file_op(self, call: int, op: drive_ops.DriveOp) -> None:
         """Starts a file operation, which sends its own reply."""

@@ -464,6 +464,19 @@ class SaveRebuildCheckpoint(msgspec.Struct, array_like=True, frozen=True, tag=52
     checkpoint: RebuildCheckpoint
 
 
+class VotesRead(msgspec.Struct, array_like=True, frozen=True, tag=85):
+    """Reads the node's votes on the layout. Returns FileContents, which is empty if there are none."""
+
+    drive_id: str  # in hex; it is sent by index, because the drive may not be in the layout yet
+
+
+class VotesWrite(msgspec.Struct, array_like=True, frozen=True, tag=86):
+    """Replaces the node's votes on the layout, even on a full drive. Synced. Returns Done."""
+
+    drive_id: str
+    data: bytes
+
+
 class IdentityRead(msgspec.Struct, array_like=True, frozen=True, tag=40):
     """Reads this drive's copy of the IAM data. Returns FileContents, which is empty if there is none."""
 
@@ -588,6 +601,7 @@ DriveOp = (
     | CheckTombstoneAges | PurgeTombstones
     | MarkRepaired | EnqueueRepair | StageOpen | StageWrite | StageSync | StageDrop | ShardRead
     | ShardCheck | ShardScan | ShardPin | Scrub | SaveScrubState | HealthCheck | FormatRead
+    | VotesRead | VotesWrite
     | IdentityLogList | IdentityLogRead | IdentityLogWrite | IdentityLogDelete
     | FormatWrite | FinishRebuild | IdentityRead | IdentityWrite | RetireContents | ReadUsage
     | Recount | StoreWatermarks | Batch | AcceptRollback | CommitCopy | EnableSegments

@@ -120,6 +120,7 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
     The fields after `pools` belong to a stored layout. `voters` choose its next revision and are the lock servers;
     `voters_revision` counts their changes. Requests under a placement older than `sealed` are refused.
+    `history` pairs the latest revisions with random ids, which tell two values of one revision apart.
     """
 
     cluster_id: str
@@ -141,10 +142,21 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     voters: tuple[str, ...] = ()
     voters_revision: int = 0
     sealed: int = 0
+    history: tuple[tuple[int, str], ...] = ()
 
     @property
     def has_layout(self) -> bool:
         return bool(self.members)
+
+    @property
+    def is_starting_layout(self) -> bool:
+        """Returns whether the voters are choosing the first layout. No other change may begin meanwhile."""
+        return bool(self.voters) and not self.members
+
+    def find_divergence(self, other: DriveFormat) -> int | None:
+        """Returns the first revision that is known to have different values in the two layouts."""
+        theirs = dict(other.history)
+        return next((at for at, id_ in self.history if theirs.get(at, id_) != id_), None)
 
     @cached_property
     def nodes_by_id(self) -> dict[str, LayoutNode]:
@@ -306,12 +318,13 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
             newer,
             pools=(*pools, *newer.pools[len(pools) :]),
             uses_segments=self.uses_segments or other.uses_segments,
+            voters=max(self.voters, other.voters),
         )
         return combined.copy_for_drive(newer.node, newer.drive)
 
     def is_compatible(self, other: DriveFormat) -> bool:
         if self.has_layout or other.has_layout:
-            return self.cluster_id == other.cluster_id
+            return self.cluster_id == other.cluster_id and self.find_divergence(other) is None
         # A revision has exactly one node list; replacing a node creates a new revision.
         same = (self.revision, self.state) == (other.revision, other.state)
         return self.cluster_id == other.cluster_id and all(
@@ -322,7 +335,7 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
 # Computes the next layout from the newest one. It may be called several times, and raises ClientError to refuse.
 LayoutEdit = Callable[[DriveFormat], DriveFormat]
-_LAYOUT_FIELDS = ("members", "drives", "voters", "voters_revision", "sealed")
+_LAYOUT_FIELDS = ("members", "drives", "voters", "voters_revision", "sealed", "history")
 
 
 def _replace_matrix_cell(
@@ -412,7 +425,7 @@ def encode_format(value: DriveFormat) -> bytes:
 
 
 def _min_format_version(value: DriveFormat) -> int:
-    if value.has_layout:
+    if value.has_layout or value.is_starting_layout:
         return 4
     if value.uses_segments:
         return 3

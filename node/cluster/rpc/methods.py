@@ -32,6 +32,7 @@ class RpcMethod(enum.IntEnum):
     BUCKET = 12
     JOB = 13
     EVENTS = 14
+    LAYOUT = 20
 
 
 LANES: dict[RpcMethod, Lane] = {
@@ -45,6 +46,7 @@ LANES: dict[RpcMethod, Lane] = {
     RpcMethod.IDENTITY: Lane.CONTROL,
     RpcMethod.INFO: Lane.CONTROL,
     RpcMethod.FORMING: Lane.CONTROL,
+    RpcMethod.LAYOUT: Lane.CONTROL,
     RpcMethod.ADMIN: Lane.CONTROL,
     RpcMethod.BUCKET: Lane.CONTROL,
     RpcMethod.JOB: Lane.CONTROL,
