@@ -113,7 +113,8 @@ _ACTIONS = {
     AcceptDrive AddPool AttachPolicy AuditPolicies CopyIdentities CreateAccount CreateBackup CreateKey
     CreateMasterKey CreateUser DeleteAccount DeleteKey DeletePolicy DeleteUser DetachPolicy DrainPool
     ExportIdentities FinalizeUpgrade FinishMigration GetCensus GetCluster GetConfig GetDiagnosis GetLogs
-    GetMigration GetRepair GetReplication GetScrub GetStanding GetTrace ListAccounts ListBuckets ListJobs ListKeys
+    GetMigration GetRepair GetReplication GetScrub GetStanding GetTrace InviteNode
+    ListAccounts ListBuckets ListJobs ListKeys
     ListLocks ListMasterKeys ListPolicies ListPools ListUnreadable ListUploads ListUsers PauseRepair PutPolicy
     RebuildDrive ReleaseLock RemovePool ReplaceNode RestartNode RestoreBackup RotateMasterKey SetBucketQuota
     StartCensus StartMigration StartResync StartScrub StopNode TestAlerts UpdateJob UpdateKey UpdateUser
@@ -127,6 +128,7 @@ KNOWN = {
 # In lower case. No policy can grant these, because they reveal or set the secrets of every account.
 ROOT_ACTIONS = frozenset(
     {"admin:createbackup", "admin:restorebackup", "admin:exportidentities", "admin:copyidentities"}
+    | {"admin:invitenode"}
 )
 _MAX_SUGGESTIONS = 10  # per policy; each takes milliseconds
 _SIMILARITY_CUTOFF = 0.75  # difflib similarity cutoff; "GetObjekt" scores 0.9 against "GetObject"

@@ -20,6 +20,8 @@ from node.app.engine import NodeEngine
 from node.app.formation import ClusterFormation
 from node.app.http_apps import HttpApps
 from node.app.jobs import build_main_process_jobs
+from node.app.joining.inviter import Inviter
+from node.app.joining.protocol import JOIN_STREAM
 from node.app.launch.drive_keeper import DriveKeeper
 from node.app.launch.prepare import Launch
 from node.app.machine import Machine, build_real_machine
@@ -54,6 +56,7 @@ from node.cluster.rpc.server import CallContext
 from node.cluster.state.peer_directory import PeerDirectory
 from node.cluster.state.pools import LEVEL, LISTED, NEWEST_LEVEL
 from node.cluster.state.topology import build_topology
+from node.runtime.interfaces import InboundPeerStream
 from node.runtime.observe.alerts import AlertMonitor
 from node.runtime.observe.health import ClusterSnapshot, HealthChecks
 from node.runtime.observe.metrics_history import MetricsHistory
@@ -105,7 +108,10 @@ class Node:
         directory = PeerDirectory(settings)
         self._discovery = PeerDiscovery(core, directory)
         self._own_entry = OwnEntry(core, directory, self.formation)
-        self.peer_server = machine.peer_server(core.inbound.accept, self._on_heartbeat)
+        self.peer_server = machine.peer_server(self._accept_stream, self._on_heartbeat)
+        self.inviter = Inviter(
+            core, self.formation, launch.values if launch else {}, self.peer_server
+        )
         self.certificate_monitor: CertificateMonitor | None = None
         if certificates := machine.certificates:
             self.certificate_monitor = CertificateMonitor(core, certificates, self.peer_server)
@@ -251,6 +257,11 @@ class Node:
         await self.core.peers.stop()
         await self.peer_server.stop(0.5)
         self.core.close()
+
+    def _accept_stream(self, kind: str, stream: InboundPeerStream) -> Awaitable[None]:
+        if kind == JOIN_STREAM:
+            return self.inviter.serve(stream)
+        return self.core.inbound.accept(kind, stream)
 
     def _on_peer_connection_failure(self, peer: str, failure: LinkFailure) -> None:
         self.core.log.warning("peer connection failed", peer=peer, reason=failure.message)

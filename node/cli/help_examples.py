@@ -11,6 +11,7 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "serve": (
         "holdfast serve /data",
         "holdfast serve '/data/disk{1...4}'",
+        "holdfast serve /data --join TOKEN",
         "holdfast serve --config /etc/holdfast/holdfast.toml",
         "holdfast serve --volumes 'node{1...4}:9002/data/disk{1...4}' --node node1:9002",
     ),
@@ -166,6 +167,7 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "pool add": ("holdfast pool add", "holdfast pool add --parity 4"),
     "pool drain": ("holdfast pool drain 1",),
     "pool remove": ("holdfast pool remove 1",),
+    "node invite": ("holdfast node invite", "holdfast node invite --address node1:9002"),
     "node restart": ("holdfast node restart node3:9002", "holdfast node restart --all"),
     "node stop": ("holdfast node stop node3:9002", "holdfast node stop --wait node3:9002"),
     "node replace": ("holdfast node replace node3:9002 node9:9002",),

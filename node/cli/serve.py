@@ -15,8 +15,10 @@ from node.base.config.file_modes import use_private_umask
 from node.base.config.minio_arguments import MinioArguments
 from node.base.config.settings import InvalidConfig
 from node.base.config.sources import ResolvedSettings, get_os_environ, resolve_settings
-from node.base.errors import ConfigError
+from node.base.errors import ConfigError, Unavailable
+from node.cli.client import RequestFailed
 from node.cli.terminal_output import print_line
+from node.runtime.system.shutdown import exit_process
 
 _GO_FLAG = re.compile(r"^-[a-z]{2}")
 _GLOBAL_FLAGS_WITH_VALUE = ("--certs-dir", "-S", "--config-dir", "-C")
@@ -60,6 +62,15 @@ def serve(
     node: Annotated[
         str | None, typer.Option(help="This node's host:port, as listed in the volumes.")
     ] = None,
+    join: Annotated[
+        str | None,
+        typer.Option(
+            metavar="TOKEN",
+            help="Join the cluster in which `holdfast node invite` printed this token, at the address --node "
+            "(default: this machine's IP address and the S3 port + 2). Ignored once the node has joined. Other "
+            "users of this machine can see arguments, but not HOLDFAST_JOIN.",
+        ),
+    ] = None,
     s3_listen: Annotated[str | None, typer.Option(help="Listen address of the S3 API.")] = None,
     console_listen: Annotated[
         str | None, typer.Option(help="Listen address of the console.")
@@ -84,6 +95,7 @@ def serve(
     flags = {
         "volumes": volumes,
         "node": node,
+        "join": join,
         "s3_listen": s3_listen,
         "console_listen": console_listen,
         "peer_listen": peer_listen,
@@ -97,7 +109,8 @@ def serve(
         raise ConfigError("the drives are named twice: give folders or --volumes, not both")
     resolved = resolve_settings(flags, get_os_environ(), folders=folders or ())
     # A node with a name belongs to a cluster, and must not start alone because its list of drives is missing.
-    is_configured = resolved.values["volumes"].text or resolved.values["node"].text
+    is_listed = resolved.values["node"].text and not resolved.values["join"].text
+    is_configured = resolved.values["volumes"].text or is_listed
     if default_folder and not is_configured and not resolved.problems:
         resolved = resolve_settings(flags, get_os_environ(), folders=[default_folder])
     _run_node(resolved)
@@ -146,6 +159,17 @@ def serve_like_minio(
     _run_node(resolved)
 
 
+def _join_cluster(resolved: ResolvedSettings) -> None:
+    from node.app.joining.joiner import join_cluster
+
+    try:
+        has_joined = join_cluster(resolved)
+    except Unavailable as error:  # a service manager retries after this exit code
+        raise RequestFailed(f"{error}. To continue the join, run this command again") from error
+    if has_joined:
+        exit_process(0, restart=True)  # a process that has used gRPC cannot fork workers
+
+
 def _run_node(resolved: ResolvedSettings) -> None:
     use_private_umask()
     gc.disable()  # start-up creates no garbage; the node enables collection again afterwards
@@ -153,6 +177,8 @@ def _run_node(resolved: ResolvedSettings) -> None:
     from node.app.launch.prepare import prepare_launch
 
     try:
+        if resolved.values["join"].text:
+            _join_cluster(resolved)
         launch = prepare_launch(resolved)
     except ConfigError as error:
         if resolved.values["alert_urls"].text and not isinstance(error, InvalidConfig):

@@ -44,10 +44,11 @@ JOURNAL, SALVAGED = "journal", "salvaged"
 FORMAT_VERSION = 4
 # The generated secrets of a single node (node.app.launch.stored_secrets).
 SECRETS_NAME, SPARE_SECRETS_NAME = "holdfast.env", "holdfast.env.copy"
+JOIN_NAME = "holdfast.env.join"  # node.app.launch.join_record
 # Empty files that record which root credentials were used (node.app.launch.credential_history).
 DEFAULT_CREDENTIALS, CONFIGURED_CREDENTIALS = "root_is_default", "root_is_configured"
 CREDENTIAL_FILES = frozenset(
-    {SECRETS_NAME, SPARE_SECRETS_NAME, DEFAULT_CREDENTIALS, CONFIGURED_CREDENTIALS}
+    {SECRETS_NAME, SPARE_SECRETS_NAME, JOIN_NAME, DEFAULT_CREDENTIALS, CONFIGURED_CREDENTIALS}
 )
 _OWN_FILES = CREDENTIAL_FILES | {FORMAT_TEMPORARY, CHECK_NAME, RETIRED, f"{SECRETS_NAME}.new"}
 _OWN_FILES |= {VOTES_NAME, f"{VOTES_NAME}.new"}

@@ -141,6 +141,9 @@ class ClusterView(Protocol):
     async def refresh_usage(self) -> None:
         """Counts objects and incomplete uploads for `cluster_status`, and waits only a moment for the result."""
 
+    @property
+    def inviter(self) -> NodeInviter: ...
+
     async def list_uploads(self, after: str, *, deadline: float) -> IncompleteUploads: ...
 
     async def list_unreadable(self, after: str, *, deadline: float) -> UnreadableObjects: ...
@@ -240,6 +243,13 @@ class ClusterView(Protocol):
 
     def list_settings(self) -> tuple[ConfigValue, ...]:
         """Returns the effective settings and their sources, with secrets masked."""
+
+
+class NodeInviter(Protocol):
+    async def invite(self, address: str, expires_s: int, *, deadline: float) -> tuple[str, str]:
+        """Returns a join token, and the address at which the new machine will redeem it."""
+
+    def list_required_settings(self) -> list[str]: ...
 
 
 class MigrationControl(Protocol):

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 
 from iam.errors import CorruptDirectory
 from iam.secrets import derive_kek
-from node.app.launch.folders import Folder
+from node.app.launch.folders import Folder, has_other_nodes
 from node.app.launch.stored_secrets import MINIO_DEFAULT, StoredSecrets
 from node.base.config.settings import Settings
 from node.base.errors import ConfigError
@@ -45,7 +45,7 @@ def check_fallback(settings: Settings, stored: StoredSecrets, folders: Sequence[
 def _find_doubt_about_default(
     settings: Settings, stored: StoredSecrets, folders: Sequence[Folder]
 ) -> str:
-    is_cluster = len(settings.node_names) > 1
+    is_cluster = len(settings.node_names) > 1 or has_other_nodes(folders)
     # Without a secret, nodes authenticate with the root password, so one with the wrong password cannot join.
     if is_cluster and (settings.cluster_secret or settings.previous_cluster_secret):
         return "the cluster secret lets this node join others that may have a password"

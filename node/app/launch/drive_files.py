@@ -25,6 +25,9 @@ class DriveFiles:
     def restore(self, folder: str) -> list[str]:
         """Writes what is missing or damaged, durably. Returns the repaired copies of the secrets. Raises OSError."""
         with self._locks[folder]:
+            joining = Path(folder, layout.JOIN_NAME)
+            if joining.exists() and Path(folder, layout.FORMAT_NAME).exists():
+                joining.unlink()
             # The record comes first: without it, earlier releases take the secrets for a sign of MinIO's default.
             if self.record and not Path(folder, self.record).exists():
                 _write_record(Path(folder), self.record)

@@ -66,6 +66,12 @@ def select_own_drives(folders: Sequence[Folder]) -> list[Folder]:
     return [each for each in folders if each.is_formatted and each.cluster_id in (own, b"")]
 
 
+def has_other_nodes(folders: Sequence[Folder]) -> bool:
+    """Returns whether the drives belong to a cluster. A list of plain folders does not show that."""
+    formats = [drive.format for drive in select_own_drives(folders) if drive.format]
+    return bool(formats) and len(max(formats, key=lambda each: each.revision).nodes) > 1
+
+
 def read_drive_format(path: str) -> DriveFormat | None:
     try:
         if copy := format_copy.find_replacement(path):

@@ -1,4 +1,4 @@
-"""Reads and writes one copy of holdfast.env, the file with a single node's generated secrets.
+"""Reads and writes one copy of holdfast.env, the file with the secrets that a node generated or received by joining.
 
 The checksum is in a comment, so a shell and earlier releases can read the file. It is in the first line, so a truncated
 file cannot pass for one that never had a checksum. It covers only the values, so it survives an editor's changes of
@@ -11,6 +11,7 @@ import contextlib
 import enum
 import errno
 import hashlib
+import json
 import os
 import re
 import shlex
@@ -27,11 +28,14 @@ from node.storage_engine import layout
 FILE_NAMES = (layout.SECRETS_NAME, layout.SPARE_SECRETS_NAME)
 # The key that the root password gave before `holdfast secrets separate`. It is no setting, so it is in a comment.
 PASSWORD_KEK = "password_kek"
+# The settings that a node received when it joined, as JSON. They are only defaults, so they too are in a comment.
+INHERITED = "inherited"
 _VARIABLES = {
     name: BY_NAME[name].env_variable for name in ("root_user", "root_password", "cluster_secret")
 }
 _CHECKSUM_LINE = re.compile(r"^# checksum (\S*)", re.MULTILINE)
 _KEK_LINE = re.compile(r"^# previous key ([0-9a-f]{64})\s*$", re.MULTILINE)
+_INHERITED_LINE = re.compile(r"^# inherited (\{.*\})\s*$", re.MULTILINE)
 _ADVICE = "# Do not edit: another cluster secret here makes users and keys unreadable. See docs/operate/secrets.md.\n"
 _HEADER = (
     "# The secrets of this node. Back them up: its users and keys cannot be read without them.\n"
@@ -69,6 +73,8 @@ def _read_copy(path: Path) -> SecretsCopy:
                 os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
             text = text_files.decode(file.read(MAX_CONFIG_BYTES + 1))
         variables = parse_env_text(text)
+        if inherited := _INHERITED_LINE.search(text):
+            decode_inherited(inherited[1])
     except (FileNotFoundError, NotADirectoryError):
         return SecretsCopy(path, CopyState.MISSING)
     except PermissionError:  # as after a restore with sudo
@@ -86,6 +92,8 @@ def _read_copy(path: Path) -> SecretsCopy:
     values = {name: variables[key] for name, key in _VARIABLES.items() if variables.get(key)}
     if kek := _KEK_LINE.search(text):
         values[PASSWORD_KEK] = kek[1]
+    if inherited:
+        values[INHERITED] = inherited[1]
     if not (checksum := _CHECKSUM_LINE.search(text)):
         return SecretsCopy(path, CopyState.UNCHECKED if values else CopyState.MISSING, values, text)
     if checksum[1] != _compute_checksum(values):
@@ -111,9 +119,21 @@ def repair_copy(copy: SecretsCopy, values: Mapping[str, str]) -> bool:
     lines = [first_line, _ADVICE, _HEADER]
     if PASSWORD_KEK in values:
         lines.append(f"# previous key {values[PASSWORD_KEK]}\n")
+    if INHERITED in values:
+        lines.append(f"# inherited {values[INHERITED]}\n")
     lines += [_format_assignment(key, values[n]) for n, key in _VARIABLES.items() if n in values]
     write_private_file(copy.path, "".join(lines).encode(), owner)
     return True
+
+
+def decode_inherited(text: str) -> dict[str, str]:
+    """Raises ValueError. Omits settings that this version does not know."""
+    return {name: str(value) for name, value in json.loads(text).items() if name in BY_NAME}
+
+
+def can_store(text: str) -> bool:
+    """Returns whether this module and a shell both read the value back unchanged."""
+    return text.isprintable() and not ("'" in text and re.search(r'["$`\\]', text))
 
 
 def _format_assignment(variable: str, text: str) -> str:

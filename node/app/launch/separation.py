@@ -12,7 +12,7 @@ from pathlib import Path
 from iam.secrets import derive_kek
 from node.app.launch.credential_history import choose_record
 from node.app.launch.drive_files import DriveFiles
-from node.app.launch.folders import inspect_folders, select_own_drives
+from node.app.launch.folders import has_other_nodes, inspect_folders, select_own_drives
 from node.app.launch.identity_keys import list_identity_kek_ids
 from node.app.launch.secrets_file import PASSWORD_KEK, write_private_file
 from node.app.launch.stored_secrets import (
@@ -27,6 +27,7 @@ from node.base.config.settings import build_settings, parse_setting_values
 from node.base.config.sources import ResolvedSettings
 from node.base.config.volumes import node_names
 from node.base.errors import ConfigError
+from node.cluster.drives.members import MemberState
 from node.services.identity.directory_encryption import kek_id
 
 _SECRET, _PREVIOUS = "HOLDFAST_CLUSTER_SECRET", "HOLDFAST_CLUSTER_SECRET_PREVIOUS"
@@ -45,14 +46,18 @@ def separate_on_drives(resolved: ResolvedSettings) -> bool:
         raise ConfigError(_FOR_CLUSTERS)
     folders = inspect_folders([volume.path for volume in volumes])
     own = select_own_drives(folders)
+    if has_other_nodes(folders):
+        if "cluster_secret" in load_secrets(resolved, folders).values:
+            return False
+        raise ConfigError(_FOR_CLUSTERS)
     for folder in folders:  # a drive that is left out may have the secret of an interrupted run
         if folder.problem or folder not in own or folder.format is None:
             raise ConfigError(
                 f"{folder.path} is not a writable drive of this node: run this as the node's user, with all drives"
             )
-        if len(folder.format.nodes) > 1:
-            raise ConfigError(_FOR_CLUSTERS)
-        if (count := folder.format.first_pool.drives_per_node) != len(folders):
+        found = folder.format
+        kept = [d for d in found.drives_of(found.node) if d.state is not MemberState.LOST]
+        if (count := len(kept) or found.first_pool.drives_per_node) != len(folders):
             raise ConfigError(f"this node has {count} drives: name all of them")
     stored = load_secrets(resolved, folders)
     values, record = dict(stored.values), ""

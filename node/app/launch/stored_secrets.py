@@ -12,9 +12,15 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from iam.secrets import derive_kek
-from node.app.launch.folders import Folder, select_own_drives
+from node.app.launch.folders import Folder, has_other_nodes, select_own_drives
 from node.app.launch.identity_keys import list_identity_kek_ids
-from node.app.launch.secrets_file import PASSWORD_KEK, CopyState, SecretsCopy
+from node.app.launch.secrets_file import (
+    INHERITED,
+    PASSWORD_KEK,
+    CopyState,
+    SecretsCopy,
+    decode_inherited,
+)
 from node.base.config.options import BY_NAME, Secret
 from node.base.config.settings import Settings
 from node.base.config.sources import ResolvedSettings, SettingValue
@@ -37,6 +43,11 @@ class StoredSecrets:
     @property
     def retired_keks(self) -> tuple[bytes, ...]:
         return (bytes.fromhex(self.values[PASSWORD_KEK]),) if PASSWORD_KEK in self.values else ()
+
+    def select_needed(self, settings: Settings) -> Mapping[str, str]:
+        """Returns what the node keeps on its drives."""
+        has_only_settings = self.values.keys() == {INHERITED}
+        return self.values if has_only_settings or self.is_used_by(settings) else {}
 
     def is_used_by(self, settings: Settings) -> bool:
         """Returns False if the configuration supersedes all of it, so that the operator may delete it."""
@@ -133,9 +144,12 @@ def _is_secret_missing(settings: Settings, drives: Sequence[Folder]) -> bool:
 def list_secret_warnings(
     resolved: ResolvedSettings, settings: Settings, stored: StoredSecrets, folders: Sequence[Folder]
 ) -> list[str]:
-    is_cluster = len(settings.node_names) > 1
+    is_listed = (
+        len(settings.node_names) > 1
+    )  # a cluster that grew by joining keeps its secrets on the drives
+    is_cluster = is_listed or has_other_nodes(folders)
     if _is_secret_missing(settings, select_own_drives(folders)):
-        restore = "" if is_cluster else f"restore {layout.SECRETS_NAME} to a drive or "
+        restore = "" if is_listed else f"restore {layout.SECRETS_NAME} to a drive or "
         return [
             f"the secret that encrypts users and keys is missing: {restore}set HOLDFAST_CLUSTER_SECRET, and "
             "restart the node. If it never had a cluster secret, set the previous root password again"
@@ -146,24 +160,37 @@ def list_secret_warnings(
             "there is no cluster secret, so users and encryption keys depend on the root password: run "
             f"`holdfast secrets separate {argument}` before you change it (docs/operate/secrets.md)"
         ]
-    if is_cluster and resolved.values["cluster_secret"].text is None:
+    if is_listed and resolved.values["cluster_secret"].text is None:
         return [f"set HOLDFAST_CLUSTER_SECRET on every node to the value in {stored.path}"]
     if "cluster_secret" in stored.values and not stored.is_used_by(settings):
         return [
             "the drives still hold the previous cluster secret, which is needed until `holdfast status --check` "
             f"passes. Only then, back up and delete {layout.SECRETS_NAME}* on every drive, and restart the node"
         ]
+    if is_cluster and stored.values.get("root_password") not in (
+        None,
+        settings.root_password.value,
+    ):
+        return [
+            "the root password was changed: any node on which it is not set still accepts the old one"
+        ]
     return []
 
 
 def apply_secrets(resolved: ResolvedSettings, stored: StoredSecrets) -> ResolvedSettings:
     """Fills in the secrets that no other source provides."""
-    found = {name: text for name, text in stored.values.items() if name != PASSWORD_KEK}
+    found = {name: text for name, text in stored.values.items() if name in BY_NAME}
     if _has_credentials(resolved):
         found = {name: text for name, text in found.items() if name not in _CREDENTIALS}
     configured_secret = resolved.values["cluster_secret"].text
     if configured_secret not in (None, found.get("cluster_secret")) and "cluster_secret" in found:
         found["cluster_secret_previous"] = found["cluster_secret"]  # the operator is rotating it
+    inherited = {
+        name: SettingValue(option=BY_NAME[name], text=text, origin=f"file {stored.path}")
+        for name, text in decode_inherited(stored.values.get(INHERITED, "{}")).items()
+        if resolved.values[name].origin == "default"
+    }
+    resolved = replace(resolved, values=resolved.values | inherited)
     return _fill_in(resolved, found, f"file {stored.path}")
 
 

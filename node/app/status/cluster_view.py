@@ -54,6 +54,7 @@ class ClusterAdminService:
     """Reports cluster status and runs administrative actions. It is loaded lazily, with the console."""
 
     def __init__(self, node: NodeStatusSource, exchange: StatusExchange) -> None:
+        self.inviter = node.inviter
         self._node, self._core = node, node.core
         self._exchange = exchange
         self._uploads: IncompleteUploads | None = None

@@ -8,6 +8,7 @@ from node.app.certificate_monitor import CertificateMonitor
 from node.app.core import ProcessCore
 from node.app.engine import NodeEngine
 from node.app.formation import ClusterFormation
+from node.app.joining.inviter import Inviter
 from node.app.maintenance import Maintenance
 from node.app.notifications.notifier import AlertNotifier
 from node.runtime.observe.alerts import AlertMonitor
@@ -21,6 +22,7 @@ class NodeStatusSource(Protocol):
 
     core: ProcessCore
     formation: ClusterFormation
+    inviter: Inviter
     engine: NodeEngine | None
     maintenance: Maintenance | None
     shutdown: ShutdownSignal

@@ -22,6 +22,7 @@ class LayoutNode(msgspec.Struct, frozen=True, kw_only=True):
     address: str
     site: str = ""
     state: MemberState = MemberState.ACTIVE
+    invitations: tuple[str, ...] = ()  # those that it used to join (node.app.joining.admission)
 
     @property
     def is_member(self) -> bool:

@@ -20,6 +20,7 @@ from node.api.admin.routes.backup import add_backup_routes
 from node.api.admin.routes.buckets import add_bucket_routes
 from node.api.admin.routes.groups import add_group_routes, add_role_routes
 from node.api.admin.routes.identities import add_identity_routes
+from node.api.admin.routes.invitations import add_invitation_routes
 from node.api.admin.routes.jobs import add_job_routes
 from node.api.admin.routes.migrations import add_migration_routes
 from node.api.admin.routes.policy_audit import add_policy_audit_routes
@@ -45,6 +46,7 @@ def build_admin_router(services: RouteServices, access: AccessControl) -> APIRou
     add_job_routes(router, services, access)
     _add_replication_routes(router, services, access)
     add_migration_routes(router, services, access)
+    add_invitation_routes(router, services, access)
     add_backup_routes(router, services, access)
     _add_lock_and_drive_routes(router, services, access)
     _add_pool_routes(router, services, access)

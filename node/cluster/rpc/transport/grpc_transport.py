@@ -35,7 +35,7 @@ from node.runtime.network.tls import CertificateStore
 SERVICE = "/holdfast.v1.Peer/"
 BEAT = SERVICE + "beat"
 BYTES = SERVICE + "bytes"  # 0.2.0 asks for the main process's data port while it has no data link
-STREAM_KINDS = ("frames", "upload", "download")
+STREAM_KINDS = ("frames", "upload", "download", "join")
 
 # Typed aliases for untyped grpc functions.
 _unary_handler: Callable[[Any], Any] = grpc.unary_unary_rpc_method_handler
@@ -388,6 +388,14 @@ class GrpcServer:
         if data_port is not None:
             self.data_port = await self.listener.start(host, data_port)
         return bound
+
+    async def move(self, host: str, port: int) -> None:
+        """Listens at another address. The data port keeps its number. Raises OSError."""
+        self._relay.acceptor.close_port()
+        await self._relay.acceptor.start(host, port)
+        if self.data_port:
+            await self.listener.stop()
+            await self.listener.start(host, self.data_port)
 
     async def reload_certificate(self) -> None:
         """Switches to renewed certificates, if any. Raises OSError if it should be retried."""

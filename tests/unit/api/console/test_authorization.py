@@ -24,6 +24,7 @@ FOR_ALL = {("GET", "/"), ("GET", "/buckets"), ("GET", "/api/buckets"), ("POST", 
 # Routes that no policy can grant. tests/unit/api/admin/test_directory_copy.py and test_backup.py cover them.
 FOR_ROOT = {"POST /admin/v1/identities/export", "POST /admin/v1/identities/copy"}
 FOR_ROOT |= {f"POST /admin/v1/backup/{each}" for each in ("identities", "buckets", "restore")}
+FOR_ROOT.add("POST /admin/v1/nodes/invite")  # tests/cluster/test_joining.py
 # Routes that need no login.
 OPEN = {("GET", "/login"), ("GET", "/static/{name:path}"), ("POST", "/api/login")}
 NAMES = {

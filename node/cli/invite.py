@@ -1,0 +1,44 @@
+"""`holdfast node invite`."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from node.cli.admin_requests import AdminApi, AsJson, print_json
+from node.cli.terminal_output import print_line
+
+
+def invite_node(
+    api: AdminApi,
+    address: Annotated[
+        str,
+        typer.Option(
+            metavar="HOST:PORT",
+            show_default=False,
+            help="Where other nodes will reach a single node, which opens this port. Default: its IP address "
+            "(with mutual TLS, a name in its certificate) and the S3 port + 2.",
+        ),
+    ] = "",
+    minutes: Annotated[int, typer.Option(help="How long the token is valid; up to a week.")] = 60,
+    as_json: AsJson = False,
+) -> None:
+    """Print a token with which one new machine can join. Only root can do this.
+
+    The token gives its holder the root credentials. Changing the root password revokes all tokens.
+    """
+    found = api.request("POST", "/nodes/invite", {"address": address, "minutes": minutes})
+    if as_json:
+        print_json(found)
+        return
+    lines = ["On the new machine, run this with its empty folders in place of /data:", ""]
+    lines += [f"  {found['command']}", ""]
+    if names := found["required_settings"]:
+        lines.append(f"First set these there, because they cannot be copied: {', '.join(names)}.")
+    lines += [
+        f"That machine must reach this node at {found['address']}.",
+        f"The token works once, within {minutes} min. Keep it secret: it yields the root credentials.",
+    ]
+    for line in lines:
+        print_line(line)
