@@ -1,45 +1,35 @@
-"""Clients that write and check keys without retries, and the nginx of docs/operate/growing.md in front of them."""
+"""Clients that write and check keys without retries."""
 
 from __future__ import annotations
 
+import contextlib
 import os
 import random
-import socket
 import threading
-from collections.abc import Mapping
+from collections.abc import Iterator
 from typing import Any
 
 from botocore.exceptions import ClientError
 
-from tests.servers.process import Servers, find_program, free_port, until
+from tests.servers.process import until
 
 PLAIN, VERSIONED = "busy-plain", "busy-versioned"
+PARTS = (b"1" * 5 * 2**20, b"2")
 
 
-class SwitchingProxy:
-    """Runs nginx with the documented `example`, in which `addresses` are replaced. `flag` switches it."""
+@contextlib.contextmanager
+def upload_in_progress(s3, key: str) -> Iterator[None]:
+    """Sends the first part of a multipart upload on entry, and the rest on exit."""
+    upload = {"Bucket": PLAIN, "Key": key}
+    upload["UploadId"] = s3.create_multipart_upload(**upload)["UploadId"]
 
-    def __init__(self, servers: Servers, example: str, addresses: Mapping[str, str]) -> None:
-        port, folder = free_port(), servers.dir
-        self.url, self.flag = f"http://127.0.0.1:{port}", folder / "use-cluster"
-        here = {"listen 9000": f"listen 127.0.0.1:{port}", "/etc/nginx/": f"{folder}/"}
-        for documented, actual in {**addresses, **here}.items():
-            assert documented in example
-            example = example.replace(documented, actual)
-        kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
-        files = "".join(f"{kind}_temp_path {folder}/{kind};\n" for kind in kinds)
-        # A single process keeps this user's right to see the flag.
-        (folder / "nginx.conf").write_text(
-            f"daemon off;\nmaster_process off;\npid {folder}/pid;\nevents {{}}\n"
-            f"http {{\naccess_log off;\n{files}{example}}}\n"
-        )
-        program = find_program("nginx")
-        process = servers.start(
-            "nginx", [program, "-p", folder, "-e", "stderr", "-c", folder / "nginx.conf"]
-        )
-        servers.wait(
-            "nginx", process, lambda: socket.create_connection(("127.0.0.1", port)).close() is None
-        )
+    def send(number):
+        sent = s3.upload_part(**upload, PartNumber=number, Body=PARTS[number - 1])
+        return {"PartNumber": number, "ETag": sent["ETag"]}
+
+    first = send(1)
+    yield
+    s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": [first, send(2)]})
 
 
 def read_or_none(s3: Any, bucket: str, key: str, **version: str) -> bytes | None:
@@ -67,17 +57,28 @@ class CheckingClient(threading.Thread):
         self.requests = 0
         self.failure: Exception | None = None
         self.stopping = threading.Event()
+        self.pause = threading.Lock()  # no request runs while another thread holds it
         self._random = random.Random(bucket + prefix)
 
     def run(self) -> None:
-        actions = (self._put, self._get, self._delete_key, self._delete_version, self._list)
         try:
             while not self.stopping.wait(0.1):
-                (action,) = self._random.choices(actions, weights=(3, 4, 1, 2, 1))
-                action(self._random.choice(list(self.history)))
-                self.requests += 1
+                with self.pause:
+                    self.send_request()
         except Exception as error:
             self.failure = error
+
+    def send_request(self) -> None:
+        actions = (self._put, self._get, self._delete_key, self._delete_version, self._list)
+        (action,) = self._random.choices(actions, weights=(3, 4, 1, 2, 1))
+        action(self._random.choice(list(self.history)))
+        self.requests += 1
+
+    def finish(self) -> None:
+        self.wait_for_requests(5)
+        self.stopping.set()
+        self.join(60)
+        assert self.failure is None and not self.is_alive()
 
     def current(self, key: str) -> bytes | None:
         return self.history[key][-1][1] if self.history[key] else None

@@ -1,7 +1,7 @@
 """The join token, and the encrypted messages between a new node and the node that invited it.
 
-Each message is the invitation's id, a nonce and AES-GCM ciphertext under the token's key. Its type is authenticated, and
-so is the request that a response belongs to, so a message cannot be reflected or used in another exchange.
+Each message is the invitation's id, a nonce and AES-GCM ciphertext under the token's key. Its type is authenticated,
+and so is the request that a response belongs to, so a message cannot be reflected or used in another exchange.
 """
 
 from __future__ import annotations

@@ -122,7 +122,7 @@ class MultipartUploader:
         self._body_writer.check_writable(view, view.system_geometry)
         now_ns = int(self._clock.now() * 1e9)
         # The time prefix makes a key's uploads list in the order of their creation. The cluster's suffix lets a
-        # proxy keep an upload at the server that began it (docs/operate/growing.md).
+        # proxy keep an upload at the server that began it during `holdfast migrate adopt`.
         unique = now_ns.to_bytes(8, "big") + self._rng.bytes(ID_BYTES - 8)
         upload_id = (unique[:-4] + self._cluster.cluster_id[:4]).hex()
         system = {
