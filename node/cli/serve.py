@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import gc
 import re
 from collections.abc import Sequence
@@ -163,7 +164,7 @@ def _join_cluster(resolved: ResolvedSettings) -> None:
     from node.app.joining.joiner import join_cluster
 
     try:
-        has_joined = join_cluster(resolved)
+        has_joined = asyncio.run(join_cluster(resolved))
     except Unavailable as error:  # a service manager retries after this exit code
         raise RequestFailed(f"{error}. To continue the join, run this command again") from error
     if has_joined:

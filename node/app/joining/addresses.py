@@ -10,7 +10,6 @@ import struct
 
 from node.base.config.options import (
     LOOPBACK_BY_WILDCARD,
-    Address,
     is_domain_name,
     parse_listen_address,
 )
@@ -39,14 +38,7 @@ def choose_peer_address(given: str, settings: Settings, peer_tls: CertificateSto
     raise ValueError(f"{given!r} is not an address that other nodes can use, such as node1:9002")
 
 
-def choose_listen_address(address: str, settings: Settings) -> Address:
-    if settings.peer_listen[1]:
-        return settings.peer_listen
-    host, port = parse_listen_address(address)
-    return host if is_loopback(host) else "0.0.0.0", port
-
-
-def is_loopback(host: str) -> bool:
+def _is_loopback(host: str) -> bool:
     try:
         return ipaddress.ip_address(host).is_loopback
     except ValueError:
@@ -71,6 +63,6 @@ def _choose_certified_name(host: str, certificates: CertificateStore) -> str:
     names = [str(name.value) for each in lists for name in each]
     if host in names:
         return host
-    names = [name for name in names if is_domain_name(name) and not is_loopback(name)]
+    names = [name for name in names if is_domain_name(name) and not _is_loopback(name)]
     own = [name for name in names if name.split(".")[0] == socket.gethostname().split(".")[0]]
     return next(iter(own or names), host)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 from functools import partial
 
 from msgspec.structs import replace
@@ -11,18 +12,19 @@ from msgspec.structs import replace
 from node.app.core import NodeNotReady, ProcessCore
 from node.app.formation import ClusterFormation
 from node.app.joining import protocol, shared_settings
-from node.app.joining.addresses import choose_listen_address, choose_peer_address
+from node.app.joining.addresses import choose_peer_address
 from node.app.joining.admission import admit_node, find_joining_node
 from node.app.joining.protocol import Invitation, JoinRequest, JoinResponse, Probe, ProbeResponse
 from node.app.launch.secrets_file import PASSWORD_KEK
 from node.app.launch.stored_secrets import MINIO_DEFAULT
 from node.app.machine import PeerListener
 from node.base.config.options import BY_NAME, Address
-from node.base.config.settings import Settings
+from node.base.config.settings import SINGLE_NODE_PEER_LISTEN, Settings
 from node.base.config.volumes import LOCAL_HOST
 from node.base.errors import ClientError, TargetFailed, Unavailable
 from node.cluster.drives.format_file import DriveFormat, encode_format
 from node.cluster.drives.layout_edits import put_node
+from node.cluster.state.node_identity import choose_peer_listen
 from node.runtime.interfaces import InboundPeerStream
 
 _MIN_SECRET_CHARACTERS, _MIN_DISTINCT_PAIRS = 24, 18
@@ -48,11 +50,12 @@ class Inviter:
     async def invite(self, address: str, expires_s: int, *, deadline: float) -> tuple[str, str]:
         """Returns a token and the address in it. Raises ClientError or Unavailable."""
         settings, layout = self._core.settings, self._require_layout()
-        current, is_alone = layout.nodes_by_id[settings.node].address, len(layout.nodes) == 1
+        current = settings.configured_address or layout.nodes_by_id[settings.node].address
+        is_alone = len(layout.nodes) == 1
         if problem := describe_unsafe_secrets(settings, is_alone=is_alone):
             raise ClientError(problem)
         has_peer_tls = bool(settings.tls and settings.tls.ca)
-        if is_alone and settings.volumes[0].host == LOCAL_HOST:
+        if is_alone and not settings.configured_address:
             known = "" if current.startswith(f"{LOCAL_HOST}:") else current
             async with self._moving:
                 current = await self._open_peer_port(address or known, has_peer_tls, deadline)
@@ -66,10 +69,12 @@ class Inviter:
     async def _open_peer_port(self, given: str, has_tls: bool, deadline: float) -> str:
         """Listens first, so that the layout never names a port that would keep the node from starting."""
         core, settings = self._core, self._core.settings
+        if self._values["peer_listen"].origin.startswith("default"):  # it follows the address
+            settings = dataclasses.replace(settings, peer_listen=SINGLE_NODE_PEER_LISTEN)
         try:
             certificates = core.machine.certificates if has_tls else None
             address = choose_peer_address(given, settings, certificates)
-            if (listen := choose_listen_address(address, settings)) != self._listening:
+            if (listen := choose_peer_listen(settings, address)) != self._listening:
                 self._listening = None
                 await self._peer_server.move(*listen)
                 self._listening = listen

@@ -6,13 +6,11 @@ new drives, and then the layout on them. Until the last one, a second run repeat
 
 from __future__ import annotations
 
-import asyncio
 import secrets
 from collections.abc import Sequence
-from dataclasses import replace
 
 from node.app.joining import protocol
-from node.app.joining.addresses import choose_listen_address, choose_peer_address
+from node.app.joining.addresses import choose_peer_address
 from node.app.joining.admission import NEW_TOKEN
 from node.app.joining.protocol import JoinRequest, JoinResponse, JoinToken, Probe, ProbeResponse
 from node.app.joining.shared_settings import hash_settings
@@ -32,13 +30,14 @@ from node.base.config.sources import ResolvedSettings
 from node.base.config.volumes import LOCAL_HOST
 from node.base.errors import ConfigError, TargetFailed, Unavailable
 from node.cluster.rpc.transport.grpc_transport import GrpcServer, GrpcTransport
+from node.cluster.state.node_identity import choose_peer_listen
 from node.runtime.interfaces import InboundPeerStream
 from node.runtime.network.tls import CertificateStore
 
 _CLAIM_BYTES = 32
 
 
-def join_cluster(resolved: ResolvedSettings) -> bool:
+async def join_cluster(resolved: ResolvedSettings) -> bool:
     """Returns False if there was nothing to do. Raises ConfigError, or Unavailable if a second run may succeed."""
     token = protocol.decode_token(resolved.values["join"].text or "")
     if not (volumes := parse_setting_values(resolved, [])["volumes"]):
@@ -54,7 +53,7 @@ def join_cluster(resolved: ResolvedSettings) -> bool:
     if is_admitted or list_awaited_drives(resolved, folders):
         return False
     check_folders(folders)
-    _redeem(token, resolved, folders, record)
+    await _redeem(token, resolved, folders, record)
     return True
 
 
@@ -67,15 +66,13 @@ def _check_membership(drives: Sequence[Folder], token: JoinToken) -> None:
             )
 
 
-def _redeem(
+async def _redeem(
     token: JoinToken,
     resolved: ResolvedSettings,
     folders: Sequence[Folder],
     earlier: JoinRecord | None,
 ) -> None:
-    node = resolved.values["node"]
-    unnamed = replace(resolved, values=resolved.values | {"node": replace(node, text=None)})
-    settings = build_provisional_settings(unnamed, folders)
+    settings = build_provisional_settings(resolved, folders)
     certificates = CertificateStore(settings.tls) if settings.tls else None
     peer_tls = certificates if certificates and certificates.has_peer_tls else None
     if token.has_peer_tls != bool(peer_tls):
@@ -85,7 +82,7 @@ def _redeem(
             else "the cluster's nodes do not use mutual TLS: unset HOLDFAST_TLS_CA"
         )
     try:
-        address = choose_peer_address(node.text or "", settings, peer_tls)
+        address = choose_peer_address(settings.configured_address, settings, peer_tls)
     except ValueError as error:
         raise ConfigError(f"{error}: use --node HOST:PORT") from error
     request = JoinRequest(
@@ -97,8 +94,8 @@ def _redeem(
     create_missing_folders(folders)
     store_join_record(folders, JoinRecord(request.claim))
     try:
-        listen = choose_listen_address(address, settings)
-        response = asyncio.run(request_admission(token, request, listen, peer_tls))
+        listen = choose_peer_listen(settings, address)
+        response = await _request_admission(token, request, listen, peer_tls)
     except ConfigError:
         store_join_record(folders, earlier)
         raise
@@ -108,7 +105,7 @@ def _redeem(
     store_join_record(folders, JoinRecord(request.claim, token.invitation.id, response.format))
 
 
-async def request_admission(
+async def _request_admission(
     token: JoinToken, request: JoinRequest, listen: Address, peer_tls: CertificateStore | None
 ) -> JoinResponse:
     """Raises ConfigError only if this request has not added the node, and otherwise Unavailable."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 
@@ -16,13 +16,15 @@ from node.app.launch.folders import (
     inspect_folders,
     select_own_drives,
 )
+from node.app.launch.join_record import has_traces_of_join, require_seed_format
 from node.app.launch.memory import fit_to_available_memory
 from node.app.launch.stored_secrets import StoredSecrets
 from node.base.config.settings import Settings, build_settings, parse_setting_values
-from node.base.config.sources import ResolvedSettings
+from node.base.config.sources import ResolvedSettings, SettingValue
 from node.base.config.volumes import node_names
 from node.base.errors import ConfigError
-from node.cluster.state.node_identity import identify_node
+from node.cluster.drives.format_file import encode_format
+from node.cluster.state.node_identity import assume_identity, identify_node
 from node.storage_engine.layout import SECRETS_NAME
 
 
@@ -38,6 +40,7 @@ class Launch:
     is_minio_start: bool = False
     credentials_file: str = ""
     drive_files: DriveFiles = field(default_factory=DriveFiles)
+    values: Mapping[str, SettingValue] = field(default_factory=dict, repr=False)  # with stored ones
     awaited_drives: tuple[str, ...] = ()
     recheck_drives: Callable[[Sequence[Folder]], tuple[str, ...]] = lambda _: ()
 
@@ -48,23 +51,25 @@ def prepare_launch(resolved: ResolvedSettings) -> Launch:
     Only drives that are named on the command line or the MinIO way are created. A missing folder of
     HOLDFAST_VOLUMES is a drive that is not mounted yet, and the node waits for it.
     """
-    creates_folders = bool(resolved.values["volumes"].entries) or resolved.is_minio_start
+    creates_folders = _creates_folders(resolved)
     volumes = parse_setting_values(resolved, [])["volumes"] or ()
     is_single = len(node_names(volumes)) == 1
-    if is_single and creates_folders:  # its credentials may be on the drives
-        folders = inspect_folders([volume.path for volume in volumes])
-    else:
-        folders = inspect_folders(_build_settings(resolved, StoredSecrets()).local_drive_paths)
-    list_awaited = partial(_list_awaited_drives, resolved, creates_folders=creates_folders)
+    folders = inspect_folders([volume.path for volume in volumes if is_single])
+    is_invited = bool(resolved.values["join"].text) or has_traces_of_join(folders)
+    if not (is_single and (creates_folders or is_invited)):  # its credentials must be configured
+        paths = _build_settings(resolved, StoredSecrets()).local_drive_paths
+        folders = folders or inspect_folders(paths)
+    list_awaited = partial(list_awaited_drives, resolved)
     if is_single and (awaited := list_awaited(folders)):
-        unknown = stored_secrets.generate_secrets(replace(resolved, is_minio_start=False), folders)
-        settings = _build_settings(resolved, unknown)
+        settings = build_provisional_settings(resolved, folders)
         return Launch(settings=settings, awaited_drives=awaited, recheck_drives=list_awaited)
     if creates_folders:
         check_folders(folders)
     is_new = not any(folder.is_formatted for folder in folders)
+    seed = require_seed_format(folders) if is_new and is_invited else None
+    is_new = is_new and seed is None
     stored = StoredSecrets()
-    # A node of a cluster has stored secrets only if it began as a single node.
+    # A node of a cluster has stored secrets only if it began as a single node, or joined.
     if is_single or any(each.format and SECRETS_NAME in each.credential_files for each in folders):
         stored = stored_secrets.load_secrets(resolved, folders)
     if is_single and is_new and not stored.values:
@@ -81,7 +86,7 @@ def prepare_launch(resolved: ResolvedSettings) -> Launch:
     if not has_password:
         check_fallback(settings, stored, folders)
     files = DriveFiles(
-        secrets=stored.values if stored.is_used_by(settings) else {},
+        secrets=stored.select_needed(settings),
         record=choose_record(settings, stored, folders, has_default=creates_folders),
         has_spare=len(folders) == 1,
     )
@@ -95,7 +100,12 @@ def prepare_launch(resolved: ResolvedSettings) -> Launch:
     )
     if is_single:
         mount_checks.remember_mounts(folders)
+    if seed is not None:
+        settings = replace(
+            assume_identity(settings, seed.node, seed), seed_format=encode_format(seed)
+        )
     return Launch(
+        values=stored_secrets.apply_secrets(resolved, stored).values,
         settings=identify_node(replace(settings, warnings=warnings), (f.format for f in folders)),
         is_first_start=is_new,
         is_minio_start=resolved.is_minio_start,
@@ -104,9 +114,17 @@ def prepare_launch(resolved: ResolvedSettings) -> Launch:
     )
 
 
-def _list_awaited_drives(
-    resolved: ResolvedSettings, folders: Sequence[Folder], *, creates_folders: bool
-) -> tuple[str, ...]:
+def _creates_folders(resolved: ResolvedSettings) -> bool:
+    return bool(resolved.values["volumes"].entries) or resolved.is_minio_start
+
+
+def build_provisional_settings(resolved: ResolvedSettings, folders: Sequence[Folder]) -> Settings:
+    """Validates the settings of a node that does not know its secrets yet."""
+    unknown = stored_secrets.generate_secrets(replace(resolved, is_minio_start=False), folders)
+    return _build_settings(resolved, unknown)
+
+
+def list_awaited_drives(resolved: ResolvedSettings, folders: Sequence[Folder]) -> tuple[str, ...]:
     """Returns why a single node can neither read its secrets yet, nor assume that it is new."""
     if drives := select_own_drives(folders):
         is_failing = any(copy.has_io_error for drive in drives for copy in drive.secrets)
@@ -114,7 +132,8 @@ def _list_awaited_drives(
             return tuple(stored_secrets.describe_unusable_copies(resolved, drives))
         return ()
     # With a configured secret, the drives are not needed yet, and the cluster bootstrap waits for them.
-    needs_every_folder = not creates_folders and resolved.values["cluster_secret"].text is None
+    is_needed = resolved.values["cluster_secret"].text is None or resolved.values["join"].text
+    needs_every_folder = is_needed and not _creates_folders(resolved)
     reasons = []
     for folder in folders:
         reason = mount_checks.describe_missing_mount(folder)

@@ -1,0 +1,169 @@
+"""Joins folders to an inviting node over loopback, and launches them."""
+
+from __future__ import annotations
+
+import itertools
+import os
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from node.app.joining.addresses import choose_peer_address
+from node.app.joining.protocol import decode_token, encode_token
+from node.base.errors import ClientError, ConfigError, OutcomeUnknown, Unavailable
+from node.cluster.drives.format_file import encode_format
+from tests.servers.process import free_port
+from tests.unit.app.joining.inviting import InvitingNode, join, make_layout
+from tests.unit.app.launching import OWN, serve, server, snapshot
+
+SHARED = {"HOLDFAST_REGION": "eu-1", "HOLDFAST_WEBHOOKS": "a=http://127.0.0.1:1/'\"ä"}
+STRONG = {"HOLDFAST_CLUSTER_SECRET": "5f0c1e9ab3d2478866c7e1d40b9a2f35"}
+
+
+@pytest.fixture(autouse=True)
+def in_own_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+
+
+@pytest.fixture
+async def first(in_own_folder):
+    async with InvitingNode(serve("first", **SHARED)) as node:
+        yield node
+
+
+def check_launch(first, *folders, **env):
+    launch = serve(*folders, **env)
+    assert launch.settings.node == first.cluster.nodes[-1] != "local:9002"
+    assert launch.settings.seed_format and not launch.is_first_start
+    for name in (
+        "root_user",
+        "root_password",
+        "cluster_secret",
+        "region",
+        "any_region",
+        "webhooks",
+    ):
+        assert getattr(launch.settings, name) == getattr(first.settings, name)
+
+
+async def test_node_inherits_secrets_and_settings(first, tmp_path):
+    token = await first.invite()
+    assert await join(token, "a", "b") and not await join(token, "a", "b")
+    check_launch(first, "a", "b")
+    check_launch(first, HOLDFAST_VOLUMES=str(tmp_path / "a"))
+    (tmp_path / "own.toml").write_text('webhooks = ""')
+    assert not serve("a", "b", HOLDFAST_CONFIG="own.toml").settings.webhooks
+    with pytest.raises(ConfigError, match="already used"):
+        await join(token, "c")
+
+
+@pytest.mark.parametrize("password", ["operator-password", "both ' and \" # quotes"])
+async def test_configured_secrets_stay_off_the_drives(password):
+    own = OWN | STRONG | {"HOLDFAST_ROOT_PASSWORD": password}
+    async with InvitingNode(serve("first", **own, **SHARED)) as first:
+        if "'" in password:
+            with pytest.raises(ConfigError, match=r"HOLDFAST_ROOT_PASSWORD .* cannot be copied"):
+                await join(await first.invite(), "a")
+        await join(await first.invite(), "a", **own)
+    check_launch(first, "a", **own)
+    stored = b"".join(snapshot(Path("a")).values())
+    assert not any(value.encode() in stored for value in own.values())
+
+
+async def test_refusal_names_its_cause_and_changes_nothing(first):
+    token = await first.invite()
+    before = first.cluster
+    for env, cause in (
+        ({"HOLDFAST_REGION": "us-1"}, "HOLDFAST_REGION differs"),
+        ({"HOLDFAST_COMPATIBILITY": "minio"}, "HOLDFAST_COMPATIBILITY differs"),
+        ({"HOLDFAST_DURABILITY": "relaxed"}, "HOLDFAST_DURABILITY differs"),
+        (OWN, "HOLDFAST_ROOT_PASSWORD differs"),
+        ({"HOLDFAST_FEATURE_LEVEL": "6"}, "feature level 6"),
+        ({"HOLDFAST_NODE": f"127.0.0.1:{free_port()}"}, "cannot reach this machine"),
+        ({"HOLDFAST_NODE": first.address}, "is the address of the node"),
+        ({"HOLDFAST_PEER_LISTEN": first.address}, "cannot be opened"),
+    ):
+        with pytest.raises(ConfigError, match=cause):
+            await join(token, "a", **env)
+        assert first.cluster == before and not os.listdir("a")
+    expired = await first.invite(-1)
+    with pytest.raises(ConfigError, match="expired"):
+        await join(expired, "a")
+    old = decode_token(expired)
+    extended = replace(old.invitation, id=b"\xff" + old.invitation.id[1:])
+    with pytest.raises(Unavailable, match="does not know"):
+        await join(encode_token(replace(old, invitation=extended)), "a")
+    assert await join(token, "a")
+
+
+@pytest.mark.parametrize("name", ["photo.jpg", "format.json"])
+async def test_folder_with_data_is_left_untouched(first, name, tmp_path):
+    os.mkdir("b")
+    (tmp_path / "b" / name).write_bytes(encode_format(make_layout(b"o" * 16)))
+    before = snapshot(Path())
+    with pytest.raises(ConfigError, match="left untouched"):
+        await join(await first.invite(), "a", "b")
+    assert snapshot(Path()) == before and len(first.cluster.nodes) == 1
+
+
+async def test_lost_response_is_repeated(first):
+    token = await first.invite()
+    first.error_after_change = OutcomeUnknown()
+    with pytest.raises(Unavailable):
+        await join(token, "a")
+    with pytest.raises(ConfigError, match="has begun to join"):
+        serve("a")
+    first.error_after_change = None
+    assert await join(token, "a") and len(first.cluster.nodes) == 2
+    check_launch(first, "a")
+
+
+async def test_join_resumes_after_stopping_at_any_sync(first, monkeypatch):
+    for point in itertools.count():
+        token, folders = await first.invite(), (f"a{point}", f"b{point}")
+        before, calls = len(first.cluster.nodes), itertools.count()
+
+        def sync(_file, calls=calls, point=point):
+            if next(calls) >= point:
+                raise OSError(5, "no power")
+
+        monkeypatch.setattr(os, "fsync", sync)
+        try:
+            await join(token, *folders)
+            break
+        except ConfigError:
+            monkeypatch.setattr(os, "fsync", lambda _: None)
+        if len(first.cluster.nodes) > before:
+            try:
+                check_launch(first, *folders)
+            except ConfigError as error:
+                assert "has begun to join" in str(error)
+        await join(token, *folders)
+        check_launch(first, *folders)
+        assert len(first.cluster.nodes) == before + 1
+    assert point >= 12  # a file and its folder, three times on two drives
+
+
+@pytest.mark.parametrize(
+    ("start", "env", "cause"),
+    [
+        (server, {}, "everybody knows"),
+        (serve, {"HOLDFAST_CLUSTER_SECRET": "password" * 8}, "easy to guess"),
+        (serve, {"HOLDFAST_CLUSTER_SECRET_PREVIOUS": "minioadmin"}, "previous cluster secret"),
+    ],
+)
+async def test_peer_port_stays_closed_under_weak_secret(start, env, cause):
+    async with InvitingNode(start("first", **env)) as first:
+        with pytest.raises(ClientError, match=cause):
+            await first.invite()
+    assert first.cluster == make_layout()
+
+
+@pytest.mark.parametrize(
+    "given", ["host", ":9002", "[::]:1", "local:9002", "a:0", "a/b:1", "\x1b:1"]
+)
+def test_unusable_address_is_refused(given):
+    with pytest.raises(ValueError, match="not an address"):
+        choose_peer_address(given, serve("first").settings, None)
