@@ -13,7 +13,7 @@ from node.base.errors import HoldfastError, Unavailable
 from node.base.limits import DRAIN_S, DRIVE_BULK_GROUPS, RECENT_REQUESTS
 from node.cluster.drives.dispatcher import DriveDispatcher
 from node.cluster.drives.format_file import FormatError
-from node.cluster.drives.monitored_drive import DriveProcessClient
+from node.cluster.drives.monitored_drive import DriveBinding, DriveProcessClient
 from node.cluster.rpc.auth import ClusterKeys, IncarnationTable
 from node.cluster.rpc.client import PeerClient
 from node.cluster.rpc.link import NodeCredentials
@@ -54,6 +54,7 @@ class ProcessCore:
         self.guard = Guard(self.clock, self.rng, self.metrics.guard, enabled=settings.guarded)
         drive_count = len(settings.local_drive_paths)
         self.memory = split_memory_limit(settings.memory_limit_bytes, settings.workers, drive_count)
+        self.on_new_drive_client: Callable[[DriveProcessClient], None] = lambda _: None
         self.arena = machine.arena(self.memory.arena_bytes)
         self.drive_clients, self.dispatcher = self._build_drives()
         self.peers, self.membership, self.inbound = self._build_peer_network(index, get_storage)
@@ -64,7 +65,8 @@ class ProcessCore:
 
     def _build_drives(self) -> tuple[list[DriveProcessClient], DriveDispatcher]:
         settings, paths = self.settings, self.settings.local_drive_paths
-        options = DriveProcessOptions(
+        self._paths = list(paths)  # by index, including those that were closed
+        self._drive_options = options = DriveProcessOptions(
             relaxed=settings.durability == "relaxed",
             direct_io=settings.direct_io,
             reserve=settings.drive_reserve,
@@ -75,6 +77,28 @@ class ProcessCore:
         drives = list(zip(paths, clients, strict=True))
         groups = max(1, DRIVE_BULK_GROUPS // settings.workers) if self.number else DRIVE_BULK_GROUPS
         return clients, DriveDispatcher(drives, self.guard, self.clock, self.metrics.drives, groups)
+
+    @property
+    def drive_paths(self) -> tuple[str, ...]:
+        """The paths of the node's current drives. The settings have only those with which it started."""
+        return tuple(drive.path for drive in self.dispatcher.local_drives())
+
+    def set_drive_path_open(self, path: str, is_open: bool) -> None:
+        if path not in self._paths:
+            client = self.machine.drive(path, self.arena, self._drive_options)
+            self._paths.append(path)
+            self.drive_clients.append(client)
+            self.on_new_drive_client(client)
+            self.dispatcher.add_path(path, client)
+        elif is_open:
+            self.drive_clients[self._paths.index(path)].start()
+        else:
+            self.drive_clients[self._paths.index(path)].stop()
+
+    def bind_drives(self, bindings: tuple[DriveBinding, ...]) -> None:
+        for binding in bindings[len(self._paths) :]:  # a worker learns of new paths here
+            self.set_drive_path_open(binding.path, True)
+        self.dispatcher.apply_bindings(bindings)
 
     def _build_peer_network(
         self, index: int, get_storage: Callable[[], StorageHandlers]

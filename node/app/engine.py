@@ -206,7 +206,7 @@ class NodeEngine:
         self.identity.set_node_count(len(topology.lock_servers))
         self._bind_drives_to_slots(topology)
         for probe in drives:
-            if probe.is_wrong_drive:
+            if probe.is_wrong_drive and not self._core.dispatcher.follows_layout:
                 self._core.dispatcher.bind_drive_id(probe.drive, b"")
 
     def _apply_voters(self) -> None:
@@ -223,6 +223,8 @@ class NodeEngine:
                 for view in self.cluster.views
             }
         )
+        if self._core.dispatcher.follows_layout:
+            return
         for erasure_set, position in topology.local_slots:
             slot = erasure_set.slots[position]
             self._core.dispatcher.bind_drive_id(

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 
 from node.app.core import ProcessCore
+from node.app.local_drives import LocalDrives
 from node.cluster.drives.layout_edits import derive_layout
 from node.cluster.layout.agreement import LayoutAgreement
 from node.cluster.layout.vote_files import VoteFiles
@@ -39,6 +40,8 @@ class ClusterFormation:
             peer_feature_level=lambda peer: core.membership.peer_heartbeat_value(peer, LEVEL),
             log=get_logger("holdfast.forming"),
             prepare_drive=prepare_drive,
+            change_layout=lambda edit, deadline: self.agreement.change(edit, deadline=deadline),
+            set_path_open=core.set_drive_path_open,
         )
         self.agreement = LayoutAgreement(
             me=settings.node,
@@ -55,6 +58,7 @@ class ClusterFormation:
         )
         self.bootstrap.add_format_listener(lambda *_: self.agreement.wake())
         self.handshake = ClusterHandshake(settings.node, core.dispatcher, self.bootstrap, get_check)
+        self.drives = LocalDrives(core, self.bootstrap)
         self.upgrade = UpgradeFinalizer(
             settings=settings,
             bootstrap=self.bootstrap,

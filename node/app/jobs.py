@@ -69,9 +69,7 @@ def build_main_process_jobs(
         await asyncio.gather(*(query_drive(d.path) for d in drives if d.state is DriveState.ONLINE))
 
     async def review_drives() -> None:
-        await node.formation.bootstrap.recheck_drives(
-            lambda index: core.dispatcher.local_drives()[index].saturated
-        )
+        await node.formation.drives.review()
         node.formation.upgrade.switch_local_drives()
 
     def has_settings() -> bool:

@@ -32,6 +32,7 @@ from node.runtime.network.tls import CertificateStore
 from node.runtime.system.arena import Arena
 from node.runtime.system.drive_locations import DriveLocation, locate_drives
 from node.runtime.system.file_threads import FileThreads
+from node.runtime.system.folder_inspection import DriveInspection, inspect_folder
 from node.runtime.system.memory_usage import process_tree_memory_bytes
 from node.runtime.system.mounts import may_auto_format_drive
 from node.runtime.system.smart_health import smart_predicts_failure
@@ -107,6 +108,7 @@ class Machine:
     arena: Callable[[int], Arena] = Arena  # takes the size in bytes
     may_be_taken: Callable[[str], bool]  # whether an empty drive may be adopted automatically
     locate_drives: Callable[[tuple[str, ...]], dict[str, DriveLocation]] = lambda _paths: {}
+    inspect_folder: Callable[[str, list[str]], DriveInspection] = inspect_folder
     http: HttpClient = field(default_factory=HttpClient)
     certificates: CertificateStore | None = None
     smart: Callable[[str], Awaitable[bool | None]] = (

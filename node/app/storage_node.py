@@ -35,6 +35,7 @@ from node.app.state_log import (
     log_drive_state_change,
     log_peer_status_change,
 )
+from node.app.status.drive_activation import is_any_set_degraded
 from node.app.status.exchange import StatusExchange
 from node.app.status.health import add_set_states, build_health_snapshot
 from node.app.status.sets import assess_sets
@@ -231,6 +232,15 @@ class Node:
         bootstrap.add_format_listener(apply_format)
         core.spawn(
             self._keeper.run(cluster.cluster_id, lambda: bool(engine.identity.replica.problem))
+        )
+        core.spawn(
+            self.formation.drives.run(
+                partial(
+                    is_any_set_degraded,
+                    engine.cluster,
+                    self.status_exchange.reports_of_online_nodes,
+                )
+            )
         )
         engine.locks.start()
         engine.start(build_main_process_jobs(self, maintenance, self.status_exchange))

@@ -42,6 +42,7 @@ from node.base.limits import (
     WORKER_TIMEOUT_S,
 )
 from node.cluster.drives.drive_load import DriveLoad, merge_drive_loads
+from node.cluster.drives.drive_matching import build_bindings
 from node.cluster.drives.format_file import DriveFormat, encode_format
 from node.cluster.drives.startup_classification import DriveClassification
 from node.cluster.quorum import messages
@@ -98,6 +99,7 @@ class WorkerSupervisor:
         )
         self._drive_load: DriveLoad | None = None
         self._environment = environment
+        node.core.on_new_drive_client = environment.add_drive
         self._clock = node.core.clock
         self._log = get_logger("holdfast.workers")
         self._slots = [WorkerSlot(index) for index in range(1, node.core.settings.workers + 1)]
@@ -267,9 +269,12 @@ class WorkerSupervisor:
     def forward_cluster_format(
         self, cluster: DriveFormat, drives: Sequence[DriveClassification]
     ) -> None:
-        left_out = tuple(each.drive for each in drives if each.is_wrong_drive)
+        bindings = build_bindings(cluster, drives) if cluster.has_layout else ()
+        left_out = tuple(each.drive for each in drives if each.is_wrong_drive and not bindings)
         keks = self._node.require_engine().identity.keks
-        self._format = ipc.encode(ipc.ClusterFormatUpdate(encode_format(cluster), left_out, keks))
+        self._format = ipc.encode(
+            ipc.ClusterFormatUpdate(encode_format(cluster), left_out, keks, bindings)
+        )
         for line in self._worker_channels():
             line.notify(MessageType.FORMAT, self._format)
 

@@ -176,6 +176,8 @@ class Worker:
         self._format = update = messages.decode_format_update(payload)
         self._cluster = cluster = decode_format(update.format)
         self._format_known.set()
+        if update.bindings:
+            self.core.bind_drives(update.bindings)
         if self.engine is not None:
             self.engine.apply_topology(build_topology(self.core.settings, cluster), ())
             self._detach_non_member_drives()

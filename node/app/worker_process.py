@@ -7,8 +7,9 @@ import os
 import socket
 import sys
 import traceback
+from collections.abc import Callable
 from dataclasses import replace
-from functools import partial
+from functools import cache, partial
 from typing import Any
 
 from node.app.machine import Machine, build_real_machine
@@ -29,6 +30,8 @@ from node.runtime.system.queued_stderr import queue_stderr
 from node.runtime.system.shutdown import exit_process
 from node.runtime.system.system_resources import freeze_gc, raise_open_file_limit, tune_malloc
 
+_MAX_PATH_BYTES = 4096
+
 
 def run_worker(settings: Settings, message: bytes, descriptors: list[int]) -> None:
     tune_malloc()
@@ -39,7 +42,7 @@ def run_worker(settings: Settings, message: bytes, descriptors: list[int]) -> No
     settings = rename_node(settings, start.node)
     configure(settings.log_level, node=settings.node, log_format=settings.log_format)
     connection, drive_socket, listener = (socket.socket(fileno=each) for each in descriptors[:3])
-    drives = [WorkerDriveClient(path) for path in settings.local_drive_paths]
+    drives = cache(WorkerDriveClient)  # by path
 
     async def serve_until_stopped() -> None:
         log_name_changes(include_peers=False)
@@ -86,7 +89,7 @@ def run_worker(settings: Settings, message: bytes, descriptors: list[int]) -> No
 def _build_worker_machine(
     settings: Settings,
     start: messages.WorkerStartMessage,
-    drives: list[WorkerDriveClient],
+    drives: Callable[[str], WorkerDriveClient],
     listener: socket.socket,
     arena: int,
 ) -> Machine:
@@ -98,18 +101,22 @@ def _build_worker_machine(
     )
     return replace(
         system,
-        drive=lambda path, _arena, _settings: drives[settings.local_drive_paths.index(path)],
+        drive=lambda path, _arena, _settings: drives(path),
         arena=partial(Arena, owner=start.number, descriptor=arena),
     )
 
 
-def _receive_drive_connection(drive_socket: socket.socket, drives: list[WorkerDriveClient]) -> None:
+def _receive_drive_connection(
+    drive_socket: socket.socket, drives: Callable[[str], WorkerDriveClient]
+) -> None:
     """Receives a connection to a drive process that has just started."""
     try:
-        data, descriptors, _, _ = socket.recv_fds(drive_socket, 2, 1)
+        data, descriptors, _, _ = socket.recv_fds(drive_socket, _MAX_PATH_BYTES, 1)
     except OSError:
         return
     if not data:
         asyncio.get_running_loop().remove_reader(drive_socket.fileno())
     for descriptor in descriptors:
-        drives[int.from_bytes(data, "big")].replace_connection(socket.socket(fileno=descriptor))
+        drive = drives(os.fsdecode(data))
+        drive.start()  # the connection to an added drive arrives before its binding
+        drive.replace_connection(socket.socket(fileno=descriptor))

@@ -38,6 +38,7 @@ SPENT = "spent"  # marker in RETIRED: the rebuild has finished
 CATALOG, SHARDS, SEGMENTS, QUARANTINE = "catalog", "shards", "segments", "quarantine"
 # The drive's contents from before a rebuild. Intact shard files are salvaged from it.
 RETIRED = "retired"
+DISCARDED = "discarded"  # what the drive held in a former erasure set, while it is being deleted
 # Without parity: a second copy of the catalog's rows, and the originals that a salvage has replaced.
 JOURNAL, SALVAGED = "journal", "salvaged"
 # Equals node.cluster.drives.format_file.VERSION, which drive processes do not import.
@@ -54,7 +55,7 @@ _OWN_FILES = CREDENTIAL_FILES | {FORMAT_TEMPORARY, CHECK_NAME, RETIRED, f"{SECRE
 _OWN_FILES |= {VOTES_NAME, f"{VOTES_NAME}.new"}
 _FILE_NAMES = frozenset({FORMAT_NAME, IDENTITY_NAME})  # a folder of this name would be in the way
 OWN_NAMES = _OWN_FILES | _FILE_NAMES | {CATALOG, SHARDS, SEGMENTS, QUARANTINE, IDENTITY_LOG}
-OWN_NAMES |= {JOURNAL, SALVAGED}
+OWN_NAMES |= {JOURNAL, SALVAGED, DISCARDED}
 # File systems, NAS software, version control and file managers leave these in an otherwise empty folder.
 _HARMLESS_NAMES = frozenset(
     {"lost+found", ".gitkeep", ".gitignore", ".keep", ".DS_Store"}
@@ -157,6 +158,7 @@ def move_drive_data_aside(path: str) -> None:
             SHARDS,
             SEGMENTS,
             QUARANTINE,
+            DISCARDED,
             IDENTITY_LOG,
             IDENTITY_NAME,
             FORMAT_NAME,

@@ -23,9 +23,9 @@ import msgspec
 
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
-from node.storage_engine import format_copy, layout
+from node.storage_engine import drive_reset, format_copy, layout
 from node.storage_engine.ack_record import AckRecord
-from node.storage_engine.catalog.rocksdb import RocksDatabase
+from node.storage_engine.catalog.rocksdb import CatalogLockedError, RocksDatabase
 from node.storage_engine.catalog.wal_flusher import EncodedReply
 from node.storage_engine.catalog.watermarks import accept_lost_writes
 from node.storage_engine.drive_opening import DriveOptions
@@ -42,6 +42,7 @@ _DIRECTORY_OPS = frozenset(
         drive_ops.VotesRead,
         drive_ops.VotesWrite,
         drive_ops.RetireContents,
+        drive_ops.ResetContents,
         drive_ops.AcceptRollback,
     }
 )
@@ -68,6 +69,8 @@ class DriveServer:
         self.store: DriveStore | None = None
         self._closed: DriveError = DriveError(DriveFault.UNFORMATTED)  # why the store is not open
         self.condemned: DriveError | None = None
+        self._is_locked_out = False  # another process serves the drive
+        self._swept_id = b""
 
     def run(self) -> None:
         """Serves until the node closes the socket."""
@@ -99,10 +102,10 @@ class DriveServer:
         now: list[EncodedReply] = []
         waiting: list[EncodedReply] = []
         for call, frame in frames:
-            waits = False
+            waits, store = False, self.store
             try:
                 op = drive_ops.decode_op(frame[DRIVE_ID_BYTES:])
-                drive_id, store = frame[:DRIVE_ID_BYTES].tobytes(), self.store
+                drive_id = frame[:DRIVE_ID_BYTES].tobytes()
                 result = None
                 if store is not None and drive_id == store.drive_id and self.condemned is None:
                     result = store.run_catalog_op(op)
@@ -118,6 +121,10 @@ class DriveServer:
                 reply = error.to_reply()
             except msgspec.MsgspecError as error:
                 reply = drive_ops.Failed(DriveFault.BAD_REQUEST, str(error))
+            if store is not self.store:  # the next store's sync does not cover these writes
+                failed = drive_ops.encode(drive_ops.Failed(DriveFault.IO, "the drive was reopened"))
+                now += [(earlier, failed) for earlier, _ in waiting]
+                waiting.clear()
             (waiting if waits else now).append((call, drive_ops.encode(reply)))
         if self.store is not None and self.condemned is None:
             try:
@@ -194,6 +201,7 @@ class DriveServer:
     # ---- operations without an open store ----
     def try_open_drive(self, *, fresh: bool = False) -> None:
         """Opens the drive if it is formatted, and otherwise records why not."""
+        self._is_locked_out = False
         try:
             self._restore_format()
             data = layout.read_format(self._options.path)
@@ -205,6 +213,9 @@ class DriveServer:
             self._closed = error
             return
         self._options = replace(self._options, no_parity=layout.has_no_parity(data))
+        if self._swept_id != drive_id:  # before the catalog opens, which may need the space
+            self._swept_id = drive_id
+            drive_reset.start_deleting_discarded_data(self._options.path)
         try:
             self.store = DriveStore(
                 self._options,
@@ -214,9 +225,12 @@ class DriveServer:
                 self._ack_record,
                 slot=layout.parse_slot(data),
                 new_cluster=not layout.is_cluster_bootstrapped(data),
-                fresh=fresh or not layout.is_cluster_bootstrapped(data),
+                fresh=fresh
+                or drive_reset.is_candidate(data)
+                or not layout.is_cluster_bootstrapped(data),
             )
         except DriveError as error:
+            self._is_locked_out = isinstance(error, CatalogLockedError)
             self._closed = self._add_remedy(error)
         else:
             format_copy.save_format_copy(self._options.path, data)
@@ -231,7 +245,9 @@ class DriveServer:
     ) -> drive_ops.Reply:
         match op:
             case drive_ops.FormatRead():
-                return drive_ops.FileContents(layout.read_format(self._options.path))
+                return drive_ops.FileContents(self._read_format())
+            case drive_ops.ResetContents():
+                return self._reset_contents(op)
             case drive_ops.FormatWrite():
                 return self._write_format(drive_id, op.data)
             case drive_ops.VotesRead() | drive_ops.VotesWrite() if self.store is not None:
@@ -290,12 +306,49 @@ class DriveServer:
     def _is_unformatted(self) -> bool:
         return self._closed.fault is DriveFault.UNFORMATTED
 
+    def _read_format(self) -> bytes:
+        """Condemns an open store if another drive is now at its path, where even closing it would write."""
+        data = layout.read_format(self._options.path)
+        try:
+            found = layout.parse_drive_id(data)
+        except DriveError:
+            return data
+        if self.store is not None and self.store.drive_id != found:
+            raise DriveError(DriveFault.WRONG_DRIVE, "another drive is at its path", condemns=True)
+        return data
+
+    def _require_sole_access(self) -> None:
+        if self._is_locked_out:
+            self.try_open_drive()
+        if self._is_locked_out:
+            raise self._closed
+
+    def _close_for_reopening(self) -> None:
+        store, self.store = self.store, None
+        if store is not None:
+            self._closed = DriveError(DriveFault.REBUILDING, "the drive is being reopened")
+            store.close_for_reopening(_CLOSE_S)
+
+    def _reset_contents(self, op: drive_ops.ResetContents) -> drive_ops.Reply:
+        path = self._options.path
+        self._require_sole_access()
+        is_released = drive_reset.check_reset(self._read_format(), op.old_id, op.data)
+        with contextlib.suppress(DriveError):  # the catalog is no longer needed
+            self._close_for_reopening()
+        drive_reset.move_data_away(path, op.old_id, is_released=is_released)
+        layout.write_format(path, op.data)
+        self.try_open_drive()
+        if self.store is None:
+            raise self._closed
+        return drive_ops.Done()
+
     def _write_format(self, drive_id: bytes, data: bytes) -> drive_ops.Reply:
         path = self._options.path
         wanted = layout.parse_drive_id(data)
         if drive_id not in (NO_DRIVE, wanted):
             raise DriveError(DriveFault.WRONG_DRIVE, "format.json is for another drive id")
-        there = layout.read_format(path)
+        self._require_sole_access()
+        there = self._read_format()
         if there and layout.parse_drive_id(there) != wanted:
             raise DriveError(
                 DriveFault.WRONG_DRIVE,
@@ -313,6 +366,9 @@ class DriveServer:
             layout.write_format(path, data)
             if self.store is not None:
                 format_copy.save_format_copy(path, data)
+                self.store.catalog.slot = layout.parse_slot(data)
+        if self.store is not None and layout.has_no_parity(data) != self._options.no_parity:
+            self._close_for_reopening()  # to start the journal
         if self.store is None:
             self.try_open_drive(fresh=not there)
         if self.store is None:

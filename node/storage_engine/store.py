@@ -46,6 +46,7 @@ _ALLOWED_BEFORE_ROLLBACK_CHECK = (
     drive_ops.VotesRead,
     drive_ops.VotesWrite,
     drive_ops.RetireContents,
+    drive_ops.ResetContents,
     drive_ops.IdentityRead,
     drive_ops.IdentityWrite,
     drive_ops.IdentityLogList,
@@ -136,6 +137,8 @@ class DriveStore:
         self._maintenance = self._start_maintenance()
         self._sweeping = False
         self._next_housekeeping = 0.0
+        self._checking = threading.Lock()
+        self._is_abandoned = False
         if not self.catalog.was_clean:
             self._start_orphan_sweep()
 
@@ -332,6 +335,13 @@ class DriveStore:
                 self._drop_staged_file(data_id, lambda _: None)
         self._file_reclaimer.start_quarantine_purge()
 
+    def close_for_reopening(self, timeout_s: float) -> None:
+        """Closes the store in a process that continues, so its threads must end too."""
+        with self._checking:
+            self._is_abandoned = True
+        self.files.stop_threads()
+        self.close(timeout_s)
+
     def close(self, timeout_s: float) -> None:
         """Closes cleanly if that is possible within the timeout. Otherwise the next start runs a sweep."""
         is_maintenance_stopped = self._maintenance.stop(timeout_s)
@@ -386,7 +396,11 @@ class DriveStore:
 
     def _run_health_check(self, finish: ResultCallback) -> None:
         try:
-            finish(self._check_health_and_usage())
+            with self._checking:
+                if self._is_abandoned:
+                    raise DriveError(DriveFault.REBUILDING, "the drive is being reopened")
+                report = self._check_health_and_usage()
+            finish(report)
         except DriveError as error:
             finish(error)
 

@@ -20,10 +20,19 @@ from typing import Any
 from unittest import mock
 
 from node.base import limits
-from node.base.errors import HoldfastError, Shed, TargetFailed
+from node.base.errors import ClientError, HoldfastError, Shed, TargetFailed
 from node.base.protocol.drive_ops import DriveFault
 from node.runtime.system.arena import Arena
-from node.storage_engine import drive_opening, layout, segment_files, server, store, vectored_io
+from node.runtime.system.folder_inspection import DriveInspection
+from node.storage_engine import (
+    drive_opening,
+    drive_reset,
+    layout,
+    segment_files,
+    server,
+    store,
+    vectored_io,
+)
 from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog import segment_store, watermarks
 from node.storage_engine.catalog.catalog import Catalog
@@ -36,7 +45,7 @@ from node.storage_engine.server import DriveServer
 from node.storage_engine.shards import direct_io, file_reclaimer, files, orphan_sweep, verify
 from tests.fakes.memory_drive import MemoryEngine
 from tests.sim.device import SimThreads, after_io, estimate_io_wait_s
-from tests.sim.filesystem import FileSystem, SimDisk, SimOpen, SimOs
+from tests.sim.filesystem import FileSystem, Inode, SimDisk, SimOpen, SimOs
 from tests.sim.loop import SimProcess, current_process
 
 _FAILED_TAG = 100
@@ -595,6 +604,23 @@ class SimDrives:
     def drive_at(self, path: str) -> SimDrive:
         return self.drives[path]
 
+    def rmtree(self, path: str, _ignore_errors: bool) -> None:
+        disk = self.files.disk_of(path)
+        with contextlib.suppress(OSError, KeyError):
+            disk.unlink(*disk.parent(path))
+
+    def inspect_folder(self, path: str, _drives: list[str]) -> DriveInspection:
+        if path not in self.drives:
+            raise ClientError(f"{path} is not a folder")
+        disk = self.drives[path].disk
+        stored = disk.root.names.get(layout.FORMAT_NAME)
+        return DriveInspection(
+            path=path,
+            total_bytes=disk.size_bytes,
+            free_bytes=disk.size_bytes - disk.used_bytes,
+            format=bytes(stored.data) if isinstance(stored, Inode) else b"",
+        )
+
     def print_line(self, line: str, **_: object) -> None:
         """Receives a drive process's standard error."""
         self.on_line(line)
@@ -629,6 +655,7 @@ def patch_storage_engine(room: SimDrives) -> Iterator[SimDrives]:
         for module in (
             direct_io,
             drive_opening,
+            drive_reset,
             segment_files,
             files,
             layout,
@@ -647,9 +674,10 @@ def patch_storage_engine(room: SimDrives) -> Iterator[SimDrives]:
             stack.enter_context(mock.patch.object(segment_store, name, _SEGMENT_BYTES))
         for module in (drive_opening, file_reclaimer, files, layout, maintenance, store):
             stack.enter_context(mock.patch.object(module, "time", clock))
-        for module in (file_reclaimer, files, store, server):
+        for module in (drive_reset, file_reclaimer, files, store, server):
             stack.enter_context(mock.patch.object(module, "threading", threads))
         stack.enter_context(mock.patch.object(files, "start_writeback", room.os.start_writeback))
+        stack.enter_context(mock.patch.object(drive_reset, "shutil", room))
         stack.enter_context(mock.patch.object(layout, "open", open_, create=True))
         stack.enter_context(mock.patch.object(files, "queue", SimpleNamespace(SimpleQueue=_Jobs)))
         stack.enter_context(

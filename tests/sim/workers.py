@@ -177,6 +177,9 @@ class SimWorkerEnvironment:
     ) -> None:
         self._world, self._box, self._life, self._drives = world, box, proc, drives
 
+    def add_drive(self, _drive: object) -> None:
+        """Does nothing, because the node adds it to the list that it shares with this object."""
+
     async def listen(self, _host: str, _port: int, _places: int) -> None:
         pass
 
@@ -206,11 +209,14 @@ class SimWorkerEnvironment:
     ) -> None:
         world, box = self._world, self._box
         arena = Arena(start.arena_bytes, owner=start.number)
-        shared = [SimSharedDrive(drive, proc, start.number, arena) for drive in self._drives]
-        by_path = {drive.path: each for drive, each in zip(box.drives, shared, strict=True)}
+
+        def connect_drive(path: str, *_: object) -> SimSharedDrive:
+            (drive,) = (each for each in self._drives if each.drive.path == path)
+            return SimSharedDrive(drive, proc, start.number, arena)
+
         machine = replace(
             world.machine(box, proc),
-            drive=lambda path, _arena, _settings: by_path[path],
+            drive=connect_drive,
             arena=lambda _size: arena,
         )
 

@@ -446,7 +446,6 @@ class SimulatedCluster:
 
     def machine(self, box: SimMachine, proc: SimProcess) -> Machine:
         box.starts += 1
-        by_path = {drive.path: drive for drive in box.drives}
         keep_s = self.unlink_after_s
         return Machine(
             clock=SimClock(box),
@@ -455,7 +454,7 @@ class SimulatedCluster:
             wire=SimWire(self.network, proc, box.name),
             heartbeats=partial(SimHeartbeatSender, self.network, proc, box.name),
             drive=lambda path, arena, _settings: SimDriveProcess(
-                by_path[path], arena, proc, unlink_after_s=keep_s
+                self.room.drive_at(path), arena, proc, unlink_after_s=keep_s
             ),
             peer_server=lambda accept, beat: SimPeerServer(
                 self.network, proc, box.name, accept, beat
@@ -463,6 +462,7 @@ class SimulatedCluster:
             data_server=partial(SimDataServer, self.network, proc, box.name),
             web_server=lambda app, _host, port: SimWeb(box, proc, app, port),
             may_be_taken=lambda _path: True,
+            inspect_folder=self.room.inspect_folder,
         )
 
     def _drive_op(self, drive: SimDrive, frame: bytes) -> None:
@@ -470,6 +470,12 @@ class SimulatedCluster:
 
     def drive(self, number: int, disk: int) -> SimDrive:
         return self.boxes[number].drives[disk - 1]
+
+    def add_drive(self, number: int) -> str:
+        """Mounts an empty drive that no volume list names, and returns its path."""
+        box = self.boxes[number]
+        box.drives.append(self.room.add(f"/node{number}/disk{len(box.drives) + 1}", box.wall_s))
+        return box.drives[-1].path
 
     def all_serving(self) -> bool:
         return all(box.serving for box in self.boxes.values())
@@ -522,8 +528,8 @@ class SimulatedCluster:
             for drive in running.core.dispatcher.local_drives():
                 if drive.state is not DriveState.ONLINE:
                     found.append(f"{box.name}: {drive.path} {drive.state.name} {drive.detail}")
-            for sim in box.drives:
-                found += self._pending(sim)
+                if not drive.label.startswith("spare"):
+                    found += self._pending(self.room.drive_at(drive.path))
         return found
 
     def _pending(self, drive: SimDrive) -> list[str]:

@@ -81,7 +81,9 @@ def build_quorum_cluster(
 
     def avoided_drives() -> int:
         step, drives = condition.drive_avoidance_level, core.dispatcher.local_drives()
-        return sum(1 << d.index for d in drives if step(d.path) >= AvoidanceLevel.AVOIDED_FOR_READS)
+        return sum(
+            1 << d.number for d in drives if step(d.path) >= AvoidanceLevel.AVOIDED_FOR_READS
+        )
 
     avoided_peers = condition.peers_with_avoidance_at_least
     local = LocalState(

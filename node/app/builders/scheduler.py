@@ -28,7 +28,9 @@ def build_scheduler(
 ) -> JobScheduler:
     def measure_utilization() -> float:
         # The kernel's statistics show neither network drives nor a throttled device.
-        waiting = [delay_s > QUEUED_DRIVE_S for delay_s in core.dispatcher.drive_delays_s()]
+        waiting = [
+            delay_s > QUEUED_DRIVE_S for delay_s in core.dispatcher.drive_delays_s().values()
+        ]
         is_saturated = 2 * sum(waiting) > len(waiting) or path.cluster.backpressure.is_saturated
         return max(core.machine.utilization(), siblings.highest_utilization(), float(is_saturated))
 

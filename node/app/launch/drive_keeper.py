@@ -57,7 +57,7 @@ class DriveKeeper:
         while self._files.secrets or self._files.record:
             await self._core.clock.sleep(CHECK_INTERVAL_S)
             if not is_secret_wrong():
-                paths = self._core.settings.local_drive_paths
+                paths = self._core.drive_paths
                 await asyncio.gather(*(self._check_drive(path, cluster_id) for path in paths))
 
     async def _check_drive(self, path: str, cluster_id: str) -> None:

@@ -207,7 +207,7 @@ class StatusExchange:
 
     # ---- the reports of all nodes ----
     def is_any_drive_rebuilding(self) -> bool:
-        if self._core.dispatcher.rebuilding_drives_bitmask():
+        if self._core.dispatcher.is_any_slot_rebuilding():
             return True
         alive = self._core.membership.online_peers()
         return any(r.list_runs("rebuild") for peer, (_, r) in self.cached.items() if peer in alive)

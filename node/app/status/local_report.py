@@ -43,7 +43,7 @@ class LocalReporter:
             and drive.index not in self._node.formation.bootstrap.left_empty
         ):
             state = DriveState.STARTING  # it is being formatted
-        known = drive.index, drive.path, drive.drive_id.hex(), state.name.lower()
+        known = drive.number, drive.path, drive.drive_id.hex(), state.name.lower()
         if usage is None:
             return DriveReport(*known, problem=problem)
         # The scrubber's own state is newer than the last drive check.

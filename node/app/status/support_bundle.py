@@ -61,7 +61,7 @@ def build_support_bundle(node: NodeStatusSource) -> SupportBundle:
         "trace.jsonl": "".join(
             f"{json.dumps(msgspec.structs.asdict(each) | {'details': None})}\n" for each in requests
         ),
-        "machine.json": _format_json(_collect_system_info(node.core.settings.local_drive_paths)),
+        "machine.json": _format_json(_collect_system_info(node.core.drive_paths)),
     }
     secrets = sorted(_secrets_in_all_encodings(node.core.settings), key=len, reverse=True)
     return SupportBundle({name: _redact_secrets(secrets, text) for name, text in files.items()})

@@ -16,6 +16,7 @@ from node.app.workers.fork_server import ForkServer
 from node.app.workers.ipc_channel import MessageChannel, Response, SocketChannel
 from node.app.workers.shared_tables import SharedTables
 from node.base.errors import CannotListen
+from node.cluster.drives.monitored_drive import DriveProcessClient
 from node.runtime.drive_client import DriveProcess
 from node.runtime.system.arena import create_shared_memory
 
@@ -54,6 +55,10 @@ class WorkerLauncher(Protocol):
         """Sends new connections to the other workers until this one's replacement listens."""
         ...
 
+    def add_drive(self, drive: DriveProcessClient) -> None:
+        """Connects the workers to a further drive whenever its process starts."""
+        ...
+
     def close(self) -> None:
         """Stops accepting connections."""
         ...
@@ -70,15 +75,13 @@ class WorkerProcess:
         self.drive_socket.setblocking(False)
         self.arena = create_shared_memory(start.arena_bytes)
 
-    def send_drive_connection(self, index: int, drive: DriveProcess) -> None:
+    def send_drive_connection(self, drive: DriveProcess) -> None:
         connection = drive.create_worker_connection(
             self.start.number, self.arena, self.start.arena_bytes
         )
         if connection is not None:
             with connection, contextlib.suppress(OSError):  # the worker may have exited
-                socket.send_fds(
-                    self.drive_socket, [index.to_bytes(2, "big")], [connection.fileno()]
-                )
+                socket.send_fds(self.drive_socket, [os.fsencode(drive.path)], [connection.fileno()])
 
     def kill(self, pid: int) -> None:
         if not self.channel.lost.done():  # otherwise the pid may have been reused
@@ -97,16 +100,21 @@ class WorkerProcess:
 
 
 class ForkingLauncher:
-    """Forks real worker processes and owns their sockets. `drives` is in the order of the node's volumes."""
+    """Forks real worker processes and owns their sockets."""
 
     def __init__(self, fork_server: ForkServer, drives: Sequence[DriveProcess]) -> None:
         self._fork_server = fork_server
-        self._drives = drives
+        self._drives: list[DriveProcess] = []
         self._address = ("", 0)
         self._listeners: dict[int, socket.socket] = {}  # by worker index
         self._processes: list[WorkerProcess] = []
-        for index, drive in enumerate(drives):
-            drive.on_start = partial(self._on_drive_process_started, index)
+        for drive in drives:
+            self.add_drive(drive)
+
+    def add_drive(self, drive: DriveProcessClient) -> None:
+        assert isinstance(drive, DriveProcess)
+        self._drives.append(drive)
+        drive.on_start = partial(self._on_drive_process_started, drive)
 
     async def listen(self, host: str, port: int, count: int) -> None:
         self._address = host, port
@@ -137,13 +145,13 @@ class ForkingLauncher:
             descriptors = (*(each.fileno() for each in given), process.arena, *tables.descriptors)
             self._fork_server.fork_worker(messages.encode(start), descriptors)
             process.theirs.close()
-            for index, drive in enumerate(self._drives):
-                process.send_drive_connection(index, drive)
+            for drive in self._drives:
+                process.send_drive_connection(drive)
             on_error.pop_all()
         self._processes = [*(each for each in self._processes if not each.is_closed), process]
         return process
 
-    def _on_drive_process_started(self, index: int) -> None:
+    def _on_drive_process_started(self, drive: DriveProcess) -> None:
         for process in self._processes:
             if not process.is_closed:
-                process.send_drive_connection(index, self._drives[index])
+                process.send_drive_connection(drive)

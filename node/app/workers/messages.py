@@ -8,6 +8,7 @@ from collections.abc import Callable
 import msgspec
 
 from node.cluster.drives.drive_load import DriveLoad
+from node.cluster.drives.monitored_drive import DriveBinding
 from node.cluster.state.peer_directory import PeerTable
 from node.runtime.guard.targets import RequestCounts
 from node.runtime.network.name_resolver import AddressTable
@@ -74,6 +75,7 @@ class ClusterFormatUpdate(msgspec.Struct, array_like=True, frozen=True):
     format: bytes
     left_out: tuple[int, ...]
     keks: tuple[bytes, ...]  # the identities' key encryption keys, which are slow to derive
+    bindings: tuple[DriveBinding, ...] = ()  # under a stored layout, instead of `left_out`
 
 
 class WorkerReport(msgspec.Struct, array_like=True, frozen=True):

@@ -558,6 +558,13 @@ class AcceptRollback(msgspec.Struct, array_like=True, frozen=True, tag=44):
     watermarks: tuple[Watermark, ...]
 
 
+class ResetContents(msgspec.Struct, array_like=True, frozen=True, tag=70):
+    """Empties the drive `old_id`, which must hold no slot, and gives it a new format.json. Synced. Returns Done."""
+
+    old_id: bytes
+    data: bytes
+
+
 class RetireContents(msgspec.Struct, array_like=True, frozen=True, tag=36):
     """Moves a damaged drive's contents aside. Synced. Returns Done, or BAD_REQUEST if the drive can be opened."""
 
@@ -598,7 +605,7 @@ DriveOp = (
     | ScanBuckets | Placed
     | ReadKeyChecksum
     | AdoptView | RestoreFence | ListTombstones | Scan | ListEntries | ListPending
-    | CheckTombstoneAges | PurgeTombstones
+    | CheckTombstoneAges | PurgeTombstones | ResetContents
     | MarkRepaired | EnqueueRepair | StageOpen | StageWrite | StageSync | StageDrop | ShardRead
     | ShardCheck | ShardScan | ShardPin | Scrub | SaveScrubState | HealthCheck | FormatRead
     | VotesRead | VotesWrite

@@ -20,6 +20,7 @@ from node.cluster.drives.drive_load import DriveLoad
 from node.cluster.drives.health_monitor import DriveHealthMonitor, copy_future_result
 from node.cluster.drives.monitored_drive import (
     NO_DRIVE,
+    DriveBinding,
     DriveProcessClient,
     DriveState,
     LocalDriveStatus,
@@ -30,7 +31,7 @@ from node.runtime.guard.adaptive_window import AdaptiveWindow
 from node.runtime.guard.breaker import CLOSED
 from node.runtime.guard.calls import PENDING, Outcome, Send
 from node.runtime.guard.guard import Guard
-from node.runtime.guard.policy import DRIVE_OPERATIONS
+from node.runtime.guard.policy import DRIVE_OPERATIONS, CallPolicy
 from node.runtime.guard.targets import CallTarget
 from node.runtime.interfaces import Clock
 from node.runtime.observe.metrics.drives import DriveMetrics
@@ -71,10 +72,9 @@ class DriveDispatcher:
             for index, (path, service) in enumerate(drives)
         ]
         self._by_id: dict[bytes, MonitoredDrive] = {}
-        self._policies = {
-            name: replace(policy, max_running=policy.max_running * max(1, len(drives)))
-            for name, policy in DRIVE_OPERATIONS.items()
-        }
+        self._policies = _scale_policies(len(drives))
+        self._listed = list(self._drives)
+        self.follows_layout = False  # `apply_bindings` has taken over from `bind_drive_id`
         self._health = DriveHealthMonitor(
             self._drives, guard, clock, metrics, self._policies["Check"]
         )
@@ -90,13 +90,43 @@ class DriveDispatcher:
         """Stops the drive processes without waiting for them."""
         self._health.stop()
 
+    def add_path(self, path: str, process: DriveProcessClient) -> None:
+        """Starts a process under the next index. It takes only requests by index until a binding numbers it."""
+        target = self._guard.get_target("drive", path, "drive")
+        drive = MonitoredDrive(len(self._drives), path, process, target)
+        drive.is_listed = False
+        self._drives.append(drive)
+        self._policies = _scale_policies(len(self._drives))
+        self._health.policy = self._policies["Check"]
+        self._health.start_process(drive)
+
+    def apply_bindings(self, bindings: Sequence[DriveBinding]) -> None:
+        """Applies the stored layout. `bindings` is ordered by index."""
+        self.follows_layout = True
+        for drive, new in zip(self._drives, bindings, strict=False):
+            is_listed = new.number is not None
+            is_other = is_listed != drive.is_listed or drive.drive_id not in (b"", new.drive_id)
+            drive.is_listed = is_listed
+            if is_other:
+                self._health.forget_state(drive)
+            if is_other or (drive.drive_id, drive.left_out) != (new.drive_id, new.problem):
+                drive.drive_id, drive.left_out, drive.fault = new.drive_id, new.problem, ""
+                self._health.check_soon(drive)
+            if new.number is not None:
+                drive.number, drive.label = new.number, new.label
+                set_index = new.label.partition("-")[0]
+                drive.is_spare = not set_index.isdecimal()
+                drive.set_index = 0 if drive.is_spare else int(set_index)
+        self._listed = sorted((d for d in self._drives if d.is_listed), key=lambda d: d.number)
+        self._by_id = {drive.drive_id: drive for drive in self._listed if drive.drive_id}
+
     def bind_drive_id(self, index: int, drive_id: bytes, label: str | None = None) -> None:
         """Sets a drive's id (b"" clears it). `label` is its position, as "set-drive"."""
         drive = self._drives[index]
         if drive.drive_id:
             self._by_id.pop(drive.drive_id, None)
         if drive_id != drive.drive_id or not drive_id:
-            drive.left_out, drive.fault = not drive_id, ""
+            drive.left_out, drive.fault = "" if drive_id else "not part of this cluster", ""
             self._health.check_soon(drive)
         drive.drive_id = drive_id
         if drive_id:
@@ -121,12 +151,12 @@ class DriveDispatcher:
         self._health.full_listeners.append(listener)
 
     def local_drives(self) -> tuple[LocalDriveStatus, ...]:
-        return tuple(map(self._health.build_status, self._drives))
+        return tuple(map(self._health.build_status, self._listed))
 
-    def drive_delays_s(self) -> list[float]:
-        """Returns how long operations wait at each drive, by index."""
+    def drive_delays_s(self) -> dict[int, float]:
+        """Returns how long operations wait at each drive, by number. Idle spares would hide a common delay."""
         now = self._clock.monotonic()
-        return [drive.delay_s(now) for drive in self._drives]
+        return {drive.number: drive.delay_s(now) for drive in self._listed if not drive.is_spare}
 
     def stripe_queue_delay_s(self) -> float:
         """Returns how long stripes wait before they are sent to the drives."""
@@ -148,18 +178,23 @@ class DriveDispatcher:
         """Applies the delays that the node's other processes have measured."""
         self._shared_stripe_delay_s = load.stripe_delay_s if load else 0.0
         for index, drive in enumerate(self._drives):
-            drive.shared_delay_s = load.delays_s[index] if load else 0.0
-            if load:
+            drive.shared_delay_s = 0.0
+            if load and index < len(load.delays_s):  # the processes learn of a new drive in turn
+                drive.shared_delay_s = load.delays_s[index]
                 drive.target.progress_at = max(drive.target.progress_at, load.progress_at[index])
 
     def online_drives_bitmask(self) -> int:
-        return sum([1 << d.index for d in self._drives if d.state is DriveState.ONLINE])
+        return sum([1 << d.number for d in self._listed if d.state is DriveState.ONLINE])
 
     def connected_drives_bitmask(self) -> int:
-        return sum([1 << d.index for d in self._drives if d.process.is_running])
+        return sum([1 << d.number for d in self._listed if d.process.is_running])
 
     def rebuilding_drives_bitmask(self) -> int:
-        return sum([1 << d.index for d in self._drives if d.usage and d.usage.rebuilding])
+        return sum([1 << d.number for d in self._listed if d.usage and d.usage.rebuilding])
+
+    def is_any_slot_rebuilding(self) -> bool:
+        """Leaves out spares, which are in the rebuilding state although they have nothing to rebuild."""
+        return any(d.usage and d.usage.rebuilding and not d.is_spare for d in self._listed)
 
     def drive_state(self, drive_id: bytes) -> DriveState:
         """Returns the drive's state, or OFFLINE if it is not a local drive."""
@@ -337,6 +372,13 @@ class DriveDispatcher:
         if not future.cancelled() and future.exception() is None:
             seconds = self._clock.monotonic() - began
             self._metrics.record_operation(drive.path, name, seconds)
+
+
+def _scale_policies(drives: int) -> dict[str, CallPolicy]:
+    return {
+        name: replace(policy, max_running=policy.max_running * max(1, drives))
+        for name, policy in DRIVE_OPERATIONS.items()
+    }
 
 
 def _pin_buffers_and_submit(

@@ -7,6 +7,7 @@ reports a busy drive as idle nor takes it for hung.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from itertools import zip_longest
 
 import msgspec
 
@@ -25,7 +26,7 @@ def merge_drive_loads(loads: Iterable[DriveLoad | None]) -> DriveLoad | None:
     if not found:
         return None
     return DriveLoad(
-        tuple(map(max, zip(*(load.delays_s for load in found), strict=True))),
-        tuple(map(max, zip(*(load.progress_at for load in found), strict=True))),
+        tuple(map(max, zip_longest(*(load.delays_s for load in found), fillvalue=0.0))),
+        tuple(map(max, zip_longest(*(load.progress_at for load in found), fillvalue=0.0))),
         max(load.stripe_delay_s for load in found),
     )

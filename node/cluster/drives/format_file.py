@@ -143,6 +143,8 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     voters_revision: int = 0
     sealed: int = 0
     history: tuple[tuple[int, str], ...] = ()
+    # Only on a drive that is being enrolled: the id of its predecessor, or "" (node.cluster.state.drive_enrollment).
+    replaces: str | None = None
 
     @property
     def has_layout(self) -> bool:
@@ -287,7 +289,9 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     ) -> DriveFormat:
         drive_id = self.drive_id_at(node, drive)
         state = self.state if state is None else state
-        return msgspec.structs.replace(self, drive_id=drive_id, node=node, drive=drive, state=state)
+        return msgspec.structs.replace(
+            self, drive_id=drive_id, node=node, drive=drive, state=state, replaces=None
+        )
 
     def replace_drive(self, node: str, drive: int, drive_id: str) -> DriveFormat:
         """Returns the format with a new drive in this slot and the slot's generation incremented."""
@@ -413,6 +417,8 @@ def encode_format(value: DriveFormat) -> bytes:
     """Encodes a format as readable, deterministic JSON."""
     version = _min_format_version(value)
     fields = {"version": version, **msgspec.to_builtins(value)}
+    if value.replaces is None:
+        del fields["replaces"]
     if version < 4:
         fields = {name: field for name, field in fields.items() if name not in _LAYOUT_FIELDS}
         for pool in fields["pools"]:

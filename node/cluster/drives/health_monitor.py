@@ -21,6 +21,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from functools import partial
 
 from node.base.errors import DeadlineExceeded, TargetDown, TargetFailed
 from node.base.limits import (
@@ -53,6 +54,7 @@ _FIRST_PROBE_S = 1.2  # after a drive is marked hung; its breaker admits a probe
 _TIMER_SLACK_S = 0.01
 _STATE_BY_FAULT = {
     DriveFault.UNFORMATTED: DriveState.UNFORMATTED,
+    DriveFault.REBUILDING: DriveState.STARTING,
     DriveFault.FOREIGN: DriveState.FOREIGN,
     DriveFault.WRONG_DRIVE: DriveState.WRONG,
     DriveFault.CORRUPT: DriveState.CORRUPT,
@@ -77,7 +79,7 @@ class DriveHealthMonitor:
         self._guard = guard
         self._clock = clock
         self._metrics = metrics
-        self._policy = policy
+        self.policy = policy
         self._task: asyncio.Task[None] | None = None
         self.state_listeners: list[Callable[[LocalDriveStatus], None]] = []
         self.full_listeners: list[Callable[[LocalDriveStatus], None]] = []
@@ -85,11 +87,7 @@ class DriveHealthMonitor:
     # ---- lifecycle ----
     def start(self) -> None:
         for drive in self._drives:
-            drive.process.on_change = lambda is_running, d=drive: self._on_process_start_or_exit(
-                d, is_running
-            )
-            drive.process.on_failed = lambda reply, d=drive: self._on_failed_reply(d, reply)
-            drive.process.start()
+            self.start_process(drive)
         self._task = asyncio.get_running_loop().create_task(
             self._health_check_loop(), name="drive checks"
         )
@@ -102,6 +100,21 @@ class DriveHealthMonitor:
         for drive in self._drives:
             drive.process.on_change = drive.process.on_failed = None
             drive.process.stop()
+
+    def start_process(self, drive: MonitoredDrive) -> None:
+        drive.process.on_change = partial(self._on_process_start_or_exit, drive)
+        drive.process.on_failed = partial(self._on_failed_reply, drive)
+        drive.process.start()
+
+    def forget_state(self, drive: MonitoredDrive) -> None:
+        """Discards the results of earlier checks, because the path now stands for another drive, or for none."""
+        drive.changes += 1
+        drive.usage, drive.started_at = None, self._clock.monotonic()
+        if not drive.is_listed:
+            drive.state, drive.needs_verification = DriveState.STARTING, False
+            self._metrics.forget_drive(drive.path)
+        elif drive.state is DriveState.ONLINE:
+            self._set_state(drive, DriveState.STARTING, "")
 
     def check_soon(self, drive: MonitoredDrive) -> None:
         if self._task is not None:
@@ -120,7 +133,7 @@ class DriveHealthMonitor:
         while True:
             now = self._clock.monotonic()
             for drive in self._drives:
-                if (
+                if drive.is_listed and (
                     drive.state in _UNRESPONSIVE
                     or now >= drive.due_at - DRIVE_UNRESPONSIVE_CHECK_S / 2
                 ):
@@ -174,7 +187,7 @@ class DriveHealthMonitor:
         checked = self._guard.start_call(
             "drive",
             "Check",
-            self._policy,
+            self.policy,
             drive.target,
             begin,
             deadline=began + MAX_CALL_S,
@@ -184,7 +197,9 @@ class DriveHealthMonitor:
         def on_checked(future: asyncio.Future[bytes]) -> None:
             if not future.cancelled():
                 error = future.exception()
-                if drive.changes == changes:
+                if drive.changes != changes:
+                    self.check_soon(drive)
+                elif drive.is_listed:
                     self._apply_check_result(drive, began, future, error)
 
         checked.add_done_callback(on_checked)
@@ -244,7 +259,7 @@ class DriveHealthMonitor:
         """Sends an extra check, unless one is outstanding or the breaker would reject it."""
         if self._task is None or drive.check is not None or not drive.process.is_running:
             return
-        if not drive.target.breaker.would_refuse(self._clock.monotonic()):
+        if drive.is_listed and not drive.target.breaker.would_refuse(self._clock.monotonic()):
             self._send_health_check(drive)
 
     def _is_starting(self, drive: MonitoredDrive) -> bool:
@@ -259,8 +274,12 @@ class DriveHealthMonitor:
         drive.passed_checks, drive.fault = 0, failed.fault
         state = _STATE_BY_FAULT.get(DriveFault(failed.fault), DriveState.OFFLINE)
         self._set_state(drive, state, failed.detail)
+        if state is DriveState.CONDEMNED:
+            self._restart_with_backoff(drive)
+
+    def _restart_with_backoff(self, drive: MonitoredDrive) -> None:
         now = self._clock.monotonic()
-        if state is DriveState.CONDEMNED and now >= drive.restart_at:
+        if now >= drive.restart_at:
             drive.restart_at = now + drive.restart_pause_s
             drive.restart_pause_s = min(drive.restart_pause_s * 2, 3 * DRIVE_RESPAWN_MAX_S)
             drive.process.restart()
@@ -282,7 +301,11 @@ class DriveHealthMonitor:
 
     def _on_failed_reply(self, drive: MonitoredDrive, reply: bytes) -> None:
         """Checks the drive immediately if a Failed reply suggests a device error."""
-        if drive.state is DriveState.ONLINE and drive.check is None:
+        if not drive.is_listed:
+            failed = drive_ops.decode_reply(reply)
+            if isinstance(failed, drive_ops.Failed) and failed.fault == DriveFault.CONDEMNED:
+                asyncio.get_running_loop().call_soon(self._restart_with_backoff, drive)
+        elif drive.state is DriveState.ONLINE and drive.check is None:
             failed = drive_ops.decode_reply(reply)
             if isinstance(failed, drive_ops.Failed) and failed.fault in (
                 DriveFault.CONDEMNED,
@@ -291,6 +314,8 @@ class DriveHealthMonitor:
                 self.check_soon(drive)
 
     def _set_state(self, drive: MonitoredDrive, state: DriveState, detail: str) -> None:
+        if not drive.is_listed:
+            return
         drive.detail = detail
         drive.needs_verification |= state is DriveState.CONDEMNED
         if state is DriveState.HUNG and drive.state is not DriveState.HUNG:
@@ -310,6 +335,7 @@ class DriveHealthMonitor:
         is_busy = drive.state is DriveState.ONLINE and not drive.target.is_late
         return LocalDriveStatus(
             index=drive.index,
+            number=drive.number,
             path=drive.path,
             label=drive.label,
             drive_id=drive.drive_id,
@@ -329,9 +355,9 @@ def _state_after_good_check(
     if not usage.formatted:
         return DriveState.UNFORMATTED, ""
     if drive.left_out:
-        return DriveState.FOREIGN, "not part of this cluster"
+        return DriveState.FOREIGN, drive.left_out
     if not drive.drive_id:
-        return DriveState.STARTING, "the cluster is not known yet"
+        return DriveState.STARTING, "waiting to join the cluster"
     if not usage.rollback_checked:
         return DriveState.STARTING, "waiting for the rollback check by other nodes"
     return DriveState.ONLINE, ""

@@ -53,10 +53,21 @@ class DriveProcessClient(Protocol):
     def restart(self) -> None: ...
 
 
+class DriveBinding(msgspec.Struct, array_like=True, frozen=True):
+    """Which drive of the stored layout a path is. Without a `number` it is neither checked nor reported."""
+
+    path: str
+    number: int | None = None
+    label: str = ""  # "set-drive" or "spare-number"
+    drive_id: bytes = b""  # empty unless it may serve
+    problem: str = ""  # why the path does not hold that drive
+
+
 class LocalDriveStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The status of a local drive. `drive_id` is b"" until known; `usage` is from the last good check."""
 
-    index: int
+    index: int  # for `request_by_drive_index`
+    number: int = 0  # in the layout, in heartbeat masks and in reports
     path: str
     label: str  # "set-drive"
     drive_id: bytes
@@ -75,14 +86,16 @@ class MonitoredDrive:
     def __init__(
         self, index: int, path: str, service: DriveProcessClient, target: CallTarget
     ) -> None:
-        self.index = index
+        self.index = self.number = index
+        self.is_listed = True  # False if the stored layout has no drive at this path
         self.path = path
         self.label = f"0-{index}"
         self.set_index = 0
+        self.is_spare = False
         self.process = service
         self.target = target
         self.drive_id = b""
-        self.left_out = False  # the drive is not part of the known cluster
+        self.left_out = ""  # why the drive is not part of the known cluster
         self.state = DriveState.STARTING
         self.detail = ""
         self.usage: drive_ops.DriveHealthReport | None = None

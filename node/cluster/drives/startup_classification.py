@@ -24,6 +24,12 @@ from node.cluster.drives.format_file import (
     Pool,
     decode_format,
 )
+from node.cluster.drives.members import LayoutDrive
+
+REPLACED_REASON = (
+    "was already replaced by another drive: mount that one. Once all objects are healthy, "
+    "move this one's contents away to use it as a new drive"
+)
 
 FormatResponse = bytes | HoldfastError
 """format.json of a drive, b"" when it is empty, or why there is none."""
@@ -34,6 +40,10 @@ class DriveStartupState(enum.StrEnum):
     EMPTY = "empty"
     FOREIGN = "foreign"  # belongs to another cluster or slot, or holds other data
     SILENT = "silent"  # failed or did not answer in time
+    # Only under a stored layout (node.cluster.drives.drive_matching):
+    CANDIDATE = "candidate"  # formatted, but not enrolled yet
+    FORMER = "former"  # was replaced, removed or declared lost
+    CLOSED = "closed"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -41,11 +51,15 @@ class DriveClassification:
     """The classification of one drive. If the drive is not ours, `reason` gives the cause and the remedy."""
 
     node: str
-    drive: int
+    drive: int  # the index of the path, which under a stored layout need not be the drive's number
     path: str
     kind: DriveStartupState
     reason: str = ""
     format: DriveFormat | None = None
+    excluded_format: DriveFormat | None = None  # of a foreign or former drive
+    member: LayoutDrive | None = None  # the layout's drive that is, or should be, at this path
+    copy_of: str = ""  # the id of a drive that was found both here and at another path
+    left_in_order: bool = False  # closed after its data had moved to other drives
 
     @property
     def is_wrong_drive(self) -> bool:
@@ -54,7 +68,11 @@ class DriveClassification:
         An unresponsive drive keeps its id so that it can be found again or replaced. This is safe because a drive
         rejects operations addressed to another id.
         """
-        return self.kind in (DriveStartupState.EMPTY, DriveStartupState.FOREIGN)
+        return self.kind in (
+            DriveStartupState.EMPTY,
+            DriveStartupState.FOREIGN,
+            DriveStartupState.FORMER,
+        )
 
     def __str__(self) -> str:
         return f"{self.node}{self.path}: {self.reason or self.kind}"
@@ -100,7 +118,7 @@ def classify_drives(
 
     Raises FormatError if this cluster's drives conflict with the configuration.
     """
-    first = [_classify_response(*pair) for pair in zip(listed, responses, strict=True)]
+    first = [classify_response(*pair) for pair in zip(listed, responses, strict=True)]
     cluster_id = known.cluster_id if known else _majority_cluster_id(first)
     cluster = known
     for drive_info in first:
@@ -120,15 +138,17 @@ def check_settings_match_format(settings: Settings, cluster: DriveFormat) -> Non
     """Raises a FormatError listing every difference between the configuration and the stored cluster format.
 
     Pools that have not been added yet and replacement nodes are not differences: both await an operator's command.
+    Once a cluster has formed with a stored layout, the volume list and the parity no longer matter.
     """
+    is_stored = cluster.has_layout and cluster.state is BootstrapState.FORMED
     awaited = dict(find_node_replacements(settings, cluster))
     problems = [
         problem
         for pool in cluster.pools
-        if not pool.removed and awaited.keys().isdisjoint(pool.nodes)
+        if not (is_stored or pool.removed) and awaited.keys().isdisjoint(pool.nodes)
         for problem in _find_pool_problems(settings, pool)
     ]
-    if settings.parity is not None and settings.parity != cluster.first_pool.parity:
+    if not is_stored and settings.parity not in (None, cluster.first_pool.parity):
         problems.append(
             f"HOLDFAST_PARITY={settings.parity}, but the cluster was created with parity "
             f"{cluster.first_pool.parity}: unset it or set it to {cluster.first_pool.parity}"
@@ -158,10 +178,17 @@ def find_node_replacements(settings: Settings, cluster: DriveFormat) -> tuple[tu
             new = [node for node in listed.nodes if node not in pool.nodes]
             if len(gone) != 1 or len(new) != 1 or len(pool.nodes) == 1 or new[0] in cluster.nodes:
                 continue
+            if cluster.has_layout and (gone[0] not in cluster.nodes or _is_known(cluster, new[0])):
+                continue
             before = tuple(gone[0] if node == new[0] else node for node in listed.nodes)
             if _has_same_nodes(before, pool.nodes):
                 found.append((gone[0], new[0]))
     return tuple(found)
+
+
+def _is_known(layout: DriveFormat, name: str) -> bool:
+    """An outdated list may name a node that has left, and a current one a member's new address."""
+    return any(name in (node.id, node.address) for node in layout.members)
 
 
 def _has_same_nodes(listed: tuple[str, ...], stored: tuple[str, ...]) -> bool:
@@ -209,8 +236,8 @@ def _describe_node_mismatch(stored: tuple[str, ...], listed: tuple[str, ...]) ->
     )
 
 
-def _classify_response(
-    configured: ConfiguredDrive, response: FormatResponse
+def classify_response(
+    configured: ConfiguredDrive | DriveClassification, response: FormatResponse
 ) -> DriveClassification:
     found = partial(
         DriveClassification, node=configured.node, drive=configured.drive, path=configured.path
@@ -264,10 +291,13 @@ def _reclassify_if_foreign(
             return drive_info  # belongs to a pool that is joining the cluster
         reason = "belongs to a pool or node that was removed from the cluster"
     elif cluster.drive_id_at(value.node, value.drive) != value.drive_id:
-        reason = (
-            "was already replaced by another drive: mount that one. Once all objects are healthy, "
-            "move this one's contents away to use it as a new drive"
-        )
+        reason = REPLACED_REASON
     else:
         return drive_info
-    return replace(drive_info, kind=DriveStartupState.FOREIGN, reason=reason, format=None)
+    return replace(
+        drive_info,
+        kind=DriveStartupState.FOREIGN,
+        reason=reason,
+        format=None,
+        excluded_format=value,
+    )

@@ -39,7 +39,7 @@ class QuorumDelayMeter:
         cluster = self._cluster
         local_s = self._drives.drive_delays_s()
         stripes_s = self._drives.stripe_queue_delay_s()
-        for index, seconds in enumerate(local_s):
+        for index, seconds in local_s.items():
             self._publish(DRIVE_DELAY.format(index), seconds)
         self._publish(STRIPE_DELAY, stripes_s)
         by_node = {peer: self._measure_peer(peer) for peer in cluster.membership.online_peers()}
@@ -55,7 +55,9 @@ class QuorumDelayMeter:
             drives_s=_zero_unless_noticeable(drives_s),
             calls_s=_zero_unless_noticeable(max(calls_s, membership.delay_s)),
             streams_s=_zero_unless_noticeable(max(streams_s, membership.delay_s)),
-            local_drives_s=_zero_unless_noticeable(statistics.median_low(local_s)),
+            local_drives_s=_zero_unless_noticeable(
+                statistics.median_low(local_s.values() or [0.0])
+            ),
             heartbeats_s=membership.delay_s,
             is_waiting=now < self._waiting_until,
         )
@@ -88,13 +90,13 @@ class QuorumDelayMeter:
         return calls.delay_s(now), max(streams.delay_s(now), self._published_s(peer, STRIPE_DELAY))
 
     def _measure_set(
-        self, view: SetView, local_s: list[float], by_node: dict[str, tuple[float, float]]
+        self, view: SetView, local_s: dict[int, float], by_node: dict[str, tuple[float, float]]
     ) -> tuple[float, float, float]:
         delays = []
         for number in self._cluster.online_slots(view):
             slot = view.slots[number]
             if slot.node == self._cluster.me:
-                drive_s = local_s[slot.drive]
+                drive_s = local_s.get(slot.drive, 0.0)
             else:
                 drive_s = self._published_s(slot.node, DRIVE_DELAY.format(slot.drive))
             call_s, stream_s = by_node[slot.node]

@@ -16,7 +16,8 @@ own formed. If every listed node supports segment files, the first format alread
 
 An empty drive in a formed cluster is enrolled with a new id only if it is a whole file system, was accepted or
 was emptied for that purpose, because an unmounted drive looks like an empty directory on the system disk. Other
-drives are excluded with a reason and probed again periodically.
+drives are excluded with a reason and probed again periodically. Under a stored layout, node.cluster.state.drive_finder
+and drive_enrollment take over once the cluster is known.
 
 node.cluster.state.pools adds pools and replaces nodes. A change reaches each node through `merge_peer_format`, and
 counts as known there once it is on the node's drives (`stored_format_revision`). Bootstrap never gives up: it reports
@@ -34,13 +35,14 @@ from msgspec.structs import replace as replace_fields
 
 from node.base.config.feature_levels import LAYOUT, SEGMENTS
 from node.base.config.settings import Settings
-from node.base.errors import ClientError, Unavailable
+from node.base.errors import ClientError, HoldfastError, Unavailable
 from node.base.limits import BOOTSTRAP_REPORT_S, BOOTSTRAP_TIMEOUT_S
 from node.cluster.drives.format_file import (
     ID_BYTES,
     BootstrapState,
     DriveFormat,
     FormatError,
+    LayoutEdit,
     new_format,
     new_pool,
 )
@@ -53,6 +55,8 @@ from node.cluster.drives.startup_classification import (
     configured_drives,
     find_node_replacements,
 )
+from node.cluster.state.drive_enrollment import DriveEnrollment, describe_empty_drive
+from node.cluster.state.drive_finder import DriveFinder, SetPathOpen
 from node.cluster.state.format_files import FormatFileClient, MultiDriveFormatClient
 from node.cluster.state.topology import choose_parity
 from node.runtime.interfaces import Clock, Rng
@@ -81,11 +85,14 @@ class ClusterBootstrap:
         peer_feature_level: Callable[[str], int],
         log: Log,
         prepare_drive: Callable[[str], Awaitable[str]] | None = None,
+        change_layout: Callable[[LayoutEdit, float], Awaitable[object]] | None = None,
+        set_path_open: SetPathOpen = lambda _path, _is_open: None,
     ) -> None:
         """`may_be_taken(path)` returns whether an empty drive needs no acceptance (node.runtime.system.mounts).
 
         `peer_feature_level(node)` returns 0 until that node has sent a heartbeat. `prepare_drive(path)` writes the
-        other files that a replacement drive needs, and returns the error or "".
+        other files that a replacement drive needs, and returns the error or "". `change_layout(edit, deadline)`
+        runs the agreement.
         """
         self._settings = settings
         self._formats = MultiDriveFormatClient(access, clock)
@@ -106,10 +113,29 @@ class ClusterBootstrap:
         self._peer_format: DriveFormat | None = None  # seen before this node is a member
         self.cluster: DriveFormat | None = None  # the formed cluster, as known here
         self.half_formed: DriveFormat | None = None  # from a local drive in state `forming`
-        self.local: tuple[DriveClassification, ...] = ()
+        self._change_layout = change_layout
+        self.agreement_problem = ""  # why the layout does not list this node's drives as they are
+        self.finder = DriveFinder(settings, self._formats, set_path_open)
+        self.enrollment = DriveEnrollment(
+            node=settings.node,
+            finder=self.finder,
+            formats=self._formats,
+            may_format=self._may_format_empty_drive,
+            prepare_drive=prepare_drive,
+            rng=rng,
+            log=log,
+        )
         self.waiting_for: tuple[str, ...] = ()
         # Empty drives of a formed cluster that were not enrolled and need an operator.
         self.left_empty: frozenset[int] = frozenset()
+
+    @property
+    def local(self) -> tuple[DriveClassification, ...]:
+        return self.finder.probes
+
+    @local.setter
+    def local(self, probes: tuple[DriveClassification, ...]) -> None:
+        self.finder.probes = probes
 
     @property
     def local_drive_count(self) -> int:
@@ -126,6 +152,10 @@ class ClusterBootstrap:
             async with self._lock:
                 cluster = await self._discover_cluster()
                 if cluster is not None:
+                    if cluster.has_layout:
+                        cluster = await self.finder.probe(cluster, is_listed_known=True)
+                        has_joined = bool(self._settings.seed_format)
+                        self.enrollment.add_first_drives(cluster, has_just_joined=has_joined)
                     await self._enroll_and_update_local_drives(cluster)
                     assert self.cluster is not None
                     return self.cluster
@@ -178,7 +208,7 @@ class ClusterBootstrap:
         return (await self._probe_local_drives(cluster)).cluster
 
     def _is_this_node_member(self, cluster: DriveFormat) -> bool:
-        return cluster.has_active_drive(self._settings.node, 0)
+        return self._settings.node in cluster.nodes
 
     def _return_cluster_if_member(self, cluster: DriveFormat | None) -> DriveFormat | None:
         """Returns `cluster` if this node is a member. Otherwise records the remedy and returns None."""
@@ -270,21 +300,38 @@ class ClusterBootstrap:
         """
         async with self._lock:
             assert self.cluster is not None, "review comes after run"
-            before = self.local
-            view = await self._probe_local_drives(self.cluster)
-            assert view.cluster is not None
-            self.local = tuple(
-                old if new.kind is DriveStartupState.SILENT and is_saturated(new.drive) else new
-                for old, new in zip(before, view.drives, strict=True)
-            )
-            await self._enroll_and_update_local_drives(view.cluster)
+            probe = self.finder.probe if self.cluster.has_layout else self._probe_listed_drives
+            await self._enroll_and_update_local_drives(await probe(self.cluster, is_saturated))
+        await self._propose_local_drives()
         if self.waiting_for:
             self._log_wait_reasons("drives excluded from the cluster")
 
+    async def _probe_listed_drives(
+        self, cluster: DriveFormat, is_saturated: Callable[[int], bool]
+    ) -> DriveFormat:
+        before = self.local
+        view = await self._probe_local_drives(cluster)
+        assert view.cluster is not None
+        self.local = tuple(
+            old if new.kind is DriveStartupState.SILENT and is_saturated(new.drive) else new
+            for old, new in zip(before, view.drives, strict=True)
+        )
+        return view.cluster
+
+    async def _propose_local_drives(self) -> None:
+        """Runs without the lock, which the agreement needs to store its result."""
+        try:
+            if self._change_layout is not None and (edit := self.enrollment.build_edit()):
+                await self._change_layout(edit, self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S)
+                await self.write_format_to_local_drives()
+            self.agreement_problem = ""
+        except HoldfastError as error:
+            self.agreement_problem = str(error) or type(error).__name__
+
     async def accept_empty_drive(self, drive: int) -> DriveClassification:
         """Enrolls an empty local drive that is not a whole file system. Raises ClientError if that is impossible."""
-        if not 0 <= drive < len(self._local_drives):
-            raise ClientError(f"this node has drives 1 to {len(self._local_drives)}")
+        if not 0 <= drive < (count := len(self.local or self._local_drives)):
+            raise ClientError(f"this node has drives 1 to {count}")
         if self.cluster is None:
             raise ClientError("the cluster is not formed yet; its drives need no acceptance")
         self._accepted.add(drive)
@@ -293,7 +340,7 @@ class ClusterBootstrap:
         finally:
             self._accepted.discard(drive)
         probe = self.local[drive]
-        if probe.kind is not DriveStartupState.OURS:
+        if probe.kind is not DriveStartupState.OURS and not self.enrollment.is_waiting(probe):
             raise ClientError(f"the drive cannot be accepted: {probe}")
         return probe
 
@@ -328,6 +375,7 @@ class ClusterBootstrap:
         async with self._lock:
             if self.cluster is not None:
                 await self._rewrite_outdated_format_files(self.cluster)
+                self._adopt_format_and_notify(self.cluster)
 
     @property
     def is_format_stored(self) -> bool:
@@ -359,8 +407,8 @@ class ClusterBootstrap:
 
     async def _store_and_adopt_format(self, cluster: DriveFormat) -> None:
         failed = await self._rewrite_outdated_format_files(cluster)
-        working = sum(probe.kind is DriveStartupState.OURS for probe in self.local)
-        if failed and len(failed) == working:
+        working = sum(probe.format is not None for probe in self.local)
+        if failed and len(failed) >= working:
             raise Unavailable(f"no drive of this node could store the change: {'; '.join(failed)}")
         self._adopt_format_and_notify(cluster)
 
@@ -396,6 +444,9 @@ class ClusterBootstrap:
         before = self.local
         if self.cluster is not None:
             cluster = cluster.merge(self.cluster)
+        if cluster.has_layout:
+            await self._follow_layout(cluster)
+            return
         for probe in before:
             if cluster.is_alone_in_set(probe.node, probe.drive):
                 continue  # nothing could rebuild it
@@ -412,8 +463,27 @@ class ClusterBootstrap:
         )
         self._adopt_format_and_notify(cluster)
 
+    async def _follow_layout(self, layout: DriveFormat) -> None:
+        self.finder.match(layout)
+        if self.cluster is not None:
+            self._adopt_format_and_notify(layout)  # unbinds the drives that are about to change
+        await self.finder.store(layout)
+        self.finder.match(layout := layout.merge(self.cluster or layout))
+        await self.enrollment.format_candidates(layout)
+        self._adopt_format_and_notify(layout)
+        assert self.cluster is not None
+        if self.cluster.revision == layout.revision:  # otherwise the newer one must be stored first
+            for path in self.finder.close_unused_paths(layout, keep=self.enrollment.adding):
+                self._log.info("unused drive closed", path=path)
+        self.left_empty = frozenset(
+            f.drive for f in self.local if f.kind is DriveStartupState.EMPTY
+        )
+        self.waiting_for = self.enrollment.describe_problems(self.cluster, self.agreement_problem)
+
     async def _rewrite_outdated_format_files(self, cluster: DriveFormat) -> tuple[str, ...]:
         """Writes the format to the local drives that are outdated. Returns the error messages."""
+        if cluster.has_layout:
+            return await self.finder.store(cluster)
         stale = [
             f
             for f in self.local
@@ -465,7 +535,13 @@ class ClusterBootstrap:
             # Peers may have sent updates while the drives were written.
             cluster = cluster.merge(self.cluster)
         self.cluster = cluster
-        seen = (cluster.cluster_wide_fields, tuple((f.kind, f.reason) for f in self.local))
+        if cluster.has_layout:
+            self.finder.match(cluster)
+            self.enrollment.forget_added_paths()
+        seen = (
+            cluster.cluster_wide_fields,
+            tuple((f.kind, f.reason, f.member) for f in self.local),
+        )
         if seen != self._notified:
             self._notified = seen
             for listener in self._listeners:
@@ -484,13 +560,7 @@ class ClusterBootstrap:
 def _describe_excluded_drive(probe: DriveClassification, cluster: DriveFormat) -> str:
     if probe.kind is not DriveStartupState.EMPTY:
         return str(probe)
-    if cluster.is_alone_in_set(probe.node, probe.drive):
-        return f"{probe}, and no other drive has its data: mount the original drive"
-    return (
-        f"{probe} in a formed cluster and not a whole file system: mount the drive "
-        "(then restart the container, if any), or run "
-        f"`holdfast drive accept {probe.node}:{probe.path}`"
-    )
+    return describe_empty_drive(probe, cluster.is_alone_in_set(probe.node, probe.drive))
 
 
 def _is_format_outdated(stored: DriveFormat, cluster: DriveFormat) -> bool:

@@ -81,6 +81,10 @@ class RpcFormatFileClient:
         else:
             await self._call_peer(node, WriteFormatRequest(drive, data), deadline)
 
+    async def reset(self, drive: int, old_id: bytes, data: bytes, *, deadline: float) -> None:
+        op = drive_ops.ResetContents(old_id, data)
+        await self._dispatcher.request_by_drive_index(drive, op, deadline=deadline)
+
     async def _call_peer(
         self, node: str, request: ReadFormatRequest | WriteFormatRequest, deadline: float
     ) -> drive_ops.Reply:

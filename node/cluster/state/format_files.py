@@ -27,6 +27,9 @@ class FormatFileClient(Protocol):
 
     async def write(self, node: str, drive: int, data: bytes, *, deadline: float) -> None: ...
 
+    async def reset(self, drive: int, old_id: bytes, data: bytes, *, deadline: float) -> None:
+        """Empties a local drive, and gives it a format with a new id."""
+
 
 class MultiDriveFormatClient:
     """Accesses the format files of many drives, and reports failures per drive instead of raising.
@@ -40,8 +43,10 @@ class MultiDriveFormatClient:
         self._clock = clock
         self._permits = asyncio.Semaphore(MAX_NODE_DRIVES)
 
-    async def read(self, drives: Sequence[ConfiguredDrive]) -> list[FormatResponse]:
-        async def one(place: ConfiguredDrive) -> FormatResponse:
+    async def read(
+        self, drives: Sequence[ConfiguredDrive | DriveClassification]
+    ) -> list[FormatResponse]:
+        async def one(place: ConfiguredDrive | DriveClassification) -> FormatResponse:
             try:
                 async with self._permits:
                     deadline = self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S
@@ -55,15 +60,24 @@ class MultiDriveFormatClient:
         self, plan: DriveFormat, targets: Sequence[DriveClassification], state: BootstrapState
     ) -> list[str]:
         """Writes each drive's own format. Returns an error message per drive, "" on success."""
+        writes = (self.write_one(t, plan.copy_for_drive(t.node, t.drive, state)) for t in targets)
+        return await asyncio.gather(*writes)
 
-        async def one(target: DriveClassification) -> str:
-            try:
-                async with self._permits:
-                    data = encode_format(plan.copy_for_drive(target.node, target.drive, state))
-                    deadline = self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S
+    async def write_candidate(self, target: DriveClassification, value: DriveFormat) -> str:
+        """Formats a local drive under a new id, and empties it first if it has one."""
+        old = target.format or target.excluded_format
+        return await self.write_one(target, value, bytes.fromhex(old.drive_id) if old else b"")
+
+    async def write_one(
+        self, target: DriveClassification, value: DriveFormat, old_id: bytes = b""
+    ) -> str:
+        try:
+            async with self._permits:
+                data, deadline = encode_format(value), self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S
+                if old_id:
+                    await self._access.reset(target.drive, old_id, data, deadline=deadline)
+                else:
                     await self._access.write(target.node, target.drive, data, deadline=deadline)
-            except HoldfastError as error:
-                return f"{target.node}{target.path}: its format could not be written ({error})"
-            return ""
-
-        return await asyncio.gather(*(one(target) for target in targets))
+        except HoldfastError as error:
+            return f"{target.node}{target.path}: its format could not be written ({error})"
+        return ""

@@ -87,7 +87,9 @@ class RollbackCheck:
     def apply_topology(self, topology: Topology) -> None:
         self._topology = topology
         shared = (s.nodes for s in topology.sets if self._me in s.nodes)
-        self._set_peers = frozenset(node for nodes in shared for node in nodes) - {self._me}
+        self._set_peers = frozenset(
+            node for nodes in shared for node in nodes if node in topology.nodes
+        ) - {self._me}
         self._set_drives = {
             local.drive_id: tuple(slot.drive_id for slot in erasure_set.slots)
             for erasure_set in topology.sets
@@ -120,11 +122,12 @@ class RollbackCheck:
         self._discard_responses_if_peer_lost(set_peers)
         peers = self._peers_to_contact(set_peers)
         await asyncio.gather(*(self._exchange_watermarks_with_peer(peer) for peer in peers))
-        if self._waiting and self._has_enough_responses(set_peers):
+        self._waiting.intersection_update(drives)
+        if admitted := [d for d in drives if d in self._waiting and self._has_enough_responses(d)]:
             await asyncio.gather(
                 *(
                     self._exchange_watermarks_with_drive(d, pass_rollback_check=True)
-                    for d in tuple(self._waiting)
+                    for d in admitted
                 )
             )
 
@@ -134,7 +137,7 @@ class RollbackCheck:
     ) -> None:
         first = drive not in self._kept
         kept = Marks() if first else self._kept[drive]
-        unsent = self._known.newer_than(kept, self._set_drives.get(drive))
+        unsent = self._known.newer_than(kept, self._set_drives.get(drive, ()))
         op = drive_ops.StoreWatermarks(
             unsent, pass_rollback_check=pass_rollback_check, include_others=first
         )
@@ -222,6 +225,7 @@ class RollbackCheck:
         return self._topology is not None and all(
             drive.drive_id in self._kept or drive.state is not DriveState.STARTING
             for drive in self._dispatcher.local_drives()
+            if drive.drive_id in self._set_drives
         )
 
     def _merge_watermarks(self, received: Iterable[Watermark], sender: str) -> None:
@@ -230,10 +234,13 @@ class RollbackCheck:
             if slot is not None and self._known.add(mark) and slot.node != sender:
                 self._responded.discard(slot.node)
 
-    def _has_enough_responses(self, set_peers: frozenset[str]) -> bool:
+    def _has_enough_responses(self, drive: bytes) -> bool:
+        """A spare has no writes to lose. The round includes the peers of other sets, which relay watermarks too."""
         assert self._topology is not None
-        if any(self._may_be_online(peer) and peer not in self._responded for peer in set_peers):
+        if drive not in self._set_drives:
+            return True
+        if any(self._may_be_online(p) and p not in self._responded for p in self._set_peers):
             return False
         there = {*self._responded, self._me}
-        mine = (s for s in self._topology.sets if self._me in s.nodes)
+        mine = (s for s in self._topology.sets if any(slot.drive_id == drive for slot in s.slots))
         return all(sum(slot.node in there for slot in s.slots) * 2 >= len(s.slots) for s in mine)

@@ -130,6 +130,7 @@ DRIVE_OPERATIONS: dict[str, CallPolicy] = {
     "IdentityRead": CallPolicy(attempt_s=3.0, max_running=16),
     "Remember": CallPolicy(attempt_s=3.0, max_running=16),
     "Believe": CallPolicy(attempt_s=5.0, max_running=16),
+    "ResetContents": CallPolicy(attempt_s=5.0, max_running=16),
     "Retire": CallPolicy(attempt_s=5.0, max_running=16),
     "IdentityLogList": CallPolicy(attempt_s=3.0, max_running=16),
     "IdentityLogRead": CallPolicy(attempt_s=3.0, max_running=16),

@@ -64,7 +64,7 @@ class Catalog:
         `fresh` means that the drive was just formatted. Otherwise an empty catalog has lost its data. `slot` is the
         drive's position in its erasure set. The caller must run `recover_segments` before it uses the catalog.
         """
-        self._slot = slot
+        self.slot = slot
         self.no_parity = no_parity  # nothing can be repaired, so even damaged data is kept
         self.uses_segments = False
         self.segments = SegmentStore(self, segment_directory)
@@ -433,9 +433,9 @@ class Catalog:
 
     def enqueue_own_repair(self, key: bytes, epoch: bytes) -> None:
         """Queues the repair of a version on this drive. It joins an entry for a newer version, if there is one."""
-        if self._slot is not None:
+        if self.slot is not None:
             old = self.get_repair_entry(key)
-            self.enqueue_repair(key, epoch if old is None else max(epoch, old.epoch), (self._slot,))
+            self.enqueue_repair(key, epoch if old is None else max(epoch, old.epoch), (self.slot,))
 
     def dequeue_repair(self, key: bytes, epoch: bytes, slots: tuple[int, ...] = ()) -> None:
         """Removes `slots`, or all slots if it is empty, from a key's repair entry."""

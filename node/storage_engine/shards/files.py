@@ -123,8 +123,12 @@ class _LatencyAverage:
 
 
 def _run_jobs(jobs: queue.SimpleQueue[Operation]) -> None:
-    while True:
-        jobs.get()()
+    while (job := jobs.get()) is not _last_job:
+        job()
+
+
+def _last_job() -> None:
+    """Ends the thread that takes it from the queue."""
 
 
 def _run_and_finish(work: Callable[[], drive_ops.Reply], finish: ResultCallback) -> None:
@@ -168,6 +172,10 @@ class ShardFiles:
             threading.Thread(
                 target=_run_jobs, args=(jobs,), name=f"files-{number}", daemon=True
             ).start()
+
+    def stop_threads(self) -> None:
+        for jobs in (self._jobs, self._read_jobs) * limits.DRIVE_FILE_THREADS:
+            jobs.put(_last_job)
 
     # ---- staging ---------------------------------------------------------------------------------
     def open(

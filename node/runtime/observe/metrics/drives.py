@@ -99,6 +99,13 @@ class DriveMetrics:
             drive, state != _ONLINE, is_error=not stalled_with_others
         )
 
+    def forget_drive(self, drive: str) -> None:
+        """Drops the gauges of a drive that has left, so that no alert keeps firing for it."""
+        space = (self._total, self._free, self._reserve, self._live, self._reclaimable)
+        for family in (self._states, self._unconverted, self._delays, self._saturated, *space):
+            family.remove(drive)
+        self._condition.members.pop(drive, None)
+
     def record_operation(self, drive: str, operation: str, seconds: float) -> None:
         cell = self._cells.get((drive, operation))
         if cell is None:

@@ -70,7 +70,7 @@ class DriveRebuilder:
         self._new_set_problems: dict[int, str] = {}
 
     def is_due(self) -> bool:
-        has_work = self._drives.rebuilding_drives_bitmask() or self.rebuilds
+        has_work = self._drives.is_any_slot_rebuilding() or self.rebuilds
         return bool(has_work) and self._clock.monotonic() >= self._retry_at
 
     async def run_once(self) -> None:

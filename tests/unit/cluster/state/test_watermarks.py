@@ -116,7 +116,8 @@ class Nodes:
             for n in self.nodes.values()
         }
         one = SimpleNamespace(nodes=tuple(self.nodes), slots=tuple(slots.values()))
-        node.marks.apply_topology(SimpleNamespace(sets=(one,), find_slot=slots.get))  # type: ignore[arg-type]
+        topology: Any = SimpleNamespace(nodes=one.nodes, sets=(one,), find_slot=slots.get)
+        node.marks.apply_topology(topology)
         node.task = asyncio.get_running_loop().create_task(self.turns(node.marks))
 
     async def turns(self, marks: RollbackCheck) -> None:

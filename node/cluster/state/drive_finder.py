@@ -1,0 +1,177 @@
+"""Finds this node's drives under a stored layout, keeps their format.json current, and closes those that have left.
+
+The node starts with its listed paths, and opens the stored path of each drive that it does not find there. A path
+keeps its index until the node stops. The caller serializes the coroutines (node.cluster.state.bootstrap).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection
+from dataclasses import replace
+
+from msgspec.structs import replace as replace_fields
+
+from node.base.config.settings import Settings
+from node.cluster.drives.drive_matching import list_expected_drives, match_drives
+from node.cluster.drives.format_file import BootstrapState, DriveFormat
+from node.cluster.drives.members import LayoutDrive
+from node.cluster.drives.startup_classification import (
+    DriveClassification,
+    DriveStartupState,
+    classify_response,
+)
+from node.cluster.state.format_files import MultiDriveFormatClient
+
+# Starts (True) or stops (False) the process of a path. A new path gets the next index.
+SetPathOpen = Callable[[str, bool], None]
+
+
+class DriveFinder:
+    def __init__(
+        self, settings: Settings, formats: MultiDriveFormatClient, set_path_open: SetPathOpen
+    ) -> None:
+        self._node, self._listed = settings.node, settings.local_drive_paths
+        self._formats = formats
+        self._set_path_open = set_path_open
+        self._used_paths: set[str] = set()  # every path at which a drive has been expected
+        self._last_paths: set[str] = set()
+        self.probes: tuple[DriveClassification, ...] = ()  # by index
+
+    def match(self, layout: DriveFormat) -> None:
+        self.probes = match_drives(layout, self._node, self.probes, self._listed)
+        self._used_paths.update(probe.path for probe in self.probes if probe.member)
+
+    def list_unplaced_drives(self, layout: DriveFormat) -> list[LayoutDrive]:
+        placed = {probe.member.id for probe in self.probes if probe.member}
+        return [d for d in list_expected_drives(layout, self._node) if d.id not in placed]
+
+    async def probe(
+        self,
+        layout: DriveFormat,
+        is_saturated: Callable[[int], bool] = lambda _: False,
+        *,
+        is_listed_known: bool = False,
+    ) -> DriveFormat:
+        """Reads every open path, and returns the newest layout. `is_listed_known` skips the listed ones."""
+        self._reopen_listed_paths_if_needed(layout)
+        seen = set(range(len(self._listed) if is_listed_known else 0))
+        if is_listed_known or not self._list_open_paths():
+            self._open_paths_of_missing_drives(layout)
+        while due := [p for p in self._list_open_paths() if p.drive not in seen]:
+            seen.update(probe.drive for probe in due)
+            for probe, response in zip(due, await self._formats.read(due), strict=True):
+                old, new = self.probes[probe.drive], classify_response(probe, response)
+                if new.kind is DriveStartupState.SILENT and is_saturated(new.drive):
+                    continue
+                self._update(replace(new, member=old.member, copy_of=old.copy_of))
+                if new.format is not None and layout.is_compatible(new.format):
+                    layout = layout.merge(new.format)
+            self._open_paths_of_missing_drives(layout)
+        return layout
+
+    def _open_paths_of_missing_drives(self, layout: DriveFormat) -> None:
+        self.match(layout)
+        for drive in self.list_unplaced_drives(layout):
+            if drive.path:
+                self.open_path(drive.path)
+
+    def _reopen_listed_paths_if_needed(self, layout: DriveFormat) -> None:
+        """If only former drives are listed, the next start depends on them to name the current paths."""
+        paths = {drive.path for drive in list_expected_drives(layout, self._node)}
+        if paths != self._last_paths and paths.isdisjoint(self._listed):
+            for probe in self.probes[: len(self._listed)]:
+                if probe.left_in_order:
+                    self.open_path(probe.path)
+        self._last_paths = paths
+
+    def _list_open_paths(self) -> list[DriveClassification]:
+        return [probe for probe in self.probes if probe.kind is not DriveStartupState.CLOSED]
+
+    def open_path(self, path: str) -> int:
+        """Returns the path's index."""
+        index = next((p.drive for p in self.probes if p.path == path), len(self.probes))
+        if index == len(self.probes) or self.probes[index].kind is DriveStartupState.CLOSED:
+            self._set_path_open(path, True)
+            kind = DriveStartupState.SILENT
+            self._update(DriveClassification(node=self._node, drive=index, path=path, kind=kind))
+        return index
+
+    def _update(self, probe: DriveClassification) -> None:
+        self.probes = (*self.probes[: probe.drive], probe, *self.probes[probe.drive + 1 :])
+
+    async def store(self, layout: DriveFormat) -> tuple[str, ...]:
+        """Writes the layout to the outdated drives and candidates. Returns the error messages."""
+        writes = []
+        for probe in match_drives(layout, self._node, self.probes, self._listed):
+            stored = probe.format
+            if stored is None and _has_left_in_order(probe, layout):
+                stored = probe.excluded_format
+            if stored is None:
+                continue
+            if drive := layout.drives_by_id.get(stored.drive_id):
+                wanted = self.build_format(layout, drive.id, drive.number, None)
+            else:
+                wanted = self.build_format(layout, stored.drive_id, stored.drive, stored.replaces)
+            if wanted != stored:
+                writes.append(self.write(probe.drive, wanted))
+        return tuple(filter(None, await asyncio.gather(*writes)))
+
+    def build_format(
+        self, layout: DriveFormat, drive_id: str, number: int, replaces: str | None
+    ) -> DriveFormat:
+        return replace_fields(
+            layout,
+            drive_id=drive_id,
+            node=self._node,
+            drive=number,
+            state=BootstrapState.FORMED,
+            replaces=replaces,
+        )
+
+    async def write(self, index: int, wanted: DriveFormat) -> str:
+        """Returns the error message, or "". Call `match` afterwards."""
+        if not (failed := await self._formats.write_one(self.probes[index], wanted)):
+            self.record_format(index, wanted)
+        return failed
+
+    def record_format(self, index: int, stored: DriveFormat) -> None:
+        self._update(replace(self.probes[index], format=stored, excluded_format=None))
+
+    def close_unused_paths(self, layout: DriveFormat, keep: Collection[str]) -> list[str]:
+        """Closes the paths that need no attention, so that they can be unmounted, and returns them."""
+        found = sum(bool(probe.member and probe.format) for probe in self.probes)
+        is_any_missing = found < len(list_expected_drives(layout, self._node))
+        lost = {drive.path for drive in layout.drives_of(self._node)}
+        closed = []
+        for probe in self._list_open_paths():
+            if probe.member is not None or probe.path in keep:
+                continue
+            is_former = probe.kind is DriveStartupState.FORMER or probe.path in lost
+            is_unused = probe.path not in self._listed or probe.path in self._used_paths
+            # A missing drive may yet appear at a newly listed path.
+            is_dead = probe.kind is DriveStartupState.SILENT and not is_any_missing
+            if is_former or is_unused or is_dead:
+                self._set_path_open(probe.path, False)
+                self._update(
+                    DriveClassification(
+                        node=self._node,
+                        drive=probe.drive,
+                        path=probe.path,
+                        kind=DriveStartupState.CLOSED,
+                        left_in_order=_has_left_in_order(probe, layout),
+                    )
+                )
+                closed.append(probe.path)
+        return closed
+
+
+def _has_left_in_order(probe: DriveClassification, layout: DriveFormat) -> bool:
+    """Returns whether a former drive left without data. A lost one keeps its format.json, which a salvage needs."""
+    stored = probe.excluded_format
+    if probe.kind is not DriveStartupState.FORMER or stored is None or stored.node != probe.node:
+        return False
+    if stored.drive_id in layout.drives_by_id:
+        return False
+    was_drained = any(stored.drive_id in ids for pool in layout.pools for ids in pool.sets)
+    return was_drained or stored.drive_id not in stored.slots_by_id
