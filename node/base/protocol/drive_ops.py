@@ -558,7 +558,7 @@ class AcceptRollback(msgspec.Struct, array_like=True, frozen=True, tag=44):
     watermarks: tuple[Watermark, ...]
 
 
-class ResetContents(msgspec.Struct, array_like=True, frozen=True, tag=70):
+class ResetContents(msgspec.Struct, array_like=True, frozen=True, tag=83):
     """Empties the drive `old_id`, which must hold no slot, and gives it a new format.json. Synced. Returns Done."""
 
     old_id: bytes

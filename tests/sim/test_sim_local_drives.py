@@ -1,0 +1,226 @@
+"""Tests drives that are added, replaced, moved, emptied and removed under a stored layout."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Any
+
+import pytest
+
+from node.app.storage_node import Node
+from node.base.errors import ClientError, Unavailable
+from node.cluster.drives import layout_edits
+from node.cluster.drives.dispatcher import peek_operation_name
+from node.cluster.drives.format_file import DriveFormat, decode_format
+from node.cluster.drives.members import MemberState
+from tests.sim.drive import SimDrive
+from tests.sim.object_requests import get, put
+from tests.sim.world import SimulatedCluster, simulate
+
+pytestmark = pytest.mark.system
+
+OBJECTS = {"small": b"small", "large": bytes(range(256)) * 4096}
+
+
+def run(
+    scenario: Callable[[SimulatedCluster], Awaitable[None]], seed: int = 1, **shape: Any
+) -> None:
+    """Runs the scenario on a cluster with objects, which must end healthy and without notices."""
+
+    async def checked(world: SimulatedCluster) -> None:
+        await world.start()
+        assert (await world.client.request(1, "PUT", "/bucket")).status == 200
+        for key, body in OBJECTS.items():
+            await put(world, 1, key, body)
+        await scenario(world)
+        await settle(world)
+        await put(world, 1, "last", b"last")
+        assert {key: await get(world, 1, key) for key in OBJECTS} == OBJECTS
+        scan = world.maintenance(1).redundancy_scanner.scan_now(deadline=world.now + 60)
+        assert (await world.on(1, scan)).is_healthy
+        assert not any(node(world, n).formation.bootstrap.waiting_for for n in world.boxes)
+
+    assert simulate(checked, seed=seed, **shape).anomalies == []
+
+
+def node(world: SimulatedCluster, number: int = 1) -> Node:
+    running = world.boxes[number].node
+    assert running is not None
+    return running
+
+
+def layout(world: SimulatedCluster) -> DriveFormat:
+    found = node(world).formation.bootstrap.cluster
+    assert found is not None
+    return found
+
+
+def stored(drive: SimDrive) -> DriveFormat:
+    return decode_format(bytes(drive.disk.file(f"{drive.path}/format.json").data))
+
+
+async def settle(world: SimulatedCluster) -> None:
+    await asyncio.sleep(7)  # virtual time, in which every node reviews its drives
+    await world.wait_healthy(90)
+
+
+async def add(world: SimulatedCluster, path: str) -> str:
+    await world.on(1, node(world).formation.drives.add(path, deadline=world.now + 10))
+    return stored(world.room.drive_at(path)).drive_id
+
+
+async def restart(world: SimulatedCluster) -> None:
+    world.power_off(1)
+    world.power_on(1)
+    await settle(world)
+
+
+async def release(world: SimulatedCluster, drive_id: str) -> None:
+    state = MemberState.RELEASED
+    await world.change_layout(partial(layout_edits.set_drive_states, ids=[drive_id], state=state))
+
+
+async def hand_over(world: SimulatedCluster, old: str, new: str) -> None:
+    await world.change_layout(
+        lambda now: layout_edits.hand_over_slots(now, {old: new}) if old in now.slots_by_id else now
+    )
+
+
+def swap(world: SimulatedCluster, one: SimDrive, two: SimDrive) -> None:
+    one.disk, two.disk, one.log, two.log = two.disk, one.disk, two.log, one.log
+    for drive in (one, two):
+        drive.disk.path = drive.path
+        world.room.files.disks[drive.path] = drive.disk
+
+
+@pytest.mark.parametrize("workers", [1, 2])
+def test_added_drive_takes_over_and_the_lost_one_returns_as_a_spare(workers: int) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
+        old, before = world.drive(1, 1), stored(world.drive(1, 1)).drive_id
+        spare = await add(world, world.add_drive(1))
+        await settle(world)
+        dispatcher = node(world).core.dispatcher
+        assert dispatcher.online_drives_bitmask() == 0b111
+        assert dispatcher.rebuilding_drives_bitmask() == 0b100
+        assert not node(world).status_exchange.is_any_drive_rebuilding()
+        assert not world.maintenance(1).rebuilder.is_due()
+        last = stored(old)
+        await hand_over(world, before, spare)
+        with pytest.raises(ClientError, match="degraded"):
+            await add(world, old.path)
+        for step in (settle, restart):
+            await step(world)
+            await put(world, 1, "mirrored", OBJECTS["large"])
+            assert old.process is not None and not old.process.is_running
+            assert node(world).core.dispatcher.online_drives_bitmask() == 0b110
+            assert stored(old) == last
+        again = await add(world, old.path)
+        assert [drive.id for drive in layout(world).spares] == [again] != [before]
+        await hand_over(world, spare, again)
+
+    run(scenario, nodes=1, drives=2, workers=workers)
+
+
+def test_enrollment_waits_for_a_majority() -> None:
+    async def scenario(world: SimulatedCluster) -> None:
+        for number in world.boxes:
+            world.power_off(number)
+        world.drive(1, 2).wipe()
+        world.power_on(1)
+        await asyncio.sleep(12)
+        candidate = stored(world.drive(1, 2))
+        assert candidate.replaces in layout(world).slots_by_id
+        assert node(world).formation.bootstrap.waiting_for
+        with pytest.raises(Unavailable):
+            await add(world, world.add_drive(1))
+        world.power_on(2)
+        world.power_on(3)
+        await world.until(lambda: candidate.drive_id in layout(world).slots_by_id, 30)
+        assert len(layout(world).spares) == 1
+
+    run(scenario, nodes=3, drives=2)
+
+
+@pytest.mark.parametrize("event", ["replace", "release"])
+@pytest.mark.parametrize(
+    "step", [pytest.param(n, marks=() if n in (2, 8) else pytest.mark.full) for n in range(1, 13)]
+)
+def test_power_cut_during_enrollment(event: str, step: int) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
+        spare = await add(world, world.add_drive(1))
+        old = spare if event == "release" else stored(world.drive(1, 1)).drive_id
+        if event == "release":
+            await release(world, spare)
+        else:
+            world.power_off(1)
+            world.drive(1, 1).wipe()
+            world.power_on(1)
+        writes = 0
+
+        def cut(_number: int, _drive: SimDrive, frame: bytes) -> None:
+            nonlocal writes
+            if peek_operation_name(frame[16:]) in ("FormatWrite", "VotesWrite", "ResetContents"):
+                writes += 1
+                if writes == step:
+                    world.power_off(1)
+
+        world.on_drive_op = cut
+        await world.until(lambda: not world.boxes[1].powered, 30)
+        world.power_on(1)
+        await settle(world)
+        ids = {stored(drive).drive_id for drive in world.boxes[1].drives}
+        assert ids == set(layout(world).drives_by_id) and old not in ids
+        assert len(layout(world).spares) == 1
+
+    run(scenario, seed=step, nodes=1, drives=2)
+
+
+@pytest.mark.parametrize("change", ["swap while running", "swap", "reorder", "swap and replace"])
+def test_drives_are_found_by_id(change: str) -> None:
+    async def scenario(world: SimulatedCluster) -> None:
+        box = world.boxes[1]
+        if change != "swap while running":
+            world.power_off(1)
+        if change == "reorder":
+            box.volumes = world.volumes[::-1]
+        else:
+            swap(world, *box.drives[:2])
+        if change == "swap and replace":
+            box.drives[0].wipe()
+        if not box.powered:
+            world.power_on(1)
+        await settle(world)
+        await settle(world)
+        paths = {drive.id: drive.path for drive in layout(world).drives}
+        assert paths == {stored(drive).drive_id: drive.path for drive in box.drives}
+        assert sum(layout(world).pools[0].generations[0]) == (change == "swap and replace")
+
+    run(scenario, nodes=1, drives=3)
+
+
+def test_joined_node_empties_and_outlives_its_only_listed_drive() -> None:
+    async def scenario(world: SimulatedCluster) -> None:
+        await world.join(world.add_machine(drives=1))
+        listed, seen = world.drive(2, 1), set()
+        for _ in range(2):
+            await settle(world)
+            (spare,) = layout(world).spares
+            assert spare.id not in seen
+            seen.add(spare.id)
+            await release(world, spare.id)
+        for _ in range(2):
+            await settle(world)
+            (spare,) = layout(world).spares
+            path = world.add_drive(2)
+            await world.on(2, node(world, 2).formation.drives.add(path, deadline=world.now + 10))
+            await world.change_layout(partial(layout_edits.drop_drives, ids=[spare.id]))
+        await settle(world)
+        assert [drive.path for drive in stored(listed).spares] == [path]
+        world.power_off(2)
+        world.power_on(2)
+        await settle(world)
+        assert node(world, 2).core.drive_paths == (path,)
+
+    run(scenario, nodes=1, drives=1)
