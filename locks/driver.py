@@ -54,7 +54,9 @@ class HeldLock:
         self._service = service
         self._runner = pursuit
         self._keeper = keeper
-        self._later_grantors: set[str] = set()  # since the servers changed
+        self._grantors = (
+            pursuit.round.granted
+        )  # shared until the servers change, to include late grants
         self._released = False
 
     def valid(self) -> bool:
@@ -274,6 +276,7 @@ class LockService:
         # A quorum of a changed list may need servers that have never granted this lock.
         has_changed = runner.revision != self.revision
         if has_changed:
+            held._grantors = [server for server in self.servers if server in held._grantors]
             keeper.set_quorum(len(self.servers), quorum_of(held.mode, len(self.servers)))
         number = keeper.begin_refresh(now_s)
         refresh = Refresh(held.resources, held.owner, held.mode, self.revision)
@@ -282,7 +285,7 @@ class LockService:
 
         def then(server: str, reply: Reply | None) -> None:
             if isinstance(reply, Granted):
-                held._later_grantors.add(server)
+                held._grantors.append(server)
                 reply = Refreshed(True)
             if isinstance(reply, Refreshed) and held in self._held:
                 now_s = self.clock.monotonic()
@@ -291,9 +294,8 @@ class LockService:
                     self._mark_lost(held)
 
         runner.everywhere = True
-        grantors = held._later_grantors.union(runner.round.granted)
         for server in self.servers:
-            message = acquire if has_changed and server not in grantors else refresh
+            message = acquire if has_changed and server not in held._grantors else refresh
             self.call(server, message, self.policy.refresh_s, then)
 
     def _mark_lost(self, held: HeldLock) -> None:

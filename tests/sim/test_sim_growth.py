@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from typing import Any
 
 import pytest
@@ -23,7 +24,9 @@ def test_identity_majority_counts_nodes_added_during_startup(
         """Adds two nodes to the revisions in `expanded`."""
         topology = build(settings, cluster)
         if cluster.revision in expanded:
-            vars(topology)["lock_servers"] = (*topology.nodes, "node5:9002", "node6:9002")
+            return dataclasses.replace(
+                topology, voters=(*topology.nodes, "node5:9002", "node6:9002")
+            )
         return topology
 
     async def scenario(world: SimulatedCluster) -> None:

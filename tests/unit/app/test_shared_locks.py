@@ -95,6 +95,18 @@ def release(process, owner, resources=(KEY,)):
     process.handle_one_way_request(encode(Release(resources, owner)))
 
 
+def test_no_process_grants_under_replaced_servers():
+    async def scenario(server):
+        server.main.apply_voters_revision(2)
+        for process in (server.main, *server.workers):
+            assert (await acquire(process, ONE)).reason is RefusalReason.OUTDATED
+        request = encode(Acquire((KEY,), LockMode.WRITE, ONE, 1.0, revision=1))
+        assert isinstance(server.workers[0].handle_encoded_request(request), Granted)
+        assert server.main.count_locks() == 1
+
+    run_scenario(scenario)
+
+
 def test_uncontended_locks_do_not_reach_the_main_process():
     async def scenario(server):
         first, second = server.workers
