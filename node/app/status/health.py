@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
 
@@ -39,10 +40,10 @@ def build_health_snapshot(node: NodeStatusSource) -> ClusterSnapshot:
     shapes, offline = [], {}
     for view in cluster.views:
         online = cluster.online_slots(view) - cluster.rebuilding_slots(view)
-        counts = {member.node: len(member.slots) for member in view.members}
+        counts = Counter(view.node_of)  # with the vacant slots, which quorums include
         shapes.append(SetLayout(index=view.index, k=view.geometry.k, drives=counts))
         for member in view.members:
-            missing = sum(slot not in online for slot in member.slots)
+            missing = counts[member.node] - len(online.intersection(member.slots))
             if missing and member.node in alive:
                 offline[member.node, view.index] = missing
     return ClusterSnapshot(

@@ -811,6 +811,7 @@ class FenceState(msgspec.Struct, array_like=True, frozen=True, tag=111):
     generations: tuple[tuple[str, int], ...] = ()
     more: bool = False  # further bucket fences follow
     keys_estimate: int = 0  # set if the request had a limit
+    view: int = 0  # the newest that the drive has adopted
 
 
 class RepairPage(msgspec.Struct, array_like=True, frozen=True, tag=130):

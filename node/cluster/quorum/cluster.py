@@ -48,7 +48,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class SetMember:
-    """One node of an erasure set, with its slots and their drives in order."""
+    """One node of an erasure set, with its slots and their drives in order. Vacant slots are left out."""
 
     node: str
     slots: tuple[int, ...]
@@ -94,19 +94,22 @@ class SetView:
         self.n = len(erasure_set.slots)
         self.drive_of = tuple(slot.drive_id for slot in erasure_set.slots)
         self.node_of = tuple(slot.node for slot in erasure_set.slots)
+        # A vacant slot counts towards the size of quorums, but gets no request and no repair.
+        self.vacant = frozenset(i for i, slot in enumerate(self.slots) if slot.is_vacant)
+        self.occupied = tuple(i for i in range(self.n) if i not in self.vacant)
         names = list(dict.fromkeys(self.node_of))
         self.members = tuple(
             SetMember(
                 name,
-                tuple(i for i, node in enumerate(self.node_of) if node == name),
-                tuple(slot.drive_id for slot in erasure_set.slots if slot.node == name),
+                tuple(i for i in self.occupied if self.node_of[i] == name),
+                tuple(self.drive_of[i] for i in self.occupied if self.node_of[i] == name),
                 erasure_set.index,
                 topology.stamp,
             )
             for name in names
         )
         self.by_node = {member.node: member for member in self.members}
-        self.drives_per_node = len(self.members[0].slots)
+        self.drives_per_node = self.node_of.count(names[0])
         # Indexed by a record's rotation, then by slot: the shard number.
         self.shards = _build_slot_to_shard_tables(self.drives_per_node, self.n)
         self.read_quorum = self.n - self.n // 2
@@ -294,13 +297,14 @@ class Cluster:
             return tuple(view.by_node.get(node) or SetMember(node, (), ()) for node in nodes)
 
         alive, is_far = {self.me, *self.membership.online_peers()}, self.topology.is_at_other_site
-        online_members = members(node for node in view.by_node if node in alive)
+        serving = {member.node for member in view.members if member.slots} & alive
+        online_members = members(node for node in view.by_node if node in serving)
         lock_servers = members(node for node in self.lock_servers if node in alive)
         # Each node starts at another member. Otherwise the first member would serve a part of every read.
         order = list(view.by_node)
         callers = order if self.me in order else sorted({self.me, *self.nodes})
         first = callers.index(self.me) % len(order)
-        in_turn = members(node for node in order[first:] + order[:first] if node in alive)
+        in_turn = members(node for node in order[first:] + order[:first] if node in serving)
         nearest = sorted(in_turn, key=lambda member: is_far(member.node))
         return Reachability(
             online_members=online_members,
@@ -353,7 +357,8 @@ class Cluster:
 
     def _is_half_failed(self, view: SetView) -> bool:
         """Returns whether all nodes are online and report that half of the drives, or more, cannot vote."""
-        return self.reachability(view).slots == view.n >= 2 * len(self.voting_slots(view))
+        are_all_online = self.reachability(view).slots == len(view.occupied)
+        return are_all_online and view.n >= 2 * len(self.voting_slots(view))
 
     def is_set_responsive(self, view: SetView) -> bool:
         """Returns whether every member is online and none is unresponsive."""

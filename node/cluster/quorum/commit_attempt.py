@@ -233,10 +233,11 @@ class CommitAttempt:
 
     @property
     def missed_slots(self) -> tuple[int, ...]:
-        """Slots that did not vote yes."""
+        """Slots that did not vote yes. The rebuild of a slot that is still vacant will find the write."""
         if len(self.yes) == self.view.n:
             return ()
-        return tuple(slot for slot in range(self.view.n) if slot not in self.yes)
+        occupied = self._cluster.latest_set_view(self.view).occupied
+        return tuple(slot for slot in occupied if slot not in self.yes)
 
     @property
     def is_decided(self) -> bool:

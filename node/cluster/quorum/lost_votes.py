@@ -20,6 +20,7 @@ from node.base.protocol.read_rules import (
 from node.base.protocol.record import Record, RecordKind
 from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.slot_requests import run_ops_awaiting_slow_drives
+from node.cluster.quorum.vacancies import confirm_vacancies
 from node.runtime.observe.log import get_logger
 
 States = Mapping[int, drive_ops.KeyState]
@@ -67,7 +68,7 @@ async def decide_without_replaced_drives(
     cluster: Cluster, view: SetView, key: bytes, deadline: float
 ) -> bool:
     """Commits or discards a key's newest in-doubt write. Returns False if other votes may still decide it."""
-    if not cluster.rebuilding_slots(view):
+    if not (cluster.rebuilding_slots(view) or view.vacant):
         return False
     states = await _ask_survivors(cluster, view, drive_ops.Read(key), deadline)
     if not states:
@@ -77,12 +78,13 @@ async def decide_without_replaced_drives(
     states = await _ask_survivors(cluster, view, drive_ops.Fence(key, fence), deadline)
     if not states or any(state.highest > fence for state in states.values()):
         return False
+    await confirm_vacancies(cluster, view, deadline)
     held = {e.epoch: records.decode(e.record) for s in states.values() for e in s.entries}
     quorums = {epoch: max(record.k, view.n // 2 + 1) for epoch, record in held.items()}
     responses = {
         slot: DriveResponse(
             state.highest,
-            b"",  # no tombstone is collected during a rebuild, so every floor is another key's
+            b"",  # a tombstone is collected only if no survivor has anything older
             tuple(
                 ReportedEntry(e.epoch, e.base, e.decided, quorums[e.epoch]) for e in state.entries
             ),
@@ -108,13 +110,13 @@ async def decide_without_replaced_drives(
 async def _ask_survivors(
     cluster: Cluster, view: SetView, op: drive_ops.DriveOp, deadline: float
 ) -> States:
-    """Returns the key's states if a read quorum has one and every other drive reports that it is a replacement."""
+    """Returns the key's states if a read quorum has one and every other slot is vacant or has a replacement."""
     ops = dict.fromkeys(range(view.n), (op,))
     replies = await run_ops_awaiting_slow_drives(cluster, view, ops, deadline=deadline)
     states = {s: reply for s, (reply,) in replies.items() if isinstance(reply, drive_ops.KeyState)}
     # A drive that waits for its rollback check gives the same reply, but is not online.
     replacements = cluster.rebuilding_slots(view) & cluster.online_slots(view)
-    replaced = sum(
+    replaced = len(view.vacant) + sum(
         isinstance(reply, drive_ops.Failed) and reply.fault == drive_ops.DriveFault.REBUILDING
         for slot, (reply,) in replies.items()
         if slot in replacements

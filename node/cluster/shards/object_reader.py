@@ -284,9 +284,9 @@ class ShardedObjectReader:
         view, cluster = self._found.view, self._sources.cluster
         slot = next(s for s in range(view.n) if view.shard_at(s, self.record.rotation) == row)
         node = view.node_of[slot]
-        online_members = {member.node for member in cluster.online_members(view)}
+        is_online = any(slot in member.slots for member in cluster.online_members(view))
         lacks_it = slot in self._found.responses and slot not in self._found.holders
-        if lacks_it or node not in online_members or slot in cluster.slots_avoided_for_reads(view):
+        if lacks_it or not is_online or slot in cluster.slots_avoided_for_reads(view):
             return None
         stream = self._sources.open_stream(
             node, [view.drive_of[slot]], (row,), part.data_id, layout, stripe, stripe + 1

@@ -82,7 +82,7 @@ class StripeReader:
         self._retries_left = 0
         self._stripe_began = 0.0
         self._streams: list[ShardStream] = []
-        me, known, barred = sources.cluster.me, set(holders), set(exclude)
+        me, known, barred = sources.cluster.me, set(holders), view.vacant.union(exclude)
         reachable = {member.node for member in sources.cluster.online_members(view)}
         deprioritized = sources.cluster.slots_avoided_for_reads(view)
         self._available = [

@@ -240,7 +240,7 @@ class ShardWriters:
         reachable = {member.node for member in cluster.online_members(view)}
         for row in rows:
             node = view.node_of[row.slot]
-            if node in reachable:
+            if node in reachable and row.slot not in view.vacant:
                 by_node.setdefault(node, []).append(row)
         for node, mine in by_node.items():
             header = _build_upload_header(view, layout, data_id, mine, bulk)

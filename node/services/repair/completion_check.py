@@ -80,6 +80,7 @@ class RepairCompletionCheck:
     def _record_changes(self) -> list[SetView]:
         """Notes what needs a scan. Returns the sets whose drives are all online and rebuilt."""
         cluster, status = self._cluster, self._repairs.status
+        self._sets_to_scan &= {view.index for view in cluster.views}
         complete = []
         for view in cluster.views:
             if self._scanner.is_set_complete(view):
@@ -102,8 +103,13 @@ class RepairCompletionCheck:
         )
 
     def _is_full_scan_needed(self) -> bool:
-        keys = self._scanner.estimate_key_count([view.index for view in self._cluster.views])
-        return keys < SMALL_CLUSTER_KEYS or not self._cluster.supports_feature_level(SCALE)
+        cluster = self._cluster
+        if any(view.vacant for view in cluster.views):
+            return False  # it would wait for a drive that may never be added
+        # A node without a slot cannot estimate the number of keys.
+        has_slot = any(cluster.me in view.by_node for view in cluster.views)
+        keys = self._scanner.estimate_key_count([view.index for view in cluster.views])
+        return (has_slot and keys < SMALL_CLUSTER_KEYS) or not cluster.supports_feature_level(SCALE)
 
     def _request_full_scan(self, complete: Sequence[SetView]) -> None:
         is_whole = len(complete) == len(self._cluster.views) and not self._rebuilding()

@@ -377,8 +377,8 @@ class KeyRepairer:
         }
 
     def _slots_not_rebuilding(self, view: SetView) -> frozenset[int]:
-        """Returns the slots that are not being rebuilt, including offline ones."""
-        return frozenset(range(view.n)) - self._cluster.rebuilding_slots(view)
+        """Returns the slots that are neither vacant nor being rebuilt, including offline ones."""
+        return frozenset(view.occupied) - self._cluster.rebuilding_slots(view)
 
     def _build_result(
         self,
@@ -429,7 +429,8 @@ class KeyRepairer:
         view, record = version.view, version.record
         deadline = self._clock.monotonic() + BUFFER_WAIT_S
         if record is not None:
-            missing = tuple(slot for slot in range(view.n) if slot not in version.holders)
+            occupied = self._cluster.latest_set_view(view).occupied
+            missing = tuple(slot for slot in occupied if slot not in version.holders)
             flag = drive_ops.MarkCommitted(version.key, record.epoch, missing)
             self._cluster.send_one_way_ops(view, version.holders, flag, deadline=deadline)
         for dead in version.dead:
@@ -525,7 +526,8 @@ def _is_fully_committed(version: LookupResult, result: RepairResult) -> bool:
     """Returns whether no notification is needed, because every drive has only this version, marked committed."""
     if version.record is None or version.dead:
         return not version.dead
-    return len(version.holders | result.repaired) == version.view.n and _is_only_version(version)
+    holders = version.holders | result.repaired
+    return len(holders) == len(version.view.occupied) and _is_only_version(version)
 
 
 def _is_only_version(version: LookupResult) -> bool:

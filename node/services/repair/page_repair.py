@@ -99,7 +99,7 @@ class PageRepairer:
     ) -> dict[int, RepairPage] | None:
         """Returns the pages of enough sources by slot. The first has the records, and the first k the shards."""
         needed = max(view.read_quorum, view.geometry.k)
-        intact = set(range(view.n)) - self._cluster.rebuilding_slots(view) - set(targets)
+        intact = set(view.occupied) - self._cluster.rebuilding_slots(view) - set(targets)
         if adopted is not None:
             needed = max(needed, min(rebuild_quorum_size(view), len(intact)))
             intact.intersection_update(adopted)

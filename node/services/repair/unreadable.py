@@ -111,7 +111,7 @@ class UnreadableFinder:
         self, key: bytes, suspect: _Suspect, found: LookupResult | None, deadline: float
     ) -> UnreadableKey | None:
         view = suspect.view
-        offline = set(range(view.n)) - self._cluster.online_slots(view)
+        offline = set(view.occupied) - self._cluster.online_slots(view)
         try:
             found = found or await self._lookup.find(view, key, everywhere=True, deadline=deadline)
         except (Undecided, QuorumLost, DataCorrupt) as error:
@@ -127,7 +127,7 @@ class UnreadableFinder:
             missed -= await self._find_intact_slots(found, deadline)
         if len(found.holders - missed) >= record.k:
             return None
-        unknown = set(range(view.n)) - found.responses.keys() - self._cluster.rebuilding_slots(view)
+        unknown = set(view.occupied) - found.responses.keys() - self._cluster.rebuilding_slots(view)
         # A failed repair queues the offline drives too, although they may have their shards.
         if len((found.holders | unknown) - (missed - offline)) >= record.k:
             return UnreadableKey(key, "drives offline", record)

@@ -37,6 +37,7 @@ async def ask_local_drives(
         for drive in dispatcher.local_drives()
         if drive.state is DriveState.ONLINE
         and (view := cluster.set_for_drive(drive.drive_id)) is not None
+        and view.drive_of.index(drive.drive_id) not in view.vacant
     ]
     replies = []
     for view, drive_id, answer in asked:

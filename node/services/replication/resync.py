@@ -268,7 +268,8 @@ class ResyncJob:
         return queued < MAX_RESYNC_BACKLOG
 
     def _is_any_drive_offline(self) -> bool:
-        return any(len(self._cluster.online_slots(view)) < view.n for view in self._cluster.views)
+        cluster = self._cluster
+        return any(len(cluster.online_slots(view)) < len(view.occupied) for view in cluster.views)
 
     async def _enqueue_candidates(
         self, info: BucketInfo, everything: bool, until: float, candidates: dict[str, list[str]]

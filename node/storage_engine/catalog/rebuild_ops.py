@@ -35,7 +35,8 @@ class RebuildOps:
         )
         more = next(rows, None) is not None
         keys = catalog.engine.estimate_key_count()
-        return drive_ops.FenceState(catalog.floor, fences, more, keys), catalog.has_unsynced_rows()
+        state = drive_ops.FenceState(catalog.floor, fences, more, keys, catalog.view)
+        return state, catalog.has_unsynced_rows()
 
     def load_checkpoint(self, _op: drive_ops.LoadRebuildCheckpoint) -> OpResult:
         value = self._catalog.get(ROW_REBUILD_CHECKPOINT)

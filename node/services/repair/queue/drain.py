@@ -42,6 +42,9 @@ class RepairStatus:
 
     queue: int = 0
     oldest_s: float = 0.0
+    oldest_repairable_s: float = (
+        0.0  # without the entries that wait for an offline drive or a rebuild
+    )
     repaired: int = 0
     failed: int = 0
     last_error: str = ""
@@ -185,7 +188,14 @@ class RepairQueue:
         ages_s = (self._measure_age_s(group) for group in self._groups.values())
         self.status.queue = max(depth, int(not self._is_counted))
         self.status.oldest_s = max(ages_s, default=0.0)
+        self.status.oldest_repairable_s = self._measure_repairable_age_s()
         self._observer.set_repair_queue(self.status.queue, self.status.oldest_s)
+
+    def _measure_repairable_age_s(self) -> float:
+        groups = self._groups.values()
+        usable = {view: self._cluster.voting_slots(view) for view in {g.view for g in groups}}
+        repairable = (group for group in groups if usable[group.view].intersection(group.missed))
+        return max(map(self._measure_age_s, repairable), default=0.0)
 
     def _measure_age_s(self, group: QueueGroup) -> float:
         return work_assignment.measure_age_s(self._clock, group.oldest_s)

@@ -100,6 +100,8 @@ class QueueGroup:
         """Takes the state of the set's drives. A change may end the cause of failures, so it ends the backoff."""
         # A drive that is being rebuilt gets its data from the rebuild. Writes that it misses wait until that ends.
         targets = online.intersection(self.missed) - rebuilding
+        # Vacant slots are first removed from the entries, which moves them to another group or ends them.
+        targets = self.view.vacant.intersection(self.missed) or targets
         if len(online) < self.view.read_quorum:
             targets = frozenset()
         if (online, targets) != (self.online, self.targets):

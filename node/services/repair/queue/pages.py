@@ -2,7 +2,7 @@
 
 An entry is never removed merely because no error occurred. After the repair, the shards of its keys are counted on all
 drives, as in a redundancy scan, and further slots that turn out to be missing are queued. An empty queue therefore
-means that every write that a drive missed was verified.
+means that every write that a drive missed was verified. A vacant slot needs no entry: its next drive is rebuilt.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from node.base.protocol.record import Record, RecordKind
 from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.coordinator import WriteCoordinator
 from node.cluster.quorum.slot_requests import run_ops_on_slots
+from node.cluster.quorum.vacancies import confirm_vacancies
 from node.runtime.observe.metrics.repair import RepairMetrics
 from node.services.buckets.registry import BucketRegistry
 from node.services.buckets.stale_bucket_retry import write_retrying_stale_bucket
@@ -88,6 +89,9 @@ class QueuePageRepairer:
         if view is None:
             raise QuorumLost(f"erasure set {request.set_index} is not in use")
         outcome, targets = PageOutcome(request.number), frozenset(request.targets)
+        if targets & view.vacant:
+            await self._dequeue_vacant_slots(view, request.entries)
+            return msgspec.msgpack.encode(outcome)
         tasks = [RepairTask(view, entry.key, targets) for entry in request.entries if targets]
         results = await self._repairer.repair_all(
             tasks, self._job, concurrency=REPAIR_CONCURRENCY, until=began + PAGE_START_S
@@ -111,6 +115,15 @@ class QueuePageRepairer:
                 _record_failure(outcome, error, len(repaired))
         outcome.took_s = self._clock.monotonic() - began
         return msgspec.msgpack.encode(outcome)
+
+    async def _dequeue_vacant_slots(self, view: SetView, entries: tuple[RepairEntry, ...]) -> None:
+        versions = tuple((entry.key, entry.epoch) for entry in entries)
+        op = drive_ops.MarkAllRepaired(versions, tuple(sorted(view.vacant)))
+        async with self._job.step():
+            deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
+            await confirm_vacancies(self._cluster, view, deadline)
+            ops = dict.fromkeys(view.occupied, (op,))
+            await run_ops_on_slots(self._cluster, view, ops, deadline=deadline)
 
     async def _verify_and_dequeue(
         self, view: SetView, results: Mapping[RepairEntry, RepairResult], outcome: PageOutcome

@@ -35,11 +35,12 @@ def check_rebuild_quorum(
 ) -> None:
     """Raises QuorumLost unless the responders know every key and fence that the lost drives at `targets` had.
 
-    That takes W drives that are not being rebuilt themselves, or all such drives if there are fewer.
+    That takes W drives that are not being rebuilt themselves, or all such drives if there are fewer. A vacant slot
+    counts like another replacement: it knows nothing, and accepts no older commit.
     """
-    intact = set(range(view.n)) - cluster.rebuilding_slots(view) - set(targets)
+    intact = set(view.occupied) - cluster.rebuilding_slots(view) - set(targets)
     quorum = rebuild_quorum_size(view)
-    others = set(responders) - {min(targets)}
+    others = view.vacant.union(responders) - {min(targets)}
     for count, needed in ((len(others), quorum), (len(others & intact), min(quorum, len(intact)))):
         if count < needed:
             # With fewer than k drives left, a further replacement would give up data.

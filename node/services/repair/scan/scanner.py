@@ -77,8 +77,8 @@ class RedundancyScanner:
     @property
     def last(self) -> RedundancyReport | None:
         """The result of the last scan of all sets, updated with later scans of single sets and keys."""
-        if self._last_full is None:
-            return None
+        if self._last_full is None or self.results.keys() != {v.index for v in self._cluster.views}:
+            return None  # objects have moved to other sets since
         return RedundancyReport(list(self.results.values()), *self._last_full)
 
     @property

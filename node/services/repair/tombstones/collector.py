@@ -9,6 +9,10 @@ in the same synced batch.
 Every drive must also have held T for COLLECT_GRACE_S, which is longer than any listing takes, so no listing sees one
 drive before it had the tombstone and another after it dropped it. The drives check that themselves.
 
+A vacant slot is left out: its drive never responds again, and its next drive gets the others' floors with its rebuild.
+The other drives must be a majority, and online for COLLECT_GRACE_S since the loss, so that their nodes know of it and
+no listing still has a page of the lost drive.
+
 A floor applies to all keys of a drive. Raising it forces a retry of any write of a new key that has just read its
 epochs, and turns a repair below it into a new write. Floors therefore rise in large steps, usually one for a whole
 pass (see `round_up_floor`), and a pass starts only after the repair queue has drained, unless that takes too long.
@@ -57,6 +61,8 @@ class _SetSchedule:
     next_pass_at: float = 0.0
     pass_started_at: float = 0.0
     lacking: int = 0
+    vacant: frozenset[int] = frozenset()
+    vacant_since: float = 0.0  # with all other drives online
     problem: str = ""
 
 
@@ -149,10 +155,16 @@ class TombstoneCollector:
             progress.finish()
 
     def _find_blocker(self, view: SetView) -> str:
-        cluster = self._cluster
-        usable = len(cluster.online_slots(view) - cluster.rebuilding_slots(view))
-        if usable < view.n:
-            return f"{view.n - usable} of {view.n} drives are offline or being rebuilt"
+        schedule, now = self._schedules[view.index], self._clock.monotonic()
+        missing = len(view.occupied) - len(self._cluster.voting_slots(view))
+        if missing or schedule.vacant != view.vacant:
+            schedule.vacant, schedule.vacant_since = view.vacant, now
+        if missing:
+            return f"{missing} of {view.n} drives are offline or being rebuilt"
+        if len(view.vacant) >= view.read_quorum:
+            return f"{len(view.vacant)} of {view.n} drives are lost"
+        if view.vacant and now < schedule.vacant_since + COLLECT_GRACE_S:
+            return "requests that may have read a lost drive end first"
         return ""
 
     def _is_deferred_for_repairs(self) -> bool:
@@ -195,7 +207,7 @@ class TombstoneCollector:
         schedule.pass_started_at, schedule.lacking = now, 0
         slots: tuple[int, ...] = (self._find_local_slot(view) or 0,)
         if now >= schedule.next_sweep_at:
-            slots, schedule.next_sweep_at = tuple(range(view.n)), now + COLLECT_STRAY_S
+            slots, schedule.next_sweep_at = view.occupied, now + COLLECT_STRAY_S
         return PassCursor(slots, self._clock.now() - COLLECT_AFTER_S - COLLECT_GRACE_S)
 
 

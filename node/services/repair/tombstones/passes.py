@@ -116,7 +116,10 @@ class TombstonePass:
         self, cursor: PassCursor
     ) -> tuple[list[tombstone_ranges.Tombstone], PassCursor | None]:
         op = drive_ops.ListTombstones(cursor.after, self._choose_range_size(), cursor.before_s)
-        page = await list_tombstones(self._cluster, self._view, cursor.slots[0], op)
+        slot, view = cursor.slots[0], self._view
+        if slot in view.vacant:  # since the pass began
+            slot = view.occupied[0]
+        page = await list_tombstones(self._cluster, view, slot, op)
         self._depth = page.depth
         found = [(key, epoch) for key, epoch, _ in page.entries]
         if self._cluster.is_rebalancing:

@@ -13,6 +13,7 @@ from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import TombstoneState
 from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.slot_requests import run_ops_awaiting_slow_drives
+from node.cluster.quorum.vacancies import confirm_vacancies
 from node.services.jobs.job import JobHandle
 
 COLLECT_PAGE = 500  # tombstones per drive operation
@@ -56,6 +57,7 @@ class TombstoneRangeHandler:
             raise QuorumLost(f"this node does not know erasure set {wanted.set_index}")
         async with self._job.step():
             collectable, lacking = await self._filter_collectable(view, wanted.tombstones)
+            await confirm_vacancies(self._cluster, view, self._new_deadline())
             purges = [drive_ops.PurgeTombstones(page) for page in _split_into_pages(collectable)]
             await self._run_on_all_drives(view, purges, drive_ops.Done)
         return encode(RangeOutcome(len(collectable), lacking))
@@ -72,24 +74,25 @@ class TombstoneRangeHandler:
             if _COLLECTABLE.issuperset(states):
                 collectable.append(tombstone)
             elif TombstoneState.LACKING in states:
-                slots = [s for s, state in enumerate(states) if state == TombstoneState.LACKING]
+                pairs = zip(view.occupied, states, strict=True)
+                slots = [s for s, state in pairs if state == TombstoneState.LACKING]
                 repairs.append(drive_ops.EnqueueRepair(*tombstone, tuple(slots)))
         # Their commit notifications and repair entries may have been lost. The next pass queues those beyond a page.
         self._cluster.send_one_way_ops(
-            view, range(view.n), *repairs[:COLLECT_PAGE], deadline=self._new_deadline()
+            view, view.occupied, *repairs[:COLLECT_PAGE], deadline=self._new_deadline()
         )
         return collectable, len(repairs)
 
     async def _run_on_all_drives(
         self, view: SetView, ops: Sequence[drive_ops.DriveOp], expected: type[R]
     ) -> list[list[R]]:
-        """Returns each slot's replies. Each operation has its own messages, because keys can be long."""
+        """Returns each occupied slot's replies. Each operation has its own messages, because keys can be long."""
         rounds = await asyncio.gather(
             *(
                 run_ops_awaiting_slow_drives(
                     self._cluster,
                     view,
-                    dict.fromkeys(range(view.n), (op,)),
+                    dict.fromkeys(view.occupied, (op,)),
                     deadline=self._new_deadline(),
                 )
                 for op in ops
@@ -97,11 +100,11 @@ class TombstoneRangeHandler:
         )
         replies: list[list[R]] = [
             [reply for one in rounds for reply in one.get(slot, ()) if isinstance(reply, expected)]
-            for slot in range(view.n)
+            for slot in view.occupied
         ]
-        if (count := sum(len(pages) == len(ops) for pages in replies)) < view.n:
+        if (count := sum(len(pages) == len(ops) for pages in replies)) < len(replies):
             raise QuorumLost(
-                f"cannot collect tombstones: {count} of {view.n} drives responded, all needed"
+                f"cannot collect tombstones: {count} of {len(replies)} drives responded, all needed"
             )
         return replies
 
