@@ -207,3 +207,7 @@ class DriveFailed(TargetFailed):
         super().__init__(f"{fault}: {detail}" if detail else fault)
         self.fault = fault
         self.detail = detail
+
+
+# Part of a NodeNeeded message, by which the command line knows that waiting would not help.
+ALWAYS_NEEDED = "writes always need this node"

@@ -13,7 +13,7 @@ from typing import Annotated, Any
 
 import typer
 
-from node.base.errors import ConfigError
+from node.base.errors import ALWAYS_NEEDED, ConfigError
 from node.base.limits import (
     NODE_POLL_INTERVAL_S,
     NODE_RESTART_TIMEOUT_S,
@@ -41,7 +41,9 @@ def _restart_nodes(
         list[str] | None,
         typer.Argument(metavar="[NAME]...", help="Node names, as shown by `holdfast status`."),
     ] = None,
-    every: Annotated[bool, typer.Option("--all", help="Restart every node.")] = False,
+    every: Annotated[
+        bool, typer.Option("--all", help="Restart every node that is online.")
+    ] = False,
     force: Force = False,
 ) -> None:
     """Restart nodes one at a time. Each waits until the previous node accepts writes and repair has caught up."""
@@ -93,9 +95,15 @@ class NodeController:
         self._force = force
 
     def list_nodes(self) -> list[str]:
-        """Returns all node names. The contacted node comes last, because it reports on the others."""
+        """Returns the online nodes. The contacted node comes last, because it reports on the others."""
         cluster = self._api.request("GET", "/cluster")
-        return sorted((node["name"] for node in cluster["nodes"]), key=cluster["node"].__eq__)
+        names = []
+        for node in cluster["nodes"]:
+            if node.get("state") in ("dead", "unknown"):
+                print_line(f"{node['name']}: skipped, because it is offline")
+            else:
+                names.append(node["name"])
+        return sorted(names, key=cluster["node"].__eq__)
 
     def restart(self, names: list[str]) -> None:
         """Restarts the nodes in order. Raises RequestFailed with the command that restarts the remaining nodes."""
@@ -108,9 +116,11 @@ class NodeController:
             except RequestFailed as error:
                 if len(names) == 1:
                     raise
+                advice = "When that is resolved, continue with: holdfast node restart"
+                if self._force or ALWAYS_NEEDED in str(error):
+                    advice = "Continue with: holdfast node restart --force"
                 raise RequestFailed(
-                    f"{error}; {number} of {len(names)} nodes were restarted. When the "
-                    "cluster is healthy again, continue with: holdfast node restart "
+                    f"{error}; {number} of {len(names)} nodes were restarted. {advice} "
                     f"{' '.join(names[number:])}"
                 ) from error
 
@@ -141,7 +151,8 @@ class NodeController:
             try:
                 incarnation = self._api.request("POST", f"/nodes/{action}", body)["incarnation"]
             except RequestFailed as error:
-                if error.status != 409 or not wait:
+                is_futile = action == "restart" and ALWAYS_NEEDED in str(error)
+                if error.status != 409 or not wait or is_futile:
                     raise
                 return str(error)
             return ""
@@ -183,7 +194,8 @@ class NodeController:
         """Waits until repair has restored the shards that the previous node missed while it was offline.
 
         Under load the repair queue is never empty. It is then enough that a repair run which began after the node's
-        return found no entry older than that return.
+        return found no entry older than that return. Entries for a drive that is still offline do not count: the next
+        node checks that the cluster can do without both.
         """
         if self._force:
             return
@@ -194,9 +206,14 @@ class NodeController:
             if since_s < REPAIR_STATUS_DELAY_S:
                 return "collecting repair status from the drives"
             repair = self._api.request("GET", "/heal")
-            if not repair["queue"] or repair["oldest_s"] + REPAIR_RUN_S < since_s:
+            oldest_s = repair.get("oldest_repairable_s", repair["oldest_s"])
+            if not repair["queue"] or oldest_s + REPAIR_RUN_S < since_s:
                 return ""
-            return "repair is paused" if repair["paused"] else "repair is restoring missed writes"
+            if repair["paused"]:
+                return "repair is paused"
+            if problem := repair.get("problem"):
+                return f"repair is blocked ({problem}); --force does not wait for it"
+            return "repair is restoring missed writes"
 
         self._poll_until_no_wait_reason(
             blocker, NODE_RESTART_TIMEOUT_S, "objects are still degraded"

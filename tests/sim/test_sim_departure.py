@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from node.base.errors import ALWAYS_NEEDED
 from node.base.limits import LOCK_LEASE_S, OFFLINE_AFTER_S
 from tests.sim.sample_requests import CONSOLE_PORT
 from tests.sim.world import SimulatedCluster, simulate
@@ -103,6 +104,7 @@ def test_needed_node_stops_only_when_forced() -> None:
         await asyncio.sleep(OFFLINE_AFTER_S + 1.0)
         status, reply = await end(world, "stop", 2)
         assert status == 409 and "set 0 needs" in reply["message"]
+        assert "node4:9002" in reply["message"] and ALWAYS_NEEDED not in reply["message"]
         assert await put(world) == 200 and world.boxes[2].serving
         status, reply = await end(world, "stop", 4)
         assert status == 503 and "node4:9002 is not responding" in reply["message"]
@@ -112,6 +114,19 @@ def test_needed_node_stops_only_when_forced() -> None:
         await world.until(lambda: world.boxes[2].serving, 30)
 
     assert simulate(scenario, seed=1, drives=1, console=True).anomalies == []
+
+
+def test_one_of_two_healthy_nodes_restarts_only_when_forced() -> None:
+    async def scenario(world: SimulatedCluster) -> None:
+        await start(world)
+        status, reply = await end(world, "restart", 2)
+        assert status == 409 and ALWAYS_NEEDED in reply["message"]
+        assert (await end(world, "restart", 2, force=True))[0] == 202
+        await world.until(lambda: not world.boxes[2].serving, 10)
+        await world.wait_healthy(60)
+        assert await put(world) == 200
+
+    assert simulate(scenario, seed=1, nodes=2, drives=1, console=True).anomalies == []
 
 
 def test_stopped_node_stays_down_and_blocks_further_stops() -> None:

@@ -202,7 +202,8 @@ async def restart_cluster(call: MinioAdminRequest) -> Any:
         )
     call.require_cluster_permission("admin:RestartNode")
     status = call.services.view.cluster_status()
-    names = sorted((node.name for node in status.nodes), key=status.node.__eq__)
+    online = (node.name for node in status.nodes if node.state not in ("dead", "unknown"))
+    names = sorted(online, key=status.node.__eq__)
     dry_run = call.get_parameter("dry-run") == "true"
     if not dry_run:
         await call.services.restarts.start(tuple(names), deadline=call.deadline)

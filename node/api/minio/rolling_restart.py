@@ -74,8 +74,9 @@ class RollingRestart:
         while True:
             await self._sleep_or_raise_timeout(back + limits.NODE_RESTART_TIMEOUT_S)
             since_s, repair = self._clock.monotonic() - back, self._view.repair_status()
+            oldest_s = repair.oldest_repairable_s
             if since_s >= limits.REPAIR_STATUS_DELAY_S and (
-                not repair.queue or repair.oldest_s + limits.REPAIR_RUN_S < since_s
+                not repair.queue or oldest_s + limits.REPAIR_RUN_S < since_s
             ):
                 return
 

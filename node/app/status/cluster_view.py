@@ -148,6 +148,10 @@ class ClusterAdminService:
             problem=problem,
             queue=queue,
             oldest_s=max(f.oldest_s for f in every) if queue else 0.0,
+            oldest_repairable_s=max(
+                f.oldest_s if f.oldest_repairable_s is None else f.oldest_repairable_s
+                for f in every
+            ),
             undecided=max(f.undecided for f in every),
             undecided_oldest_s=max(f.undecided_oldest_s for f in every),
             repaired=repaired,

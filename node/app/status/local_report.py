@@ -116,6 +116,7 @@ class LocalReporter:
             node.alerts.pending,
             jobs=runs,
             fewest_shards=maintenance.repairs.count_fewest_shards(),
+            oldest_repairable_s=status.oldest_repairable_s,
         )
 
 

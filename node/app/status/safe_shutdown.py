@@ -13,14 +13,16 @@ from locks.errors import LockError
 from locks.messages import LockMode
 from node.app.engine import NodeEngine
 from node.app.status.interfaces import NodeStatusSource
-from node.base.errors import CodedError
+from node.base.errors import ALWAYS_NEEDED, CodedError
 from node.base.limits import HANDSHAKE_REQUEST_TIMEOUT_S
+from node.cluster.quorum.cluster import Cluster
 from node.cluster.quorum.fan_out import FanOut
 from node.cluster.rpc.methods import RpcMethod
 
 NEEDED = "NodeNeeded"
 _LOCK = "cluster/departure"
 _RECHECK_S = 0.1
+_FORCE = "use --force and accept that requests fail until this node is back"
 
 
 class ReadinessRequest(msgspec.Struct, array_like=True, frozen=True, tag=5):
@@ -73,6 +75,9 @@ def _shut_down(node: NodeStatusSource, request: StopNodeRequest) -> None:
 async def _shut_down_if_safe(
     node: NodeStatusSource, engine: NodeEngine, request: StopNodeRequest, deadline: float
 ) -> None:
+    refusal = f"{engine.cluster.me} cannot be stopped safely"
+    if reason := _describe_lasting_need(engine.cluster):
+        raise CodedError(NEEDED, f"{refusal}: {reason}")
     try:
         async with await engine.lock_service.acquire(
             (_LOCK,), LockMode.WRITE, deadline, lock_class="config"
@@ -81,12 +86,40 @@ async def _shut_down_if_safe(
             reasons = await _describe_unavailable_peers(node, until)
             reasons += await _describe_missing_quorum(node, 0.0 if reasons else until)
             if reasons:
-                me = node.core.settings.node
-                raise CodedError(NEEDED, f"{me} cannot be stopped safely: {'; '.join(reasons)}")
+                reasons += _list_remedies(engine.cluster)
+                raise CodedError(NEEDED, f"{refusal}: {'; '.join(reasons)}")
             held.check()
             _shut_down(node, request)
     except LockError as error:
-        raise CodedError(NEEDED, f"the cluster is not writable ({error})") from error
+        reasons = [f"the cluster is not writable ({error})", *_list_remedies(engine.cluster)]
+        raise CodedError(NEEDED, "; ".join(reasons)) from error
+
+
+def _describe_lasting_need(cluster: Cluster) -> str:
+    """Describes a set that has no write quorum without this node however long one waits, or returns ""."""
+    for view in cluster.views:
+        others = sum(view.node_of[slot] != cluster.me for slot in view.occupied)
+        needed = view.geometry.write_quorum
+        if others < min(needed, len(view.occupied)):
+            is_due_to_loss = view.n - view.drives_per_node >= needed
+            return (
+                f"{ALWAYS_NEEDED} (set {view.index} needs {needed} drives, and other nodes have {others}); "
+                + "replace the lost drives that `holdfast layout` lists, or " * is_due_to_loss
+                + _FORCE
+            )
+    return ""
+
+
+def _list_remedies(cluster: Cluster) -> list[str]:
+    online = (cluster.me, *cluster.membership.online_peers())
+    offline = [node for node in cluster.nodes if node not in online]
+    for view in cluster.views:
+        reachable = {slot for member in cluster.online_members(view) for slot in member.slots}
+        failed = (view.slots[slot] for slot in sorted(reachable - cluster.online_slots(view)))
+        offline += [f"{drive.node}{drive.path}" for drive in failed if drive.node != cluster.me]
+    if offline:
+        return [f"bring back or replace {', '.join(offline)}, or {_FORCE}"]
+    return ["wait for the rebuild"] if any(map(cluster.rebuilding_slots, cluster.views)) else []
 
 
 async def _describe_missing_quorum(node: NodeStatusSource, until: float) -> list[str]:

@@ -22,7 +22,7 @@ from typer.testing import CliRunner
 
 from node.api.admin import models
 from node.base.config.settings import InvalidConfig
-from node.base.errors import ConfigError
+from node.base.errors import ALWAYS_NEEDED, ConfigError
 from node.cli.admin_commands import parse_drive_address
 from node.cli.admin_requests import AdminApi
 from node.cli.app import app
@@ -437,6 +437,34 @@ def test_blocked_rolling_restart_lists_remaining_nodes(
     refused = run("node", "restart", "n3:1", **ROOT)
     assert isinstance(refused.exception, RequestFailed) and refused.exception.status == 409
     assert cluster.asked == []
+
+
+def test_rolling_restart_does_not_wait_for_an_offline_node(monkeypatch: pytest.MonkeyPatch) -> None:
+    class WithOfflineNode(Cluster):
+        def ask(self, method: str, path: str, *body: Any, **options: Any) -> object:
+            found: Any = super().ask(method, path, *body, **options)
+            if path == "/cluster":
+                found["nodes"][1]["state"] = "dead"
+            return found | ({"queue": 9, "oldest_repairable_s": 0.0} if path == "/heal" else {})
+
+    monkeypatch.setattr("node.cli.nodes.REPAIR_RUN_S", 0.0)
+    cluster = WithOfflineNode(monkeypatch)
+    done = run("node", "restart", "--all", **ROOT)
+    assert done.exit_code == 0 and "n2:1: skipped" in done.output
+    assert [name for _, name, _ in cluster.asked] == ["n3:1", "n1:1"]
+
+
+def test_the_advice_for_nodes_that_are_always_needed_works(monkeypatch: pytest.MonkeyPatch) -> None:
+    class AlwaysNeeded(Cluster):
+        def ask(self, method: str, path: str, body: Any = None, **options: Any) -> object:
+            if body and not body["force"]:
+                raise RequestFailed(ALWAYS_NEEDED, 409)
+            return super().ask(method, path, body, **options)
+
+    cluster = AlwaysNeeded(monkeypatch)
+    advice = str(run("node", "restart", "--all", **ROOT).exception).rpartition("holdfast ")[2]
+    assert run(*advice.split(), **ROOT).exit_code == 0
+    assert set(cluster.starts.values()) == {2}
 
 
 def test_node_stop_and_restart_take_a_node_name(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -90,6 +90,7 @@ class RepairStatus(ApiModel):
 
     queue: int = 0
     oldest_s: float = 0.0
+    oldest_repairable_s: float = 0.0  # of the writes whose drive is online and rebuilt
     undecided: int = 0
     undecided_oldest_s: float = 0.0
     repaired: int = 0
