@@ -113,7 +113,9 @@ class NodeEngine:
         self, siblings: Siblings, keks: KeyEncryptionKeys
     ) -> IdentityService:
         core, topology = self._core, self.topology
-        broadcaster: VersionBroadcaster = PeerIdentityBroadcaster(core.peers, core.membership)
+        broadcaster: VersionBroadcaster = PeerIdentityBroadcaster(
+            core.peers, core.membership, lambda: self.topology
+        )
         if siblings.notify_identity_change is not None:
             broadcaster = PeerAndWorkerBroadcaster(broadcaster, siblings.notify_identity_change)
 

@@ -168,8 +168,6 @@ class Node:
         else:
             self._join_peers()
         core.spawn(self.apps.preload_after_delay())
-        if settings.minio_compatible:
-            core.spawn(run_capacity_report_loop(core))
         if self.certificate_monitor is not None:
             core.spawn(self.certificate_monitor.run())
         if self.audit is not None:
@@ -242,6 +240,8 @@ class Node:
                 )
             )
         )
+        if core.settings.minio_compatible:
+            core.spawn(run_capacity_report_loop(core, engine))
         engine.locks.start()
         engine.start(build_main_process_jobs(self, maintenance, self.status_exchange))
         core.log.info(

@@ -292,7 +292,10 @@ class WorkerSupervisor:
             audit_full=node.audit is not None and node.audit.is_full,
             jobs=None if node.engine is None else node.engine.scheduler.build_state(),
             trace_details_until=node.core.trace.detailed_until,
-            capacity={name: read_value(name) for name in capacity.FIELDS},
+            capacity={
+                name: read_value(name)
+                for name in (capacity.list_fields(node.engine.topology) if node.engine else ())
+            },
             addresses=addresses,
         )
         return ipc.encode(update)

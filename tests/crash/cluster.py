@@ -125,7 +125,7 @@ class CrashNode(FakeNode):
             len(world.names),
             self.engine.data_path.documents,
             LocalDirectoryCopies(self.dispatcher, self.clock),
-            PeerIdentityBroadcaster(self.peers, self.membership),
+            PeerIdentityBroadcaster(self.peers, self.membership, lambda: self.engine.topology),
             DirectoryCipher(_KEKS, world.cluster_id, self.rng),
             self.guard,
             self.clock,

@@ -10,19 +10,26 @@ from node.cluster.quorum.fan_out import FanOut
 from node.cluster.rpc.client import PeerClient
 from node.cluster.rpc.methods import RpcMethod
 from node.cluster.state.membership import Membership
+from node.cluster.state.topology import Topology
 from node.services.identity.announcements import confirms_version, encode_version_announcement
 from node.services.identity.interfaces import VersionBroadcaster
 
 
 class PeerIdentityBroadcaster:
-    """Announces a new version of the IAM data to the peers and counts those that applied it."""
+    """Announces a new version of the IAM data to the peers and counts the voters that applied it.
 
-    def __init__(self, peers: PeerClient, membership: Membership) -> None:
+    The caller adds one for this node, so the count is one lower if this node has no vote.
+    """
+
+    def __init__(
+        self, peers: PeerClient, membership: Membership, get_topology: Callable[[], Topology]
+    ) -> None:
+        self._get_topology = get_topology
         self._peers = peers
         self._membership = membership
 
     async def broadcast(self, version: int, *, needed: int, deadline: float) -> int:
-        payload = encode_version_announcement(version)
+        payload, topology = encode_version_announcement(version), self._get_topology()
         fan_out: FanOut[str, bytes] = FanOut()
         for peer in self._membership.online_peers():
             fan_out.add(
@@ -30,9 +37,9 @@ class PeerIdentityBroadcaster:
             )
 
         def count() -> int:
-            return sum(
-                [_peer_applied_version(response, version) for response in fan_out.results.values()]
-            )
+            results = fan_out.results
+            applied = [peer for peer in results if _peer_applied_version(results[peer], version)]
+            return len({topology.me, *applied}.intersection(topology.lock_servers)) - 1
 
         await fan_out.wait_for_responsive_nodes(
             lambda peer: count() >= needed and self._membership.has_no_recent_traffic(peer)

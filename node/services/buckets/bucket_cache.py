@@ -166,8 +166,8 @@ class BucketCache:
                 await self._clock.sleep(BUCKET_NOTIFY_RETRY_S)
 
     def _on_peer_status_change(self, _peer: str, old: PeerStatus, _new: PeerStatus) -> None:
-        """Invalidates the cache when a peer returns, because notices may have been missed in the meantime."""
-        if old is PeerStatus.DEAD:
+        """Invalidates the cache when a peer returns or is first seen, because its notices may have been missed."""
+        if old in (PeerStatus.DEAD, PeerStatus.UNKNOWN):
             self._cache = {name: (_OLD, info) for name, (_, info) in self._cache.items()}
 
     def handle_invalidation(self, _context: object, notice: bytes) -> bytes:

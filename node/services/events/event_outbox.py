@@ -49,12 +49,17 @@ class EventOutbox:
         self._clock = cluster.clock
         self._documents = documents
         self._prefix = prefix
-        self._count = max((max_documents or EVENTS_DOCUMENTS) // len(cluster.nodes), EVENTS_TRIES)
+        self._max_documents = max_documents or EVENTS_DOCUMENTS
         self._number = int.from_bytes(rng.bytes(4), "big") % self._count
         self._held: tuple[NotificationEvent, ...] = ()  # events in the open document
         self._version = 0  # of the open document; 0: none is open
         self._waiting: list[tuple[tuple[NotificationEvent, ...], asyncio.Future[None]]] = []
         self._writing = False
+
+    @property
+    def _count(self) -> int:
+        """This node's share of the documents. Those beyond it, and those of former nodes, are still delivered."""
+        return max(self._max_documents // len(self._cluster.nodes), EVENTS_TRIES)
 
     async def add(self, events: tuple[NotificationEvent, ...]) -> None:
         """Stores events durably. Raises Unavailable or Shed."""

@@ -98,7 +98,7 @@ class IdentityService:
         await self.replica.close()
 
     def set_node_count(self, nodes: int) -> None:
-        """Sets the cluster's node count, a majority of which must apply each change."""
+        """Sets the number of voters, a majority of which must apply each change."""
         self.replica.nodes = nodes
 
     async def handle_version_announcement(self, payload: bytes) -> bytes:

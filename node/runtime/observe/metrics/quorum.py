@@ -71,7 +71,13 @@ class QuorumMetrics:
         self._free.cell().value = float(size_bytes)
 
     def set_required_spare_shards(self, required_by_set: Mapping[int, int]) -> None:
-        """Sets, per erasure set, the number of spare shards below which a write counts as at risk."""
+        """Sets, per erasure set, the number of spare shards below which a write counts as at risk.
+
+        The gauges of other sets are dropped, because their last values could raise alerts for ever.
+        """
+        for set_index in self._margin_wanted.keys() - required_by_set.keys():
+            for family in (self._online, self._read_tolerance, self._write_tolerance, self._full):
+                family.remove_series(str(set_index))
         self._margin_wanted = dict(required_by_set)
         for set_index in required_by_set:
             self._thin_writes.cell(str(set_index))
