@@ -23,6 +23,7 @@ from node.cluster.layout.controller import LayoutController, Observations
 from node.cluster.layout.move_steps import MoveSteps
 from node.cluster.quorum.cluster import (
     DRIVES_AVOIDED,
+    DRIVES_FULL,
     DRIVES_ONLINE,
     DRIVES_REBUILDING,
     VIEW,
@@ -151,6 +152,8 @@ class Maintenance:
             publish(name, revision)
         publish(DRIVES_ONLINE, self._core.dispatcher.online_drives_bitmask())
         publish(DRIVES_AVOIDED, cluster.own_avoided())
+        if cluster.topology.has_layout:
+            publish(DRIVES_FULL, cluster.own_full())
         self.engine.scheduler.sample()
         self.engine.scheduler.update_metrics(metrics.jobs)
         metrics.locks.set_locks_held(self.engine.locks.count_locks())

@@ -9,9 +9,15 @@ import pytest
 from node.base.errors import NoSuchKey, PreconditionFailed, Unavailable
 from node.base.model.objects import Conditions, NewObjectMetadata
 from node.cluster.shards.upload_bodies import BytesBody
-from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, simulate
+from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, simulate, simulate_with
+from tests.fakes.mixed_pools import MixedPools
 from tests.sim.history import Kind as Did
 from tests.sim.history import Operation, Outcome, check_linearizable
+from tests.unit.services.object_jobs.move_ranges import (
+    list_intact_shards,
+    move_range,
+    put_small_keys,
+)
 from tests.unit.services.object_jobs.rebalancing import TWO_POOLS, move
 
 pytestmark = pytest.mark.system
@@ -86,6 +92,7 @@ def test_history_is_linearizable_during_rebalance(seed: int) -> None:
 
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
+        idle = await put_small_keys(world, 20)  # they share pages with the clients' keys
         clients = Clients(world, seed)
         running = [asyncio.ensure_future(clients.run(f"c{n}")) for n in range(5)]
         await asyncio.sleep(3.0)
@@ -116,5 +123,43 @@ def test_history_is_linearizable_during_rebalance(seed: int) -> None:
             verdict = check_linearizable([*operations, last])
             assert verdict.fine, "\n".join(verdict.explanation)
         assert len(clients.history) > 100
+        assert {key: await world.get(key) for key in idle} == idle
 
     simulate(scenario, seed=seed, **TWO_POOLS)
+
+
+@pytest.mark.parametrize("all_nodes", [False, True])
+@pytest.mark.parametrize("step", [3, pytest.param(1, marks=pytest.mark.full)])
+def test_power_off_at_each_message_of_a_page_loses_no_shard(step: int, all_nodes: bool) -> None:
+    has_crashed, message = True, 0
+
+    async def scenario(world: MixedPools) -> None:
+        nonlocal has_crashed
+        await world.bucket()
+        data = await put_small_keys(world, 3)
+        world.set_weights(0, 1)
+        sent = itertools.count(1)
+
+        def cut_power(sender: str, _target: str, _what: str) -> None:
+            if sender == world.names[0] and next(sent) == message:
+                for number in victims:
+                    world.power_off(number)
+
+        victims, world.on_send = range(1, 5 if all_nodes else 2), cut_power
+        await asyncio.wait({world.spawn(world.node(1).process, move_range(world))})
+        world.on_send = lambda *_: None
+        if has_crashed := len(world.up()) < 4:
+            await world.detect_failures()
+            await asyncio.gather(*map(world.power_on, victims))
+        for key, value in data.items():
+            old, new = (len(list_intact_shards(world, pool, key)) for pool in (0, 1))
+            assert old == 3 or new == 4, message
+            assert await world.get(key, at=2) == value
+        await move(world)
+        assert all(len(list_intact_shards(world, 0, key)) < 2 for key in data)  # a minority
+        assert all(len(list_intact_shards(world, 1, key)) == 4 for key in data)
+
+    while has_crashed:
+        message += step
+        simulate_with(MixedPools, scenario, codes=("2+1", "2+2"))
+    assert message > 30

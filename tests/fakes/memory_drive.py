@@ -405,6 +405,7 @@ class MemoryDrive:
                     0.001,
                     rebuilding=catalog.rebuilding,
                     scrub=catalog.scrub,
+                    full=self.disk.full,
                     counted_s=catalog.usage.counted_s,
                     needs_recount=catalog.usage.needs_checksums,
                     uses_segments=catalog.uses_segments,

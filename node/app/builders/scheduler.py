@@ -57,7 +57,9 @@ def register_range_handlers(
     job = scheduler.job("tombstones")
     job.handle_ranges(TombstoneRangeHandler(cluster, job).collect_range)
     job = scheduler.job("rebalance")
-    mover = KeyMover(cluster, path.lookup, writer, path.lister, buckets, path.relocator, job)
+    mover = KeyMover(
+        cluster, path.lookup, writer, path.lister, buckets, path.relocator, repairer, job
+    )
     job.handle_ranges(mover.run_range)
     job = scheduler.job("resync")
     job.handle_ranges(partial(search_range, objects, job))

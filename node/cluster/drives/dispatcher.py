@@ -196,6 +196,10 @@ class DriveDispatcher:
         """Leaves out spares, which are in the rebuilding state although they have nothing to rebuild."""
         return any(d.usage and d.usage.rebuilding and not d.is_spare for d in self._listed)
 
+    def full_drives_bitmask(self) -> int:
+        usages = [(d.index, d.usage) for d in self._drives if d.usage]
+        return sum([1 << i for i, u in usages if u.full or u.free_bytes < u.reserve_bytes])
+
     def drive_state(self, drive_id: bytes) -> DriveState:
         """Returns the drive's state, or OFFLINE if it is not a local drive."""
         drive = self._by_id.get(drive_id)

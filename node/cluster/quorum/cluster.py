@@ -38,6 +38,7 @@ SYSTEM_BUCKET = records.SYSTEM_BUCKET
 DRIVES_ONLINE = "drives_online"  # heartbeat field: bit mask of the node's drives
 DRIVES_REBUILDING = "drives_filling"  # heartbeat field: mask of drives being rebuilt
 DRIVES_AVOIDED = "drives_avoided"  # heartbeat field: mask of drives that reads avoid
+DRIVES_FULL = "drives_full"  # heartbeat field: mask of drives that refuse new data
 VIEW = "view"  # heartbeat field: number of drive replacements that the node knows of
 CLIENTS = "clients"  # heartbeat field: client requests in the last half second
 LASTING_FAILURE_S = 60.0  # longer than a drive needs to restart and be checked
@@ -161,6 +162,7 @@ class LocalState:
 
     online_drives: Callable[[], int]
     rebuilding_drives: Callable[[], int]
+    full_drives: Callable[[], int]
     avoided_drives: Callable[[], int]  # reads prefer other drives
     avoided_for_reads: Callable[[], Collection[str]]  # slow peers that are read last
     avoided_for_writes: Callable[[], Collection[str]]  # slow peers that writes do not wait for
@@ -193,6 +195,7 @@ class Cluster:
         self.latencies = LatencyTracker(clock, lambda node: self.topology.sites.get(node, ""))
         self.own_drives = local.online_drives
         self.own_rebuilding = local.rebuilding_drives
+        self.own_full = local.full_drives
         self.own_avoided = local.avoided_drives
         self.avoided_for_reads = local.avoided_for_reads
         self.avoided_for_writes = local.avoided_for_writes
@@ -403,6 +406,10 @@ class Cluster:
     def rebuilding_slots(self, view: SetView) -> frozenset[int]:
         """Returns the slots whose drive is being rebuilt, according to heartbeats."""
         return self._slots_from_heartbeat_mask(view, DRIVES_REBUILDING, self.own_rebuilding)
+
+    def full_slots(self, view: SetView) -> frozenset[int]:
+        """Returns the slots whose drive refuses new data, according to heartbeats."""
+        return self._slots_from_heartbeat_mask(view, DRIVES_FULL, self.own_full)
 
     def voting_slots(self, view: SetView) -> frozenset[int]:
         """Returns the slots whose drive is online and knows every key, according to heartbeats."""

@@ -171,7 +171,8 @@ class CommitAttempt:
             )
             response = self._cluster.send_commit(member, request, deadline=deadline)
         else:
-            items = tuple([(drive_of[slot], self.encode_commit_op()) for slot in slots])
+            ops = self.encode_commit_ops()
+            items = tuple([(drive_of[slot], ops[slot]) for slot in slots])
             response = self._cluster.run_drive_ops(member, items, deadline=deadline)
         self._fan_out.add(member.node, response)
 
@@ -182,12 +183,14 @@ class CommitAttempt:
         self._latest[member.node] = slots
 
     # ---- group commit (node.cluster.quorum.group_commit) -------------------------------------------------
-    def encode_commit_op(self) -> bytes:
-        """Returns the encoded operation for every drive. A group commit carries no shards."""
-        key, record, view = self.key, self._encoded, self._view_number
-        if self.source is None:
-            return drive_ops.encode(drive_ops.Commit(key, record, b"", view))
-        return drive_ops.encode(drive_ops.CommitCopy(key, record, self.source, view))
+    def encode_commit_ops(self) -> list[bytes]:
+        """Returns the encoded operation for each slot."""
+        key, record, view, n = self.key, self._encoded, self._view_number, self.view.n
+        if self.source is not None:
+            return [drive_ops.encode(drive_ops.CommitCopy(key, record, self.source, view))] * n
+        if (shards := self._shards) is None:
+            return [drive_ops.encode(drive_ops.Commit(key, record, b"", view))] * n
+        return [drive_ops.encode(drive_ops.Commit(key, record, shards[s], view)) for s in range(n)]
 
     def mark_sent(self, member: SetMember) -> None:
         self._record_request(member, member.slots)

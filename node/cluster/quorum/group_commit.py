@@ -17,7 +17,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from itertools import product
 
 from node.base.errors import HoldfastError, NoSuchBucket, QuorumLost
 from node.base.limits import (
@@ -50,6 +49,7 @@ class PlannedWrite:
     make: RecordFactory
     base: bytes
     source: tuple[bytes, bytes] | None = None
+    shards: Mapping[int, bytes] | None = None  # framed inline shards by slot
 
 
 Outcome = Record | HoldfastError
@@ -98,7 +98,7 @@ class GroupCommitter:
 
     def _new_attempt(self, view: SetView, write: PlannedWrite) -> CommitAttempt:
         key = records.catalog_key(*write.name)
-        attempt = self._writer.new_attempt(view, key, write.make, write.base, None, None)
+        attempt = self._writer.new_attempt(view, key, write.make, write.base, write.shards, None)
         attempt.source = write.source
         return attempt
 
@@ -212,9 +212,9 @@ class _GroupVotes:
         self._attempts = attempts
         self._began = cluster.clock.monotonic()
         self._fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut()
-        commits = [attempt.encode_commit_op() for attempt in attempts]
+        commits = [attempt.encode_commit_ops() for attempt in attempts]
         for member in cluster.members_by_preference(view):
-            items = product(member.drives, commits)
+            items = [(view.drive_of[slot], ops[slot]) for slot in member.slots for ops in commits]
             for attempt in attempts:
                 attempt.mark_sent(member)
             response = cluster.run_drive_ops(member, tuple(items), deadline=deadline)

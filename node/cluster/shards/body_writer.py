@@ -111,13 +111,15 @@ class BodyWriter:
         *,
         number: int = 1,
         may_inline: bool = True,
+        must_inline: bool = False,
         is_part: bool = False,
         budget_s: float,
     ) -> StagedBody:
         """Stores `body`. `budget_s` is the time allowed after the body has arrived."""
         self.check_writable(view, geometry)
         data_id = self._rng.bytes(16)
-        if body.size == 0 or (may_inline and body.size <= geometry.k * INLINE_SHARD_BYTES):
+        fits = body.size <= geometry.k * INLINE_SHARD_BYTES
+        if body.size == 0 or must_inline or (may_inline and fits):
             return await self._store_inline(view, geometry, rotation, body, data_id, number)
         if self._staging >= MAX_STAGING_UPLOADS:
             raise Shed(f"too many uploads in progress ({self._staging})")

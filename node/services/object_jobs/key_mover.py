@@ -7,23 +7,21 @@ would disagree about which copy is the previous one.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from itertools import compress
 
 import msgspec
 
-from node.base.errors import HoldfastError, NoSuchBucket, QuorumLost
+from node.base.errors import DataCorrupt, HoldfastError, QuorumLost
 from node.base.limits import REPAIR_DEADLINE_S, REPAIR_GROUP_KEYS
 from node.base.model.versions import (
-    NULL_SORT_KEY,
     VERSION_PREFIX,
-    is_object_or_delete_marker,
-    sort_key_of,
 )
 from node.base.protocol import drive_ops
 from node.base.protocol import record as records
-from node.base.protocol.record import MOVED_GENERATION, Record, RecordKind
+from node.base.protocol.record import MOVED_GENERATION, RecordKind
 from node.cluster.quorum.cluster import SYSTEM_BUCKET, Cluster, SetView
 from node.cluster.quorum.coordinator import WriteCoordinator
 from node.cluster.quorum.group_commit import GroupCommitter, tombstone_factory
@@ -32,17 +30,22 @@ from node.cluster.quorum.slot_requests import run_ops_on_slots
 from node.services.buckets.listing import KeyLister
 from node.services.buckets.registry import BucketRegistry
 from node.services.jobs.job import JobHandle
+from node.services.object_jobs.move_check import MoveChecker, describe_obstacle
+from node.services.object_jobs.page_mover import MOVE_PAGE_KEYS, PageMover
 from node.services.objects.upload_records import (
     PART_PREFIX,
     UPLOAD_PREFIX,
     parse_upload_record_name,
 )
-from node.services.objects.version_names import noncurrent_record_name, parse_noncurrent_record_name
+from node.services.objects.version_names import parse_noncurrent_record_name
+from node.services.repair.key_repair import KeyRepairer
 from node.services.repair.relocate import KeyRelocator
-from node.services.repair.verify import verify_shards
 
 MOVE_CONCURRENCY = 4  # keys per range
 MAX_MOVE_RANGES = 2  # per process, however many sets are rebalancing: each key holds stripe buffers
+
+_SYSTEM_KEYS = records.catalog_key(SYSTEM_BUCKET, "")
+_NONCURRENT_KEYS = records.catalog_key(SYSTEM_BUCKET, VERSION_PREFIX)
 
 Name = tuple[str, str]  # (bucket, key)
 
@@ -101,15 +104,16 @@ class KeyMover:
         lister: KeyLister,
         buckets: BucketRegistry,
         relocator: KeyRelocator,
+        repairer: KeyRepairer,
         job: JobHandle,
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
-        self._lookup = lookup
         self._writer = writer
         self._group_committer = GroupCommitter(cluster, lookup, writer)
         self._lister = lister
-        self._buckets = buckets
+        self._pages = PageMover(cluster, self._group_committer, writer.locks, buckets)
+        self._checker = MoveChecker(cluster, buckets, repairer, relocator)
         self._relocator = relocator
         self._job = job
         self._permits = asyncio.Semaphore(MAX_MOVE_RANGES)
@@ -131,6 +135,8 @@ class KeyMover:
         cluster = self._cluster
         if cluster.topology.revision != request.revision or not cluster.is_rebalancing:
             raise QuorumLost("the placement has changed")
+        if isinstance(request, MoveRequest) and cluster.topology.sealed < request.sealed:
+            raise QuorumLost("this node has not learned of the seal yet")
         return next(view for view in cluster.views if view.index == request.set_index)
 
     # ---- copying ----
@@ -143,13 +149,26 @@ class KeyMover:
         has_parts = any(entry.key.startswith(parts) for entry in entries_left)
         uploads = await self._list_open_uploads(request) if has_parts else {}
         view = self._get_view(request)
-        result, todo = MoveResult(seen=len(entries), rest_after=rest_after), []
+        result = MoveResult(seen=len(entries), rest_after=rest_after)
+        todo: dict[bytes, MisplacedKey] = {}
+        full = {each.index: self._describe_full_drive(each) for each in self._cluster.views}
         for entry in entries_left:
             placed_by = _find_placing_name(records.split_catalog_key(entry.key), uploads)
-            if placed_by is not None and self._cluster.set_for_key(*placed_by).index != view.index:
-                result.misplaced += 1
-                if entry.kind != RecordKind.TOMBSTONE:
-                    todo.append(MisplacedKey(entry.key, placed_by))
+            target = self._cluster.set_for_key(*placed_by) if placed_by else view
+            if placed_by is None or target.index == view.index:
+                continue
+            result.misplaced += 1
+            if entry.kind == RecordKind.TOMBSTONE:
+                continue
+            if full[target.index]:  # a copy would be short, or use up the drive's reserve
+                result.failed = f"{_format_key(entry.key)}: {full[target.index]}"
+            else:
+                todo[entry.key] = MisplacedKey(entry.key, placed_by)
+
+        async def move_page(page: dict[bytes, Name]) -> None:
+            copied = await self._pages.copy_page(*self._get_sets(request, page), page)
+            result.moved += map(todo.pop, copied)
+            result.moved_bytes += sum(copied.values())
 
         async def move(one: MisplacedKey) -> None:
             view, owning_set = self._get_view(request), self._cluster.set_for_key(*one.placed_by)
@@ -159,27 +178,60 @@ class KeyMover:
                     name, owning_set, view, one.placed_by, deadline=self._new_deadline()
                 )
             except HoldfastError as error:  # one key must not hold up the others
-                result.failed = f"{_format_key(one.key)}: {error}"
+                result.failed = self._describe_failure(one, view, owning_set, error)
             else:
                 result.moved.append(one)
                 result.moved_bytes += copied
 
-        done = await self._job.run_all(todo, move, concurrency=MOVE_CONCURRENCY)
-        if len(done) < len(todo):  # paused
-            result.seen, result.rest_after = 0, todo[len(done) - 1].key if done else request.after
+        small = (todo[e.key] for e in entries_left if e.key in todo and not e.data)
+        await self._job.run_all(self._split_into_pages(small), move_page, concurrency=1)
+        singles = list(todo.values())
+        done = await self._job.run_all(singles, move, concurrency=MOVE_CONCURRENCY)
+        if len(done) < len(singles):  # paused
+            result.seen = 0
+            result.rest_after = singles[len(done) - 1].key if done else request.after
         return result
+
+    def _split_into_pages(self, keys: Iterable[MisplacedKey]) -> list[dict[bytes, Name]]:
+        """Returns the versions among `keys` in pages that each have one target set."""
+        by_target: dict[int, list[tuple[bytes, Name]]] = {}
+        for one in keys:
+            if not one.key.startswith(_SYSTEM_KEYS) or one.key.startswith(_NONCURRENT_KEYS):
+                target = self._cluster.set_for_key(*one.placed_by)
+                by_target.setdefault(target.index, []).append((one.key, one.placed_by))
+        return [
+            dict(some[at : at + MOVE_PAGE_KEYS])
+            for some in by_target.values()
+            for at in range(0, len(some), MOVE_PAGE_KEYS)
+        ]
+
+    def _get_sets(
+        self, request: MoveRequest | DeleteRequest, page: dict[bytes, Name]
+    ) -> tuple[SetView, SetView]:
+        """Returns the source and the target of a page."""
+        return self._get_view(request), self._cluster.set_for_key(*next(iter(page.values())))
+
+    def _describe_full_drive(self, view: SetView) -> str:
+        return describe_obstacle(self._cluster, view, self._cluster.full_slots(view))
+
+    def _describe_failure(
+        self, one: MisplacedKey, source: SetView, target: SetView, error: HoldfastError
+    ) -> str:
+        text = f"{_format_key(one.key)}: {error}"
+        if isinstance(error, DataCorrupt):
+            return f"{text}; see `holdfast heal unreadable --scan`"
+        cluster = self._cluster
+        reason = describe_obstacle(cluster, target, range(target.n))
+        if not reason and len(online := cluster.online_slots(source)) <= source.n // 2:
+            reason = describe_obstacle(cluster, source, set(range(source.n)) - online)
+        return f"{text}; {reason}" if reason else text
 
     async def _list_newest_entries(
         self, request: MoveRequest
     ) -> tuple[list[drive_ops.CatalogEntry], bytes | None]:
         """Returns one page of the range in key order, and the cursor after it if the range continues."""
         view, op = self._get_view(request), drive_ops.ListEntries(request.after, request.limit)
-        # A replacement drive omits the keys that it is still missing, so it must not count towards the quorum.
-        slots = sorted(set(range(view.n)) - self._cluster.rebuilding_slots(view))
-        responses = await run_ops_on_slots(
-            self._cluster, view, dict.fromkeys(slots, (op,)), deadline=self._new_deadline()
-        )
-        pages = [a[0] for a in responses.values() if a and isinstance(a[0], drive_ops.CatalogPage)]
+        pages = await self._fetch_pages(view, op)
         if len(pages) < view.read_quorum:
             raise QuorumLost("too few drives respond to rebalance their erasure set")
         horizon = min((p.entries[-1].key for p in pages if p.more and p.entries), default=None)
@@ -194,6 +246,27 @@ class KeyMover:
                     if (entry.newest, entry.decided) >= (known.newest, known.decided):
                         newest[entry.key] = entry
         return [newest[key] for key in sorted(newest)], horizon
+
+    async def _fetch_pages(
+        self, view: SetView, op: drive_ops.ListEntries
+    ) -> list[drive_ops.CatalogPage]:
+        """Returns a page for each drive that responds. Those that equal the first one are empty."""
+        cluster = self._cluster
+        # A replacement drive omits the keys that it is still missing, so it must not count towards the quorum.
+        rebuilding = cluster.rebuilding_slots(view)
+        members = cluster.members_by_preference(view)
+        slots = [slot for member in members for slot in member.slots if slot not in rebuilding]
+        pages: list[drive_ops.CatalogPage] = []
+        for some in (slots[:1], slots[1:]):
+            if pages and all(e.decided for e in pages[0].entries):  # the digest omits this flag
+                op = msgspec.structs.replace(op, known=drive_ops.catalog_page_digest(pages[0]))
+            responses = await run_ops_on_slots(
+                cluster, view, dict.fromkeys(some, (op,)), deadline=self._new_deadline()
+            )
+            pages += [
+                one for (one,) in responses.values() if isinstance(one, drive_ops.CatalogPage)
+            ]
+        return pages
 
     async def _list_open_uploads(self, request: MoveRequest) -> dict[str, Name]:
         """A part's name holds only its upload's id. One listing serves all ranges of a scan."""
@@ -211,15 +284,21 @@ class KeyMover:
     async def _delete_old_copies(self, request: DeleteRequest) -> str:
         """A key that fails does not block the others, and the next scan finds it again."""
         checks = asyncio.Semaphore(MOVE_CONCURRENCY)  # each makes the drives read a whole object
-        failure = ""
+        failure, failures = "", Counter[int]()  # by target set
 
         async def check(one: MisplacedKey) -> bool:
             nonlocal failure
+            view, target = self._get_view(request), self._cluster.set_for_key(*one.placed_by)
+            if failures[target.index] >= REPAIR_GROUP_KEYS and describe_obstacle(
+                self._cluster, target, range(target.n)
+            ):
+                return False  # the move waits for that drive, so reading more objects gains nothing
             try:
                 async with checks:
-                    return await self.can_delete_old_copy(one.key, one.placed_by)
+                    return await self._checker.can_delete_old_copy(view, one.key, one.placed_by)
             except HoldfastError as error:
                 failure = f"{_format_key(one.key)}: {error}"
+                failures[target.index] += 1
                 return False
 
         async def delete(group: Sequence[MisplacedKey]) -> None:
@@ -233,58 +312,18 @@ class KeyMover:
                 with suppress(HoldfastError):
                     await self._delete_old_copy(view, name)
 
-        keys = request.keys
+        async def delete_page(page: dict[bytes, Name]) -> set[bytes]:
+            return await self._pages.delete_page(*self._get_sets(request, page), page)
+
+        self._get_view(request)
+        pages = self._split_into_pages(request.keys)
+        deleted = set[bytes]().union(*await self._job.run_all(pages, delete_page, concurrency=1))
+        keys = [one for one in request.keys if one.key not in deleted]
         groups = [
             keys[at : at + REPAIR_GROUP_KEYS] for at in range(0, len(keys), REPAIR_GROUP_KEYS)
         ]
         await self._job.run_all(groups, delete, concurrency=1)
         return failure
-
-    async def can_delete_old_copy(self, key: bytes, placed_by: Name) -> bool:
-        """Returns whether the previous copy may be deleted. Raises QuorumLost if the new copy is not verified."""
-        name = records.split_catalog_key(key)
-        deadline = self._new_deadline()
-        owning_set = self._cluster.set_for_key(*placed_by)
-        found = await self._lookup.find(
-            owning_set, key, inline=True, everywhere=True, deadline=deadline
-        )
-        if found.record is not None and found.supersedes_previous_set:
-            await verify_shards(self._cluster, found, placed_by[0])
-            if name == placed_by and (
-                found.record.version_id or NULL_SORT_KEY in found.record.system
-            ):
-                await self._verify_moved_noncurrent_version(
-                    owning_set, name, found.record, deadline
-                )
-            return True
-        try:
-            await self._buckets.get(name[0], fresh=True, deadline=deadline)
-        except NoSuchBucket:
-            return True  # the bucket was deleted
-        return False
-
-    async def _verify_moved_noncurrent_version(
-        self, owning_set: SetView, name: tuple[str, str], current: Record, deadline: float
-    ) -> None:
-        """If a client wrote the key meanwhile, the moved version is an older one now, with a record of its own."""
-        previous_set = owning_set.previous_set_for_key(*name)
-        if previous_set is None:
-            return
-        left = await self._lookup.fence_and_find_in_previous_set(
-            previous_set, records.catalog_key(*name), deadline=deadline
-        )
-        if not is_object_or_delete_marker(left.record) or sort_key_of(left.record) == sort_key_of(
-            current
-        ):
-            return
-        key = records.catalog_key(
-            SYSTEM_BUCKET, noncurrent_record_name(*name, sort_key_of(left.record))
-        )
-        found = await self._lookup.find(
-            owning_set, key, inline=True, everywhere=True, deadline=deadline
-        )
-        if found.record is not None:  # else a client has deleted it
-            await verify_shards(self._cluster, found, name[0])
 
     async def _delete_old_copy(self, view: SetView, name: tuple[str, str]) -> None:
         now_ns = int(self._clock.now() * 1e9)

@@ -13,7 +13,14 @@ from dataclasses import dataclass, field
 from erasure.geometry import Geometry
 from node.base.errors import HoldfastError, NoSuchBucket, TargetFailed
 from node.base.limits import SYNC_BUDGET_S
-from node.base.model.conditions import RelocationTargetOccupied, never_written_condition
+from node.base.model.cold_storage import cold_location_of
+from node.base.model.conditions import (
+    ConcurrentWrite,
+    Condition,
+    RelocationTargetOccupied,
+    build_unchanged_condition,
+    never_written_condition,
+)
 from node.base.model.encryption import SEALS
 from node.base.model.objects import ObjectReader
 from node.base.protocol import record as records
@@ -30,6 +37,8 @@ from node.cluster.shards.upload_bodies import CopySourceBody
 from node.services.buckets.registry import BucketRegistry
 from node.services.buckets.stale_bucket_retry import write_retrying_stale_bucket
 
+_SYSTEM_KEYS = records.catalog_key(records.SYSTEM_BUCKET, "")
+_NONCURRENT_KEYS = records.catalog_key(records.SYSTEM_BUCKET, records.VERSION_PREFIX)
 _UPLOAD_PARTS = records.catalog_key(records.SYSTEM_BUCKET, "part/")
 
 
@@ -82,7 +91,6 @@ class KeyRelocator:
 
         `placed_by` is the (bucket, key) that determines this name's placement, as for the parts of an upload.
         """
-        bucket, key = placed_by or name
         catalog_key = records.catalog_key(*name)
         found = await self._lookup.fence_and_find_in_previous_set(
             former, catalog_key, inline=True, deadline=deadline
@@ -90,11 +98,40 @@ class KeyRelocator:
         record = found.record
         if record is None or record.kind == RecordKind.TOMBSTONE:
             return 0
+        if record.parts and not record.inline:  # a move that is blocked must not copy it repeatedly
+            there = await self._lookup.find(target, catalog_key, deadline=deadline)
+            if there.supersedes_previous_set:
+                return 0
+        return await self._write_copy(
+            found, target, name, record, placed_by or name, never_written_condition, deadline
+        )
+
+    async def copy_again(
+        self, old: LookupResult, new: LookupResult, placed_by: tuple[str, str], *, deadline: float
+    ) -> None:
+        """Replaces the data of an unreadable new copy with that of the old one, if both are the same version."""
+        assert old.record is not None and new.record is not None
+        if new.record.etag and _identify_data(old.record) == _identify_data(new.record):
+            name, same = records.split_catalog_key(new.key), build_unchanged_condition(new.record)
+            await self._write_copy(old, new.view, name, new.record, placed_by, same, deadline)
+
+    async def _write_copy(
+        self,
+        found: LookupResult,
+        target: SetView,
+        name: tuple[str, str],
+        record: Record,
+        placed_by: tuple[str, str],
+        condition: Condition,
+        deadline: float,
+    ) -> int:
+        """Commits `record` as `name` with the data of `found`, and returns the bytes copied."""
         try:
             info = await self._buckets.get(name[0], deadline=deadline)
         except NoSuchBucket:
             return 0
-        geometry = target.geometry_for(bucket)
+        bucket, key = placed_by
+        geometry = target.system_geometry if _is_document(found.key) else target.geometry
         rotation = self._cluster.shard_rotation(target, bucket, key)
         copy = await self._copy_parts(found, target, geometry, rotation, deadline)
         inline = copy.stored[0].inline if copy.stored else record.inline
@@ -122,11 +159,11 @@ class KeyRelocator:
                 make,
                 shards=copy.inline_shards(target.n) if inline else None,
                 staged=copy.staged_slots(),
-                condition=never_written_condition,
-                former=former,
+                condition=condition,
+                former=found.view,
                 deadline=self._clock.monotonic() + SYNC_BUDGET_S,
             )
-        except RelocationTargetOccupied:
+        except (RelocationTargetOccupied, ConcurrentWrite):
             self._discard_copy(target, copy)
             return 0
         return record.size
@@ -144,6 +181,8 @@ class KeyRelocator:
         assert record is not None
         # The completed object will refer to the shard files of an upload's part, however small the part is.
         may_inline = len(record.parts) == 1 and not found.key.startswith(_UPLOAD_PARTS)
+        # A restored copy expires by dropping its parts, which an inline record cannot do.
+        may_inline = may_inline and cold_location_of(record) is None
         begin = 0
         sealed = SEALS in record.system
         try:
@@ -167,6 +206,7 @@ class KeyRelocator:
                         CopySourceBody(reading),
                         number=part.number,
                         may_inline=may_inline,
+                        must_inline=_is_document(found.key),
                         budget_s=SYNC_BUDGET_S,
                     )
                 finally:
@@ -187,3 +227,14 @@ class KeyRelocator:
     def _discard_copy(self, target: SetView, copy: _StagedCopy) -> None:
         for stored in copy.stored:
             self._body_writer.discard_staged(target, stored)
+
+
+def _is_document(key: bytes) -> bool:
+    """Returns whether a record has the system bucket's code and is inline at any size, as that of an upload is too."""
+    return key.startswith(_SYSTEM_KEYS) and not key.startswith((_NONCURRENT_KEYS, _UPLOAD_PARTS))
+
+
+def _identify_data(record: Record) -> object:
+    """Returns the fields that neither a move nor a change of metadata alters."""
+    parts = [(part.number, part.size, part.etag) for part in record.parts]
+    return record.version_id, record.mtime_ns, record.etag, parts, record.system.get(SEALS)

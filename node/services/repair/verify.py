@@ -1,10 +1,9 @@
-"""Verifies the shards of one version on their drives, before another copy of it is deleted."""
+"""Verifies the shards of one version on their drives."""
 
 from __future__ import annotations
 
 from erasure.frame import verify_frames
 from erasure.stripe import StripeLayout
-from node.base.errors import QuorumLost
 from node.base.limits import REPAIR_DEADLINE_S
 from node.base.protocol import drive_ops
 from node.base.protocol.record import Part
@@ -13,25 +12,21 @@ from node.cluster.quorum.lookup import LookupResult
 from node.cluster.quorum.slot_requests import run_ops_awaiting_slow_drives
 
 
-async def verify_shards(cluster: Cluster, found: LookupResult, bucket: str) -> None:
-    """Raises QuorumLost unless as many shards pass their checksums as a write to `bucket` needs.
+async def verify_version(cluster: Cluster, found: LookupResult) -> tuple[set[int], set[int]]:
+    """Returns the slots that have the record and every part intact, and those that are known to lack all parts.
 
-    Damaged shards are queued for repair. `found` was looked up on all drives, with its inline shards.
+    `found` was looked up on all drives, with its inline shards. A drive that did not respond is in neither set.
     """
-    record, view = found.record, found.view
-    assert record is not None
-    needed = view.geometry_for(bucket).write_quorum
-    for part in record.parts:
-        if not part.size:
-            continue
-        deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S
-        intact, damaged = await verify_part(cluster, found, part, deadline=deadline)
-        if damaged:
-            entry = drive_ops.EnqueueRepair(found.key, record.epoch, tuple(sorted(damaged)))
+    assert found.record is not None
+    intact, damaged_by_part = set(found.holders), []
+    for part in found.record.parts:
+        if part.size:
             deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S
-            cluster.send_one_way_ops(view, found.holders, entry, deadline=deadline)
-        if len(intact) < needed:
-            raise QuorumLost(f"{len(intact)} new shards verified, {needed} needed")
+            good, damaged = await verify_part(cluster, found, part, deadline=deadline)
+            intact &= good
+            damaged_by_part.append(damaged)
+    damaged = set.intersection(*damaged_by_part) if damaged_by_part else set()
+    return intact, damaged | (found.responses.keys() - found.holders)
 
 
 async def verify_part(

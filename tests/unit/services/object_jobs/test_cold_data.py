@@ -14,6 +14,7 @@ from node.base.model.lifecycle_rules import parse_stored_rules
 from node.base.model.objects import ByteRange
 from node.runtime.network.http_client import HttpResponse
 from tests.fakes.in_process_cluster import simulate_with
+from tests.fakes.mixed_pools import MixedPools
 from tests.unit.services.object_jobs.cold_cluster import (
     ARCHIVE,
     BLOCK,
@@ -325,6 +326,36 @@ def test_a_version_does_not_expire_before_it_is_replicated() -> None:
         assert await versions("bucket") == [True, False]
 
     run(scenario)
+
+
+def test_restored_copy_expires_after_a_move_to_a_wider_code() -> None:
+    class MixedColdCluster(MixedPools, ColdCluster):
+        pass
+
+    async def scenario(world: MixedColdCluster) -> None:
+        await world.begin()
+        data = LARGE[:200_000]  # small enough to be inline at 2+1
+        for key in ("k", "remote"):
+            await world.write(key, data)
+        await world.midnight()
+        await world.work()
+        until_s = world.clock.now() + DAY_S
+        await world.on(
+            1, lambda o, d: o.request_restore("bucket", "k", "null", until_s, deadline=d)
+        )
+        await asyncio.sleep(60)
+        world.set_weights(0, 1)
+        await move(world)
+        assert (await world.record()).parts[0].data_id
+        await world.midnight()
+        await world.midnight()
+        await world.work()
+        for key in ("k", "remote"):
+            record = await world.record(key)
+            assert not record.parts[0].data_id and not record.inline
+            assert await world.get(key) == data
+
+    simulate_with(MixedColdCluster, scenario, codes=("1+0", "2+1"))
 
 
 def test_cold_objects_survive_rebalance() -> None:

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 import pytest
 
 from erasure.placement import pool_index_for_key
-from node.base.errors import NoSuchKey, PlacementChanged, PreconditionFailed, Unavailable, Undecided
+from node.base.errors import NoSuchKey, PlacementChanged, PreconditionFailed, Unavailable
 from node.base.limits import MIB, MOVE_GRACE_S
 from node.base.model.buckets import BucketUsage
 from node.base.model.listings import CompletedPart
@@ -410,14 +410,12 @@ def test_stuck_key_blocks_no_other_relocation(
         await fill(world)
         monkeypatch.setattr(rebalance, "MAX_PENDING_MOVE_DELETES", 3)
         monkeypatch.setattr(rebalance, "REDUNDANCY_SCAN_PAGE", 2)
-        is_relocated, stuck = key_mover.KeyMover.can_delete_old_copy, b"bucket\0k3"
-
-        async def asked(self: key_mover.KeyMover, key: bytes, placed_by: tuple[str, str]) -> bool:
-            if key == stuck:
-                raise Undecided("in doubt")
-            return await is_relocated(self, key, placed_by)
-
-        monkeypatch.setattr(key_mover.KeyMover, "can_delete_old_copy", asked)
+        for disk in world.disks[world.names[3]]:  # it loses every write of one key
+            disk.refuse = lambda op: (
+                drive_ops.DriveFault.BAD_REQUEST
+                if getattr(op, "key", b"") == b"bucket\0k3"
+                else None
+            )
         world.set_weights(0, 1)
         with pytest.raises(TimeoutError):
             await move(world, 40 * MOVE_GRACE_S)
@@ -434,7 +432,7 @@ def test_previous_copy_is_kept_while_the_new_one_is_corrupt(size: int, overwritt
         await world.bucket()
         if overwritten:
             await versioned(world)
-        await world.put("k", make_data(size))
+        version = await put(world, "k", make_data(size))
         world.set_weights(0, 1)
         with pytest.raises(TimeoutError):
             await move(world, MOVE_GRACE_S * 0.9)
@@ -447,11 +445,19 @@ def test_previous_copy_is_kept_while_the_new_one_is_corrupt(size: int, overwritt
                 corrupt_inline(world, disk, "k")
         if overwritten:
             await world.put("k", b"newer")
+        for disk in world.all_disks()[4:]:  # so that it cannot be copied again
+            disk.refuse = lambda op: (
+                drive_ops.DriveFault.NO_SPACE if isinstance(op, drive_ops.Commit) else None
+            )
         with pytest.raises(TimeoutError):
             await move(world, 10 * MOVE_GRACE_S)
         assert live_keys(world, 0) == {"k"}
         problems = [node.maintenance.rebalancer.status.problem for node in world.up()]
         assert any("bucket/k: 0 new shards" in text for text in problems)
+        for disk in world.all_disks():
+            disk.refuse = lambda op: None
+        await move(world)
+        assert await get(world, "k", version) == make_data(size)
 
     simulate(scenario, **TWO_POOLS)
 

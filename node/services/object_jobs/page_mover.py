@@ -1,0 +1,278 @@
+"""Moves a page of small keys between two erasure sets, with one message per node and step.
+
+The steps are those of node.services.repair.relocate (decision 0013), and use the same drive operations:
+
+    copy      fence the source on a majority; read k shards; lock; fence the target on a read quorum; commit
+    delete    verify all n new shards; commit tombstones in the source
+
+A key stays in the page only while every drive that responds holds the same committed version of it, or none, so no
+read rule is needed here. All other keys are left to the caller, which moves them singly.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+
+import msgspec
+
+from erasure.frame import verify_frames
+from node.base.errors import HoldfastError
+from node.base.limits import GROUP_LOCK_S, INLINE_SHARD_BYTES, MIB, SYNC_BUDGET_S
+from node.base.model.encryption import SEALS
+from node.base.model.versions import is_object_or_delete_marker, sort_key_of
+from node.base.protocol import drive_ops
+from node.base.protocol import epoch as ep
+from node.base.protocol import record as records
+from node.base.protocol.record import MOVED_GENERATION, Record
+from node.cluster.quorum.cluster import Cluster, SetView
+from node.cluster.quorum.group_commit import GroupCommitter, Name, PlannedWrite, tombstone_factory
+from node.cluster.quorum.key_locks import KeyLocks, key_lock_resource
+from node.cluster.quorum.slot_requests import run_ops_awaiting_slow_drives, run_ops_on_slots
+from node.cluster.shards import stripes
+from node.services.buckets.registry import BucketRegistry
+from node.services.repair.page_repair import find_agreed_keys
+
+MOVE_PAGE_KEYS = 64
+_BATCH_BYTES = 2 * MIB  # of new shards in one group commit
+_KEYS_PER_YIELD = 16  # encoded between yields to the event loop, in which client requests wait
+
+
+class _AgreedKey(msgspec.Struct, gc=False):
+    """The only version of a key on the drives that responded, and the highest epoch of all of them."""
+
+    record: Record | None
+    highest: bytes
+
+
+class PageMover:
+    def __init__(
+        self, cluster: Cluster, committer: GroupCommitter, locks: KeyLocks, buckets: BucketRegistry
+    ) -> None:
+        self._cluster = cluster
+        self._clock = cluster.clock
+        self._committer = committer
+        self._locks = locks
+        self._buckets = buckets
+
+    def _new_deadline(self) -> float:
+        return self._clock.monotonic() + SYNC_BUDGET_S
+
+    def _choose_slots(self, view: SetView, count: int) -> list[int]:
+        cluster = self._cluster
+        voting, avoided = cluster.voting_slots(view), cluster.slots_avoided_for_reads(view)
+        near = [s for m in cluster.members_by_preference(view) for s in m.slots if s in voting]
+        return sorted(near, key=avoided.__contains__)[:count]
+
+    async def _ask(
+        self, view: SetView, slots: Iterable[int], ops: Sequence[drive_ops.DriveOp]
+    ) -> dict[int, list[drive_ops.Reply]]:
+        return await run_ops_on_slots(
+            self._cluster,
+            view,
+            dict.fromkeys(slots, ops),
+            deadline=self._new_deadline(),
+            without=self._cluster.is_unresponsive,
+        )
+
+    async def _find_agreed(
+        self,
+        view: SetView,
+        slots: Iterable[int],
+        ops: Sequence[drive_ops.Read | drive_ops.Fence],
+        needed: int,
+    ) -> dict[bytes, _AgreedKey]:
+        """Returns the keys for which at least `needed` drives respond, all with the same committed version or none."""
+        responses = await self._ask(view, slots, ops)
+        agreed = {}
+        for op, *replies in zip(ops, *responses.values(), strict=True):
+            states = [reply for reply in replies if type(reply) is drive_ops.KeyState]
+            if len(states) < needed:
+                continue
+            entries, highest = states[0].entries, max([state.highest for state in states])
+            if highest >= view.horizon or any(state.entries != entries for state in states):
+                continue
+            if not entries:
+                agreed[op.key] = _AgreedKey(None, highest)
+            elif len(entries) == 1 and entries[0].decided:
+                with suppress(records.RecordError):
+                    agreed[op.key] = _AgreedKey(records.decode(entries[0].record), highest)
+        return agreed
+
+    # ---- copying ----
+    async def copy_page(
+        self, source: SetView, target: SetView, placed_by: Mapping[bytes, Name]
+    ) -> dict[bytes, int]:
+        """Returns the bytes copied for each catalog key that `target` now has a record of."""
+        horizon = ep.first_epoch_of_revision(source.revision)
+        fences = [drive_ops.Fence(key, horizon) for key in placed_by]
+        frozen = await self._find_agreed(source, range(source.n), fences, source.n // 2 + 1)
+        small = {key: r for key, one in frozen.items() if (r := one.record) and _is_small(r)}
+        copied: dict[bytes, int] = {}
+        for batch in _split_by_size(small, _BATCH_BYTES * target.geometry.k // target.n):
+            with suppress(HoldfastError):  # a single move retries, and reports the error
+                data = await self._read_data(source, batch)
+                writes = {}
+                for number, key in enumerate(data):
+                    if not number % _KEYS_PER_YIELD:
+                        await asyncio.sleep(0)
+                    writes[key] = await self._plan_copy(
+                        target, key, batch[key], data[key], placed_by[key]
+                    )
+                if writes:
+                    copied |= await self._commit_unless_written(target, writes)
+        return copied
+
+    async def _read_data(
+        self, source: SetView, versions: Mapping[bytes, Record]
+    ) -> dict[bytes, bytes]:
+        """Returns the data of the versions whose nearest k shards are intact and match the digest."""
+        found = {key: b"" for key, record in versions.items() if not record.size}
+        reads = [drive_ops.Read(key, True) for key in versions if key not in found]
+        responses = await self._ask(source, self._choose_slots(source, source.geometry.k), reads)
+        for read, *replies in zip(reads, *responses.values(), strict=True):
+            record = versions[read.key]
+            part, shard_at = record.parts[0], source.shards[record.rotation % source.n]
+            frames = {
+                shard_at[slot]: entry.shard
+                for slot, reply in zip(responses, replies, strict=True)
+                if type(reply) is drive_ops.KeyState
+                for entry in reply.entries
+                if entry.epoch == record.epoch
+            }
+            good = verify_frames(frames, data_id=part.data_id, block=0)
+            if len(good) < record.k:
+                continue
+            data = stripes.decode_single_stripe(good, record.size, record.k, record.n)
+            # The ETag of encrypted data is not the digest of its ciphertext.
+            has_digest = part.etag and SEALS not in record.system
+            if not has_digest or hashlib.md5(data, usedforsecurity=False).hexdigest() == part.etag:
+                found[read.key] = data
+        return found
+
+    async def _plan_copy(
+        self, target: SetView, key: bytes, record: Record, data: bytes, placed_by: Name
+    ) -> PlannedWrite:
+        name, code = records.split_catalog_key(key), target.geometry
+        generation = (await self._buckets.get(name[0], deadline=self._new_deadline())).generation
+        rotation, shards = self._cluster.shard_rotation(target, *placed_by), None
+        if data:
+            frames = stripes.encode_inline_shards(data, record.parts[0].data_id, code.k, code.n)
+            shards = {slot: frames[shard] for slot, shard in enumerate(target.shards[rotation])}
+        copy = records.replace(
+            record, bucket_generation=generation, k=code.k, n=code.n, rotation=rotation
+        )
+        return PlannedWrite(
+            name,
+            lambda epoch, base: records.replace(copy, epoch=epoch, base=base),
+            ep.min_epoch_after_relocation(target.revision),
+            shards=shards,
+        )
+
+    async def _commit_unless_written(
+        self, target: SetView, writes: Mapping[bytes, PlannedWrite]
+    ) -> dict[bytes, int]:
+        """Commits the copies of the keys that were never written in `target` under this placement."""
+        # Without the locks, a copy could split the votes of a client's write and leave it in doubt.
+        resources = [key_lock_resource(write.name) for write in writes.values()]
+        held = await self._locks.acquire_all(resources, self._clock.monotonic() + GROUP_LOCK_S)
+        try:
+            fences = [drive_ops.Fence(key, write.base) for key, write in writes.items()]
+            slots = self._choose_slots(target, target.read_quorum)
+            found = await self._find_agreed(target, slots, fences, target.read_quorum)
+            done, absent = {}, {}
+            for key, one in found.items():
+                if is_object_or_delete_marker(one.record):
+                    done[key] = 0
+                elif one.highest == writes[key].base:  # a tombstone of this placement is above it
+                    absent[key] = writes[key]
+            outcomes = await self._committer.commit(
+                target, list(absent.values()), deadline=self._new_deadline()
+            )
+        finally:
+            held.release()
+        committed = zip(absent, outcomes, strict=True)
+        return done | {key: one.size for key, one in committed if isinstance(one, Record)}
+
+    # ---- deleting ----
+    async def delete_page(
+        self, source: SetView, target: SetView, keys: Iterable[bytes]
+    ) -> set[bytes]:
+        """Deletes from `source` the versions that are intact on every drive of `target`. Returns their keys."""
+        complete = await self._find_complete_copies(target, sorted(keys))
+        slots = self._choose_slots(source, source.read_quorum)
+        reads = [drive_ops.Read(key) for key in complete]
+        make = tombstone_factory(int(self._clock.now() * 1e9), MOVED_GENERATION)
+        previous = await self._find_agreed(source, slots, reads, source.read_quorum)
+        writes = {
+            key: PlannedWrite(records.split_catalog_key(key), make, one.highest)
+            for key, one in previous.items()
+            if is_object_or_delete_marker(one.record)
+            and sort_key_of(one.record) == sort_key_of(complete[key])
+        }
+        outcomes = await self._committer.commit(
+            source, list(writes.values()), deadline=self._new_deadline()
+        )
+        return {key for key, one in zip(writes, outcomes, strict=True) if isinstance(one, Record)}
+
+    async def _find_complete_copies(self, view: SetView, keys: list[bytes]) -> dict[bytes, Record]:
+        """Returns the versions without shard files that every drive has committed, with an intact shard."""
+        complete: dict[bytes, Record] = {}
+        while keys:
+            read = drive_ops.ReadRepairPage(keys=tuple(keys), limit=len(keys), shards=True)
+            ops = dict.fromkeys(range(view.n), (read,))
+            ops[0] = (msgspec.structs.replace(read, records=True),)
+            responses = await run_ops_awaiting_slow_drives(
+                self._cluster, view, ops, deadline=self._new_deadline()
+            )
+            replies = (responses[slot][0] for slot in sorted(responses))
+            pages = [reply for reply in replies if isinstance(reply, drive_ops.RepairPage)]
+            if len(pages) < view.n:
+                break
+            complete.update(_select_intact_versions(view, pages))
+            end = min((page.keys[-1] for page in pages if page.more), default=keys[-1])
+            keys = [key for key in keys if key > end]
+        return complete
+
+
+def _select_intact_versions(
+    view: SetView, pages: Sequence[drive_ops.RepairPage]
+) -> Iterator[tuple[bytes, Record]]:
+    """`pages` has the page of each slot, in order. The first one has the records."""
+    agreed = find_agreed_keys(pages)
+    shards = [dict(zip(page.keys, page.shards, strict=True)) for page in pages]
+    for key, encoded in zip(pages[0].keys, pages[0].records, strict=True):
+        try:
+            record = records.decode(encoded)
+        except records.RecordError:  # also if it was withheld
+            continue
+        if key not in agreed or record.epoch >= view.horizon:
+            continue
+        if record.size:
+            numbers = view.shards[record.rotation % view.n]
+            frames = {number: each[key] for number, each in zip(numbers, shards, strict=True)}
+            if len(verify_frames(frames, data_id=record.parts[0].data_id, block=0)) < view.n:
+                continue
+        if is_object_or_delete_marker(record):
+            yield key, record
+
+
+def _is_small(record: Record) -> bool:
+    """Returns whether a version has no data, or data that is inline under every code."""
+    is_inline = record.inline and record.size <= INLINE_SHARD_BYTES
+    return is_object_or_delete_marker(record) and (is_inline or not record.size)
+
+
+def _split_by_size(versions: Mapping[bytes, Record], limit: int) -> Iterator[dict[bytes, Record]]:
+    batch: dict[bytes, Record] = {}
+    size = 0
+    for key, record in versions.items():
+        batch[key] = record
+        size += record.size
+        if size >= limit:
+            yield batch
+            batch, size = {}, 0
+    if batch:
+        yield batch

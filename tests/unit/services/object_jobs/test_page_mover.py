@@ -1,0 +1,91 @@
+"""Tests that small keys share the messages of a move, and that a page never undoes a client's write."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from contextlib import suppress
+
+import pytest
+
+from node.base.errors import PlacementChanged
+from node.services.object_jobs import page_mover
+from tests.fakes.catalog_rows import count_work
+from tests.fakes.in_process_cluster import make_data, simulate_with
+from tests.fakes.mixed_pools import MixedPools
+from tests.unit.services.object_jobs.move_ranges import move_range, put_small_keys
+from tests.unit.services.object_jobs.rebalancing import live_keys, move
+
+CODES = ("2+1", "2+2")
+
+
+def count_messages(keys: int, size: int) -> int:
+    counts = []
+
+    async def scenario(world: MixedPools) -> None:
+        await world.bucket()
+        data = {f"k{number}": make_data(size, number) for number in range(keys)}
+        for key, value in data.items():
+            await world.put(key, value)
+        await asyncio.sleep(1)
+        world.set_weights(0, 1)
+        with count_work(world) as work:
+            await world.spawn(world.node(1).process, move_range(world))
+        counts.append(work.messages)
+        assert not live_keys(world, 0)
+        assert {key: await world.get(key) for key in data} == data
+
+    simulate_with(MixedPools, scenario, codes=CODES)
+    return counts[0]
+
+
+def test_messages_grow_with_pages_and_bytes_but_not_with_keys() -> None:
+    few = count_messages(3, 1000)
+    assert count_messages(30, 1000) == few
+    assert few < count_messages(30, 100_000) < 3 * few
+
+
+def test_client_wins_before_each_round_of_a_page(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The page's locks have expired, and node 4 still has the old placement."""
+    run_ops, commit = page_mover.run_ops_on_slots, page_mover.GroupCommitter.commit
+    interrupted: list[int] = []
+
+    async def scenario(world: MixedPools) -> None:
+        await world.bucket()
+        data = await put_small_keys(world, 4)
+        world.uninformed = {world.names[3]}
+        world.set_weights(0, 1, only=(1, 2, 3))
+        rounds = itertools.count()
+
+        async def interrupt() -> None:
+            if next(rounds) != chosen:
+                return
+            interrupted.append(chosen)
+            await world.put("k0", b"new", at=2)
+            await world.delete("k1", at=3)
+            data["k0"] = b"new"
+            del data["k1"]
+            with suppress(PlacementChanged):
+                await world.put("k2", b"stale", at=4)
+                data["k2"] = b"stale"
+            await asyncio.sleep(1)
+
+        def after_clients(step):
+            async def run(*arguments, **options):
+                await interrupt()
+                return await step(*arguments, **options | {"deadline": world.clock.monotonic() + 9})
+
+            return run
+
+        monkeypatch.setattr(page_mover, "key_lock_resource", lambda name: f"object:other/{name}")
+        monkeypatch.setattr(page_mover, "run_ops_on_slots", after_clients(run_ops))
+        monkeypatch.setattr(page_mover.GroupCommitter, "commit", after_clients(commit))
+        await world.spawn(world.node(1).process, move_range(world))
+        world.uninformed = set()
+        world.publish_topology()
+        await move(world)
+        assert {key: await world.get(key) for key in await world.keys()} == data
+
+    for chosen in range(6):
+        simulate_with(MixedPools, scenario, codes=CODES)
+        assert interrupted[-1] == chosen
