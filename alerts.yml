@@ -310,7 +310,7 @@ groups:
           description: >-
             Operations have been queueing for {{ $value }} of its drives. The drives are online and working, and clients
             are slowed down to their speed.
-          remediation: Reduce the load or competing I/O, raise the I/O limits of virtual disks, or add a pool.
+          remediation: Reduce the load or competing I/O, raise the I/O limits of virtual disks, or add drives.
           runbook: docs/ALERTS.md#drivessaturated
 
       # Fault: a node's certificate is replaced by one that expires in ten days.

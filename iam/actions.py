@@ -110,13 +110,14 @@ _ACTIONS = {
     SetContext SetSourceIdentity TagSession
     """,
     "admin": """
-    AcceptDrive AddPool AttachPolicy AuditPolicies CopyIdentities CreateAccount CreateBackup CreateKey
+    AcceptDrive AddDrive AddPool AttachPolicy AuditPolicies CopyIdentities CreateAccount CreateBackup CreateKey
     CreateMasterKey CreateUser DeleteAccount DeleteKey DeletePolicy DeleteUser DetachPolicy DrainPool
     ExportIdentities FinalizeUpgrade FinishMigration GetCensus GetCluster GetConfig GetDiagnosis GetLogs
     GetMigration GetRepair GetReplication GetScrub GetStanding GetTrace InviteNode
     ListAccounts ListBuckets ListJobs ListKeys
     ListLocks ListMasterKeys ListPolicies ListPools ListUnreadable ListUploads ListUsers PauseRepair PutPolicy
-    RebuildDrive ReleaseLock RemovePool ReplaceNode RestartNode RestoreBackup RotateMasterKey SetBucketQuota
+    RebuildDrive ReleaseLock RemoveDrive RemoveNode RemovePool ReplaceNode RestartNode RestoreBackup
+    RotateMasterKey SetBucketQuota SetLayout
     StartCensus StartMigration StartResync StartScrub StopNode TestAlerts UpdateJob UpdateKey UpdateUser
     """,
 }

@@ -305,6 +305,7 @@ UNLOCK_FLUSH_S = 0.5  # time at shutdown to deliver unlocks that were just sent
 WORKER_TIMEOUT_S = 5.0  # an unresponsive worker or main process is abandoned after this
 STOP_S = 9.5  # forced exit after SIGTERM, which is as safe as a power failure
 NODE_POLL_INTERVAL_S = 0.5  # between polls during a rolling restart
+LAYOUT_REQUEST_TIMEOUT_S = 60.0  # adding drives starts and formats them
 NODE_RESTART_TIMEOUT_S = 600.0  # timeout of each step of a rolling restart
 REPAIR_STATUS_DELAY_S = 5.0  # time for a node to learn the repair backlog of all drives
 BOOTSTRAP_REPORT_S = 5.0  # between log lines that report what bootstrap is waiting for

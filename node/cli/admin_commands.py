@@ -36,6 +36,7 @@ from node.cli.admin_requests import (
 )
 from node.cli.heal import build_heal_app
 from node.cli.jobs import build_jobs_app
+from node.cli.layout.commands import add_drives, build_layout_app, remove_drive
 from node.cli.logs import show_logs, show_recent_requests
 from node.cli.nodes import ForceDataLoss
 from node.cli.rewrap import rewrap_objects, show_key_usage
@@ -64,6 +65,7 @@ def register_commands(app: typer.Typer) -> None:
     )
     app.add_typer(build_heal_app(), name="heal")
     app.add_typer(build_jobs_app(), name="jobs")
+    app.add_typer(build_layout_app(), name="layout")
     command_groups = (
         (
             "bucket",
@@ -73,7 +75,7 @@ def register_commands(app: typer.Typer) -> None:
         ("iam", "Import identities from MinIO or RustFS, and audit policies.", identities.COMMANDS),
         ("backup", "Save and restore identities, keys and bucket settings.", backup.COMMANDS),
         ("pool", "Add, drain and remove pools of nodes without downtime.", pools.COMMANDS),
-        ("node", "Restart, stop and replace nodes.", nodes.COMMANDS),
+        ("node", "Invite, restart, stop, remove and replace nodes.", nodes.COMMANDS),
         ("upgrade", "Finalize an upgrade and follow the conversion of drives.", upgrade.COMMANDS),
         (
             "replication",
@@ -93,7 +95,7 @@ def register_commands(app: typer.Typer) -> None:
         ("encryption", "Manage the master keys for server-side encryption.", _ENCRYPTION),
         ("alerts", "Test the delivery of alerts to e-mail, chat and webhooks.", alerts.COMMANDS),
         ("locks", "List and release locks.", _LOCKS),
-        ("drive", "List, accept, rebuild and salvage drives.", _DRIVE),
+        ("drive", "List, add, remove, accept, rebuild and salvage drives.", _DRIVE),
     )
     for name, text, commands in command_groups:
         group = typer.Typer(no_args_is_help=True, help=text, pretty_exceptions_enable=False)
@@ -339,6 +341,8 @@ _ENCRYPTION: dict[str, Command] = {
 _LOCKS: dict[str, Command] = {"list": _list_locks, "release": _release_lock}
 _DRIVE: dict[str, Command] = {
     "list": _list_drives,
+    "add": add_drives,
+    "remove": remove_drive,
     "accept": _accept_drive,
     "rebuild": _rebuild_drive,
 }

@@ -23,6 +23,7 @@ from node.base.limits import (
 from node.cli.admin_requests import AdminApi, Command
 from node.cli.client import RequestFailed
 from node.cli.invite import invite_node
+from node.cli.layout.commands import remove_nodes
 from node.cli.terminal_output import print_line
 
 NODE_STOP_TIMEOUT_S = 15.0
@@ -241,5 +242,6 @@ COMMANDS: dict[str, Command] = {
     "invite": invite_node,
     "restart": _restart_nodes,
     "stop": _stop_node,
+    "remove": remove_nodes,
     "replace": _replace_node,
 }

@@ -10,7 +10,7 @@ from rich.text import Text
 
 from node.cli.terminal_output import make_table, make_text
 
-_BAD = frozenset({"offline", "condemned", "hung", "foreign", "wrong", "corrupt"})
+_BAD = frozenset({"offline", "condemned", "hung", "foreign", "wrong", "corrupt", "lost"})
 # Display names of the admin API's node states.
 _STATES = {"up": "online", "dead": "offline"}
 
@@ -37,6 +37,10 @@ def print_status(answer: dict[str, Any], console: Console) -> None:
             + (f", oldest {format_duration(repair['oldest_s'])}" if repair.get("oldest_s") else "")
             + (f", blocked: {repair['problem']}" if repair.get("problem") else "")
         )
+    if layout := answer.get("layout"):
+        # The problems of lost members are printed above, as their remedy.
+        for line in layout["pending"] + ([] if layout["lost"] else layout["problems"]):
+            console.print(f"layout: {line}")
     _print_lifecycle_progress(answer.get("lifecycle") or {}, console)
     if (upgrade := answer.get("upgrade")) and upgrade["finalized"] is not None:
         console.print(format_upgrade_status(upgrade))
@@ -115,7 +119,7 @@ def _print_nodes(nodes: list[dict[str, Any]], console: Console) -> None:
         round_trip = node.get("rtt_ms")
         is_slow = node.get("slow") and node["state"] == "up"
         shown.add_row(
-            make_text(str(node.get("name", "?")) + (" (this)" if node.get("self") else "")),
+            make_text(_format_node_name(node)),
             _format_state("slow" if is_slow else node.get("state", "?")),
             format_duration(node.get("since_s")),
             "" if round_trip is None else f"{round_trip:.1f} ms",
@@ -124,6 +128,21 @@ def _print_nodes(nodes: list[dict[str, Any]], console: Console) -> None:
             *([str(node.get("site", ""))] if with_sites else []),
         )
     console.print(shown)
+
+
+def _format_node_name(node: dict[str, Any]) -> str:
+    name = str(node.get("name", "?"))
+    notes = ["this"] if node.get("self") else []
+    if (node.get("address") or name) != name:
+        notes.append(f"at {node['address']}")
+    if node.get("membership", "active") != "active":
+        notes.append(node["membership"])
+    return f"{name} ({', '.join(notes)})" if notes else name
+
+
+def _format_drive_use(drive: dict[str, Any]) -> str:
+    parts = (drive.get("set"), drive.get("role"))
+    return ", ".join(str(part) for part in parts if part not in (None, "active", "lost"))
 
 
 def print_drives(
@@ -136,7 +155,7 @@ def print_drives(
         for drive in node.get("drives", []):
             shown.add_row(
                 make_text(f"{node.get('name', '?')}{drive.get('path', '')}"),
-                "" if drive.get("set") is None else str(drive["set"]),
+                _format_drive_use(drive),
                 _format_drive_state(drive),
                 format_bytes(drive.get("free_bytes")) + (", full" if drive.get("full") else ""),
                 format_bytes(drive.get("total_bytes")),
@@ -174,7 +193,7 @@ def _format_full_drive_outlook(drive: dict[str, Any]) -> str:
     if reclaimable is None:
         return ""
     if not reclaimable:
-        return " and has no deleted data to free: delete objects or add a pool"
+        return " and has no deleted data to free: delete objects or add capacity"
     return f": {format_bytes(reclaimable)} of deleted data will be freed"
 
 

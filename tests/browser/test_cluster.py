@@ -19,6 +19,7 @@ PAGES = (
     "/load",
     "/logs",
     "/logs?view=requests",
+    "/layout",
     "/jobs",
     "/migrations",
     "/locks",

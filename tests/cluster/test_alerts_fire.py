@@ -165,7 +165,10 @@ def test_every_runbook_command_runs(cluster: ClusterHarness, tmp_path, monkeypat
         ran.add(command)
         refused = command.startswith(
             (
+                "drive add",
+                "drive remove",
                 "drive rebuild",
+                "layout set",
                 "replication",
                 "locks release",
                 "pool add",

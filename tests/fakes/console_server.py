@@ -19,6 +19,7 @@ from node.base.errors import CodedError
 from node.runtime.guard.guard import Guard
 from node.runtime.network.http_client import HttpClient
 from node.services.identity.openid import IdTokenVerifier
+from tests.fakes.layout_models import make_layout, make_plan
 from tests.fakes.local_store import LocalStore
 from tests.fakes.s3_server import FakeHealth, FakeMetrics, recording_logger
 from tests.fakes.s3_server import FakeSettings as S3Settings
@@ -175,6 +176,15 @@ class FakeClusterView:
     ) -> models.KeyScanResult:
         self.asked.append((wanted.name, rewrap))
         return models.KeyScanResult(newest_version=1, in_use={})
+
+    async def get_layout(self, *, deadline: float) -> models.Layout:
+        return make_layout()
+
+    async def change_layout(
+        self, wanted: models.LayoutChange, *, deadline: float
+    ) -> models.LayoutPlan:
+        self.asked.append(("layout", wanted))
+        return make_plan(applied=bool(wanted.confirm))
 
     def list_pools(self) -> models.Pools:
         return self.facts.placement

@@ -22,6 +22,9 @@ from node.api.admin.models import (
     Jobs,
     KeyScanRequest,
     KeyScanResult,
+    Layout,
+    LayoutChange,
+    LayoutPlan,
     Lock,
     LogLevel,
     MetricsHistory,
@@ -191,6 +194,12 @@ class ClusterView(Protocol):
         self, node: str, path: str, *, rebuild: bool = False, force: bool = False, deadline: float
     ) -> None:
         """Accepts a drive, emptying it first if `rebuild` is set. Raises ClientError if the node has no such drive."""
+
+    async def get_layout(self, *, deadline: float) -> Layout:
+        """Raises ClientError until the upgrade is finalized."""
+
+    async def change_layout(self, wanted: LayoutChange, *, deadline: float) -> LayoutPlan:
+        """Plans a change, and applies it if it confirms that plan. Raises ClientError if it does not fit."""
 
     def list_pools(self) -> Pools: ...
 

@@ -13,7 +13,8 @@ from node.services.repair.unreadable import MAX_COUNTED
 
 STUCK_AFTER_S = 60.0
 FREE_SPACE = (
-    "delete objects, old versions or incomplete uploads (`holdfast bucket uploads`), or add space"
+    "delete objects, old versions or incomplete uploads (`holdfast bucket uploads`), or add space "
+    "(`holdfast drive add`, then `holdfast layout set`)"
 )
 _CHECK_DISK = "check the disk, its cable and its mount, and that the node's user owns the directory"
 _MOUNT_CORRECT_DISK = (
@@ -80,16 +81,27 @@ def _list_data_actions(status: ClusterStatus) -> Iterator[RequiredAction]:
 
 def _list_hardware_actions(status: ClusterStatus) -> Iterator[RequiredAction]:
     full = []
+    if (layout := status.layout) and layout.lost:
+        problem = f"redundancy is reduced by the loss of {', '.join(layout.lost)}"
+        remedy = "; ".join(layout.problems) or "see `holdfast layout`"
+        yield RequiredAction(kind="drive", problem=problem, remedy=remedy)
     for node in status.nodes:
         if node.state in ("dead", "unknown"):
             remedy = "start it, check its network, or replace it (`holdfast node replace`)"
+            if layout:
+                remedy = (
+                    "start it, or check its network; if it is gone for good, run "
+                    f"`holdfast node remove {node.name} --lost`"
+                )
             yield RequiredAction(kind="node", problem=f"{node.name} is offline", remedy=remedy)
             continue
         for drive in node.drives:
             name = f"{node.name}:{drive.path}"
+            if drive.role == "lost" and drive.set is not None:
+                continue  # it is named above, or a spare is taking over
             if _has_failed(drive):
                 yield _describe_failed_drive(name, drive)
-            elif drive.full:
+            elif drive.full and drive.role in ("active", "leaving"):
                 full.append(name)
     if full and not _is_full(status):
         problem = f"new objects get fewer shards, because drives are full ({', '.join(full)})"
@@ -97,6 +109,13 @@ def _list_hardware_actions(status: ClusterStatus) -> Iterator[RequiredAction]:
 
 
 def _describe_failed_drive(name: str, drive: Drive) -> RequiredAction:
+    if drive.role in ("lost", "spare", "released"):
+        remove = f"remove it with `holdfast drive remove {drive.drive_id[:8]}`"
+        return RequiredAction(
+            kind="drive",
+            problem=f"{name} is {drive.state}, and in no erasure set",
+            remedy=remove if drive.role == "lost" else f"{_CHECK_DISK}; or {remove}",
+        )
     if drive.state == "unformatted":
         otherwise = (
             "To rebuild into this directory, which may be on the system disk, run "

@@ -48,6 +48,7 @@ def summarize_health(status: ClusterStatus) -> HealthSummary:
         *list_other_notices(status),
         *_list_node_problems(status),
         *_list_drive_problems(status),
+        *_list_layout_problems(status),
         *_list_repair_problems(status),
     ]
     if status.durability == "relaxed":
@@ -71,9 +72,27 @@ def summarize_health(status: ClusterStatus) -> HealthSummary:
         headline=headline,
         tolerance=_describe_cluster_fault_tolerance(status.sets),
         problems=tuple(problems),
-        notes=(*_list_disk_notes(status), *_list_load_notes(status), *_list_upgrade_notes(status)),
+        notes=(
+            *_list_layout_notes(status),
+            *_list_disk_notes(status),
+            *_list_load_notes(status),
+            *_list_upgrade_notes(status),
+        ),
         scan_outdated=_is_redundancy_scan_outdated(status),
     )
+
+
+def _list_layout_problems(status: ClusterStatus) -> list[str]:
+    if (layout := status.layout) is None:
+        return []
+    nodes = [f"{name} is lost" for name in layout.lost if name not in _find_failed_drives(status)]
+    return [*nodes, *(problem.replace("`", "") for problem in layout.problems)]
+
+
+def _list_layout_notes(status: ClusterStatus) -> list[str]:
+    if status.layout is None or not status.layout.pending:
+        return []
+    return [f"The layout is changing: {'; '.join(status.layout.pending)}.".replace("`", "")]
 
 
 def _list_disk_notes(status: ClusterStatus) -> list[str]:

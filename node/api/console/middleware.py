@@ -75,6 +75,8 @@ def select_request_limits_policy(method: str, path: str) -> str:
             return "transfer"
     if path in _ARCHIVES or path == "/admin/v1/identities/apply":
         return "archive"
+    if path.startswith("/admin/v1/layout/"):
+        return "layout"
     if path == "/admin/v1/alerts/test":
         return "alert_test"
     if path == "/admin/v1/heal/census" and method in _SAFE_METHODS:

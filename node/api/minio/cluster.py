@@ -48,7 +48,7 @@ def _render_drive(
         "healing": filled,
         "scanning": drive.scrubbing,
         "local": node.this,
-        "pool_index": 0,
+        "pool_index": -1 if drive.set is None and drive.role != "active" else 0,
         "set_index": -1 if drive.set is None else drive.set,
         "disk_index": drive.index,
     }
@@ -142,7 +142,12 @@ async def get_data_usage(call: MinioAdminRequest) -> Any:
     store, status = call.services.store, call.services.view.cluster_status()
     names = await store.list_bucket_names(deadline=call.deadline)
     found = await store.get_usage(names, deadline=call.deadline) if names else {}
-    drives = [drive for node in status.nodes for drive in node.drives]
+    drives = [
+        drive
+        for node in status.nodes
+        for drive in node.drives
+        if drive.role in ("active", "leaving")
+    ]
     total = sum(drive.total_bytes or 0 for drive in drives)
     free = sum(drive.free_bytes or 0 for drive in drives)
 

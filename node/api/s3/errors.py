@@ -132,7 +132,7 @@ _FULL = ErrorResponse(
     code="StorageFull",
     status=507,
     message="Too many drives are full, so the write was not acknowledged. Reads and deletes still "
-    "work. Delete data or add a pool.",
+    "work. Delete data or add capacity.",
 )
 
 

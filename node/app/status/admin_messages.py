@@ -60,6 +60,14 @@ class ReloadJobSettingsRequest(msgspec.Struct, array_like=True, frozen=True, tag
     """Tells a node that an operator has changed the settings of a job. Returns `NodeReport`."""
 
 
+class NewDrivesRequest(msgspec.Struct, array_like=True, frozen=True, tag=43):
+    """Tells a node to inspect or `add` drives. Returns a list of `NewDrive`, or None if it has to be repeated."""
+
+    id: bytes
+    paths: tuple[str, ...]
+    add: bool = False
+
+
 class LogPage(msgspec.Struct, array_like=True, frozen=True):
     lines: tuple[bytes, ...]
     next_after: int
@@ -76,6 +84,7 @@ class TracePage(msgspec.Struct, array_like=True, frozen=True):
 AdminRequest = (
     PauseRepairRequest
     | ActivateDriveRequest
+    | NewDrivesRequest
     | AlertSyncRequest
     | ReadLogRequest
     | ReadTraceRequest

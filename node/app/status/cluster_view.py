@@ -34,6 +34,9 @@ from node.app.status.admin_messages import (
 )
 from node.app.status.exchange import StatusExchange
 from node.app.status.interfaces import NodeStatusSource
+from node.app.status.layout.changer import LayoutChanger, require_layout
+from node.app.status.layout.overview import describe_layout
+from node.app.status.layout.progress import describe_progress
 from node.app.status.notices import collect_operator_notices
 from node.app.status.reports import NodeReport
 from node.app.status.safe_shutdown import NodeReadiness, ReadinessRequest, StopNodeRequest
@@ -125,6 +128,7 @@ class ClusterAdminService:
             capacity=capacity if sets else None,
             unreadable=node.maintenance.unreadable.count if node.maintenance else 0,
             placement=self.list_pools(),
+            layout=self._describe_layout_progress(by_node),
             upgrade=self.upgrade_status(),
             repair=self.repair_status(),
             lifecycle=repair_status.describe_lifecycle(online),
@@ -278,6 +282,26 @@ class ClusterAdminService:
             node, ActivateDriveRequest(path, rebuild, force), deadline=deadline
         )
 
+    # ---- the layout -----------------------------------------------------------------------------
+    async def get_layout(self, *, deadline: float) -> models.Layout:
+        await self._exchange.refresh_stale_reports(deadline)
+        layout, maintenance = require_layout(self._node), self._require_maintenance()
+        return describe_layout(self._node, layout, maintenance, self._exchange)
+
+    async def change_layout(
+        self, wanted: models.LayoutChange, *, deadline: float
+    ) -> models.LayoutPlan:
+        await self._exchange.refresh_stale_reports(deadline, max_age_s=0.0)
+        return await LayoutChanger(self._node, self._exchange, deadline).run(wanted)
+
+    def _describe_layout_progress(
+        self, reports: Mapping[str, NodeReport]
+    ) -> models.LayoutNotes | None:
+        layout, maintenance = self._node.formation.bootstrap.cluster, self._node.maintenance
+        if layout is None or not layout.has_layout or maintenance is None:
+            return None
+        return describe_progress(layout, maintenance, reports)
+
     # ---- pools ----------------------------------------------------------------------------------
     def list_pools(self) -> models.Pools:
         node, maintenance = self._node, self._node.maintenance
@@ -294,7 +318,7 @@ class ClusterAdminService:
             revision=cluster.revision if cluster else 0,
             feature_level=min([node.core.settings.feature_level, *levels]),
             change=pool_status.current_rebalance_phase(cluster),
-            awaited=maintenance.pools.awaited if maintenance else (),
+            awaited=maintenance.pools.awaited + maintenance.layout.awaited if maintenance else (),
             move=move,
         )
 
@@ -377,7 +401,7 @@ class ClusterAdminService:
         )
 
     def list_node_names(self) -> tuple[str, ...]:
-        return tuple(self._core.settings.node_names)
+        return self._core.node_names
 
     async def follow_log(
         self, node: str, after: int | None, *, deadline: float
@@ -410,7 +434,7 @@ class ClusterAdminService:
         online = self._exchange.reports_of_online_nodes()
         silent = tuple(
             models.UnreportedNode(node=name, reason=reason)
-            for name in self._core.settings.node_names
+            for name in self.list_node_names()
             if (reason := self._reason_alerts_are_unknown(name, online))
         )
         return alert_status.merge_alerts(online, silent)

@@ -19,6 +19,7 @@ from node.app.status.admin_messages import (
     AdminRequest,
     LogPage,
     MetricsHistoryRequest,
+    NewDrivesRequest,
     PauseRepairRequest,
     ReadLogRequest,
     ReadTraceRequest,
@@ -27,6 +28,7 @@ from node.app.status.admin_messages import (
 )
 from node.app.status.drive_facts import build_drive_facts
 from node.app.status.interfaces import NodeStatusSource
+from node.app.status.layout.new_drives import NewDriveHandler
 from node.app.status.local_report import LocalReporter
 from node.app.status.reports import (
     NodeReport,
@@ -67,6 +69,7 @@ class StatusExchange:
     def __init__(self, node: NodeStatusSource) -> None:
         self._node, self._core = node, node.core
         self.local = LocalReporter(node)
+        self.new_drives = NewDriveHandler(node)
         self.cached: dict[str, tuple[float, NodeReport]] = {}
         self._repaired: list[tuple[float, int]] = []  # samples for the rate
         self._polled_at = self._viewed_at = -STATUS_REPORT_IDLE_INTERVAL_S
@@ -85,11 +88,13 @@ class StatusExchange:
         )
         del self._repaired[:-30]
 
-    async def refresh_stale_reports(self, deadline: float) -> None:
+    async def refresh_stale_reports(
+        self, deadline: float, max_age_s: float = STATUS_REPORT_INTERVAL_S
+    ) -> None:
         """Polls now if polling had slowed down, so that a single command shows the present state."""
         self.record_status_viewed()
         membership = self._core.membership
-        fresh_at = self._core.clock.monotonic() - STATUS_REPORT_INTERVAL_S
+        fresh_at = self._core.clock.monotonic() - max_age_s
         fresh = {peer for peer, (at, _) in self.cached.items() if at >= fresh_at}
         if not fresh.issuperset(membership.online_peers()):
             silent = membership.has_no_recent_traffic
@@ -126,6 +131,8 @@ class StatusExchange:
             return _encode(self._node.notifier.handle_request(admin_request))
         if isinstance(admin_request, ReadTraceRequest):
             return _encode(self.read_request_trace(admin_request))
+        if isinstance(admin_request, NewDrivesRequest):
+            return _encode(await self.new_drives.handle_request(admin_request))
         if isinstance(admin_request, SupportBundleRequest):
             return _encode(support_bundle.build_support_bundle(self._node))
         if isinstance(admin_request, MetricsHistoryRequest):

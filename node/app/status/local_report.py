@@ -115,6 +115,7 @@ class LocalReporter:
             node.core.clock.now(),
             node.alerts.pending,
             jobs=runs,
+            console_port=node.core.settings.console_listen[1],
             fewest_shards=maintenance.repairs.count_fewest_shards(),
             oldest_repairable_s=status.oldest_repairable_s,
         )

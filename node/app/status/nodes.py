@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from typing import Literal
+from typing import Any, Literal
 
 import msgspec
 
@@ -13,8 +13,10 @@ from node.app.status.interfaces import NodeStatusSource
 from node.app.status.reports import DriveReport, NodeReport
 from node.app.status.sets import SetState, measure_room
 from node.base.config.volumes import sites_by_node
+from node.cluster.drives.members import LayoutDrive, LayoutNode, MemberState
 from node.cluster.quorum.cluster import DRIVES_ONLINE
 from node.cluster.state.membership import PeerStatus
+from node.cluster.state.node_identity import find_sites
 from node.runtime.guard.breaker import BreakerState
 
 _BREAKERS: dict[BreakerState, models.BreakerName] = {
@@ -33,22 +35,37 @@ def describe_nodes(
     """
     cluster = node.formation.bootstrap.cluster
     members = () if cluster is None else cluster.nodes
-    sites = sites_by_node(node.core.settings.volumes)
-    names = dict.fromkeys((*node.core.settings.node_names, *members))
+    settings = node.core.settings
+    sites = find_sites(settings, cluster) if cluster else sites_by_node(settings.volumes)
+    states = {each.id: each.state for each in cluster.members} if cluster else {}
+    addresses = {settings.node: node.core.peer_table.address, **node.core.peer_table.peers}
     return tuple(
-        _describe_node(node, name, sites.get(name, ""), reports.get(name)) for name in names
+        _describe_node(
+            node,
+            LayoutNode(
+                id=name,
+                address=addresses.get(name, name),
+                site=sites.get(name, ""),
+                state=states.get(name, MemberState.ACTIVE),
+            ),
+            reports.get(name),
+        )
+        for name in dict.fromkeys((*node.core.node_names, *members))
     )
 
 
 def _describe_node(
-    node: NodeStatusSource, name: str, site: str, reports: tuple[float, NodeReport] | None
+    node: NodeStatusSource, member: LayoutNode, reports: tuple[float, NodeReport] | None
 ) -> models.Node:
-    node_report = reports[1] if reports else None
+    name, node_report = member.id, reports[1] if reports else None
+    membership: Any = member.state.value
     slow = node.engine is not None and node.engine.cluster.latencies.is_slow(name)
     if name == node.core.settings.node:
         return models.Node(
             name=name,
-            site=site,
+            address=member.address,
+            membership=membership,
+            site=member.site,
             state="up",
             slow=slow,
             self=True,
@@ -56,13 +73,15 @@ def _describe_node(
             rtt_ms=0.0,
             lag_ms=node.core.membership.event_loop_lag_s * 1000,
             facts_age_s=0.0,
-            drives=_describe_drives(node, name, node_report, alive=True),
+            drives=describe_drives(node, name, node_report, alive=True),
         )
     state = node.core.membership.peer_state(name)
     alive = state.status in (PeerStatus.UP, PeerStatus.SUSPECT)
     return models.Node(
         name=name,
-        site=site,
+        address=member.address,
+        membership=membership,
+        site=member.site,
         state=state.status.value,
         slow=slow,
         incarnation=state.incarnation,
@@ -75,36 +94,45 @@ def _describe_node(
             for target in node.core.guard.list_targets("peer")
             if target.name == name
         },
-        drives=_describe_drives(node, name, node_report, alive=alive),
+        drives=describe_drives(node, name, node_report, alive=alive),
     )
 
 
-def _describe_drives(
+def describe_drives(
     node: NodeStatusSource, name: str, node_report: NodeReport | None, *, alive: bool
 ) -> tuple[models.Drive, ...]:
-    """Returns a node's drives in configured order. Their reported state is used only if the node is online."""
+    """Returns a node's drives by number. Their reported state is used only if the node is online."""
     sets = _set_index_by_drive(node, name)
     drives = node_report.drives if node_report else ()
     report = {each.index: _update_drive_state_from_heartbeat(node, name, each) for each in drives}
-    paths = [v.path for v in node.core.settings.volumes if v.node == name]
-    now = node.core.clock.now()
     views = node.engine.cluster.views if node.engine is not None else ()
-    has_parity = len(node.core.settings.volumes) > 1 and all(
-        view.geometry.m for view in views if view.index in sets.values()
-    )
+    without_parity = {view.index for view in views if not view.geometry.m}
+    has_others = bool(views) or len(node.core.settings.volumes) > 1
     return tuple(
         _describe_drive(
-            name,
-            index,
-            path,
-            sets.get(index),
-            report.get(index),
+            drive,
+            role,
+            sets.get(drive.number),
+            report.get(drive.number),
             alive=alive,
-            has_parity=has_parity,
-            now=now,
+            has_parity=has_others and sets.get(drive.number) not in without_parity,
+            now=node.core.clock.now(),
         )
-        for index, path in enumerate(paths)
+        for drive, role in _list_drives_with_roles(node, name)
     )
+
+
+def _list_drives_with_roles(node: NodeStatusSource, name: str) -> list[tuple[LayoutDrive, Any]]:
+    cluster = node.formation.bootstrap.cluster
+    if cluster is None or name not in cluster.nodes_by_id:
+        paths = (v.path for v in node.core.settings.volumes if v.node == name)
+        return [
+            (LayoutDrive(id="", node=name, number=number, path=path), "active")
+            for number, path in enumerate(paths)
+        ]
+    spares = set(cluster.spares)
+    drives = sorted(cluster.drives_of(name), key=lambda drive: drive.number)
+    return [(drive, "spare" if drive in spares else drive.state.value) for drive in drives]
 
 
 def _update_drive_state_from_heartbeat(
@@ -127,9 +155,8 @@ def _suggest_drive_fix_command(report: DriveReport) -> Literal["", "accept", "re
 
 
 def _describe_drive(
-    node: str,
-    index: int,
-    path: str,
+    drive: LayoutDrive,
+    role: models.DriveRole,
     set_index: int | None,
     report: DriveReport | None,
     *,
@@ -137,14 +164,23 @@ def _describe_drive(
     has_parity: bool,
     now: float,
 ) -> models.Drive:
-    if report is None:
-        return models.Drive(index=index, path=path, drive_id="", set=set_index, state="unknown")
+    if report is None or role == "lost":
+        state = "lost" if role == "lost" else "unknown"
+        return models.Drive(
+            index=drive.number,
+            path=drive.path,
+            drive_id=drive.id,
+            set=set_index,
+            role=role,
+            state=state,
+        )
     remedy = _suggest_drive_fix_command(report) if alive and has_parity else ""
     return models.Drive(
-        index=index,
-        path=path,
-        drive_id=report.drive_id,
+        index=drive.number,
+        path=drive.path,
+        drive_id=drive.id or report.drive_id,
         set=set_index,
+        role=role,
         state=report.state if alive else "unknown",
         total_bytes=report.total_bytes,
         free_bytes=report.free_bytes,
@@ -158,7 +194,7 @@ def _describe_drive(
         full=report.total_bytes > 0 and not measure_room(report),
         problem=report.problem if alive else "",
         remedy=remedy,
-        command=f"holdfast drive {remedy} {node}:{path}" if remedy else "",
+        command=f"holdfast drive {remedy} {drive.node}:{drive.path}" if remedy else "",
     )
 
 
@@ -166,9 +202,9 @@ def _set_index_by_drive(node: NodeStatusSource, name: str) -> dict[int, int]:
     if node.engine is None:
         return {}
     return {
-        slot.drive: view.index
-        for view in node.engine.cluster.views
-        for slot in view.slots
+        slot.drive: each.index
+        for each in node.engine.topology.sets
+        for slot in each.slots
         if slot.node == name
     }
 

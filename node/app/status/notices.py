@@ -69,6 +69,8 @@ def _describe_peer_connection_failures(
 
 
 def _describe_volume_list_mismatches(node: NodeStatusSource) -> list[str]:
+    if (cluster := node.formation.bootstrap.cluster) is not None and cluster.has_layout:
+        return []  # the lists only bootstrap the cluster
     mine = node.core.membership.local_heartbeat_value(LISTED)
     return [
         f"{state.name} has different drives or sites in HOLDFAST_VOLUMES than this node: set "

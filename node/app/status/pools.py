@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from node.api.admin import models
 from node.app.status.reports import DriveReport, NodeReport
 from node.base.config.settings import ConfiguredPool
-from node.cluster.drives.format_file import DriveFormat, Pool
+from node.cluster.drives.format_file import DriveFormat
 from node.cluster.state.topology import choose_parity
 
 
@@ -20,18 +20,26 @@ def describe_pools(
     found = []
     for number, pool in enumerate(cluster.pools if cluster is not None else ()):
         if cluster is not None and not pool.removed:
+            nodes = cluster.nodes_of_pool(number)
+            known = [drive for node in nodes for drive in drives.get(node, ())]
+            if cluster.has_layout:  # its nodes may have other drives too
+                ids = set(pool.drive_ids)
+                known = [drive for drive in known if drive.drive_id in ids]
             found.append(
                 models.Pool(
                     number=number + 1,
-                    nodes=pool.nodes,
+                    nodes=nodes,
                     drives_per_node=pool.drives_per_node,
                     parity=pool.parity,
                     state=_pool_state(cluster, number),
                     share=cluster.weights[number] / sum(cluster.weights),
-                    **_sum_capacity(pool, drives),
+                    **_sum_capacity(known),
                 )
             )
     members = cluster.nodes if cluster is not None else ()
+    if cluster is not None and cluster.has_layout:
+        members += tuple(cluster.nodes_by_id[node].address for node in members)
+        listed = listed if len(listed) > 1 else ()  # a sole entry only tells this node its drives
     for each in listed:
         if not set(each.nodes) & set(members):
             found.append(
@@ -40,7 +48,7 @@ def describe_pools(
                     drives_per_node=each.drives_per_node,
                     parity=choose_parity(each, None),
                     state="listed",
-                    **_sum_capacity(each, drives),
+                    **_sum_capacity([d for node in each.nodes for d in drives.get(node, ())]),
                 )
             )
     return tuple(found)
@@ -59,13 +67,19 @@ def _pool_state(cluster: DriveFormat, number: int) -> models.PoolState:
         return "active"
     if after[number]:
         return "joining"
-    return "draining" if before[number] else "empty"
+    return "draining" if before[number] or _has_departing_voters(cluster, number) else "empty"
 
 
-def _sum_capacity(
-    pool: Pool | ConfiguredPool, drives: Mapping[str, tuple[DriveReport, ...]]
-) -> dict[str, int]:
-    known = [drive for node in pool.nodes for drive in drives.get(node, ())]
+def _has_departing_voters(cluster: DriveFormat, number: int) -> bool:
+    """Returns whether stopping the nodes that hold only this pool would stop a lock server."""
+    weights = cluster.final_weights
+    staying = {
+        node for n, weight in enumerate(weights) if weight for node in cluster.nodes_of_pool(n)
+    }
+    return not staying.issuperset(set(cluster.voters) & set(cluster.nodes_of_pool(number)))
+
+
+def _sum_capacity(known: list[DriveReport]) -> dict[str, int]:
     return {
         "total_bytes": sum(drive.total_bytes for drive in known),
         "free_bytes": sum(drive.free_bytes for drive in known),

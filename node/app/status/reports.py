@@ -101,6 +101,7 @@ class NodeReport(msgspec.Struct, array_like=True, frozen=True):
     jobs: tuple[ProgressReport, ...] | None = None  # None while the node starts
     fewest_shards: dict[int, int] = {}  # of a queued key, by erasure set
     oldest_repairable_s: float | None = None  # None from older versions
+    console_port: int = 0
 
     def list_runs(self, job: str) -> list[ProgressReport]:
         return [run for run in self.jobs or () if run.job == job]

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from node.api.admin import models
 from node.app.status.interfaces import NodeStatusSource
 from node.app.status.reports import NodeReport
+from node.cluster.drives.members import MemberState
 
 
 def describe_upgrade(node: NodeStatusSource, reports: Mapping[str, NodeReport]) -> models.Upgrade:
@@ -15,7 +16,9 @@ def describe_upgrade(node: NodeStatusSource, reports: Mapping[str, NodeReport]) 
     if cluster is None:
         return models.Upgrade()
     total = sum(len(p.nodes) * p.drives_per_node for p in cluster.pools if not p.removed)
-    if not cluster.uses_segments:
+    if cluster.has_layout:
+        total = sum(drive.state is not MemberState.LOST for drive in cluster.drives)
+    if not node.formation.upgrade.is_finalized:
         return models.Upgrade(
             finalized=False, blockers=node.formation.upgrade.list_blockers(), drives=total
         )

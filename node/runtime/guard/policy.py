@@ -219,6 +219,13 @@ ADMIN: dict[str, RetryPolicy] = {
         idempotent=False,
         waits_for_quorum=True,
     ),
+    "layout": RetryPolicy(
+        limits.LAYOUT_REQUEST_TIMEOUT_S,
+        limits.LAYOUT_REQUEST_TIMEOUT_S,
+        max_running=4,
+        max_waiting=16,
+        idempotent=False,
+    ),
     "alert_test": RetryPolicy(60.0, 60.0, max_running=1, max_waiting=4, idempotent=False),
     "census": RetryPolicy(60.0, 60.0, max_running=2, max_waiting=4),
     "query": RetryPolicy(

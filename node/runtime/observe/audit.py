@@ -69,6 +69,12 @@ def record_action(action: str, parameters: Mapping[str, object] | None = None) -
             }
 
 
+def record_targets(targets: Mapping[str, object]) -> None:
+    """Records what the body of the current request changes. The values must hold no secrets."""
+    if (entry := current_record.get()) is not None:
+        entry.on = {n: v if isinstance(v, str) else json.dumps(v) for n, v in targets.items()}
+
+
 def record_result(request_id: str, status: int, *, error: str = "", sent_bytes: int = 0) -> None:
     if (entry := current_record.get()) is not None:
         entry.id, entry.status = request_id, status

@@ -26,9 +26,12 @@ from node.api.admin.models.cluster import (
     ConfigValue,
     DrainPoolRequest,
     Drive,
+    DriveRole,
     ErasureSet,
+    LayoutNotes,
     Lock,
     Locks,
+    Membership,
     NewPool,
     Node,
     NodeReadiness,
@@ -86,6 +89,20 @@ from node.api.admin.models.identities import (
     Users,
 )
 from node.api.admin.models.jobs import Job, JobRun, Jobs, UpdateJobRequest
+from node.api.admin.models.layout import (
+    AddDrivesRequest,
+    CancelChangeRequest,
+    Layout,
+    LayoutChange,
+    LayoutDrive,
+    LayoutNode,
+    LayoutPlan,
+    LayoutSummary,
+    RemoveDriveRequest,
+    RemoveNodesRequest,
+    SetCodeRequest,
+    Tolerance,
+)
 from node.api.admin.models.logs import (
     LogLevel,
     LogLine,

@@ -13,10 +13,12 @@ BreakerName = Literal["closed", "half-open", "open"]
 
 
 NodeState = Literal["up", "suspect", "dead", "unknown"]
+Membership = Literal["active", "leaving", "lost", "removed"]
+DriveRole = Literal["active", "spare", "leaving", "lost", "released"]
 
 
 class Drive(ApiModel):
-    """The status of a drive. `state` is a `DriveState` in lower case, or "unknown" if its node is offline.
+    """The status of a drive. `state` is a `DriveState` in lower case, "lost", or "unknown" if its node is offline.
 
     `scrub_age_s` is the time since the last complete scrub, or since the drive was added. `full` means that it
     has no space left for uploads. `problem` explains why it is not in service, `remedy`
@@ -26,12 +28,15 @@ class Drive(ApiModel):
     `delay_s` is how long operations wait for it. All three are None if unknown, as for a node of an older version.
     A `saturated` drive is online and working, but operations queue for it. An online drive that has a delay and is
     not saturated is falling behind the other drives.
+
+    A drive whose `role` is "released" is being emptied to become a spare.
     """
 
     index: int
     path: str
     drive_id: str
     set: int | None = None
+    role: DriveRole = "active"
     state: str
     total_bytes: int | None = None
     free_bytes: int | None = None
@@ -51,10 +56,13 @@ class Drive(ApiModel):
 class Node(ApiModel):
     """The status of a node. `facts_age_s` is the age of its last status report, or None if none was received.
 
-    `slow` means that it responds much more slowly than the other nodes, which are then preferred.
+    `slow` means that it responds much more slowly than the other nodes, which are then preferred. `name` is its id,
+    which stays when its `address` changes.
     """
 
     name: str
+    address: str = ""
+    membership: Membership = "active"
     site: str = ""
     state: NodeState
     slow: bool = False
@@ -205,10 +213,23 @@ class Upgrade(ApiModel):
     unconverted_bytes: int = 0
 
 
+class LayoutNotes(ApiModel):
+    """What a layout change still has to do, and what is missing for full redundancy.
+
+    `rebuilding` names drives. `lost` names the lost nodes and drives for which there is no spare.
+    """
+
+    pending: tuple[str, ...] = ()
+    rebuilding: tuple[str, ...] = ()
+    lost: tuple[str, ...] = ()
+    problems: tuple[str, ...] = ()
+
+
 class ClusterStatus(ApiModel):
     """The status of the cluster as one node sees it. `holds` is the total usage, or None while that is unknown.
 
     `write_ready` requires a write quorum and free space. `unreadable` counts up to 1,000 object versions.
+    `layout` is None until the upgrade is finalized.
     """
 
     cluster_id: str
@@ -222,6 +243,7 @@ class ClusterStatus(ApiModel):
     nodes: tuple[Node, ...] = ()
     sets: tuple[ErasureSet, ...] = ()
     placement: Pools = Pools()
+    layout: LayoutNotes | None = None
     upgrade: Upgrade = Upgrade()
     repair: RepairStatus = RepairStatus()
     lifecycle: LifecycleStatus = LifecycleStatus()

@@ -22,6 +22,7 @@ from node.api.admin.routes.groups import add_group_routes, add_role_routes
 from node.api.admin.routes.identities import add_identity_routes
 from node.api.admin.routes.invitations import add_invitation_routes
 from node.api.admin.routes.jobs import add_job_routes
+from node.api.admin.routes.layout import add_layout_routes
 from node.api.admin.routes.migrations import add_migration_routes
 from node.api.admin.routes.policy_audit import add_policy_audit_routes
 from node.api.admin.routes.policy_editor import add_policy_editor_routes
@@ -49,6 +50,7 @@ def build_admin_router(services: RouteServices, access: AccessControl) -> APIRou
     add_invitation_routes(router, services, access)
     add_backup_routes(router, services, access)
     _add_lock_and_drive_routes(router, services, access)
+    add_layout_routes(router, services, access)
     _add_pool_routes(router, services, access)
     _add_node_routes(router, services, access)
     _add_upgrade_routes(router, services, access)

@@ -1,4 +1,4 @@
-"""Console pages for cluster health, alerts, metrics, logs, jobs, locks, migration and replication."""
+"""Console pages for cluster health, layout, alerts, metrics, logs, jobs, locks, migration and replication."""
 
 from __future__ import annotations
 
@@ -14,11 +14,12 @@ from node.api.admin.routes.router import get_cluster_status, list_active_alerts
 from node.api.admin.services import RouteServices, get_request_deadline
 from node.api.console import health_summary
 from node.api.console.pages.rendering import MenuEntry, PageRenderer, PageRouter, format_utc_time
-from node.base.errors import CodedError, HoldfastError
+from node.base.errors import ClientError, CodedError, HoldfastError
 from node.base.model.replication import REPLICATION
 
 NAVIGATION = (
     MenuEntry(group="Cluster", title="Health", path="/cluster", icon="cluster", action="admin:GetCluster"),
+    MenuEntry(group="Cluster", title="Layout", path="/layout", icon="settings", action="admin:GetCluster"),
     MenuEntry(group="Cluster", title="Alerts", path="/alerts", icon="bell", action="admin:GetCluster"),
     MenuEntry(group="Cluster", title="Metrics", path="/load", icon="chart", action="admin:GetCluster"),
     MenuEntry(group="Cluster", title="Logs", path="/logs", icon="log", action="admin:GetLogs"),
@@ -35,6 +36,9 @@ LoadValues = Callable[[RouteServices, Request, May], Awaitable[Values]]
 
 def add_pages(router: PageRouter, pages: PageRenderer) -> None:
     _add_auto_refresh_page(router, pages, "cluster", "GetCluster", _load_health_page)
+    _add_auto_refresh_page(
+        router, pages, "layout", "GetCluster", _load_layout_page, template_name="cluster_layout"
+    )
     _add_auto_refresh_page(router, pages, "alerts", "GetCluster", _load_alerts_page)
     _add_auto_refresh_page(router, pages, "jobs", "ListJobs", _load_jobs_page)
     _add_auto_refresh_page(router, pages, "migrations", "GetMigration", _load_migrations_page)
@@ -83,7 +87,12 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
 
 
 def _add_auto_refresh_page(
-    router: PageRouter, pages: PageRenderer, name: str, action: str, load_values: LoadValues
+    router: PageRouter,
+    pages: PageRenderer,
+    name: str,
+    action: str,
+    load_values: LoadValues,
+    template_name: str = "",
 ) -> None:
     """Adds the page /NAME, and the fragment /NAME/part that it reloads every two seconds.
 
@@ -101,11 +110,11 @@ def _add_auto_refresh_page(
 
     @router.page_route(f"/{name}")
     async def page(request: Request) -> Response:
-        return await render(request, f"{name}.html")
+        return await render(request, f"{template_name or name}.html")
 
     @router.page_route(f"/{name}/part")
     async def fragment(request: Request) -> Response:
-        return await render(request, f"_{name}.html")
+        return await render(request, f"_{template_name or name}.html")
 
 
 async def _load_health_page(services: RouteServices, request: Request, may: May) -> Values:
@@ -117,6 +126,13 @@ async def _load_health_page(services: RouteServices, request: Request, may: May)
         "stale_s": health_summary.STALE_S,
         "as_of": format_utc_time(services.clock.now()),
     }
+
+
+async def _load_layout_page(services: RouteServices, request: Request, may: May) -> Values:
+    try:
+        return {"found": await services.view.get_layout(deadline=get_request_deadline(request))}
+    except ClientError as error:  # the upgrade is not finalized
+        return {"found": None, "problem": str(error)}
 
 
 async def _load_alerts_page(services: RouteServices, request: Request, may: May) -> Values:

@@ -1,0 +1,103 @@
+// The dialogs of the Layout page. A change is planned first, and only the plan that the user saw is applied.
+import { copyField } from "./clipboard.js";
+import { button, h } from "./dom.js";
+import { bytes } from "./format.js";
+import { call } from "./http.js";
+import { clearErrors, dialog, showError, toast } from "./messages.js";
+
+const TIMEOUT_MS = 70_000; // longer than the node's own
+
+const post = (route, body) => call("POST", `/admin/v1/layout/${route}`, body, { timeout: TIMEOUT_MS });
+const sentence = (text) => text.split("`").map((part, at) => (at % 2 ? h("code", {}, part) : part));
+const checkbox = (label, attributes) => h("label", { class: "check" }, h("input", { type: "checkbox", ...attributes }), label);
+const textField = (label, hint, attributes) =>
+  h("label", {}, label, h("input", { required: true, autocomplete: "off", spellcheck: "false", ...attributes }), h("span", { class: "hint" }, hint));
+const lostField = () => checkbox("It has failed for good: give it up, and rebuild on spare drives", { name: "lost" });
+
+/** Opens a dialog that passes its FormData to `submit`, and stays open if that fails. */
+function openForm(title, content, action, submit) {
+  const go = h("button", {}, action);
+  async function onsubmit(event) {
+    event.preventDefault();
+    go.disabled = true;
+    clearErrors();
+    try {
+      await submit(new FormData(event.target));
+      shown.close();
+    } catch (error) {
+      showError(error);
+    }
+    go.disabled = false;
+  }
+  const shown = dialog(title, h("form", { class: "stack", onsubmit }, content, h("div", { class: "choices" }, button("Cancel", () => shown.close()), go)));
+  shown.querySelector("input:not([type=checkbox])")?.focus();
+}
+
+function describePlan({ steps, before, after, bytes_to_move, warnings, advice }) {
+  const row = (name, value, kind) => [h("dt", {}, name), h("dd", { class: kind }, value)];
+  const compare = (name, read) => row(name, [read(after), " ", h("small", {}, read(before) === read(after) ? "(unchanged)" : `(now ${read(before)})`)]);
+  return h(
+    "dl", { class: "facts" },
+    row("Change", steps.map((step) => h("div", {}, step))),
+    compare("Erasure code", (each) => each.codes.join(", ")),
+    compare("Capacity", (each) => bytes(each.capacity_bytes)),
+    compare("Tolerance", (each) => each.tolerance.description),
+    compare("Spare drives", (each) => each.spare_drives),
+    row("Data to move", bytes_to_move ? `about ${bytes(bytes_to_move)}` : "none"),
+    after.limits.map((line) => row("Limit", sentence(line))),
+    warnings.map((line) => row("Warning", sentence(line), "warn")),
+    advice.map((line) => row("Advice", sentence(line))),
+  );
+}
+
+async function review(route, body) {
+  const plan = await post(route, body);
+  if (!plan.steps.length) return toast("There is nothing to change");
+  const consent = plan.weaker && checkbox("Accept the lower fault tolerance", { name: "weaker", required: true });
+  openForm("Apply this plan?", [describePlan(plan), consent], "Apply", async (form) => {
+    await post(route, { ...body, confirm: plan.id, weaker: form.has("weaker") });
+    toast("Layout changed");
+    document.querySelector("[data-refresh]").dispatchEvent(new Event("refresh"));
+  });
+}
+
+const askForChange = (title, fields, route, read) => openForm(title, fields, "Show plan", (form) => review(route, read(form)));
+
+const ACTIONS = {
+  addDrive(nodes) {
+    const node = h("label", {}, "Node", h("select", { name: "node" }, nodes.map((id) => h("option", {}, id))));
+    const path = textField("Path", "An empty directory on that node, such as /mnt/disk5.", { name: "path", pattern: "/.*" });
+    askForChange("Add drive", [node, path], "drives/add", (form) => ({ drives: [`${form.get("node")}:${form.get("path")}`] }));
+  },
+  setCode() {
+    const code = textField("Data and parity shards", "Such as 4+2. Each new erasure set needs a spare drive for every shard.", { name: "code" });
+    askForChange("Set erasure code", code, "code", (form) => ({ code: form.get("code") }));
+  },
+  removeDrive({ id, name }) {
+    askForChange(`Remove ${name}`, lostField(), "drives/remove", (form) => ({ drive: id, lost: form.has("lost") }));
+  },
+  removeNode({ node, offline }) {
+    // If half of the nodes are lost, one change must name them all.
+    const others = offline.includes(node) ? offline.filter((id) => id !== node) : [];
+    const fields = [lostField(), others.map((id) => checkbox(`Also remove ${id}`, { name: "also", value: id }))];
+    askForChange(`Remove ${node}`, fields, "nodes/remove", (form) => ({ nodes: [node, ...form.getAll("also")], lost: form.has("lost") }));
+  },
+  inviteNode() {
+    const hint = "HOST:PORT at which the new node reaches this one. Leave it empty to use this node's own address.";
+    const address = textField("Peer address", hint, { name: "address", required: false });
+    openForm("Invite node", address, "Create invitation", async (form) => {
+      const { command, expires_s, required_settings } = await call("POST", "/admin/v1/nodes/invite", { address: form.get("address") });
+      dialog("Run this on the new machine", [
+        copyField("Command", command),
+        h("p", {}, `It works once, until ${new Date(expires_s * 1000).toLocaleString()}. Keep it secret, because it gives full access to the cluster.`),
+        required_settings.length > 0 && h("p", {}, `Also set ${required_settings.join(", ")} there.`),
+      ]);
+    });
+  },
+  cancel: () => review("cancel", {}).catch(showError),
+};
+
+document.addEventListener("click", (event) => {
+  const { layout, body = "null" } = event.target.closest("button[data-layout]")?.dataset ?? {};
+  if (layout) ACTIONS[layout](JSON.parse(body));
+});

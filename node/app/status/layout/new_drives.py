@@ -1,0 +1,63 @@
+"""Inspects and adds drives on their own node.
+
+That can take longer than a call between nodes may. The work therefore runs in the background, and the caller repeats
+its request until the result is there.
+"""
+
+from __future__ import annotations
+
+import asyncio
+
+import msgspec
+
+from node.app.status.admin_messages import NewDrivesRequest
+from node.app.status.interfaces import NodeStatusSource
+from node.base.errors import HoldfastError, Shed
+from node.base.limits import LAYOUT_REQUEST_TIMEOUT_S
+
+_RESPONSE_WAIT_S = 0.5
+_MAX_REQUESTS = 16
+
+
+class NewDrive(msgspec.Struct, array_like=True, frozen=True):
+    path: str
+    capacity_bytes: int
+    warnings: tuple[str, ...] = ()
+
+
+class NewDriveHandler:
+    def __init__(self, node: NodeStatusSource) -> None:
+        self._node = node
+        self._tasks: dict[NewDrivesRequest, asyncio.Task[list[NewDrive] | HoldfastError]] = {}
+
+    async def handle_request(self, request: NewDrivesRequest) -> list[NewDrive] | None:
+        """Returns None while the work continues. Results are kept, because a response may be lost."""
+        if request not in self._tasks:
+            if len(self._tasks) >= _MAX_REQUESTS:
+                oldest = next((old for old, task in self._tasks.items() if task.done()), None)
+                if oldest is None:
+                    raise Shed("too many drives are being added")
+                del self._tasks[oldest]
+            self._tasks[request] = asyncio.ensure_future(self._run(request))
+        task = self._tasks[request]
+        await asyncio.wait([task], timeout=_RESPONSE_WAIT_S)
+        result = task.result() if task.done() else None
+        if isinstance(result, HoldfastError):
+            raise result
+        return result
+
+    async def _run(self, request: NewDrivesRequest) -> list[NewDrive] | HoldfastError:
+        deadline = self._node.core.clock.monotonic() + LAYOUT_REQUEST_TIMEOUT_S
+        try:
+            if not request.add:
+                return [await self._inspect(path) for path in request.paths]
+            for path in request.paths:
+                await self._node.formation.drives.add(path, deadline=deadline)
+        except HoldfastError as error:
+            return error
+        return []
+
+    async def _inspect(self, path: str) -> NewDrive:
+        found = await self._node.formation.drives.inspect(path)
+        reserve_bytes = self._node.core.settings.drive_reserve.reserved_bytes(found.total_bytes)
+        return NewDrive(found.path, max(found.free_bytes - reserve_bytes, 0), found.warnings)

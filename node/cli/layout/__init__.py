@@ -1,0 +1,1 @@
+"""The commands that show and change the layout: `layout`, `drive add`, `drive remove` and `node remove`."""

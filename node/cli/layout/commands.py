@@ -1,0 +1,141 @@
+"""Declares the layout commands and their options."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from node.cli.admin_requests import (
+    AdminApi,
+    AsJson,
+    add_commands,
+    add_connection_options,
+    print_json,
+)
+from node.cli.layout.confirmation import ChangeOptions, run_change
+from node.cli.layout.output import print_layout
+from node.cli.layout.progress import LayoutWatcher
+
+Yes = Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")]
+Wait = Annotated[
+    bool,
+    typer.Option("--wait", help="Show progress until the change ends. Ctrl-C does not cancel it."),
+]
+DryRun = Annotated[bool, typer.Option("--dry-run", help="Only print the plan.")]
+Weaker = Annotated[bool, typer.Option("--weaker", help="Accept a lower fault tolerance.")]
+Lost = Annotated[
+    bool,
+    typer.Option("--lost", help="It has failed for good: give it up, and rebuild on spare drives."),
+]
+Force = Annotated[
+    bool,
+    typer.Option("--force", help="With --lost: proceed even if it has the only copy of some data."),
+]
+
+
+def build_layout_app() -> typer.Typer:
+    app = typer.Typer(
+        help="Show the capacity, what limits it and the progress of a change, or change the erasure code.",
+        pretty_exceptions_enable=False,
+        invoke_without_command=True,
+    )
+    app.callback()(add_connection_options(_show_layout))
+    add_commands(app, {"set": _set_code, "cancel": _cancel_change})
+    return app
+
+
+def _show_layout(
+    api: AdminApi, context: typer.Context, wait: Wait = False, as_json: AsJson = False
+) -> None:
+    if context.invoked_subcommand is None:
+        layout = LayoutWatcher(api.load_config()).wait() if wait else api.request("GET", "/layout")
+        (print_json if as_json else print_layout)(layout)
+    elif api.endpoint or api.console or wait or as_json:
+        raise typer.BadParameter(f"put the options after `{context.invoked_subcommand}`")
+
+
+def _set_code(
+    api: AdminApi,
+    code: Annotated[str, typer.Argument(metavar="K+M", help="Data and parity shards, as in 4+2.")],
+    weaker: Weaker = False,
+    yes: Yes = False,
+    wait: Wait = False,
+    dry_run: DryRun = False,
+    as_json: AsJson = False,
+) -> None:
+    """Make erasure sets from spare drives, and move objects to them online.
+
+    Each new set needs K+M spare drives. Sets with another code or on fewer nodes are emptied, and their drives
+    become spares.
+    """
+    run_change(api, "code", {"code": code}, ChangeOptions(yes, wait, dry_run, as_json, weaker))
+
+
+def _cancel_change(
+    api: AdminApi,
+    yes: Yes = False,
+    wait: Wait = False,
+    dry_run: DryRun = False,
+    as_json: AsJson = False,
+) -> None:
+    """Cancel a change whose objects have not begun to move."""
+    run_change(api, "cancel", {}, ChangeOptions(yes, wait, dry_run, as_json))
+
+
+def add_drives(
+    api: AdminApi,
+    drives: Annotated[
+        list[str],
+        typer.Argument(
+            metavar="[NODE:]PATH...",
+            help="Absolute paths of empty directories. In a cluster, name the node.",
+        ),
+    ],
+    yes: Yes = False,
+    wait: Wait = False,
+    dry_run: DryRun = False,
+    as_json: AsJson = False,
+) -> None:
+    """Add spare drives. A spare takes over from a failed drive, or joins a new set with `holdfast layout set`."""
+    run_change(api, "drives/add", {"drives": drives}, ChangeOptions(yes, wait, dry_run, as_json))
+
+
+def remove_drive(
+    api: AdminApi,
+    drive: Annotated[
+        str,
+        typer.Argument(metavar="[NODE:]PATH", help="The drive, or its id from `holdfast layout`."),
+    ],
+    lost: Lost = False,
+    force: Force = False,
+    weaker: Weaker = False,
+    yes: Yes = False,
+    wait: Wait = False,
+    dry_run: DryRun = False,
+    as_json: AsJson = False,
+) -> None:
+    """Move a drive's data to other drives, and remove it. Keep it connected until the change has ended."""
+    body = {"drive": drive, "lost": lost, "force": force}
+    run_change(api, "drives/remove", body, ChangeOptions(yes, wait, dry_run, as_json, weaker))
+
+
+def remove_nodes(
+    api: AdminApi,
+    nodes: Annotated[
+        list[str], typer.Argument(metavar="NODE...", help="A node's id, address or host.")
+    ],
+    lost: Lost = False,
+    force: Force = False,
+    weaker: Weaker = False,
+    yes: Yes = False,
+    wait: Wait = False,
+    dry_run: DryRun = False,
+    as_json: AsJson = False,
+) -> None:
+    """Move a node's data to other nodes, and remove it. Keep it running until the change has ended.
+
+    If half of the nodes are lost, name them all in one command, and make sure that they stay off.
+    """
+    body = {"nodes": nodes, "lost": lost, "force": force}
+    run_change(api, "nodes/remove", body, ChangeOptions(yes, wait, dry_run, as_json, weaker))

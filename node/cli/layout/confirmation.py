@@ -1,0 +1,83 @@
+"""Runs a layout change: prints its plan, asks for confirmation, and applies exactly that plan."""
+
+from __future__ import annotations
+
+import sys
+from dataclasses import dataclass, replace
+from typing import NoReturn
+
+import typer
+
+from node.base.limits import LAYOUT_REQUEST_TIMEOUT_S
+from node.cli.admin_requests import AdminApi, print_json
+from node.cli.client import TIMEOUT_S, AdminClient, RequestFailed
+from node.cli.layout.output import Json, format_plan, print_summary
+from node.cli.layout.progress import LayoutWatcher
+from node.cli.terminal_output import print_line
+
+_MAX_PLANS = 3  # a plan is outdated if the layout changes before it is confirmed
+
+
+@dataclass(frozen=True, slots=True)
+class ChangeOptions:
+    yes: bool
+    wait: bool
+    dry_run: bool
+    as_json: bool
+    weaker: bool = False
+
+
+def run_change(api: AdminApi, route: str, body: Json, options: ChangeOptions) -> None:
+    # Read once, because the local node's credentials cannot be found while it restarts.
+    config = api.load_config()
+    client = AdminClient(replace(config, timeout_s=LAYOUT_REQUEST_TIMEOUT_S + TIMEOUT_S))
+    watcher = LayoutWatcher(config) if options.wait and not options.dry_run else None
+    plan = _plan_and_apply(client, f"/admin/v1/layout/{route}", body, options)
+    if options.as_json:
+        print_json(plan)
+    elif plan["applied"]:
+        print_line("Applied." if watcher else "Applied. `holdfast layout` shows the progress.")
+    if watcher:
+        layout = watcher.wait(plan["revision"])
+        if not options.as_json:
+            print_line("The change has ended.")
+            print_summary(layout)
+
+
+def _plan_and_apply(client: AdminClient, path: str, body: Json, options: ChangeOptions) -> Json:
+    for _ in range(_MAX_PLANS):
+        plan: Json = client.request("POST", path, body=body)
+        for line in format_plan(plan) if plan["steps"] else ["There is nothing to change."]:
+            print_line(line, err=options.as_json)
+        if options.dry_run or not plan["steps"]:
+            return plan
+        _require_confirmation(plan, options)
+        try:
+            confirmed = body | {"confirm": plan["id"], "weaker": options.weaker}
+            plan = client.request("POST", path, body=confirmed)
+        except RequestFailed as error:
+            if not 400 <= error.status < 500:
+                raise RequestFailed(
+                    f"{error}. The change may still take effect: check `holdfast layout`"
+                ) from error
+            if error.status != 409:
+                raise
+            print_line("The layout has changed meanwhile, so that plan was not applied.", err=True)
+        else:
+            return plan
+    raise RequestFailed("the layout keeps changing: run `holdfast layout --wait`, and try again")
+
+
+def _require_confirmation(plan: Json, options: ChangeOptions) -> None:
+    if plan["weaker"] and not options.weaker:
+        _refuse("This lowers the fault tolerance. To accept that, add --weaker.")
+    if options.yes:
+        return
+    if not sys.stdin.isatty():
+        _refuse("To confirm, add --yes.")
+    typer.confirm("Apply this plan?", abort=True, err=True)
+
+
+def _refuse(remedy: str) -> NoReturn:
+    print_line(f"Nothing was changed. {remedy}", err=True)
+    raise typer.Exit(1)

@@ -1,0 +1,83 @@
+"""Prints the layout, and the plan of a change."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from node.cli.status_output import format_bytes, format_duration
+from node.cli.terminal_output import make_plain_console, make_table, print_line
+
+Json = dict[str, Any]
+
+
+def print_layout(layout: Json) -> None:
+    nodes = make_table("node", "address", "role", "state")
+    drives = make_table("drive", "role", "state", "set", "free", "total", "id")
+    for node in layout["nodes"]:
+        state = "online" if node["online"] else "offline"
+        nodes.add_row(node["id"], node["address"], node["membership"], state)
+        for drive in node["drives"]:
+            drives.add_row(
+                f"{node['id']}{drive['path']}",
+                drive["role"],
+                drive["state"],
+                ", ".join(map(str, drive["sets"])),
+                format_bytes(drive["free_bytes"]),
+                format_bytes(drive["total_bytes"]),
+                drive["id"][:8],
+            )
+    make_plain_console().print(nodes, drives)
+    print_summary(layout)
+
+
+def print_summary(layout: Json) -> None:
+    for line in format_progress(layout):
+        print_line(f"in progress: {line}")
+    if layout["pending"]:
+        print_line("when the change has ended:")
+    for name, value in _describe_summary(layout["summary"]).items():
+        print_line(f"{name + ':':<14}{value}")
+    for line in _format_remarks(layout["summary"], layout["problems"], layout["advice"]):
+        print_line(line)
+
+
+def format_progress(layout: Json) -> list[str]:
+    lines = list(layout["pending"])
+    if move := layout["move"]:
+        line = f"{move['moved']:,} keys moved ({format_bytes(move['bytes'])})"
+        if move["left"]:
+            line += f", at most {move['left']:,} left"
+            line += f", about {format_duration(move['eta_s'])}" if move["eta_s"] else ""
+        lines.append(line + (f" ({move['problem']})" if move["problem"] else ""))
+    for each in layout["rebuilds"]:
+        name = f"the rebuild of {each['node']}{each['path']}"
+        if each["problem"]:
+            lines.append(f"{name} is blocked: {each['problem']}")
+        elif each["eta_s"]:
+            lines.append(f"{name} needs about {format_duration(each['eta_s'])}")
+    return lines
+
+
+def format_plan(plan: Json) -> list[str]:
+    lines = ["Plan:", *(f"  - {step}" for step in plan["steps"])]
+    before, after = _describe_summary(plan["before"]), _describe_summary(plan["after"])
+    for name, value in after.items():
+        former = "unchanged" if before[name] == value else f"now {before[name]}"
+        lines.append(f"{name + ':':<14}{value} ({former})")
+    size = plan["bytes_to_move"]
+    lines.append(f"data to move: {f'about {format_bytes(size)}' if size else 'none'}")
+    return lines + _format_remarks(plan["after"], plan["warnings"], plan["advice"])
+
+
+def _describe_summary(summary: Json) -> dict[str, str]:
+    return {
+        "code": ", ".join(summary["codes"]),
+        "capacity": format_bytes(summary["capacity_bytes"]),
+        "tolerance": summary["tolerance"]["description"],
+        "spare drives": str(summary["spare_drives"]),
+    }
+
+
+def _format_remarks(summary: Json, warnings: list[str], advice: list[str]) -> list[str]:
+    remarks = {"limit:": summary["limits"], "warning:": warnings, "advice:": advice}
+    return [f"{name:<14}{line}" for name, lines in remarks.items() for line in lines]

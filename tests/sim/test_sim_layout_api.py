@@ -1,0 +1,170 @@
+"""The admin API applies only confirmed layout changes, and its status follows the layout."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from dataclasses import replace
+from typing import Any
+
+from tests.sim.world import SimulatedCluster, simulate
+
+BODY = b"x" * 5000
+
+
+class Operator:
+    def __init__(self, world: SimulatedCluster) -> None:
+        self.world = world
+
+    async def start(self) -> None:
+        await self.world.start()
+        assert (await self.world.client.request(1, "PUT", "/bucket")).status == 200
+        await self.put()
+
+    async def put(self) -> None:
+        assert (await self.world.client.request(1, "PUT", "/bucket/key", body=BODY)).status == 200
+
+    async def call(self, path: str, body: object = None, status: int = 200) -> Any:
+        response = await self.world.client.request(
+            1,
+            "GET" if body is None else "POST",
+            f"/admin/v1/{path}",
+            headers={"content-type": "application/json"},
+            body=b"" if body is None else json.dumps(body).encode(),
+            port=9001,
+        )
+        assert response.status == status, response.body
+        return json.loads(response.body)
+
+    async def refusal(self, route: str, **body: Any) -> str:
+        return (await self.call(f"layout/{route}", body, 400))["message"]
+
+    async def apply(self, route: str, status: int = 200, **body: Any) -> Any:
+        plan = await self.call(f"layout/{route}", body)
+        return await self.call(f"layout/{route}", body | {"confirm": plan["id"]}, status)
+
+    async def add_drives(self, *nodes: int) -> Any:
+        return await self.apply(
+            "drives/add", drives=[f"node{n}:{self.world.add_drive(n)}" for n in nodes]
+        )
+
+    async def wait(self) -> Any:
+        for _ in range(200):
+            if not (layout := await self.call("layout"))["pending"]:
+                assert (await self.world.client.request(1, "GET", "/bucket/key")).body == BODY
+                return layout
+            await asyncio.sleep(1)
+        raise AssertionError(layout["pending"])
+
+
+def run(scenario: Any, nodes: int, drives: int) -> None:
+    world = simulate(
+        lambda made: scenario(Operator(made)), seed=1, nodes=nodes, drives=drives, console=True
+    )
+    assert world.anomalies == []
+
+
+def list_roles(response: Any) -> list[str]:
+    return [drive["role"] for node in response["nodes"] for drive in node["drives"]]
+
+
+def test_drive_becomes_a_mirror_as_planned() -> None:
+    async def scenario(operator: Operator) -> None:
+        await operator.start()
+        await asyncio.sleep(10)  # until the drive has reported its usage
+        before = await operator.call("cluster")
+        assert "spare" in await operator.refusal("code", code="1+1")
+        for code in ("", "4", "0+1", "99+99", "-1+2", "2+0"):
+            await operator.refusal("code", code=code)
+        await operator.refusal("drives/remove", drive="/node1/disk1", lost=True, force=True)
+        added = await operator.add_drives(1, 1)
+        assert "layout set 1+1" in added["advice"][0]
+        status = await operator.call("cluster")
+        assert list_roles(status) == ["active", "spare", "spare"]
+        assert not (status["actions"] or status["repair"]["fills"] or status["layout"]["pending"])
+        assert len({s["placement"]["pools"][0]["total_bytes"] for s in (before, status)}) == 1
+        assert not (await operator.call("layout/drives/add", {"drives": ["/node1/disk2"]}))["steps"]
+
+        outdated = await operator.call("layout/code", {"code": "1+1"})
+        await operator.add_drives(1)
+        await operator.call("layout/code", {"code": "1+1", "confirm": outdated["id"]}, 409)
+        await operator.apply("drives/remove", drive="node1:9002/node1/disk4")
+        plan = await operator.apply("code", code="1+1")
+        layout = await operator.wait()
+        assert plan["bytes_to_move"] >= len(BODY)
+        for field in ("codes", "tolerance", "spare_drives"):
+            assert layout["summary"][field] == plan["after"][field]
+        assert list_roles(layout) == ["spare", "active", "active"]
+
+        # A working drive is given up only with consent, even though a spare restores the tolerance.
+        for route, body in (
+            ("code", {"code": "1+0"}),
+            ("drives/remove", {"drive": "/node1/disk2", "lost": True}),
+        ):
+            assert "--weaker" in (await operator.apply(route, 400, **body))["message"]
+        assert (await operator.call("layout"))["revision"] == layout["revision"]
+
+        await operator.call("jobs/rebuild", {"paused": True})
+        await operator.apply("drives/remove", drive="/node1/disk2", lost=True, weaker=True)
+        assert (await operator.call("layout"))["pending"]
+        last = {"drive": "/node1/disk3", "lost": True}
+        assert "only copy" in await operator.refusal("drives/remove", **last)
+        assert (await operator.call("layout/drives/remove", last | {"force": True}))["weaker"]
+        await operator.call("jobs/rebuild", {"paused": False})
+        assert list_roles(await operator.wait()) == ["active", "active"]
+
+    run(scenario, nodes=1, drives=1)
+
+
+def test_half_of_the_nodes_are_replaced_without_a_quorum() -> None:
+    async def scenario(operator: Operator) -> None:
+        world = operator.world
+        await operator.start()
+        assert "online" in await operator.refusal("nodes/remove", nodes=["node3"], lost=True)
+        world.power_off(3)
+        world.power_off(4)
+        world.kill(1)
+        await asyncio.sleep(20)
+        await operator.apply("nodes/remove", nodes=["node3", "node4"], lost=True)
+        await asyncio.sleep(2)
+        status = await operator.call("cluster")
+        assert [node["name"] for node in status["nodes"]] == ["node1:9002", "node2:9002"]
+        assert status["layout"]["lost"] == ["node3:9002", "node4:9002"]
+        assert any("node invite" in action["remedy"] for action in status["actions"])
+        for _ in range(2):
+            await world.join(world.add_machine(drives=1))
+        assert list_roles(await operator.wait()) == ["active"] * 4
+        await operator.put()
+        assert (await operator.call("cluster"))["actions"] == []
+
+    run(scenario, nodes=4, drives=1)
+
+
+def test_status_announces_a_takeover_and_a_change_is_cancelled() -> None:
+    async def scenario(operator: Operator) -> None:
+        world = operator.world
+        await operator.start()
+        await world.join(world.add_machine(drives=1))
+        await operator.add_drives(2, 3)
+        await operator.wait()
+        await operator.apply("code", code="2+1")
+        assert not (await operator.apply("cancel"))["weaker"]
+        assert list_roles(await operator.wait()).count("spare") == 3
+        world.power_off(3)
+        await asyncio.sleep(6)
+        (problem,) = (await operator.call("cluster"))["layout"]["problems"]
+        assert "node3:9002/node3/disk1 in 24 h" in problem
+
+    run(scenario, nodes=3, drives=1)
+
+
+def test_changes_need_a_finalized_upgrade() -> None:
+    async def scenario(operator: Operator) -> None:
+        settings = operator.world.settings
+        operator.world.settings = lambda box: replace(settings(box), feature_level=6)
+        await operator.start()
+        assert "upgrade finalize" in await operator.refusal("drives/add", drives=["/new"])
+        status = await operator.call("cluster")
+        assert status["layout"] is None and list_roles(status) == ["active"]
+
+    run(scenario, nodes=1, drives=1)
