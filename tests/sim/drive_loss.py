@@ -28,7 +28,7 @@ async def lose_and_replace_drives(work: Workload) -> None:
         await faults.pause(0.5, 1)
         for drive in drives:
             faults.note("lost drive", drive.path)
-            _fail(drive, hangs=rng.random() < 0.3)
+            fail_drive(drive, hangs=rng.random() < 0.3)
         await faults.pause(1, 3)
     if rng.random() < 0.5:
         await power_off_all_nodes(faults)
@@ -50,7 +50,7 @@ async def lose_and_replace_drives(work: Workload) -> None:
         await faults.pause(2, 4)
 
 
-def _fail(drive: SimDrive, *, hangs: bool) -> None:
+def fail_drive(drive: SimDrive, *, hangs: bool) -> None:
     def fail(_operation: str, path: str) -> None:
         raise OSError(errno.EIO, os.strerror(errno.EIO), path)
 

@@ -46,7 +46,7 @@ def assess(layout: DriveFormat, facts: Facts) -> Assessment:
         (facts[d].capacity_bytes * pool.geometry.k * len(pool.sets) * sum(weights) // weight, d)
         for pool, weight in owners
         for d in pool.drive_ids
-        if d in facts
+        if d in facts and layout.drives_by_id[d].state is not MemberState.LOST
     ]
     usable_bytes, limiting = min(limits, default=(0, ""))
     return Assessment(

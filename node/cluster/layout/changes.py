@@ -179,6 +179,8 @@ def _begin_move(
         weights = [w and _weigh(p, facts) for p, w in zip(layout.pools, weights, strict=True)]
     changed = replace(
         layout,
+        placement=layout.placement
+        + 1,  # a node that does not know the new sets must not fence buckets
         pools=(*_mark_retiring(layout, retired).pools, *new),
         weights=(*layout.weights, *(0 for _ in new)),
         coming_weights=(*weights, *(_weigh(pool, facts) for pool in new)),
