@@ -225,6 +225,8 @@ class Scan(msgspec.Struct, array_like=True, frozen=True, tag=10):
     max_skipped: int = 0  # the page ends after this many rows that it does not list; 0: never
     hide_below: bytes = b""  # committed tombstones and delete markers below this epoch are hidden
     markers: bool = False  # delete markers are not hidden
+    # Common prefixes that another set proves. Any row under one lists it, without an epoch.
+    proven: tuple[bytes, ...] = ()
 
 
 class ListEntries(msgspec.Struct, array_like=True, frozen=True, tag=11):

@@ -139,14 +139,20 @@ class KeyLister:
         markers: bool = False,
         only: Slots | None = None,
         max_skipped: int | None = None,
+        placed_by: tuple[str, str] | None = None,
         deadline: float,
     ) -> tuple[list[drive_ops.ListingEntry], bytes | None]:
         """Returns the live entries in order, and the cursor up to which they are complete (None: the end).
 
         This is one round of bounded work. Among deleted keys it returns few entries or none, so only the cursor
         shows whether more follow. `only` limits each set to the given slots. `markers` includes delete markers.
+        `placed_by` is the (bucket, key) that all entries follow, so that only its sets are scanned.
         """
         timer, views = self.start_page_timer(deadline), self._cluster.views
+        # Only with a layout do the drives refuse a node that has missed the start of a move.
+        if placed_by is not None and self._cluster.topology.has_layout:
+            owner = self._cluster.set_for_key(*placed_by)
+            views = tuple(filter(None, (owner.previous_set_for_key(*placed_by), owner)))
         limit, max_skipped = min(limit, MAX_ROUND_KEYS), max_skipped or MAX_SKIPPED_ROWS
         scan = drive_ops.Scan(
             bucket, prefix, after, delimiter, limit, with_records, b"", max_skipped, b"", markers
@@ -157,17 +163,15 @@ class KeyLister:
         page_end = find_earliest_end(listings)
         found: dict[Name, _SetEntry] = {}
         outranked: dict[Name, list[_SetEntry]] = {}
-        proven: set[bytes] = set()
+        proven = _collect_proven_prefixes(views, listings, scan)
         for view, one in zip(views, listings, strict=True):
-            if not view.is_rebalancing:  # else a key may be deleted in its new set
-                proven |= one.proven
             all_in_reach = one.page_end is page_end
             for name, entry in one.newest.items():
                 if all_in_reach or page_end is None or page_end.covers_entry(*name):
                     known = found.get(name)
                     if known is None:
                         found[name] = (view, entry)
-                    else:
+                    elif entry.kind != GROUP:
                         lower, found[name] = sorted(((view, entry), known), key=_rank_among_sets)
                         outranked.setdefault(name, []).append(lower)
         live, early_end = await self._select_live_entries(found, outranked, proven, scan, timer)
@@ -225,6 +229,7 @@ class KeyLister:
         limit: int = 1000,
         with_records: bool = False,
         markers: bool = False,
+        placed_by: tuple[str, str] | None = None,
     ) -> AsyncIterator[drive_ops.ListingEntry]:
         """Yields every live entry under the prefix. `limit` and `deadline()` apply to each page."""
         cursor: bytes | None = b""
@@ -236,6 +241,7 @@ class KeyLister:
                 limit=limit,
                 with_records=with_records,
                 markers=markers,
+                placed_by=placed_by,
                 deadline=deadline(),
             )
             for entry in entries:
@@ -325,6 +331,10 @@ class KeyLister:
         # All sets take each step together, so that their scans share messages.
         if sender.page_keys > _FEW:
             await asyncio.gather(*(each.fetch_page_from_one_drive() for each in fetchers))
+            if scan.delimiter and len(fetchers) > 1 and self._cluster.topology.has_layout:
+                taken: set[bytes] = set()
+                for each in fetchers:
+                    each.leave_proofs_to_others(taken)
         fetched = await asyncio.gather(*(each.fetch_until_quorum() for each in fetchers))
         disputed = {}
         for (position, size), pages in zip(sizes.items(), fetched, strict=True):
@@ -334,6 +344,31 @@ class KeyLister:
                 disputed[position] = MAX_ROUND_KEYS
         if disputed:
             await self._extend_listings(views, listings, disputed, scan, only, deadline)
+
+
+def _collect_proven_prefixes(
+    views: Sequence[SetView], listings: Sequence[SetListing], scan: drive_ops.Scan
+) -> set[bytes]:
+    """Returns the common prefixes that need no further check.
+
+    During a move, the key that proves a prefix may be deleted in its new set. The proof stands if the sets that it
+    could move to, which show their tombstones, have nothing under that prefix.
+    """
+    if not scan.delimiter or not views[0].is_rebalancing:
+        return set().union(*(one.proven for one in listings))
+    touched = [
+        {common_prefix(key, scan.prefix, scan.delimiter) for key, _ in one.newest}
+        for one in listings
+    ]
+    proven: set[bytes] = set()
+    for view, one in zip(views, listings, strict=True):
+        left = one.proven - proven
+        for other, listing, prefixes in zip(views, listings, touched, strict=True):
+            if other.move_rank > view.move_rank if view.stamp else other is not view:
+                end = listing.page_end
+                left = {p for p in left - prefixes if end is None or p + b"\xff" <= end.key}
+        proven |= left
+    return proven
 
 
 def _rank_among_sets(listed: _SetEntry) -> tuple[bool, bytes]:

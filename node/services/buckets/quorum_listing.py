@@ -130,6 +130,25 @@ class QuorumPageFetcher:
                 self._first = self.pages[slots[0]] = page
                 self._scan = self._build_page_digest_request(page)
 
+    def leave_proofs_to_others(self, taken: set[bytes]) -> None:
+        """Lets the other drives seek past the common prefixes in `taken`, and adds those that this set will prove."""
+        first = self._first
+        if first is None:
+            return
+        prefixes = {entry.key for entry in first.entries if not entry.kind}
+        shared = prefixes & taken
+        taken |= prefixes
+        if shared:
+            entries = [
+                drive_ops.ListingEntry(e.key, 0) if not e.kind and e.key in shared else e
+                for e in first.entries
+            ]
+            page = self._first = msgspec.structs.replace(first, entries=tuple(entries))
+            self.pages = dict.fromkeys(self.pages, page)
+            self._scan = msgspec.structs.replace(
+                self._build_page_digest_request(page), proven=tuple(sorted(shared))
+            )
+
     def _build_page_digest_request(self, page: drive_ops.ListingPage) -> drive_ops.Scan:
         """Returns the scan that asks a drive whether it has the same page.
 

@@ -45,7 +45,7 @@ def describe_obstacle(cluster: Cluster, view: SetView, slots: Collection[int]) -
         if at not in online:
             return f"{drive} is offline: bring it back, or replace it"
         if at in full:
-            return f"{drive} is full: free space on it, or run `holdfast layout cancel`"
+            return f"{drive} is full: free space on it, or replace it with a larger one"
     return ""
 
 

@@ -276,7 +276,9 @@ class MultipartUploader:
         # A migration keeps the parts that the source has, and some servers accept smaller ones than S3.
         min_part_bytes = 0 if ORIGIN in upload.system else MIN_PART_BYTES
         try:
-            existing = await self._uploads.read_part_records(upload_id, deadline)
+            existing = await self._uploads.read_part_records(
+                upload_id, deadline, placed_by=(bucket, key)
+            )
             if view.revision != self._cluster.topology.revision:  # parts may be in other sets
                 raise PlacementChanged("the layout has changed; try again")
             self._validate_parts(parts, existing, min_part_bytes)

@@ -96,7 +96,13 @@ class UploadRecords:
         )
 
     async def read_part_records(
-        self, upload_id: str, deadline: float, *, after: int = 0, limit: int = MAX_PARTS
+        self,
+        upload_id: str,
+        deadline: float,
+        *,
+        after: int = 0,
+        limit: int = MAX_PARTS,
+        placed_by: tuple[str, str] | None = None,
     ) -> dict[int, Record]:
         """Returns the part records with numbers above `after`, keyed by number."""
         found: dict[int, Record] = {}
@@ -109,6 +115,7 @@ class UploadRecords:
                 after=cursor,
                 limit=min(1000, limit - len(found) + 1),
                 with_records=True,
+                placed_by=placed_by,
                 deadline=deadline,
             )
             for entry in live:
@@ -226,7 +233,9 @@ class UploadRecords:
         self, bucket: str, key: str, upload_id: str, *, after: int, limit: int, deadline: float
     ) -> PartListing:
         upload = await self.find_upload(bucket, key, upload_id, deadline)
-        existing = await self.read_part_records(upload_id, deadline, after=after, limit=limit + 1)
+        existing = await self.read_part_records(
+            upload_id, deadline, after=after, limit=limit + 1, placed_by=(bucket, key)
+        )
         numbers = sorted(existing)
         shown = numbers[:limit]
         return PartListing(

@@ -108,6 +108,10 @@ class VersionFinder:
         """Yields the record name of each noncurrent version of a key, newest first."""
         prefix = noncurrent_record_name(placed.bucket, placed.key, "")
         async for entry in self._lister.scan_system_bucket(
-            prefix, lambda: deadline, limit=page, markers=True
+            prefix,
+            lambda: deadline,
+            limit=page,
+            markers=True,
+            placed_by=(placed.bucket, placed.key),
         ):
             yield entry.key.decode()

@@ -9,6 +9,7 @@ stepped over only once (node.storage_engine.catalog.deleted_runs).
 from __future__ import annotations
 
 from collections.abc import Generator, Iterator
+from contextlib import suppress
 from itertools import islice
 
 from node.base.limits import MIB, SCAN_PAGE_BYTES
@@ -42,6 +43,7 @@ class ListingScan:
         self._cursor: Cursor | None = None
         self._tracker = RunTracker(catalog.deleted_runs)
         self._skipped = self._hidden = 0
+        self._proven = frozenset(op.proven)
         self._end = b""  # see ListingPage
 
     def run(self) -> drive_ops.ListingPage | drive_ops.DigestMatch:
@@ -76,6 +78,9 @@ class ListingScan:
             )
             if full and not _splits_common_prefix(listed, key, op):
                 return drive_ops.ListingPage(tuple(listed), True, b"", self._hidden)
+            if self._proven and (beyond := self._list_proven_prefixes(key, listed)):
+                rows = self._iterate_listed_rows(beyond)
+                continue
             newest = row_format.decode_register(row, value).entries[-1]
             record = rec.decode_listing_fields(newest.record)
             decided = newest.epoch not in in_doubt.get(row[1:], ())
@@ -97,6 +102,25 @@ class ListingScan:
             if op.records:
                 sent_bytes += len(newest.record)
         return drive_ops.ListingPage(tuple(listed), bool(self._end), self._end, self._hidden)
+
+    def _list_proven_prefixes(self, key: bytes, listed: list[drive_ops.ListingEntry]) -> bytes:
+        """Lists consecutive proven prefixes from `key` on, with one seek each. Returns the row after them, if any."""
+        op, cursor, base, beyond = self._op, self._cursor, self._base, b""
+        delimiter, start = op.delimiter, len(op.prefix)
+        with suppress(TooManyDeletedRows):  # the caller crosses them
+            while cursor is not None and (cut := key.find(delimiter, start)) >= 0:
+                common = key[: cut + len(delimiter)]
+                if common not in self._proven:
+                    break
+                listed.append(drive_ops.ListingEntry(common, 0))
+                beyond = base + common + b"\xff"  # keys are UTF-8
+                if len(listed) >= self._limit or beyond >= self._upper_bound:
+                    break
+                cursor.seek(beyond)
+                if (item := cursor.current_row()) is None:
+                    break
+                key = item[0][len(base) :]
+        return beyond
 
     def _iterate_listed_rows(self, start: bytes) -> Iterator[Row]:
         """Yields the rows from `start` on that belong on the page. Sets `_end` if it stops early."""

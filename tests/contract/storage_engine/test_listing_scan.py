@@ -93,3 +93,14 @@ def test_object_that_is_corrupted_into_a_tombstone_fails_the_scan(drive: Listing
     drive.engine.write({row: bytes(value)}, {})
     with pytest.raises(DriveError):
         drive.scans.list_objects(drive_ops.Scan(bucket, hide_below=HORIZON))
+
+
+@pytest.mark.parametrize("limit", [2, 100])
+def test_proven_prefixes_hide_nothing_between_them(drive: Listing, limit: int) -> None:
+    keys = ["a/", "a/1", "b/é", "b0", "c/1", "d/1", "d/2", "e/1"]
+    op = drive_ops.Scan(drive.bucket(dict.fromkeys(keys, OBJECT)), delimiter=b"/", limit=limit)
+    proven = (b"a/", b"b/", b"d/", b"e/")
+    plain, _ = drive.scans.list_objects(op)
+    entries = [drive_ops.ListingEntry(e.key, 0) if e.key in proven else e for e in plain.entries]
+    page, _ = drive.scans.list_objects(rec.replace(op, proven=proven))
+    assert page == rec.replace(plain, entries=tuple(entries))

@@ -67,7 +67,7 @@ def test_pages_match_the_model_with_stale_drives_and_no_time(
             assert list_names(pages) == oracle(live, prefix, delimiter), (prefix, delimiter, limit)
             assert all(len(p.objects) + len(p.common_prefixes) <= limit for p in pages)
 
-    simulate(scenario, seed=seed, drives=12 if seed % 2 else 4)
+    simulate(scenario, seed=seed, drives=12 if seed % 2 else 4, has_layout=seed % 4 == 1)
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,98 @@
+"""Tests the results and the work of folder and version listings when a cluster has grown or is moving keys."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+
+import pytest
+
+from tests.fakes.catalog_rows import count_work, write_keys
+from tests.fakes.in_process_cluster import simulate_with
+from tests.fakes.mixed_pools import MixedPools
+from tests.unit.services.buckets.listings import oracle
+from tests.unit.services.object_jobs.move_ranges import move_range
+from tests.unit.services.objects import versioning
+
+CODES = ("2+2", "2+1", "2+2")
+
+
+async def list_folder(world: MixedPools, limit: int = 1000) -> list[str]:
+    names, after = [], ""
+    while after is not None:
+        page = await world.on(
+            2,
+            lambda o, by, at=after: o.list_objects(
+                "bucket", delimiter="/", after=at, limit=limit, deadline=by
+            ),
+        )
+        names += [one.key for one in page.objects] + [f"group {p}" for p in page.common_prefixes]
+        after = page.next_after
+    return sorted(names)
+
+
+@pytest.mark.parametrize(
+    "seed", [0, 1, 2, *(pytest.param(n, marks=pytest.mark.full) for n in range(3, 60))]
+)
+def test_folders_match_the_model_during_a_move(seed: int) -> None:
+    rng = random.Random(seed)
+    names = sorted({"".join(rng.choices("abc//", k=rng.randint(1, 4))) for _ in range(50)})
+
+    async def scenario(world: MixedPools) -> None:
+        world.has_layout, world.weights = bool(seed % 3), rng.choice([(1, 0, 0), (1, 1, 0)])
+        world.publish_topology()
+        await world.bucket()
+        live = set(names)
+        for key in names:
+            await world.put(key, b"")
+        world.set_weights(*rng.choice([(0, 0, 1), (1, 1, 1), (0, 1, 1)]))
+        for turn in range(5):
+            for key in rng.sample(names, 12):
+                if rng.random() < 0.2:
+                    await world.put(key, b"")
+                    live.add(key)
+                else:
+                    await world.delete(key)
+                    live.discard(key)
+            await asyncio.sleep(rng.choice([0, 1]))
+            if turn == 3:
+                await world.spawn(world.node(1).process, move_range(world))
+            for limit in (3, 1000):
+                assert await list_folder(world, limit) == sorted(oracle(live, "", "/"))
+
+    simulate_with(MixedPools, scenario, codes=CODES, seed=seed)
+
+
+def test_a_move_adds_no_message_for_each_folder() -> None:
+    async def scenario(world: MixedPools) -> None:
+        await world.bucket()
+        write_keys(world, [f"{number:02}/k" for number in range(100)])
+        world.set_weights(0, 1, 0)
+        for _ in ("before the keys move", "afterwards"):
+            with count_work(world) as work:
+                assert len(await list_folder(world)) == 100
+            assert work.messages < 10
+            await world.spawn(world.node(1).process, move_range(world))
+            await asyncio.sleep(1)
+
+    simulate_with(MixedPools, scenario, codes=CODES)
+
+
+def test_versions_of_a_key_are_searched_in_its_own_sets() -> None:
+    async def scenario(world: MixedPools) -> None:
+        world.weights = (1, 1, 1)
+        world.publish_topology()
+        await world.bucket()
+        await versioning.versioned(world)
+        ids = [await versioning.put(world, "k", b"%d" % number) for number in range(3)]
+        owner = world.node(1).engine.cluster.set_for_key("bucket", "k").index
+        with count_work(world) as work:
+            for disk in world.list_disks(owner):
+                disk.seen = lambda op: None
+            await versioning.delete(world, "k", ids[2])
+        assert not work.ops["Scan"] and await world.get("k") == b"1"
+        world.set_weights(*(int(pool != owner) for pool in range(3)))
+        await versioning.delete(world, "k", ids[1])
+        assert await world.get("k") == b"0"
+
+    simulate_with(MixedPools, scenario, codes=CODES)
