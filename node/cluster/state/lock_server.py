@@ -54,17 +54,18 @@ class LockServer:
         self._me = me = topology.me
         # Recovery concerns the locks from before the start, so these three do not follow later changes.
         self._first_revision = topology.voters_revision
-        self._other_servers = tuple(node for node in topology.lock_servers if node != me)
+        self._others = tuple(node for node in topology.lock_servers if node != me)
         # A member without a vote keeps its locks while all servers restart.
-        holders = topology.nodes if topology.has_layout else topology.lock_servers
-        self._others = tuple(node for node in holders if node != me)
+        self._may_skip_recovery = not topology.has_layout or {*topology.nodes} <= {
+            *topology.lock_servers
+        }
         self._clock = clock
         self._membership = membership
         self.table = LockTable(
             clock.monotonic(),
             incarnation,
             LOCK_LEASE_S,
-            peers=self._other_servers,
+            peers=self._others,
             writes_only=True,
             max_entries=LOCK_TABLE_ENTRIES,
             max_waiters=LOCK_WAITERS_PER_KEY,
@@ -82,7 +83,7 @@ class LockServer:
             # A peer that is still unseen when this server starts granting has been unresponsive longer than a
             # suspect.
             self._driver.set_suspected(peer.name, peer.status is not PeerStatus.UP)
-        if not self._others:
+        if self._may_skip_recovery and not self._others:
             self.table.skip_recovery()
             # The nodes of a later pool read this.
             self._membership.set_heartbeat_value(LOCKS_RECOVERING, 0)
@@ -90,7 +91,7 @@ class LockServer:
         self._membership.set_heartbeat_value(LOCKS_RECOVERING, 1)
         loop = asyncio.get_running_loop()
         recovery = self._driver.recover(
-            self.transport, self._other_servers, self._me, has_same_servers=self._has_same_servers
+            self.transport, self._others, self._me, has_same_servers=self._has_same_servers
         )
         self._tasks = [
             loop.create_task(recovery),
@@ -160,7 +161,7 @@ class LockServer:
                     recovering or state.versions.get(LOCKS_MET) == digest
                 ):
                     seen.add(peer)
-            if seen.issuperset(self._others):
+            if self._may_skip_recovery and seen.issuperset(self._others):
                 self.table.skip_recovery()
                 break
             await self._clock.sleep(LOCK_TICK_S)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from itertools import pairwise
 from typing import Any
 
@@ -238,6 +239,27 @@ def test_full_outbox_refuses_writes_and_loses_nothing(monkeypatch: pytest.Monkey
         await world.run_delivery()
         assert {f"k{n}" for n in range(taken)} == set(world.delivered_keys)
         await put(world, "again")
+
+    run(scenario)
+
+
+def test_a_removed_node_leaves_its_events_and_its_share_of_the_outbox(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("node.services.events.event_outbox.EVENTS_DOCUMENT_BYTES", 1)
+    monkeypatch.setattr("node.services.events.event_outbox.EVENTS_DOCUMENTS", 48)
+
+    async def scenario(world: WebhookCluster) -> None:
+        await world.make("bucket", **{NOTIFICATION: RULE})
+        await world.write("left behind", at=4)
+        world.power_off(4)
+        await world.detect_failures()
+        for node in world.up():
+            node.engine.apply_topology(replace(node.engine.topology, nodes=world.names[:3]), ())
+        for number in range(48 // 3):
+            await put(world, f"k{number}")
+        await world.run_delivery()
+        assert len(set(world.delivered_keys)) == 48 // 3 + 1
 
     run(scenario)
 
