@@ -39,7 +39,9 @@ async def announce(launch: Launch, node: Node) -> None:
             node.core.log.warning("URL file cannot be written", reason=str(error))
     with contextlib.ExitStack() as cleanup:
         try:
-            if server := await serve_credential_location(launch, s3_url, console_url):
+            if server := await serve_credential_location(
+                launch, s3_url, console_url, lambda: node.core.drive_paths
+            ):
                 cleanup.callback(server.close)
         except OSError as error:
             node.core.log.warning("local commands cannot find the credentials", reason=str(error))
@@ -53,8 +55,8 @@ async def _announce_single_node(launch: Launch, node: Node, s3_url: str, console
     await _wait_until_ready(node)
     if launch.is_minio_start:
         await _create_buckets_from_folders(node)
-    parity = node.require_engine().topology.parity
-    disks = await node.core.machine.files.run(group_by_disk, settings.local_drive_paths)
+    parity, paths = _find_weakest_pool(node)
+    disks = await node.core.machine.files.run(group_by_disk, paths)
     if is_text_format(settings.log_format, sys.stderr):
         _print(format_banner(launch, version("holdfast"), parity, disks))
         return
@@ -75,6 +77,16 @@ async def _announce_single_node(launch: Launch, node: Node, s3_url: str, console
             "file": launch.credentials_file,
         }
         _print(json.dumps(line) + "\n")
+
+
+def _find_weakest_pool(node: Node) -> tuple[int, tuple[str, ...]]:
+    """Returns its parity and the paths of its drives. Spares add no tolerance."""
+    layout = node.formation.bootstrap.cluster
+    if layout is None or not layout.has_layout:
+        return node.require_engine().topology.parity, node.core.settings.local_drive_paths
+    pools = (pool for number, pool in enumerate(layout.pools) if layout.may_hold_keys(number))
+    pool = min(pools, key=lambda each: each.parity)
+    return pool.parity, tuple(layout.drives_by_id[each].path for each in pool.drive_ids)
 
 
 def _write_url_file(path: Path, text: str) -> None:

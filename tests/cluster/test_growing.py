@@ -140,6 +140,8 @@ def test_one_drive_grows_loses_a_node_and_shrinks(k: int, m: int, workers: int) 
             store.send_clients_to(*others)
             first.stop()
             store.check_through(others[-1])
+            for copy in first.path.glob("holdfast.env*"):  # the added drives have the secrets too
+                copy.unlink()
             first.start()
 
         with store.step("shrink"):
@@ -153,4 +155,10 @@ def test_one_drive_grows_loses_a_node_and_shrinks(k: int, m: int, workers: int) 
         for client in store.clients:
             client.finish()
         first.stop()
-        store.check_through(first.start())
+        shutil.rmtree(first.path)  # a spare, and the only path on the node's command line
+        first.launch()
+        remedy = f"holdfast serve {added[0]} {added[1]}"
+        servers.wait("first", first.process, lambda: remedy in servers.log("first"))
+        first.stop()
+        first.path = added[0]
+        store.check_through(first.start(str(added[1])))

@@ -71,7 +71,9 @@ def test_remedy_for_weak_secret_and_removal_of_abandoned_join() -> None:
         first.start(**strong, HOLDFAST_CLUSTER_SECRET_PREVIOUS=weak)
         assert "unset" in first.command("node", "invite", code=1)
         assert first.read_layout().members[0].address == "local:9002"
-        first.command("status", "--check")
+        until(
+            "re-encryption", lambda: "not yet" not in first.command("status", "--check", code=None)
+        )
         first.stop()
         token = first.start(**strong).invite()
 

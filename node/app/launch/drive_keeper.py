@@ -7,6 +7,7 @@ from collections.abc import Callable
 
 from node.app.core import ProcessCore
 from node.app.launch.folders import inspect_folders, read_drive_format
+from node.app.launch.mount_checks import remember_added_drives
 from node.app.launch.prepare import Launch
 from node.base.limits import BOOTSTRAP_TIMEOUT_S
 from node.cluster.state.bootstrap import ClusterBootstrap
@@ -42,7 +43,10 @@ class DriveKeeper:
         return self._launch.recheck_drives(folders)
 
     async def prepare_empty_drive(self, path: str) -> str:
-        """Gives a replacement drive its files before it joins. Returns the error, or ""."""
+        """Gives a new drive its files before it joins. Returns the error, or ""."""
+        if self._launch.remembers_drives:
+            listed = self._core.settings.local_drive_paths
+            await self._core.machine.files.run(remember_added_drives, listed, [path])
         if not (self._files.secrets or self._files.record):
             return ""
         try:

@@ -68,8 +68,26 @@ def select_own_drives(folders: Sequence[Folder]) -> list[Folder]:
 
 def has_other_nodes(folders: Sequence[Folder]) -> bool:
     """Returns whether the drives belong to a cluster. A list of plain folders does not show that."""
-    formats = [drive.format for drive in select_own_drives(folders) if drive.format]
-    return bool(formats) and len(max(formats, key=lambda each: each.revision).nodes) > 1
+    newest = find_newest_format(folders)
+    return newest is not None and len(newest.nodes) > 1
+
+
+def find_newest_format(folders: Sequence[Folder]) -> DriveFormat | None:
+    formats = (drive.format for drive in select_own_drives(folders) if drive.format)
+    return max(formats, key=lambda each: (each.has_layout, each.revision), default=None)
+
+
+def inspect_added_drives(listed: Sequence[Folder]) -> tuple[Folder, ...]:
+    """Returns the node's mounted drives that only its layout names."""
+    if (own := find_newest_format(listed)) is None:
+        return ()
+    known = {"", *(folder.path for folder in listed)}
+    paths = [drive.path for drive in own.drives_of(own.node) if drive.path not in known]
+    return tuple(
+        each
+        for each in inspect_folders(paths)
+        if each.format and (each.format.cluster_id, each.format.node) == (own.cluster_id, own.node)
+    )
 
 
 def read_drive_format(path: str) -> DriveFormat | None:

@@ -13,6 +13,7 @@ import hashlib
 import os
 import socket
 import struct
+from collections.abc import Callable
 
 import msgspec
 
@@ -34,18 +35,21 @@ class CredentialLocation(msgspec.Struct, frozen=True):
     drives: tuple[str, ...] = ()
 
 
-async def serve_credential_location(launch: Launch, s3: str, console: str) -> asyncio.Server | None:
+async def serve_credential_location(
+    launch: Launch, s3: str, console: str, list_drives: Callable[[], tuple[str, ...]]
+) -> asyncio.Server | None:
     """Starts to send the location, if there is one, to processes of this user and of root. Raises OSError."""
     settings = launch.settings
-    if launch.credentials_file:
-        location = CredentialLocation(settings.root_user, settings.local_drive_paths)
-    elif settings.root_user == settings.root_password.value == MINIO_DEFAULT:
-        location = CredentialLocation(MINIO_DEFAULT)
-    else:
+    is_default = settings.root_user == settings.root_password.value == MINIO_DEFAULT
+    if not (launch.credentials_file or is_default):
         return None
 
     def respond(_reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         if _get_peer_uid(writer.get_extra_info("socket")) in (0, os.geteuid()):
+            drives = (
+                (*settings.local_drive_paths, *list_drives()) if launch.credentials_file else ()
+            )
+            location = CredentialLocation(settings.root_user, tuple(dict.fromkeys(drives)))
             writer.write(msgspec.msgpack.encode(location))
         writer.close()
 

@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import contextlib
 import os
+import shlex
 from collections.abc import Sequence
 from pathlib import Path
-from urllib.parse import quote
+from urllib.parse import quote, unquote
 
-from node.app.launch.folders import Folder, run_on_each_folder
+from node.app.launch.folders import Folder, read_drive_format, run_on_each_folder
 from node.base.config.sources import get_os_environ
 from node.runtime.system.file_systems import read_table
 
@@ -50,9 +51,38 @@ def remember_mounts(drives: Sequence[Folder]) -> None:
     run_on_each_folder(points, remember)
 
 
-def _record_path(point: str) -> Path:
+def remember_added_drives(listed: Sequence[str], added: Sequence[str]) -> None:
+    """Records the drives that only the listed ones name, for the day when those fail."""
+
+    def remember(path: str) -> None:
+        with contextlib.suppress(OSError):
+            for drive in set(added) - set(listed):
+                record = _record_path(path, "added") / quote(os.fsencode(drive), safe="")
+                record.parent.mkdir(parents=True, exist_ok=True)
+                record.touch()
+
+    run_on_each_folder(listed, remember)
+
+
+def describe_added_drives(path: str) -> str:
+    """Returns the remedy if the store that was in this folder still exists on added drives, or ""."""
+    record = _record_path(path, "added")
+    try:
+        added = sorted(unquote(name, errors="surrogateescape") for name in os.listdir(record))
+    except OSError:
+        return ""
+    formats = run_on_each_folder(added, read_drive_format)
+    if not (drives := list(filter(formats.get, added))):
+        return ""
+    return (
+        f"{path} holds no drive, but its store has others: start the node with `holdfast serve "
+        f"{shlex.join(drives)}`, or delete {record} to create a new, empty store"
+    )
+
+
+def _record_path(point: str, kind: str = "mounts") -> Path:
     state = get_os_environ().get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")
-    return Path("/", state, "holdfast/mounts", quote(os.fsencode(point), safe=""))
+    return Path("/", state, "holdfast", kind, quote(os.fsencode(point), safe=""))
 
 
 def list_file_system_warnings(folders: Sequence[Folder]) -> list[str]:

@@ -13,6 +13,7 @@ from node.app.launch.folders import (
     Folder,
     check_folders,
     create_missing_folders,
+    inspect_added_drives,
     inspect_folders,
     select_own_drives,
 )
@@ -38,6 +39,7 @@ class Launch:
     settings: Settings
     is_first_start: bool = False
     is_minio_start: bool = False
+    remembers_drives: bool = False  # on empty folders, these settings would create a new store
     credentials_file: str = ""
     drive_files: DriveFiles = field(default_factory=DriveFiles)
     values: Mapping[str, SettingValue] = field(default_factory=dict, repr=False)  # with stored ones
@@ -59,6 +61,8 @@ def prepare_launch(resolved: ResolvedSettings) -> Launch:
     if not (is_single and (creates_folders or is_invited)):  # its credentials must be configured
         paths = _build_settings(resolved, StoredSecrets()).local_drive_paths
         folders = folders or inspect_folders(paths)
+    listed, added = [folder.path for folder in folders], inspect_added_drives(folders)
+    folders += added
     list_awaited = partial(list_awaited_drives, resolved)
     if is_single and (awaited := list_awaited(folders)):
         settings = build_provisional_settings(resolved, folders)
@@ -100,6 +104,7 @@ def prepare_launch(resolved: ResolvedSettings) -> Launch:
     )
     if is_single:
         mount_checks.remember_mounts(folders)
+        mount_checks.remember_added_drives(listed, [drive.path for drive in added])
     if seed is not None:
         settings = replace(
             assume_identity(settings, seed.node, seed), seed_format=encode_format(seed)
@@ -108,6 +113,7 @@ def prepare_launch(resolved: ResolvedSettings) -> Launch:
         values=stored_secrets.apply_secrets(resolved, stored).values,
         settings=identify_node(replace(settings, warnings=warnings), (f.format for f in folders)),
         is_first_start=is_new,
+        remembers_drives=is_single,
         is_minio_start=resolved.is_minio_start,
         credentials_file=stored.path if uses_file else "",
         drive_files=files,
@@ -140,7 +146,7 @@ def list_awaited_drives(resolved: ResolvedSettings, folders: Sequence[Folder]) -
         if not reason and needs_every_folder:
             missing = f"{folder.path} does not exist: mount the drive, or create the folder"
             reason = missing if folder.is_missing else folder.problem
-        reasons.append(reason)
+        reasons += [reason, mount_checks.describe_added_drives(folder.path)]
     return tuple(filter(None, dict.fromkeys(reasons)))
 
 

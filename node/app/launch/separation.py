@@ -12,7 +12,12 @@ from pathlib import Path
 from iam.secrets import derive_kek
 from node.app.launch.credential_history import choose_record
 from node.app.launch.drive_files import DriveFiles
-from node.app.launch.folders import has_other_nodes, inspect_folders, select_own_drives
+from node.app.launch.folders import (
+    has_other_nodes,
+    inspect_added_drives,
+    inspect_folders,
+    select_own_drives,
+)
 from node.app.launch.identity_keys import list_identity_kek_ids
 from node.app.launch.secrets_file import PASSWORD_KEK, write_private_file
 from node.app.launch.stored_secrets import (
@@ -45,6 +50,7 @@ def separate_on_drives(resolved: ResolvedSettings) -> bool:
     if len(node_names(volumes)) > 1:
         raise ConfigError(_FOR_CLUSTERS)
     folders = inspect_folders([volume.path for volume in volumes])
+    folders += inspect_added_drives(folders)
     own = select_own_drives(folders)
     if has_other_nodes(folders):
         if "cluster_secret" in load_secrets(resolved, folders).values:
@@ -57,8 +63,8 @@ def separate_on_drives(resolved: ResolvedSettings) -> bool:
             )
         found = folder.format
         kept = [d for d in found.drives_of(found.node) if d.state is not MemberState.LOST]
-        if (count := len(kept) or found.first_pool.drives_per_node) != len(folders):
-            raise ConfigError(f"this node has {count} drives: name all of them")
+        if (count := len(kept) or found.first_pool.drives_per_node) > len(folders):
+            raise ConfigError(f"this node has {count} drives: mount and name all of them")
     stored = load_secrets(resolved, folders)
     values, record = dict(stored.values), ""
     if "cluster_secret" not in values:
