@@ -10,6 +10,9 @@ The topology revision is 0 (owner A), then 1 (owner B, previous owner A), then 2
 revision that its node knew at its start, and may stop forever at any step. Epochs carry the revision in their high
 part: `HORIZON` freezes the previous set, and all epochs of the new set are above `BEGINNING`.
 A key may be returning to B, which then starts with a tombstone from an earlier placement.
+
+With a stored layout (`SEALED_RUNS`), nothing waits for old operations, which may begin under any earlier revision. The
+key then moves back: 3 (owner A, previous owner B) and 4 (owner A). seal_model checks that a seal acts as one step.
 """
 
 from __future__ import annotations
@@ -35,6 +38,11 @@ RULES = {
     "ignore_old_tombstones": "a tombstone at home from an earlier placement counts as nothing",
     "repair_keeps_old": "repair does not raise such a tombstone to the epochs of this placement",
     "wait_for_old": "the change ends only when no operation of an older revision is in progress",
+    "seal": "with a stored layout, the change ends only when older revisions are refused",
+    "keep_seal": "a seal outlasts its change",
+    "mover_rechecks": "after fencing home, a mover checks that the former home still has the key",
+    "scan_newest": "a set that has seen a revision refuses the listings of older ones",
+    "sources_first": "a listing scans the former home first",
 }
 
 
@@ -43,6 +51,7 @@ class Register:
     top: int = 0
     epoch: int = 0
     value: int = ABSENT
+    swept: int = 0  # the revision of the last sweep, which the set has therefore seen
 
 
 @dataclass(frozen=True)
@@ -66,12 +75,17 @@ class State:
     spec: frozenset[
         tuple[int, tuple[int | None, ...]]
     ]  # (value, result of each linearized operation)
+    sealed: int = 0
+
+
+def swap_sets(state: State) -> State:
+    return replace(state, home=state.former, former=state.home)
 
 
 def commit(register: Register, base: int, value: int) -> Register | None:
     if register.top > base:
         return None
-    return Register(base + 1, base + 1, value)
+    return Register(base + 1, base + 1, value, register.swept)
 
 
 def fence(register: Register, epoch: int) -> Register:
@@ -86,7 +100,7 @@ def apply_op(op: Op, value: int) -> tuple[int, int]:
         return (op.value, 1) if value == 0 else (value, 0)
     if op.kind == "delete":
         return 0, 1
-    return value, value  # get
+    return value, value  # get, list
 
 
 def linearize_pending(state: State) -> State:
@@ -109,7 +123,11 @@ def linearize_pending(state: State) -> State:
 
 
 class Model:
-    def __init__(self, ops: tuple[Op, ...], start: int, without: str = "") -> None:
+    def __init__(
+        self, ops: tuple[Op, ...], start: int, without: str = "", seals: bool = False
+    ) -> None:
+        self.seals = seals
+        self._horizon = HORIZON  # of the move that is being looked at
         self.without = without
         home, start = (Register(5, 5, TOMBSTONE), 1) if start == RETURNING else (Register(), start)
         first = Register(3, 3, start) if start else Register()
@@ -119,27 +137,39 @@ class Model:
         return rule != self.without
 
     def successors(self, state: State):
-        if state.revision == 0:
-            yield "change begins", replace(state, revision=1)
-        if state.revision == 1 and self._may_end(state):
-            yield "change ends", replace(state, revision=2)
+        if state.revision == 0 or (state.revision == 2 and self.seals):
+            yield "change begins", replace(state, revision=state.revision + 1)
+        if state.revision % 2 and self.seals:
+            yield "sealed", replace(state, sealed=state.revision)
+        if state.revision % 2 and self._may_end(self._face(state, state.revision)):
+            sealed = state.sealed if self.on("keep_seal") else 0
+            yield "change ends", replace(state, revision=state.revision + 1, sealed=sealed)
         for index, op in enumerate(state.ops):
             if op.result is not None:
                 continue
             if op.revision < 0:
-                for revision in {state.revision, max(state.revision - 1, 0)}:
-                    if op.kind in BACKGROUND and revision != 1:
+                oldest = state.sealed if self.seals else max(state.revision - 1, 0)
+                for revision in range(oldest, state.revision + 1):
+                    if op.kind in BACKGROUND and not revision % 2:
                         continue
                     yield (
                         f"{op.kind}{index} begins at revision {revision}",
                         self._with(state, index, replace(op, revision=revision)),
                     )
                 continue
-            yield from self._run(state, index, op)
+            for what, after in list(self._run(self._face(state, op.revision), index, op)):
+                yield what, self._face(after, op.revision)
+
+    def _face(self, state: State, revision: int) -> State:
+        """Swaps the sets for the second move, so that `home` is the target of either. Calling it again undoes that."""
+        self._horizon = HORIZON * (3 if revision > 2 else 1)
+        return swap_sets(state) if revision > 2 else state
 
     def _may_end(self, state: State) -> bool:
         if state.former.value > 0:
             return False
+        if self.seals:
+            return state.sealed == state.revision or not self.on("seal")
         return not self.on("wait_for_old") or not any(
             op.revision == 0 and op.result is None for op in state.ops
         )
@@ -159,14 +189,19 @@ class Model:
         return f"{op.kind}{index} -> {result}", self._with(state, index, answered, **registers)
 
     def _run(self, state: State, index: int, op: Op):
-        if op.kind == "mover":
+        if op.revision < state.sealed or self._meets_later_move(state, op):
+            if op.kind not in BACKGROUND:
+                yield f"{op.kind}{index} learns", self._with(state, index, self._again(state, op))
+        elif op.kind == "list":
+            yield self._list(state, index, op)
+        elif op.kind == "mover":
             yield from self._mover(state, index, op)
         elif op.kind == "sweep":
             # collects a tombstone in the owning set
             if state.home.value == TOMBSTONE and (
-                not self.on("keep_tombstones") or state.revision == 2
+                not self.on("keep_tombstones") or state.revision == op.revision + 1
             ):
-                gone = Register(state.home.top, 0, ABSENT)
+                gone = Register(state.home.top, 0, ABSENT, state.revision)
                 yield self._answer(state, index, 0, home=gone)
         elif op.kind == "repair":
             # rewrites a tombstone that is below a drive's floor, on the top
@@ -175,13 +210,37 @@ class Model:
             if home.value == TOMBSTONE and not (is_raised and self.on("repair_keeps_old")):
                 again = Register(home.top + 1, home.top + 1, TOMBSTONE)
                 yield self._answer(state, index, 0, home=again)
-        elif op.revision == 1:
+        elif op.revision % 2:
             yield from self._moving(state, index, op)
         else:
             yield from self._single(state, index, op, "former" if op.revision == 0 else "home")
 
     def _newer(self, op: Op, register: Register) -> bool:
-        return self.on("see_newer") and op.revision == 0 and register.top >= HORIZON
+        return self.on("see_newer") and register.top >= HORIZON * (op.revision + 1)
+
+    def _meets_later_move(self, state: State, op: Op) -> bool:
+        """Returns whether the next step of an operation of the first move reads an epoch of the second."""
+        home, former = state.home, state.former
+        reads = (
+            {0: former, 1: home, 4: home, 5: former}
+            if op.kind == "mover"
+            else {0: home, 1: former, 3: home}
+        )
+        is_lookup = op.revision == 1 and op.kind != "list" and op.step in reads
+        return is_lookup and self._newer(op, reads[op.step])
+
+    def _list(self, state: State, index: int, op: Op):
+        """Scans one set. A listing sees no fences, and takes the highest epoch except for old tombstones."""
+        order = [state.former, state.home][:: 1 if self.on("sources_first") else -1]
+        if not op.revision % 2:
+            order = [state.home if op.revision else state.former]
+        register = order[op.step]
+        if self.on("scan_newest") and (self._newer(op, register) or register.swept > op.revision):
+            return f"list{index} learns", self._with(state, index, self._again(state, op))
+        seen = max(op.seen, (not self._is_old_tombstone(register), register.epoch, register.value))
+        if op.step + 1 == len(order):
+            return self._answer(state, index, max(seen[-1], 0))
+        return f"list{index} scans", self._with(state, index, replace(op, step=1, seen=seen))
 
     def _single(self, state: State, index: int, op: Op, name: str):
         """Steps outside a relocation: read the resolved version, then commit on the top that was read."""
@@ -244,7 +303,7 @@ class Model:
                     yield f"{op.kind}{index} looks again", self._with(state, index, again)
                 return
             if self.on("freeze"):
-                former = fence(former, HORIZON)
+                former = fence(former, self._horizon)
             if op.kind == "create" and value:
                 yield self._answer(state, index, 0, former=former)
                 return
@@ -269,7 +328,7 @@ class Model:
 
     @property
     def _beginning(self) -> int:
-        return BEGINNING if self.on("above_copies") else HORIZON
+        return self._horizon + (BEGINNING - HORIZON if self.on("above_copies") else 0)
 
     def _is_old_tombstone(self, register: Register) -> bool:
         is_old = register.value == TOMBSTONE and register.epoch < self._beginning
@@ -292,7 +351,7 @@ class Model:
     def _mover(self, state: State, index: int, op: Op):
         home, former = state.home, state.former
         if op.step == 0:
-            frozen = fence(former, HORIZON)
+            frozen = fence(former, self._horizon)
             if frozen.value > 0:
                 seen = replace(op, step=1, seen=(frozen.value, frozen.top))
                 yield f"mover{index} freezes", self._with(state, index, seen, former=frozen)
@@ -304,7 +363,10 @@ class Model:
             seen = replace(op, step=step, seen=(*op.seen, max(home.top, self._beginning)))
             yield f"mover{index} looks home", self._with(state, index, seen)
         elif op.step == 4:
-            yield self._fence_home(state, index, op, 2)
+            yield self._fence_home(state, index, op, 5 if self.on("mover_rechecks") else 2)
+        elif op.step == 5:
+            if former.value > 0:
+                yield f"mover{index} rechecks", self._with(state, index, replace(op, step=2))
         elif op.step == 2:
             written = commit(home, op.seen[2], op.seen[0])
             step = 1 if written is None else 3
@@ -329,7 +391,8 @@ class Model:
                 if after in before:
                     continue
                 before[after] = (state, what)
-                if not after.spec or self._disagrees(after) or self._has_lost_value(after):
+                faced = self._face(after, after.revision)
+                if not after.spec or self._disagrees(faced) or self._has_lost_value(faced):
                     return len(before), self._trace(before, after)
                 queue.append(after)
         return len(before), None
@@ -348,7 +411,9 @@ class Model:
 
     def _disagrees(self, state: State) -> bool:
         """Returns whether a listing, which takes the highest epoch except for old tombstones, differs from a read."""
-        if state.revision != 1 or any(op.result is None and op.revision >= 0 for op in state.ops):
+        if not state.revision % 2 or any(
+            op.result is None and op.revision >= 0 for op in state.ops
+        ):
             return False
         home, former = state.home, state.former
         read = max(home.value if self._is_written(home) else former.value, 0)
@@ -361,7 +426,7 @@ class Model:
     def _has_lost_value(state: State) -> bool:
         """Returns whether the change has ended with a value in the owning set that no order of operations gives."""
         stored = max(state.home.value, 0)
-        return state.revision == 2 and all(value != stored for value, _ in state.spec)
+        return state.revision in (2, 4) and all(value != stored for value, _ in state.spec)
 
     @staticmethod
     def _trace(before: dict, state: State) -> list[str]:
@@ -397,9 +462,24 @@ RUNS: dict[str, tuple[tuple[Op, ...], int]] = {
         RETURNING,
     ),
 }
-
+LIST = Op("list")
+SEALED_RUNS: dict[str, tuple[tuple[Op, ...], int]] = {
+    "sealed: put, get": ((put(2), GET), 0),
+    "sealed: put, list": ((put(2), LIST), 0),
+    "sealed: list, 2 movers": ((LIST, MOVER, MOVER), 1),
+    "sealed: put, get, 2 movers": ((put(2), GET, MOVER, MOVER), 1),
+    "sealed: delete, list, mover, sweep": ((DELETE, LIST, MOVER, SWEEP), 1),
+    "sealed: delete, 2 movers, sweep": ((DELETE, MOVER, MOVER, SWEEP), 1),
+    "sealed: create, delete, 2 movers": ((CREATE, DELETE, MOVER, MOVER), 1),
+    "sealed: 2 creates, get, mover": ((CREATE, Op("create", 8), GET, MOVER), 0),
+}
 
 SHOWN_BY = {
+    "seal": "sealed: put, get",
+    "keep_seal": "sealed: put, get",
+    "mover_rechecks": "sealed: delete, 2 movers, sweep",
+    "scan_newest": "sealed: put, list",
+    "sources_first": "sealed: list, 2 movers",
     "fence_home": "2 creates, get",
     "mover_sees_deletes": "delete, 2 gets, mover",
     "keep_tombstones": "delete, get, mover, sweep",
@@ -409,14 +489,14 @@ SHOWN_BY = {
 }
 
 
-def check(without: str = "", limit: int = 200_000) -> tuple[int, str, list[str] | None]:
+def check(without: str = "", limit: int = 400_000) -> tuple[int, str, list[str] | None]:
     """Returns the number of states, the name of the failed run or "", and its trace."""
     states = 0
     shown = SHOWN_BY.get(without, "put, get, mover") if without else ""
-    for name, (ops, start) in RUNS.items():
+    for name, (ops, start) in (RUNS | SEALED_RUNS).items():
         if shown and name != shown:
             continue
-        seen, trace = Model(ops, start, without).search(limit)
+        seen, trace = Model(ops, start, without, name in SEALED_RUNS).search(limit)
         states += seen
         if trace is not None:
             return states, name, trace

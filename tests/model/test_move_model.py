@@ -6,7 +6,7 @@ import pytest
 
 from tests.model.move_model import RULES, check
 
-# Enough states for every counterexample. The complete search has about 140,000.
+# Enough states for every counterexample.
 FOUND_WITHIN = 40_000
 
 

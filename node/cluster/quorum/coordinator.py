@@ -213,6 +213,7 @@ class WriteCoordinator:
                 view, former, key, condition, skip_absent, deadline
             )
         if skip_absent and not any(s.entries for s in locked.states.values()):
+            self._cluster.check_placement_is_current(locked.highest, view)  # it may be in a new set
             return None
         if condition is not None:
             return await self._check_condition_and_get_epoch(
@@ -409,7 +410,11 @@ class WriteCoordinator:
             if condition is None:
                 return base
             if sum(state.highest >= base for state in found.responses.values()) >= view.read_quorum:
-                condition(_none_if_tombstone(left.record))
+                previous = _none_if_tombstone(left.record)
+                if previous is None and condition is never_written_condition:
+                    # The move has ended without this mover, and the tombstone of a delete may be gone.
+                    raise RelocationTargetOccupied()
+                condition(previous)
                 return base
             fence = base  # block commits below the base, then read again
         raise LockContended("too many concurrent writes to this key")
