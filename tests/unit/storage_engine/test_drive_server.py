@@ -679,3 +679,22 @@ def test_serving_thread_does_shard_io_only_while_it_is_fast(
     is_done_here()
     device.takes_s = 0.0
     assert not any(is_done_here() for _ in range(10))
+
+
+def test_a_placement_and_a_seal_are_durable_before_any_reply(served: ServerThread) -> None:
+    def placed(placement: int, sealed: int, op: drive_ops.DriveOp) -> drive_ops.Placed:
+        return drive_ops.Placed(placement, sealed, drive_ops.encode(op))
+
+    def is_refused(op: drive_ops.DriveOp) -> bool:
+        return drive_ops.is_placement_refusal(served.ask(op))
+
+    read, scan = drive_ops.Read(KEY), drive_ops.Scan("bucket")
+    for sealed in (0, 2):
+        served.gate.clear()
+        waiting = served.send(placed(2, sealed, read)) + served.send(placed(2, sealed, read))
+        assert served.unanswered(*waiting)
+        served.gate.set()
+        assert all(isinstance(served.answer(call), drive_ops.KeyState) for call in waiting)
+        assert is_refused(scan) and is_refused(placed(1, 0, scan))
+        assert is_refused(read) == is_refused(placed(1, 0, commit(KEY, 1))) == bool(sealed)
+        assert not is_refused(placed(2, 0, scan))
