@@ -80,7 +80,7 @@ class Maintenance:
         observations = Observations(
             collect_facts=admin.collect_drive_facts,
             have_old_requests_ended=self.rebalancer.have_old_requests_ended,
-            is_rebuild_paused=partial(engine.scheduler.is_paused, "rebuild"),
+            is_rebuild_paused=partial(engine.scheduler.controls.is_paused, "rebuild"),
             require_data_elsewhere=admin.require_data_elsewhere,
         )
         self.layout = LayoutController(

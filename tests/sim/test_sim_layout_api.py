@@ -105,13 +105,12 @@ def test_drive_becomes_a_mirror_as_planned() -> None:
         assert (await operator.call("layout"))["revision"] == layout["revision"]
 
         await operator.call("jobs/rebuild", {"paused": True})
-        await operator.apply("drives/remove", drive="/node1/disk2", lost=True, weaker=True)
+        plan = await operator.apply("drives/remove", drive="/node1/disk2", lost=True, weaker=True)
+        assert any("writes" in warning for warning in plan["warnings"])
         assert (await operator.call("layout"))["pending"]
-        last = {"drive": "/node1/disk3", "lost": True}
-        assert "only copy" in await operator.refusal("drives/remove", **last)
-        assert (await operator.call("layout/drives/remove", last | {"force": True}))["weaker"]
-        await operator.call("jobs/rebuild", {"paused": False})
+        # The mirror cannot store the end of the pause until it is rebuilt.
         assert list_roles(await operator.wait()) == ["active", "active"]
+        await operator.call("jobs/rebuild", {"paused": False})
 
     run(scenario, nodes=1, drives=1)
 
@@ -140,7 +139,7 @@ def test_half_of_the_nodes_are_replaced_without_a_quorum() -> None:
     run(scenario, nodes=4, drives=1)
 
 
-def test_status_announces_a_takeover_and_a_change_is_cancelled() -> None:
+def test_cancellation_takeover_notice_and_data_guards() -> None:
     async def scenario(operator: Operator) -> None:
         world = operator.world
         await operator.start()
@@ -154,6 +153,15 @@ def test_status_announces_a_takeover_and_a_change_is_cancelled() -> None:
         await asyncio.sleep(6)
         (problem,) = (await operator.call("cluster"))["layout"]["problems"]
         assert "node3:9002/node3/disk1 in 24 h" in problem
+
+        world.power_off(2)
+        await asyncio.sleep(6)
+        for route, body in (
+            ("drives/remove", {"drive": "node3:/node3/disk1"}),
+            ("nodes/remove", {"nodes": ["node3"]}),
+        ):
+            assert "only copy" in await operator.refusal(route, lost=True, **body)
+            await operator.apply(route, 503, lost=True, force=True, **body)  # no majority
 
     run(scenario, nodes=3, drives=1)
 

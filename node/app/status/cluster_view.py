@@ -401,7 +401,7 @@ class ClusterAdminService:
         )
 
     def list_node_names(self) -> tuple[str, ...]:
-        return self._core.node_names
+        return member_status.list_node_names(self._node)
 
     async def follow_log(
         self, node: str, after: int | None, *, deadline: float

@@ -26,6 +26,13 @@ _BREAKERS: dict[BreakerState, models.BreakerName] = {
 }
 
 
+def list_node_names(node: NodeStatusSource) -> tuple[str, ...]:
+    """Returns this node and its peers, except former members that the volume list still names."""
+    cluster, me = node.formation.bootstrap.cluster, node.core.settings.node
+    former = {each.id for each in cluster.members if not each.is_member} if cluster else set()
+    return tuple(name for name in node.core.node_names if name == me or name not in former)
+
+
 def describe_nodes(
     node: NodeStatusSource, reports: Mapping[str, tuple[float, NodeReport]]
 ) -> tuple[models.Node, ...]:
@@ -50,7 +57,7 @@ def describe_nodes(
             ),
             reports.get(name),
         )
-        for name in dict.fromkeys((*node.core.node_names, *members))
+        for name in dict.fromkeys((*list_node_names(node), *members))
     )
 
 

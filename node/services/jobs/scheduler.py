@@ -41,6 +41,7 @@ class JobScheduler:
         self.dispatcher = RangeDispatcher(cluster, self.executor, rng)
         self.main_process_state: SchedulerState | None = None  # set in workers
         self._redundancy: list[tuple[int, int]] = []  # (spare shards, parity) of each set
+        self._is_rebuild_needed_for_writes = False
         admission = StepAdmission(cluster.clock, self.get_load, self.get_share)
         self._jobs = {
             name: JobHandle(
@@ -57,6 +58,8 @@ class JobScheduler:
         return self.clients.load if state is None else state.load
 
     def is_paused(self, job: str) -> bool:
+        if job == "rebuild" and self._is_rebuild_needed_for_writes:
+            return False  # resuming is a write too, so the pause could never end
         state = self.main_process_state
         return self.controls.is_paused(job) if state is None else job in state.paused
 
@@ -81,6 +84,10 @@ class JobScheduler:
             )
             for view in cluster.views
         ]
+        self._is_rebuild_needed_for_writes = any(
+            view.geometry.k + spare <= view.n // 2 < len(cluster.online_slots(view))
+            for view, (spare, _) in zip(cluster.views, self._redundancy, strict=True)
+        )
 
     def update_metrics(self, metrics: JobMetrics) -> None:
         metrics.set_client_load(self.get_load())

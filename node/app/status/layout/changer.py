@@ -76,6 +76,7 @@ class LayoutChanger:
         lost: Sequence[str] = (),
     ) -> models.LayoutPlan:
         planned = edit(self._layout)
+        warnings = (*warnings, *self._list_shared_disks(planned))
         plan = plans.build_plan(self._layout, planned, self._facts, warnings)
         if not wanted.confirm:
             return plan
@@ -85,6 +86,20 @@ class LayoutChanger:
             plans.restrict_edit(edit, self._layout, planned), deadline=deadline, lost=lost
         )
         return self._record_applied(plan, result.revision)
+
+    def _list_shared_disks(self, planned: DriveFormat) -> list[str]:
+        """Warns of the sets with new drives whose tolerance is less than their code suggests."""
+        reports = self._exchange.reports_of_online_nodes().values()
+        disks = {d.drive_id: d.location.disk for report in reports for d in report.drives}
+        groups: dict[tuple[int, int, str], list[str]] = {}
+        for drive_id, (pool, row, _) in planned.slots_by_id.items():
+            if disk := disks.get(drive_id):
+                groups.setdefault((pool, row, disk), []).append(drive_id)
+        return [
+            f"{', '.join(sorted(str(planned.drives_by_id[d]) for d in ids))} are on one disk, and fail together"
+            for ids in groups.values()
+            if len(ids) > 1 and set(ids) - self._layout.slots_by_id.keys()
+        ]
 
     def _record_applied(self, plan: models.LayoutPlan, revision: int) -> models.LayoutPlan:
         self._core.log.info("layout changed by operator", revision=revision, steps=plan.steps)

@@ -24,6 +24,8 @@ def describe_layout(
     reports = exchange.reports_of_online_nodes()
     facts = plans.round_capacities(exchange.collect_drive_facts())
     notes = describe_progress(layout, maintenance, reports)
+    is_paused = maintenance.engine.scheduler.is_paused("rebuild")
+    rebuild = "waits for `holdfast jobs resume rebuild`" if is_paused else "is being rebuilt"
     members = (each for each in layout.members if each.state is not MemberState.REMOVED)
     return models.Layout(
         cluster_id=layout.cluster_id,
@@ -31,7 +33,7 @@ def describe_layout(
         revision=layout.revision,
         summary=plans.summarize(layout, facts),
         nodes=tuple(_describe_node(node, each, reports.get(each.id)) for each in members),
-        pending=(*notes.pending, *(f"{drive} is being rebuilt" for drive in notes.rebuilding)),
+        pending=(*notes.pending, *(f"{drive} {rebuild}" for drive in notes.rebuilding)),
         cancellable=layout.coming_weights is not None,
         move=describe_rebalance_progress(reports) if layout.former_weights else None,
         rebuilds=tuple(

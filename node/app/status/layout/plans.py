@@ -91,9 +91,23 @@ def build_plan(
         after=summarize(after, facts),
         bytes_to_move=estimate_bytes_to_move(before, after, facts),
         weaker=weaker,
-        warnings=(*warnings, *online, *list_missing_spares(after, omit_lost_drives(after, facts))),
+        warnings=(
+            *warnings,
+            *online,
+            *_list_write_outages(present, given_up, facts),
+            *list_missing_spares(after, omit_lost_drives(after, facts)),
+        ),
         advice=list_advice(after, facts),
     )
+
+
+def _list_write_outages(layout: DriveFormat, given_up: set[str], facts: Facts) -> Iterator[str]:
+    remaining = omit_lost_drives(layout, facts).keys() - given_up
+    for number, row in sorted({layout.slots_by_id[d][:2] for d in given_up}):
+        pool = layout.pools[number]
+        if len(remaining.intersection(pool.sets[row])) < pool.geometry.write_quorum:
+            yield "too few drives remain for writes, which fail until a spare has been rebuilt"
+            return
 
 
 def require_confirmation(plan: models.LayoutPlan, wanted: models.LayoutChange) -> None:

@@ -36,7 +36,7 @@ def describe_progress(
             *_list_voter_steps(layout, reports),
             *_list_drive_steps(layout, reports),
         ),
-        rebuilding=tuple(_list_rebuilding_drives(layout, maintenance)),
+        rebuilding=tuple(_list_rebuilding_drives(maintenance)),
         lost=tuple(dict.fromkeys(lost)),
         problems=tuple(_list_problems(layout, maintenance.layout, facts)),
     )
@@ -51,9 +51,8 @@ def _list_change_steps(layout: DriveFormat, maintenance: Maintenance) -> Iterato
         yield "the change is being completed"
     else:
         return
-    if layout.is_placement_changing:
-        for job in filter(maintenance.engine.scheduler.is_paused, ("rebuild", "rebalance")):
-            yield f"the {job} job is paused: run `holdfast jobs resume {job}`"
+    if layout.is_placement_changing and maintenance.engine.scheduler.is_paused("rebalance"):
+        yield "the move is paused: run `holdfast jobs resume rebalance`"
     leaving = [node.id for node in layout.members if node.state is MemberState.LEAVING]
     yield from (f"{node} is leaving: keep it running" for node in leaving)
     for drive in layout.drives:
@@ -85,10 +84,9 @@ def _list_drive_steps(layout: DriveFormat, reports: Mapping[str, NodeReport]) ->
             yield f"{drive} is starting"
 
 
-def _list_rebuilding_drives(layout: DriveFormat, maintenance: Maintenance) -> Iterator[str]:
+def _list_rebuilding_drives(maintenance: Maintenance) -> Iterator[str]:
     cluster = maintenance.engine.cluster
-    holding = {each.index for each in cluster.topology.sets if layout.may_hold_keys(each.pool)}
-    for view in (each for each in cluster.views if each.index in holding):
+    for view in cluster.views:
         for slot in sorted(cluster.rebuilding_slots(view) & cluster.online_slots(view)):
             yield f"{view.slots[slot].node}{view.slots[slot].path}"
 

@@ -1,0 +1,60 @@
+"""The Layout page grows a single drive into a mirror."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+from playwright.sync_api import Locator, Page, expect
+
+from tests.browser.conftest import Visit, check_access
+from tests.cluster.dev_cluster import DevCluster, wait_for_console
+
+
+@pytest.fixture(scope="module")
+def world() -> Iterator[DevCluster]:
+    with DevCluster(nodes=1, drives=1) as cluster:
+        wait_for_console(cluster.members[0].console)
+        yield cluster
+
+
+def show_plan(page: Page, button: str, text: str = "") -> Locator:
+    page.get_by_role("button", name=button).click()
+    if text:
+        page.get_by_role("textbox").fill(text)
+    page.get_by_role("button", name="Show plan").click()
+    return page.get_by_role("dialog", name="Apply this plan?")
+
+
+def apply(plan: Locator) -> None:
+    plan.get_by_role("button", name="Apply").click()
+    expect(plan).to_have_count(0)
+
+
+def test_layout_is_changed_on_a_phone(visit: Visit, world: DevCluster) -> None:
+    page = visit("/layout", width=360)
+    show_plan(page, "Set erasure code", "1+1")
+    expect(page.get_by_role("alert")).to_contain_text("2 spare drives")
+    page.keyboard.press("Escape")
+    for folder in (world.dir / "<b>second", world.dir / "third"):
+        folder.mkdir()
+        plan = show_plan(page, "Add drive", str(folder))
+        expect(plan).to_contain_text(f"{folder} as a spare")
+        assert not any(folder.iterdir())
+        apply(plan)
+        expect(page.get_by_role("row").filter(has_text=folder.name)).to_contain_text("spare")
+    plan = show_plan(page, "Set erasure code", "1+1")
+    expect(plan).to_contain_text("1+1 (now 1+0)")
+    check_access(page)
+    apply(plan)
+    first = page.get_by_role("row").filter(has_text="disk1")
+    expect(first).to_contain_text("spare")
+    expect(show_plan(page, "Set erasure code", "1+0").get_by_role("checkbox")).to_be_visible()
+    page.keyboard.press("Escape")
+    apply(show_plan(page, "disk1"))
+    expect(first).to_have_count(0)
+
+    page.get_by_role("button", name="Invite node").click()
+    page.get_by_role("textbox").fill(world.name(1))
+    page.get_by_role("button", name="Create invitation").click()
+    assert "--join" in page.get_by_role("textbox", name="Command").input_value()
