@@ -94,6 +94,7 @@ class ProcessCore:
             self.drive_clients[self._paths.index(path)].start()
         else:
             self.drive_clients[self._paths.index(path)].stop()
+            self.metrics.guard.remove_peer(path)  # the series of its circuit breaker
 
     def bind_drives(self, bindings: tuple[DriveBinding, ...]) -> None:
         for binding in bindings[len(self._paths) :]:  # a worker learns of new paths here

@@ -71,7 +71,12 @@ class LocalDrives:
                 found = await core.machine.files.run(core.machine.inspect_folder, path, online)
         except TimeoutError:
             raise ClientError(f"{path} does not respond: check its drive and its mount") from None
-        warnings = (self._check_contents(layout, found), self._check_limits(layout))
+        warnings = [self._check_contents(layout, found), self._check_limits(layout)]
+        if len(listed := core.settings.local_drive_paths) == 1 and path not in listed:
+            warnings.append(
+                f"the node finds its drives through {listed[0]}: so that it can also start without that "
+                f"one, add {path} to its command line or HOLDFAST_VOLUMES"
+            )
         return replace(found, warnings=(*found.warnings, *filter(None, warnings)))
 
     def _require_layout(self) -> DriveFormat:

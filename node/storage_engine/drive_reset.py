@@ -17,8 +17,8 @@ from node.base.protocol.drive_ops import DriveFault
 from node.storage_engine import layout
 from node.storage_engine.errors import DriveError, from_os_error
 
-# The catalog goes first: without it, the rest is never served.
-_DATA = (layout.CATALOG, layout.JOURNAL, layout.SHARDS, layout.SEGMENTS, layout.RETIRED)
+# The catalog goes first: without it, the rest is never served. RETIRED may hold an only copy, and has its own expiry.
+_DATA = (layout.CATALOG, layout.JOURNAL, layout.SHARDS, layout.SEGMENTS)
 
 
 class _Pool(msgspec.Struct):

@@ -363,8 +363,10 @@ class DriveServer:
                 gone.close(_CLOSE_S)
         if there != data:
             format_copy.remove_format_copy(path)
-            layout.write_format(path, data)
-            if self.store is not None:
+            if self.store is None:
+                layout.write_format(path, data)
+            else:  # a full drive must be able to store the layout that adds space
+                self.store.write_using_ballast(layout.FORMAT_NAME, data)
                 format_copy.save_format_copy(path, data)
                 self.store.catalog.slot = layout.parse_slot(data)
         if self.store is not None and layout.has_no_parity(data) != self._options.no_parity:

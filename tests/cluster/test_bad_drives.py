@@ -12,6 +12,8 @@ from typing import Any
 import pytest
 from botocore.exceptions import ClientError
 
+from node.cluster.drives.format_file import decode_format
+
 from .dev_cluster import DevCluster
 
 pytestmark = [pytest.mark.light, pytest.mark.timeout(240)]
@@ -82,14 +84,24 @@ def check_excluded(world: DevCluster, wrong: Path) -> None:
     assert data() == before
 
 
-def test_swapped_drives_are_refused_and_named(world: DevCluster) -> None:
+def stores_own_path(drive: Path) -> bool:
+    stored = decode_format((drive / "format.json").read_bytes())
+    return stored.drives_by_id[stored.drive_id].path == str(drive)
+
+
+def test_swapped_drives_are_found_by_id(world: DevCluster) -> None:
     world.stop(1)
     one, two, aside = world.drive(1, 1), world.drive(1, 2), world.drive(1, 1).with_name("aside")
     for source, target in ((one, aside), (two, one), (aside, two)):
         source.rename(target)
-    check_refused(world, "disk1")
-    for source, target in ((one, aside), (two, one), (aside, two)):
+    restart_and_check(world)
+    world.until(lambda: stores_own_path(one) and stores_own_path(two), "the new paths")
+    for source, target in ((one, aside), (two, one), (aside, two)):  # while the node runs
         source.rename(target)
+    world.until(lambda: stores_own_path(one) and stores_own_path(two), "the original paths")
+    world.wait_ready(1)
+    check_objects(world)
+    world.stop(1)
     restart_and_check(world)
 
 

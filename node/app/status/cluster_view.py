@@ -225,7 +225,9 @@ class ClusterAdminService:
 
     def scrub_status(self) -> models.ScrubStatus:
         self._exchange.record_status_viewed()
-        return repair_status.describe_scrub(self._exchange.reports_of_online_nodes())
+        return repair_status.describe_scrub(
+            self._exchange.reports_of_online_nodes(), self._node.formation.bootstrap.cluster
+        )
 
     async def list_vault_keys(self) -> models.VaultKeys:
         return await encryption_status.list_vault_keys(self._require_engine())

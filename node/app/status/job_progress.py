@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping
 
 from node.api.admin import models
 from node.app.status.reports import NodeReport
+from node.cluster.drives.format_file import DriveFormat
 from node.services.jobs.progress import ProgressReport
 
 
@@ -64,7 +65,11 @@ def find_newest_redundancy_scan(reported: Mapping[str, NodeReport]) -> models.Re
     return max(known, key=lambda each: (each.finished_s or 0.0, each.running), default=None)
 
 
-def describe_scrub(reported: Mapping[str, NodeReport]) -> models.ScrubStatus:
+def describe_scrub(
+    reported: Mapping[str, NodeReport], layout: DriveFormat | None
+) -> models.ScrubStatus:
+    """Leaves out the spares, which have nothing to scrub."""
+    spares = {(drive.node, drive.number) for drive in layout.spares} if layout else set()
     return models.ScrubStatus(
         drives=tuple(
             models.DriveScrubProgress(
@@ -79,6 +84,7 @@ def describe_scrub(reported: Mapping[str, NodeReport]) -> models.ScrubStatus:
             )
             for node, each in reported.items()
             for drive in each.drives
+            if (node, drive.index) not in spares
         )
     )
 

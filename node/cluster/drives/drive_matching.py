@@ -61,7 +61,9 @@ def _classify(layout: DriveFormat, probe: DriveClassification) -> DriveClassific
     elif drive.state is MemberState.LOST if drive else not is_candidate:
         kind, reason = DriveStartupState.FORMER, REPLACED_REASON
     elif drive is not None and drive.node != probe.node:
-        reason = f"is the drive {drive.path} of {drive.node}: mount it on that node"
+        reason = (
+            f"is the drive {drive.path} of {drive.node}: mount it at its original path on that node"
+        )
     else:
         kind = DriveStartupState.CANDIDATE if is_candidate else DriveStartupState.OURS
         return replace(probe, kind=kind, reason="", format=stored, excluded_format=None)

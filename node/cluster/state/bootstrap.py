@@ -115,7 +115,7 @@ class ClusterBootstrap:
         self.half_formed: DriveFormat | None = None  # from a local drive in state `forming`
         self._change_layout = change_layout
         self.agreement_problem = ""  # why the layout does not list this node's drives as they are
-        self.finder = DriveFinder(settings, self._formats, set_path_open)
+        self.finder = DriveFinder(settings, self._formats, set_path_open, clock)
         self.enrollment = DriveEnrollment(
             node=settings.node,
             finder=self.finder,

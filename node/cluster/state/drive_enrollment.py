@@ -130,10 +130,11 @@ class DriveEnrollment:
         return tuple(filter(None, found))
 
     def _describe(self, layout: DriveFormat, probe: DriveClassification) -> str:
-        if probe.kind in (DriveStartupState.OURS, DriveStartupState.CLOSED) or self.is_waiting(
-            probe
-        ):
+        is_settled = probe.kind in (DriveStartupState.OURS, DriveStartupState.CLOSED)
+        if is_settled or self.is_waiting(probe):
             return ""
+        if probe.kind is DriveStartupState.SILENT and probe.path not in self.adding:
+            return str(probe) if self._finder.is_any_drive_missing(layout) else ""
         if probe.kind not in _BLANK:
             return str(probe)
         if failed := self.failures.get(probe.path):

@@ -13,6 +13,7 @@ from dataclasses import replace
 from msgspec.structs import replace as replace_fields
 
 from node.base.config.settings import Settings
+from node.base.limits import DRIVE_START_S
 from node.cluster.drives.drive_matching import list_expected_drives, match_drives
 from node.cluster.drives.format_file import BootstrapState, DriveFormat
 from node.cluster.drives.members import LayoutDrive
@@ -22,6 +23,7 @@ from node.cluster.drives.startup_classification import (
     classify_response,
 )
 from node.cluster.state.format_files import MultiDriveFormatClient
+from node.runtime.interfaces import Clock
 
 # Starts (True) or stops (False) the process of a path. A new path gets the next index.
 SetPathOpen = Callable[[str, bool], None]
@@ -29,10 +31,16 @@ SetPathOpen = Callable[[str, bool], None]
 
 class DriveFinder:
     def __init__(
-        self, settings: Settings, formats: MultiDriveFormatClient, set_path_open: SetPathOpen
+        self,
+        settings: Settings,
+        formats: MultiDriveFormatClient,
+        set_path_open: SetPathOpen,
+        clock: Clock,
     ) -> None:
         self._node, self._listed = settings.node, settings.local_drive_paths
         self._formats = formats
+        self._clock = clock
+        self._started_by = clock.monotonic() + DRIVE_START_S
         self._set_path_open = set_path_open
         self._used_paths: set[str] = set()  # every path at which a drive has been expected
         self._last_paths: set[str] = set()
@@ -45,6 +53,10 @@ class DriveFinder:
     def list_unplaced_drives(self, layout: DriveFormat) -> list[LayoutDrive]:
         placed = {probe.member.id for probe in self.probes if probe.member}
         return [d for d in list_expected_drives(layout, self._node) if d.id not in placed]
+
+    def is_any_drive_missing(self, layout: DriveFormat) -> bool:
+        found = sum(bool(probe.member and probe.format) for probe in self.probes)
+        return found < len(list_expected_drives(layout, self._node))
 
     async def probe(
         self,
@@ -72,7 +84,13 @@ class DriveFinder:
 
     def _open_paths_of_missing_drives(self, layout: DriveFormat) -> None:
         self.match(layout)
-        for drive in self.list_unplaced_drives(layout):
+        # A drive with an old layout at an unexpected path may be a forgotten copy.
+        doubtful = [
+            p.member
+            for p in self.probes
+            if p.member and p.format and p.format.revision < layout.revision
+        ]
+        for drive in (*self.list_unplaced_drives(layout), *doubtful):
             if drive.path:
                 self.open_path(drive.path)
 
@@ -140,8 +158,8 @@ class DriveFinder:
 
     def close_unused_paths(self, layout: DriveFormat, keep: Collection[str]) -> list[str]:
         """Closes the paths that need no attention, so that they can be unmounted, and returns them."""
-        found = sum(bool(probe.member and probe.format) for probe in self.probes)
-        is_any_missing = found < len(list_expected_drives(layout, self._node))
+        # A missing drive may yet appear at a newly listed path.
+        may_appear = self.is_any_drive_missing(layout) or self._clock.monotonic() < self._started_by
         lost = {drive.path for drive in layout.drives_of(self._node)}
         closed = []
         for probe in self._list_open_paths():
@@ -149,8 +167,7 @@ class DriveFinder:
                 continue
             is_former = probe.kind is DriveStartupState.FORMER or probe.path in lost
             is_unused = probe.path not in self._listed or probe.path in self._used_paths
-            # A missing drive may yet appear at a newly listed path.
-            is_dead = probe.kind is DriveStartupState.SILENT and not is_any_missing
+            is_dead = probe.kind is DriveStartupState.SILENT and not may_appear
             if is_former or is_unused or is_dead:
                 self._set_path_open(probe.path, False)
                 self._update(

@@ -107,9 +107,6 @@ class MetricFamily(Collector, Generic[C]):
         for values in [values for values in self._cells if values[0] == first_label]:
             del self._cells[values]
 
-    def remove(self, *values: str) -> None:
-        self._cells.pop(values, None)
-
     def cells_by_labels(self) -> Iterable[tuple[tuple[str, ...], C]]:
         return tuple(self._cells.items())
 

@@ -103,7 +103,7 @@ class DriveMetrics:
         """Drops the gauges of a drive that has left, so that no alert keeps firing for it."""
         space = (self._total, self._free, self._reserve, self._live, self._reclaimable)
         for family in (self._states, self._unconverted, self._delays, self._saturated, *space):
-            family.remove(drive)
+            family.remove_series(drive)
         self._condition.members.pop(drive, None)
 
     def record_operation(self, drive: str, operation: str, seconds: float) -> None:

@@ -129,13 +129,13 @@ async def test_empty_drive_can_be_accepted_before_the_engine_exists(node: Node) 
         checked_at=0.0,
     )
     node.dispatcher = SimpleNamespace(local_drives=lambda: (drive,))
-    node.settings.local_drive_paths = ("/a",)
+    node.drive_paths = ("/a",)
     node.bootstrap = SimpleNamespace(cluster=None, left_empty={0}, accept_empty_drive=accept)
     exchange = StatusExchange(node)  # type: ignore[arg-type]
     request = msgspec.msgpack.encode(ActivateDriveRequest("/a", force=True))
     with pytest.raises(Unavailable):
         await exchange.handle_admin_request(None, request)
     assert accepted == []
-    node.bootstrap.cluster = object()
+    node.bootstrap.cluster = SimpleNamespace(is_alone_in_set=lambda *_: False)
     await exchange.handle_admin_request(None, request)
     assert accepted == [0]

@@ -8,16 +8,17 @@ from typing import Any
 
 import msgspec
 
-from node.base.config.feature_levels import NEWEST
+from node.base.config.feature_levels import LAYOUT, NEWEST
 from node.base.config.options import Secret
 from node.base.config.settings import Settings
 from node.base.config.volumes import node_names, parse_volumes
 from node.base.errors import DriveFailed, HoldfastError
-from node.cluster.drives.format_file import DriveFormat, decode_format
+from node.cluster.drives.format_file import DriveFormat, LayoutEdit, decode_format
 from node.cluster.state.bootstrap import ClusterBootstrap
 from tests.fakes.virtual_time import SeededRng
 
 VOLUMES = "node{1...4}:9002/data/disk{1...4}"
+WITHOUT_LAYOUT = LAYOUT - 1
 
 
 class SteppedClock:
@@ -72,20 +73,21 @@ class RecordingLog:
 class BootstrapCluster:
     """The drives of a cluster. Nodes in `offline` are unreachable, and drives in `broken` raise their error."""
 
-    def __init__(self, volumes: str = VOLUMES) -> None:
+    def __init__(self, volumes: str = VOLUMES, level: int = NEWEST) -> None:
         self.volumes = parse_volumes(volumes)
         self.nodes = node_names(self.volumes)
         self.content: dict[tuple[str, int], bytes] = {}
         for node in self.nodes:
             for drive in range(sum(v.node == node for v in self.volumes)):
                 self.content[node, drive] = b""
-        self.levels = dict.fromkeys(self.nodes, NEWEST)  # as heartbeats report them
+        self.levels = dict.fromkeys(self.nodes, level)  # as heartbeats report them
         self.offline: set[str] = set()
         self.broken: dict[tuple[str, int], HoldfastError] = {}
         self.mounts: set[str] = set()
         self.writes = 0
         self.writes_left: int | None = None  # writes until the power fails
         self.seed = 0
+        self.has_majority = True
         self.on_write: Callable[[], None] = lambda: None
 
     async def read(self, node: str, drive: int, *, deadline: float) -> bytes:
@@ -137,6 +139,14 @@ class BootstrapCluster:
         async def may_be_taken(path: str) -> bool:
             return path in self.mounts
 
+        async def change_layout(edit: LayoutEdit, _deadline: float) -> None:
+            if not self.has_majority:
+                raise HoldfastError("no majority")
+            assert (old := bootstrap.cluster) is not None
+            bootstrap.merge_peer_format(
+                msgspec.structs.replace(edit(old), revision=old.revision + 1)
+            )
+
         bootstrap = ClusterBootstrap(
             settings=self.settings(node, **changes),
             access=access or self,
@@ -145,6 +155,7 @@ class BootstrapCluster:
             may_be_taken=may_be_taken,
             peer_feature_level=lambda peer: self.levels[peer],
             log=log,
+            change_layout=change_layout,
         )
         return bootstrap, clock, log
 

@@ -11,7 +11,7 @@ from node.base.errors import ClientError, DriveFailed, HoldfastError
 from node.cluster.drives.format_file import BootstrapState, FormatError
 from node.cluster.drives.startup_classification import DriveStartupState, find_node_replacements
 from node.cluster.state.topology import build_topology
-from tests.unit.cluster.state.bootstrap_cluster import BootstrapCluster, PowerOff
+from tests.unit.cluster.state.bootstrap_cluster import WITHOUT_LAYOUT, BootstrapCluster, PowerOff
 
 DRIVES = [(f"node{node}:9002", drive) for node in range(1, 5) for drive in range(4)]
 
@@ -177,7 +177,7 @@ async def test_drives_that_are_about_to_be_formatted_need_no_operator() -> None:
 
 
 async def test_an_empty_drive_that_is_a_mount_gets_a_new_id() -> None:
-    world = BootstrapCluster()
+    world = BootstrapCluster(level=WITHOUT_LAYOUT)
     old = await world.form()
     world.content["node2:9002", 1] = b""
     world.mounts = {"/data/disk2"}
@@ -200,7 +200,7 @@ async def test_an_empty_drive_that_is_a_mount_gets_a_new_id() -> None:
 
 
 async def test_drive_replacements_learned_during_a_write_are_kept() -> None:
-    world = BootstrapCluster()
+    world = BootstrapCluster(level=WITHOUT_LAYOUT)
     await world.form()
     bootstrap, _, _ = world.node("node1:9002")
     cluster = await bootstrap.run()
@@ -219,7 +219,7 @@ async def test_drive_replacements_learned_during_a_write_are_kept() -> None:
 
 
 async def test_a_drive_is_accepted_by_name() -> None:
-    world = BootstrapCluster()
+    world = BootstrapCluster(level=WITHOUT_LAYOUT)
     await world.form()
     world.content["node2:9002", 3] = b""
     bootstrap, _, _ = world.node("node2:9002")
@@ -246,7 +246,7 @@ async def test_a_foreign_drive_cannot_be_accepted() -> None:
 
 
 async def test_the_older_drive_of_a_slot_is_refused() -> None:
-    world = BootstrapCluster()
+    world = BootstrapCluster(level=WITHOUT_LAYOUT)
     await world.form()
     older = world.content["node2:9002", 1]
     world.content["node2:9002", 1] = b""
@@ -261,7 +261,7 @@ async def test_the_older_drive_of_a_slot_is_refused() -> None:
 
 
 async def test_swapped_drives_are_never_written_to() -> None:
-    world = BootstrapCluster()
+    world = BootstrapCluster(level=WITHOUT_LAYOUT)
     await world.form()
     one, two = ("node3:9002", 0), ("node3:9002", 1)
     world.content[one], world.content[two] = world.content[two], world.content[one]
@@ -329,7 +329,7 @@ async def test_a_node_with_all_drives_replaced_learns_its_cluster_from_peers() -
     ],
 )
 async def test_a_volume_list_that_does_not_match_is_refused(volumes: str, message: str) -> None:
-    world = BootstrapCluster()
+    world = BootstrapCluster(level=WITHOUT_LAYOUT)
     await world.form()
     changed = BootstrapCluster(volumes)
     changed.content.update(world.content)
@@ -366,7 +366,7 @@ async def test_sets_of_a_large_cluster_have_drives_of_every_site() -> None:
 
 
 async def test_another_parity_or_durability_is_refused() -> None:
-    world = BootstrapCluster()
+    world = BootstrapCluster(level=WITHOUT_LAYOUT)
     await world.form()
     with pytest.raises(FormatError, match=r"HOLDFAST_PARITY=4.*parity 8"):
         await world.node("node1:9002", parity=4)[0].run()

@@ -27,7 +27,7 @@ from node.cluster.state.topology import (
     describe_fingerprint_mismatches,
     topology_hash,
 )
-from tests.unit.cluster.state.bootstrap_cluster import BootstrapCluster
+from tests.unit.cluster.state.bootstrap_cluster import WITHOUT_LAYOUT, BootstrapCluster
 
 
 async def test_four_nodes_make_one_set_in_node_order() -> None:
@@ -163,8 +163,9 @@ async def test_cluster_bootstraps_through_the_rpc_handlers() -> None:
     assert all(decode_format(d).state is BootstrapState.FORMED for d in mesh.world.content.values())
 
 
-async def test_handshake_propagates_replaced_drives() -> None:
-    mesh = Mesh(BootstrapCluster())
+@pytest.mark.parametrize("level", [WITHOUT_LAYOUT, WITHOUT_LAYOUT + 1])
+async def test_handshake_propagates_replaced_drives(level: int) -> None:
+    mesh = Mesh(BootstrapCluster(level=level))
     await asyncio.gather(*(bootstrap.run() for bootstrap in mesh.bootstraps.values()))
     mesh.world.content["node2:9002", 0] = b""
     await mesh.bootstraps["node2:9002"].recheck_drives()
@@ -209,7 +210,7 @@ async def _write(mesh: Mesh, drive: int, value: DriveFormat) -> None:
 
 
 async def test_harmful_format_writes_from_a_peer_are_refused() -> None:
-    mesh, other = Mesh(BootstrapCluster()), BootstrapCluster()
+    mesh, other = Mesh(BootstrapCluster(level=WITHOUT_LAYOUT)), BootstrapCluster()
     other.seed = 50
     alien = await other.form()
     await asyncio.gather(*(bootstrap.run() for bootstrap in mesh.bootstraps.values()))

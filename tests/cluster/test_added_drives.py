@@ -1,0 +1,70 @@
+"""Adds and removes drives of a real node with workers."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from node.cluster.drives.format_file import decode_format
+from tests.servers.holdfast import Holdfast
+from tests.servers.process import Servers
+
+
+@pytest.fixture
+def servers() -> Iterator[Servers]:
+    with Servers() as running:
+        yield running
+
+
+def is_in_use(folder: Path) -> bool:
+    descriptor = os.open(folder, os.O_RDONLY)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return True
+    finally:
+        os.close(descriptor)
+    return False
+
+
+def test_node_moves_off_its_only_listed_drive(servers: Servers) -> None:
+    node = Holdfast(servers, "first", HOLDFAST_WORKERS="2")
+    first, second, photos = (servers.dir / name for name in ("first", "second", "photos"))
+    body = os.urandom(2 << 20)
+    node.iam.create_user(UserName="ann")
+    node.s3.create_bucket(Bucket="bucket")
+    node.s3.put_object(Bucket="bucket", Key="key", Body=body)
+    for folder in (second, photos):
+        folder.mkdir()
+    (photos / "holiday.jpg").touch()
+    (servers.dir / "link").symlink_to(first)
+    refused = {
+        "missing": "not a folder",
+        "first/shards": "nested",
+        "link": "already",
+        "photos": "holiday.jpg",
+    }
+    for name, reason in refused.items():
+        assert reason in node.command("drive", "add", servers.dir / name, "--yes", code=1)
+    assert os.listdir(photos) == ["holiday.jpg"]
+
+    assert "same disk" in node.command("drive", "add", second, "--yes")
+    servers.wait(node.name, node.process, (second / "identity").exists)
+    assert (second / "holdfast.env").read_bytes() == (first / "holdfast.env").read_bytes()
+    assert str(second) not in node.command("heal", "scrub")
+    node.command("drive", "remove", first, "--yes", "--wait")
+    servers.wait(node.name, node.process, lambda: not is_in_use(first))
+    assert node.s3.get_object(Bucket="bucket", Key="key")["Body"].read() == body
+    assert f'holdfast_drive_state{{drive="{first}"' not in node.metrics()
+    assert "Traceback" not in node.log() and (second / "journal").is_dir()
+
+    node.restart()
+    assert node.s3.get_object(Bucket="bucket", Key="key")["Body"].read() == body
+    node.command("drive", "add", first, "--yes")
+    assert [d.path for d in decode_format((second / "format.json").read_bytes()).spares] == [
+        str(first)
+    ]
