@@ -38,12 +38,19 @@ class LocalDrives:
     async def run(self, is_any_set_degraded: Callable[[], bool]) -> None:
         """Reviews the drives after each change, and until the layout lists them as they are."""
         self._is_any_set_degraded = is_any_set_degraded
+        self._warn_of_ignored_parity()
         while True:
             if self._bootstrap.enrollment.build_edit() is None:
                 await self._changed.wait()
             self._changed.clear()
             await self.review()
             await self._core.clock.sleep(BOOTSTRAP_RETRY_S)
+
+    def _warn_of_ignored_parity(self) -> None:
+        cluster, parity = self._bootstrap.cluster, self._core.settings.parity
+        if cluster and parity is not None and all(pool.parity != parity for pool in cluster.pools):
+            remedy = "unset it, and change the code with `holdfast layout set`"
+            self._core.log.warning("HOLDFAST_PARITY ignored", parity=parity, remedy=remedy)
 
     async def review(self) -> None:
         drives = self._core.dispatcher.local_drives
@@ -65,7 +72,7 @@ class LocalDrives:
                     f"`holdfast drive accept {core.settings.node}:{path}`"
                 )
             require_separate(path, drive.path, Path(path), Path(drive.path))
-        online = [drive.path for drive in drives if drive.state is DriveState.ONLINE]
+        online = tuple(drive.path for drive in drives if drive.state is DriveState.ONLINE)
         try:
             async with asyncio.timeout(BOOTSTRAP_TIMEOUT_S):
                 found = await core.machine.files.run(core.machine.inspect_folder, path, online)

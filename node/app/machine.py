@@ -108,7 +108,7 @@ class Machine:
     arena: Callable[[int], Arena] = Arena  # takes the size in bytes
     may_be_taken: Callable[[str], bool]  # whether an empty drive may be adopted automatically
     locate_drives: Callable[[tuple[str, ...]], dict[str, DriveLocation]] = lambda _paths: {}
-    inspect_folder: Callable[[str, list[str]], DriveInspection] = inspect_folder
+    inspect_folder: Callable[[str, tuple[str, ...]], DriveInspection] = inspect_folder
     http: HttpClient = field(default_factory=HttpClient)
     certificates: CertificateStore | None = None
     smart: Callable[[str], Awaitable[bool | None]] = (

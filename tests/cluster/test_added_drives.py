@@ -13,6 +13,8 @@ from node.cluster.drives.format_file import decode_format
 from tests.servers.holdfast import Holdfast
 from tests.servers.process import Servers
 
+pytestmark = pytest.mark.light
+
 
 @pytest.fixture
 def servers() -> Iterator[Servers]:

@@ -251,7 +251,7 @@ def test_drive_of_a_newer_format_is_refused_and_left_unchanged(world: DevCluster
     world.stop(1)
     path = world.drive(1, 4)
     kept = (path / "format.json").read_bytes()
-    newer = kept.replace(b'"version": 3', b'"version": 99')
+    newer = kept.replace(b'"version": 4', b'"version": 99')
     assert newer != kept
     (path / "format.json").write_bytes(newer)
     before = {f: f.stat().st_mtime_ns for f in sorted(path.rglob("*"))}
@@ -268,13 +268,16 @@ def test_drive_of_a_newer_format_is_refused_and_left_unchanged(world: DevCluster
     restart_and_check(world)
 
 
-def test_volumes_that_do_not_match_the_drives_are_refused(world: DevCluster) -> None:
+def test_stored_layout_overrides_the_list_and_the_parity(world: DevCluster) -> None:
     world.stop(1)
     volumes = world.members[0].environment["HOLDFAST_VOLUMES"].split()
     world.settings = {"HOLDFAST_VOLUMES": " ".join([volumes[1], volumes[0], *volumes[2:]])}
-    check_refused(world, "disk1")
-    world.settings = {"HOLDFAST_PARITY": "1"}
-    check_refused(world, "parity")
+    world.settings["HOLDFAST_PARITY"] = "1"
+    restart_and_check(world)
+    assert logged(world, "HOLDFAST_PARITY ignored")
+    world.stop(1)
+    world.settings = {"HOLDFAST_DURABILITY": "relaxed"}
+    check_refused(world, "HOLDFAST_DURABILITY")
     world.settings = {}
     restart_and_check(world)
 

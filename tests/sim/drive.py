@@ -609,7 +609,7 @@ class SimDrives:
         with contextlib.suppress(OSError, KeyError):
             disk.unlink(*disk.parent(path))
 
-    def inspect_folder(self, path: str, _drives: list[str]) -> DriveInspection:
+    def inspect_folder(self, path: str, _drives: Sequence[str]) -> DriveInspection:
         if path not in self.drives:
             raise ClientError(f"{path} is not a folder")
         disk = self.drives[path].disk
