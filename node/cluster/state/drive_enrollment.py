@@ -57,7 +57,7 @@ class DriveEnrollment:
         probes = self._finder.probes
         has_begun = any(p.format is not None and p.format.replaces == "" for p in probes)
         if (has_just_joined or has_begun) and not layout.drives_of(self._node):
-            self.adding.update(probe.path for probe in probes)
+            self.adding.update(p.path for p in probes if p.kind is not DriveStartupState.FORMER)
 
     async def format_candidates(self, layout: DriveFormat) -> None:
         """Call it right after a probe."""
