@@ -46,7 +46,7 @@ class DriveKeeper:
         """Gives a new drive its files before it joins. Returns the error, or ""."""
         if self._launch.remembers_drives:
             listed = self._core.settings.local_drive_paths
-            await self._core.machine.files.run(remember_added_drives, listed, [path])
+            await self._core.machine.files.run(remember_added_drives, listed, (path,))
         if not (self._files.secrets or self._files.record):
             return ""
         try:
