@@ -117,9 +117,9 @@ class Acceptor:
 
     async def _answer_query(self, query: Query, deadline: float) -> Response:
         theirs = decode_format(query.layout)
-        self._formats.merge_peer_format(theirs)
         if not self.layout.is_compatible(theirs):
             raise Unavailable("its layout conflicts with the proposer's")
+        self._formats.merge_peer_format(theirs)
         async with self._lock_votes(deadline):
             if self.layout.is_starting_layout:
                 # This waits for a drive replacement in progress, and prevents others even after a restart.
@@ -146,9 +146,9 @@ class Acceptor:
             yield
 
     async def _load(self, deadline: float) -> None:
-        records = {}
+        known, records = self.layout, {}
         for drive, record in (await self._files.read_new_drives(deadline)).items():
-            if self.layout.is_compatible(layout := decode_format(record.layout)):
+            if known.is_compatible(layout := decode_format(record.layout)):
                 self._formats.merge_peer_format(layout)
                 self._votes = rules.combine(self._votes, record.votes)
                 records[drive] = record

@@ -41,6 +41,7 @@ ROUND_S = 6.0  # exceeds the timeout of a drive's write
 ANNOUNCE_S = 1.0
 QUORUM_WAIT_S = 3.0  # for nodes that are just connecting
 ABANDONED_S = 3.0  # a ballot without progress for one to two times as long is finished by a voter
+_QUORUM_RETRY_S = 0.3
 _MIN_BACKOFF_S = 0.02
 _MAX_BACKOFF_S = 2.0
 
@@ -77,6 +78,7 @@ class LayoutAgreement:
         self._clock = clock
         self._rng = rng
         self._log = log
+        self._files = files
         self._has_work = asyncio.Event()
         self._acceptor = Acceptor(me, formats, files, clock, rng, self.wake)
         self._proposing = asyncio.Lock()
@@ -104,26 +106,43 @@ class LayoutAgreement:
         if not self._acceptor.layout.voters:
             raise ClientError("this needs the stored layout: run `holdfast upgrade finalize`")
         change_id = self._rng.bytes(8).hex()
-        quorum_seen_at, spread = self._clock.monotonic(), 1
+        async with finish_by(self._clock, deadline, "the layout change"):
+            give_up_at = deadline - 2 * _QUORUM_RETRY_S  # in time to report the reason
+            while True:
+                try:
+                    async with self._proposing:
+                        return await self._compete(edit, change_id, lost)
+                except QuorumLost:
+                    give_up_at = min(give_up_at, self._clock.monotonic() + QUORUM_WAIT_S)
+                    if self._clock.monotonic() >= give_up_at:
+                        raise
+                await self._clock.sleep(_QUORUM_RETRY_S)
+
+    async def _compete(
+        self, edit: LayoutEdit, change_id: str, lost: Collection[str]
+    ) -> DriveFormat:
+        """Repeats the attempt, with pauses that grow until each node has time for one, however slow the drives are."""
+        spread, longest_s = 1, _MIN_BACKOFF_S
         while True:
+            began = self._clock.monotonic()
             try:
-                async with finish_by(self._clock, deadline, "the layout change"), self._proposing:
-                    began = self._clock.monotonic()
-                    if result := await self._attempt(edit, change_id, lost):
-                        return result
-                continue
+                if result := await self._attempt(edit, change_id, lost):
+                    return result
             except _Preempted:
-                quorum_seen_at = self._clock.monotonic()
-                # Spread the attempts until each node has time for one, however slow the drives are.
                 spread = min(2 * spread, 4 * len(self._acceptor.layout.nodes))
-                took_s = max(self._clock.monotonic() - began, _MIN_BACKOFF_S)
-                delay_s = self._rng.uniform(0, spread * took_s)
-            except QuorumLost:
-                delay_s = QUORUM_WAIT_S / 10
-                give_up_at = min(quorum_seen_at + QUORUM_WAIT_S, deadline - 2 * delay_s)
-                if self._clock.monotonic() >= give_up_at:
-                    raise
-            await self._clock.sleep(min(delay_s, max(deadline - self._clock.monotonic(), 0) / 2))
+                longest_s = max(self._clock.monotonic() - began, longest_s)
+                await self._clock.sleep(self._rng.uniform(0, spread * longest_s))
+
+    async def choose_first_layout(self, deadline: float) -> None:
+        """Raises Unavailable if the layout has not started yet. `run` then continues."""
+        try:
+            await self.change(lambda layout: layout, deadline=deadline)
+        except Unavailable as error:
+            if not self._acceptor.layout.has_layout:
+                raise Unavailable(
+                    "finalizing has begun, and ends automatically when every node is online: see "
+                    "`holdfast upgrade status`"
+                ) from error
 
     async def _attempt(
         self, edit: LayoutEdit, change_id: str, lost: Collection[str]
@@ -258,7 +277,7 @@ class LayoutAgreement:
         acceptor = self._acceptor
         await acceptor.refresh_copies(self._clock.monotonic() + ROUND_S)
         before = acceptor.votes
-        if not before.is_intact:
+        if not before.is_intact and self._files.has_drives:
             _, found = await self._query(is_recovering=True)
             if rules.may_recover(found.values()):
                 await acceptor.mark_intact(self._clock.monotonic() + ROUND_S)

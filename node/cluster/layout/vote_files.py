@@ -1,7 +1,8 @@
 """Stores a node's votes on the layout on all of its drives.
 
-One synced copy suffices, so that a node can vote while it has any working drive. Any drive may therefore hold the
-only copy of a vote, and after a restart the votes are intact only if every drive's copy can be read.
+A vote waits for half of the drives, and after a restart the votes are intact if more than half can be read. A node
+that has lost most of its drives must be able to replace them, so it votes on those that work. Such a vote goes missing
+unnoticed only if the failed drives return and all the others fail (decision 0050).
 """
 
 from __future__ import annotations
@@ -46,8 +47,8 @@ def decode_record(stored: bytes) -> VoteRecord | None:
 
 def are_intact(records: Mapping[str, VoteRecord], expected: Collection[str]) -> bool:
     """Returns whether the records, by drive id, hold every vote of a node whose drives are `expected`."""
-    needed = set(expected).union(*(record.drives for record in records.values()))
-    is_complete = bool(records) and needed <= records.keys()
+    groups = filter(None, (expected, *(record.drives for record in records.values())))
+    is_complete = bool(records) and all(2 * len(records.keys() & ids) > len(ids) for ids in groups)
     return is_complete and all(record.votes.is_intact for record in records.values())
 
 
@@ -82,7 +83,9 @@ class VoteFiles:
             for drive, index in drives.items()
             if drive not in self._read
         }
-        replies, errors = await collect(calls, lambda found: bool(found or self._read))
+        replies, errors = await collect(
+            calls, lambda found: bool(self._read) or 2 * len(found) > len(drives)
+        )
         self._read.update(replies)
         if drives and not self._read:
             raise Unavailable(f"no drive could read the votes ({next(iter(errors.values()))})")
@@ -96,7 +99,7 @@ class VoteFiles:
         return records
 
     async def write(self, votes: Votes, layout: bytes, deadline: float) -> None:
-        """Returns once a copy is synced. Raises Unavailable."""
+        """Syncs the votes. Raises Unavailable if no drive could."""
         drives = self._list_drives()
         data = encode_record(VoteRecord(votes, layout, tuple(drives)))
         calls = {
@@ -104,7 +107,7 @@ class VoteFiles:
             for drive, index in drives.items()
             if drive in self._read  # another may hold the only copy of a vote
         }
-        stored, errors = await collect(calls, bool)
+        stored, errors = await collect(calls, lambda found: 2 * len(found) >= len(drives))
         if not stored:
             reason = next(iter(errors.values()), "none is working")
             raise Unavailable(f"no drive could store the vote ({reason})")

@@ -21,7 +21,7 @@ from node.runtime.drive_client import DriveProcessOptions
 from node.storage_engine.catalog import row_format, shard_file_space
 from node.storage_engine.catalog.segment_table import SegmentUsage
 from node.storage_engine.errors import DriveError
-from tests.contract.drive_harness import new_epoch, object_record, running_drive, tombstone
+from tests.contract.drive_harness import DRIVE, new_epoch, object_record, running_drive, tombstone
 from tests.contract.storage_engine.catalog_drive import Drive
 from tests.contract.storage_engine.salvage.single_drive import make_format
 
@@ -319,3 +319,12 @@ def test_shard_file_total_is_counted_in_pages_and_follows_changes(
         if page % 4 == 0:
             drive.restart()
     assert drive.catalog.file_space.live_bytes == sum(sizes.values())
+
+
+async def test_votes_are_stored_on_a_full_file_system(small_path: Path) -> None:
+    async with running_drive(small_path, settings=DriveProcessOptions()) as world:
+        await world.ask(drive_ops.HealthCheck())  # gives a new drive its ballast
+        with pytest.raises(OSError, match="No space"):
+            (small_path / "other").write_bytes(bytes(96 * MIB))
+        assert await world.ask(drive_ops.VotesWrite(DRIVE.hex(), b"vote")) == drive_ops.Done()
+        assert await world.ask(drive_ops.VotesRead(DRIVE.hex())) == drive_ops.FileContents(b"vote")

@@ -72,6 +72,18 @@ async def test_a_foreign_directory_is_never_written_to(tmp_path: Path, name: str
     assert sorted(os.listdir(tmp_path)) == before
 
 
+async def test_votes_are_stored_only_on_their_drive(tmp_path: Path) -> None:
+    async with running_drive(tmp_path) as world:
+        read = drive_ops.VotesRead(DRIVE.hex())
+        assert await world.ask(read, NO_DRIVE) == drive_ops.FileContents(b"")
+        assert (
+            await world.ask(drive_ops.VotesWrite(DRIVE.hex(), b"a"), NO_DRIVE) == drive_ops.Done()
+        )
+        refusal = await world.ask(drive_ops.VotesWrite("77" * 16, b"b"), NO_DRIVE)
+        assert fault_code(refusal) == DriveFault.WRONG_DRIVE
+        assert await world.ask(read, NO_DRIVE) == drive_ops.FileContents(b"a")
+
+
 async def test_a_message_for_another_drive_is_refused(tmp_path: Path) -> None:
     async with running_drive(tmp_path) as world:
         record = object_record(new_epoch())
