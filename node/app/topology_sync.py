@@ -37,12 +37,14 @@ async def run_topology_sync_loop(
                 replacements = count
                 if peer not in due:
                     due.append(peer)
-        synced_at.update(dict.fromkeys(due, now))
+        synced_at = {peer: now if peer in due else synced_at[peer] for peer in alive}
         if due:
             timeout_s = HANDSHAKE_REQUEST_TIMEOUT_S + core.membership.timeout_extension_s
             await _handshake_with_peers(formation, due, now + timeout_s)
         cluster = bootstrap.cluster
         if cluster is not None:
+            if cluster.has_layout:
+                formation.handshake.forget_offline_peers(core.membership.online_peers())
             if bootstrap.stored_format_revision < cluster.revision:
                 await bootstrap.write_format_to_local_drives()
             revision = bootstrap.stored_format_revision

@@ -7,7 +7,7 @@ node may enroll.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 
 import msgspec
 
@@ -46,6 +46,12 @@ class HandshakeMessage(msgspec.Struct, array_like=True, frozen=True, tag=3):
     fingerprint: ClusterFingerprint | None
     format: bytes = b""
 
+
+_DIVERGED = (
+    "its layout differs from this node's since revision {revision}, as after a restore of old "
+    "drives or a mistaken --lost. Compare `holdfast layout` on both, stop the nodes with the wrong "
+    "one, and start them with empty drives. Keep their old drives until all objects are healthy"
+)
 
 _encoder = msgspec.msgpack.Encoder()
 _request_decoder = msgspec.msgpack.Decoder(
@@ -122,6 +128,12 @@ class ClusterHandshake:
         """Returns the incompatible peers, with reasons. This node is not ready while there are any."""
         return {peer: found for peer, found in self._differences.items() if found}
 
+    def forget_offline_peers(self, online: Collection[str]) -> None:
+        """Makes this node ready again once an incompatible peer is stopped."""
+        for peer in self._differences.keys() - online:
+            del self._differences[peer]
+            self._met.pop(peer, None)
+
     async def exchange_handshakes(
         self, peer: str, peers: PeerClient, *, deadline: float
     ) -> tuple[str, ...]:
@@ -183,7 +195,10 @@ class ClusterHandshake:
         self._differences[peer] = tuple(found)
         if not found:
             try:
-                self.on_peer_format(decode_format(hello.format))
+                theirs = decode_format(hello.format)
+                if cluster and (revision := cluster.find_divergence(theirs)):
+                    raise FormatError(_DIVERGED.format(revision=revision))
+                self.on_peer_format(theirs)
             except FormatError as error:
                 self._differences[peer] = (f"{peer}: {error}",)
 

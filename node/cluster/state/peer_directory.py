@@ -54,6 +54,8 @@ class PeerDirectory:
         if self.layout is not None and cluster.cluster_id == self.layout.cluster_id:
             if cluster.revision <= self.layout.revision:
                 return
+            if self._settings.node in cluster.nodes and cluster.find_divergence(self.layout):
+                return  # the handshake reports it
             for node in set(cluster.members) - set(self.layout.members):
                 self._announced.pop(node.id, None)
                 self._applicants.discard(node.id)
