@@ -65,6 +65,7 @@ class ClusterFormation:
             members=core.membership,
             drives=core.dispatcher,
             exchange_handshakes=self.shake_hands,
+            choose_first_layout=self.agreement.choose_first_layout,
             clock=core.clock,
             log=get_logger("holdfast.upgrade"),
         )

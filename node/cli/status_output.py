@@ -65,6 +65,19 @@ def _format_usage(usage: dict[str, Any]) -> str:
 
 def format_upgrade_status(upgrade: dict[str, Any]) -> str:
     """Formats a response of GET /admin/v1/upgrade."""
+    line = _format_segments_step(upgrade)
+    blockers = ", ".join(upgrade.get("layout_blockers", ()))
+    if upgrade.get("layout") == "starting":
+        return f"{line}\nstored layout: starting" + (f", but {blockers}" if blockers else "")
+    if upgrade.get("layout") != "off":
+        return line
+    return (
+        f"{line}\nstored layout: not started; when you need no downgrade to 0.2.0, run "
+        "`holdfast upgrade finalize`" + (f". It cannot start while {blockers}" if blockers else "")
+    )
+
+
+def _format_segments_step(upgrade: dict[str, Any]) -> str:
     if upgrade["finalized"] is None:
         return "upgrade: unknown, because the node is waiting for its cluster"
     if blockers := upgrade["blockers"]:

@@ -30,13 +30,15 @@ def _finalize_upgrade(
     api: AdminApi,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
 ) -> None:
-    """Convert all drives to the newest format, in the background. Irreversible: rules out a downgrade.
+    """Start the stored layout, and convert the drives in the background. Irreversible: rules out a downgrade.
 
-    Every node must be online and run this version, without a lower HOLDFAST_FEATURE_LEVEL.
+    Every node must be online and run this version, without a lower HOLDFAST_FEATURE_LEVEL. While a node is at
+    level 5 or 6, only the drives are converted; run it again later for the layout.
     """
     if not yes:
         before = api.request("GET", "/upgrade")
-        if before.get("finalized") or before.get("blockers"):
+        can_start_layout = before.get("layout") == "off" and not before["layout_blockers"]
+        if (before.get("finalized") or before.get("blockers")) and not can_start_layout:
             print_line(format_upgrade_status(before), err=not before["finalized"])
             raise typer.Exit(0 if before["finalized"] else 1)
         _require_confirmation()

@@ -16,6 +16,7 @@ from typing import Any
 import pytest
 
 from node.cli.dev import Credentials
+from node.cluster.drives.format_file import upgrade_format
 from tests.servers.holdfast import PROGRAM
 
 from .dev_cluster import ROOT, DevCluster
@@ -153,6 +154,39 @@ def test_old_keys_locks_uploads_and_versions_keep_working(
     assert s3["root"].get_object(**doc)["Body"].read() == b"by a later release"
     older = s3["root"].get_object(**doc, VersionId=before["VersionId"])
     assert older["Body"].read() == before["Body"].read()
+
+
+def test_finalizing_starts_the_layout_and_moves_no_shard(
+    world: DevCluster, manifest: dict[str, Any]
+) -> None:
+    def read_formats() -> list[dict[str, Any]]:
+        files = sorted(world.dir.glob("node*/disk*/format.json"))
+        return [upgrade_format(json.loads(file.read_text())) for file in files]
+
+    def read_placement() -> list[object]:
+        return [
+            (
+                each["drive_id"],
+                each["placement"],
+                each["weights"],
+                pool["sets"],
+                pool["generations"],
+            )
+            for each in read_formats()
+            for pool in each["pools"]
+        ]
+
+    def list_shard_files() -> set[tuple[Path, int]]:
+        return {(file, file.stat().st_ino) for file in world.dir.glob("node*/disk*/shards/*/*")}
+
+    world.wait_repaired(90)
+    placement, shards = read_placement(), list_shard_files()
+    seen = take_snapshot(world, manifest["keys"])
+    world.command("upgrade", "finalize", "--yes")
+    world.until(lambda: all(each.get("members") for each in read_formats()), "the stored layout")
+    assert diff_snapshots(seen, take_snapshot(world, manifest["keys"])) == []
+    assert read_placement() == placement
+    assert shards and list_shard_files() <= shards  # files of deleted objects may be reclaimed
 
 
 def test_every_object_has_all_its_shards(world: DevCluster) -> None:

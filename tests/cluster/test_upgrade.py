@@ -131,6 +131,7 @@ def test_rolling_upgrade_and_downgrade(releases: Releases, tmp_path: Path) -> No
         replace(world, (1, 2), ROOT)
         exchange(world, 2, 3, "half-way")
         write_new_formats(world, 2, "half-way")
+        assert world.name(3) in world.command("upgrade", "finalize", "--yes")  # changes nothing
 
         # The other two get the new files while they run, and restart themselves.
         for node in (3, 4):
@@ -147,6 +148,26 @@ def test_rolling_upgrade_and_downgrade(releases: Releases, tmp_path: Path) -> No
         assert diff_snapshots(upgraded, snapshot(world, 3)) == []
         stop_and_verify(world, ledger)
         assert TOO_OLD not in logged_problems(world)
+
+
+@pytest.mark.full
+def test_layout_starts_under_load_and_0_2_then_refuses_the_drives(releases: Releases) -> None:
+    with DevCluster(drives=1, program=releases(OLDEST_PEER)) as world:
+        ledger = start_ledger(world)
+        replace(world, world.numbers, ROOT)
+        world.until(lambda: not upgrade_status(world)["layout_blockers"], "all nodes at level 7")
+        world.command("upgrade", "finalize", "--yes")
+        assert upgrade_status(world)["layout"] == "started"
+        exchange(world, 2, 3, "finalized")
+        stop_and_verify(world, ledger)
+
+        assert world.stop(4) == 0
+        before = read_files(world.drive(4, 1))
+        world.programs[4] = releases(OLDEST_PEER)
+        world.start(4)
+        world.until(lambda: "version 4" in world.log(4), "the released version to refuse")
+        world.wait_ready(1, 2, 3)
+        assert read_files(world.drive(4, 1)) == before
 
 
 @pytest.mark.parametrize("commit", ["76d3550", full("ebd8a24")])
@@ -298,7 +319,7 @@ def test_stopped_cluster_upgrades_and_downgrades_until_finalized(
         assert any(file.parent.name == "segments" and data for file, data in before.items())
         world.programs[4] = released
         world.start(4)
-        world.until(lambda: "version 3" in world.log(4), "the released version to refuse")
+        world.until(lambda: "version 4" in world.log(4), "the released version to refuse")
         assert not world.ready(4, "ready")
         world.wait_ready(1, 2, 3)
         assert world.stop(4) == 0

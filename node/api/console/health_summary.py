@@ -114,11 +114,12 @@ def _list_load_notes(status: ClusterStatus) -> list[str]:
 
 def _list_upgrade_notes(status: ClusterStatus) -> list[str]:
     upgrade = status.upgrade
-    if upgrade.finalized is False:
-        blocked = f" It would be refused now: {', '.join(upgrade.blockers)}."
+    if upgrade.finalized is False or (upgrade.layout == "off" and not upgrade.unconverted_bytes):
+        blockers = upgrade.layout_blockers if upgrade.finalized else upgrade.blockers
+        blocked = f" It would be refused now: {', '.join(blockers)}."
         return [
             "The upgrade is not finalized. When you no longer need a downgrade, run "
-            f"holdfast upgrade finalize.{blocked if upgrade.blockers else ''}"
+            f"holdfast upgrade finalize.{blocked if blockers else ''}"
         ]
     if upgrade.unconverted_bytes:
         return [

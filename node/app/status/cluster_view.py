@@ -352,7 +352,8 @@ class ClusterAdminService:
         return upgrade_status.describe_upgrade(self._node, reports)
 
     async def finalize_upgrade(self, *, deadline: float) -> models.Upgrade:
-        await self._node.formation.upgrade.finalize(deadline=deadline)
+        pools = self._require_maintenance().pools
+        await self._node.formation.upgrade.finalize(pools.exclude_commands, deadline=deadline)
         return self.upgrade_status()
 
     # ---- nodes ------------------------------------------------------------------------------------

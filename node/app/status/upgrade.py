@@ -18,13 +18,20 @@ def describe_upgrade(node: NodeStatusSource, reports: Mapping[str, NodeReport]) 
     total = sum(len(p.nodes) * p.drives_per_node for p in cluster.pools if not p.removed)
     if cluster.has_layout:
         total = sum(drive.state is not MemberState.LOST for drive in cluster.drives)
+    layout_blockers = node.formation.upgrade.list_layout_blockers()
     if not node.formation.upgrade.is_finalized:
         return models.Upgrade(
-            finalized=False, blockers=node.formation.upgrade.list_blockers(), drives=total
+            finalized=False,
+            blockers=node.formation.upgrade.list_blockers(),
+            drives=total,
+            layout="off",
+            layout_blockers=layout_blockers,
         )
     known = [drive for name in cluster.nodes if name in reports for drive in reports[name].drives]
     return models.Upgrade(
         finalized=True,
+        layout="started" if cluster.has_layout else "starting" if cluster.voters else "off",
+        layout_blockers=layout_blockers,
         drives=total,
         converted_drives=sum(d.uses_segments and not d.unconverted_bytes for d in known),
         unconverted_bytes=sum(drive.unconverted_bytes for drive in known),

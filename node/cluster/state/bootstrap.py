@@ -63,6 +63,7 @@ from node.runtime.interfaces import Clock, Rng
 from node.runtime.observe.log import Log
 
 BOOTSTRAP_RETRY_S = 0.5
+_AGREEMENT_TIMEOUT_S = 15.0  # for several rounds of writes to slow drives
 _REMINDED_S = 12 * BOOTSTRAP_REPORT_S  # interval for repeating an unchanged report
 # A node that is waiting to be added is notified, so it polls this many times less often.
 _JOIN_POLL_FACTOR = 10
@@ -322,7 +323,7 @@ class ClusterBootstrap:
         """Runs without the lock, which the agreement needs to store its result."""
         try:
             if self._change_layout is not None and (edit := self.enrollment.build_edit()):
-                await self._change_layout(edit, self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S)
+                await self._change_layout(edit, self._clock.monotonic() + _AGREEMENT_TIMEOUT_S)
                 await self.write_format_to_local_drives()
             self.agreement_problem = ""
         except HoldfastError as error:
@@ -448,6 +449,8 @@ class ClusterBootstrap:
             await self._follow_layout(cluster)
             return
         for probe in before:
+            if cluster.is_starting_layout:
+                break  # the first layout would not include the replacement
             if cluster.is_alone_in_set(probe.node, probe.drive):
                 continue  # nothing could rebuild it
             if probe.kind is DriveStartupState.EMPTY and await self._may_format_empty_drive(probe):

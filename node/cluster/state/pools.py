@@ -159,6 +159,10 @@ class PoolManager:
             await self._require_ready_to_join(known, (new,), deadline, absent=(old,))
             await commit(partial(replace_node, old=old, new=new, volumes=self._settings.volumes))
 
+    def exclude_commands(self, deadline: float) -> AbstractAsyncContextManager[object]:
+        """Without a stored layout, locks out these commands and merges the formats of all nodes."""
+        return self._changing(deadline)
+
     @asynccontextmanager
     async def _changing(
         self, deadline: float, *, absent: Collection[str] = (), lost: Collection[str] = ()
@@ -406,7 +410,7 @@ class PoolManager:
                 raise result
 
     async def _commit_without_layout(self, changed: DriveFormat) -> None:
-        if changed.has_layout:
+        if changed.has_layout or changed.is_starting_layout:
             raise ClientError("the upgrade was finalized in the meantime: run the command again")
         next_format = replace(changed, revision=changed.revision + 1)
         await self._bootstrap.commit_next_format_revision(next_format)

@@ -1,34 +1,44 @@
-"""Finalizes an upgrade, which switches every drive to segment files and rules out a downgrade.
+"""Finalizes an upgrade, which rules out a downgrade. Its two steps are segment files and the stored layout.
 
-The decision is `uses_segments` in the cluster format (node.cluster.drives.format_file). It is set by bootstrap or by
+The first is `uses_segments` in the cluster format (node.cluster.drives.format_file). It is set by bootstrap or by
 `finalize`, is never cleared, and spreads with every handshake, so returning nodes, new drives and new pools follow.
 
 A drive is switched only after its own format.json has the decision. Older releases refuse that version of the file
 before they open the catalog, so they never see a drive that is partly converted.
+
+The second begins when the format gets `voters`, which spread in the same way. A node that knows them replaces no drive
+and changes no pool, so the formats stop changing. The voters then choose the first layout from the merged formats
+(node.cluster.layout.agreement), by themselves if the command is interrupted.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import AbstractAsyncContextManager
 from functools import partial
 
-from node.base.config.feature_levels import OLDEST, SEGMENTS
+from msgspec.structs import replace
+
+from node.base.config.feature_levels import LAYOUT, OLDEST, SEGMENTS
 from node.base.config.settings import Settings
 from node.base.errors import ClientError, HoldfastError, Unavailable
 from node.base.limits import BOOTSTRAP_TIMEOUT_S
 from node.base.protocol import drive_ops
 from node.cluster.drives.dispatcher import DriveDispatcher
 from node.cluster.drives.monitored_drive import DriveState, LocalDriveStatus
+from node.cluster.drives.startup_classification import find_node_replacements
 from node.cluster.state.bootstrap import ClusterBootstrap
 from node.cluster.state.membership import Membership
 from node.cluster.state.pools import LEVEL
 from node.runtime.interfaces import Clock
 from node.runtime.observe.log import Log
 
+ExcludeCommands = Callable[[float], AbstractAsyncContextManager[object]]
+
 
 class UpgradeFinalizer:
-    """Takes the decision to use segment files, and applies it to this node's drives."""
+    """Takes both steps, and switches this node's drives to segment files."""
 
     def __init__(
         self,
@@ -38,6 +48,7 @@ class UpgradeFinalizer:
         members: Membership,
         drives: DriveDispatcher,
         exchange_handshakes: Callable[[str, float], Awaitable[object]],
+        choose_first_layout: Callable[[float], Awaitable[object]],
         clock: Clock,
         log: Log,
     ) -> None:
@@ -46,6 +57,7 @@ class UpgradeFinalizer:
         self._members = members
         self._drives = drives
         self._exchange_handshakes = exchange_handshakes
+        self._choose_first_layout = choose_first_layout
         self._clock = clock
         self._log = log
         self._switching: set[int] = set()  # indexes of drives with an outstanding request
@@ -58,21 +70,46 @@ class UpgradeFinalizer:
         return cluster is not None and cluster.uses_segments
 
     # ---- the decision ----------------------------------------------------------------------------
-    def list_blockers(self) -> tuple[str, ...]:
+    def list_blockers(self, required: int = SEGMENTS) -> tuple[str, ...]:
         """Returns a sentence for each listed or member node that is not known to run at the required level."""
         return tuple(
             f"{node} is offline" if level is None else f"{node} runs at feature level {level}"
             for node, level in self._get_levels_by_node().items()
-            if level is None or level < SEGMENTS
+            if level is None or level < required
         )
 
+    def list_layout_blockers(self) -> tuple[str, ...]:
+        """Returns a sentence for everything that prevents the start of the stored layout."""
+        cluster = self._bootstrap.cluster
+        if cluster is None or cluster.has_layout:
+            return ()
+        blockers = list(self.list_blockers(LAYOUT))
+        if cluster.is_placement_changing:
+            blockers.append("a pool change is in progress (see `holdfast pool list`)")
+        for old, new in find_node_replacements(self._settings, cluster):
+            blockers.append(f"`holdfast node replace {old} {new}` is pending")
+        return tuple(blockers)
+
     def list_warnings(self) -> tuple[str, ...]:
-        """Returns a sentence for each node that is held at an older level although the upgrade is finalized."""
-        return tuple(
-            _describe_held_node(node, level)
-            for node, level in self._get_levels_by_node().items()
-            if self.is_finalized and level is not None and level < SEGMENTS
-        )
+        """Describes the nodes that are held below the drives' format, or that delay the start of the layout."""
+        cluster = self._bootstrap.cluster
+        if cluster is None or not cluster.uses_segments:
+            return ()
+        warnings = []
+        for node, level in self._get_levels_by_node().items():
+            if level is not None and level < self._format_level:
+                warnings.append(_describe_held_node(node, level, self._format_level))
+            elif level is None and cluster.is_starting_layout:
+                warnings.append(
+                    f"finalizing the upgrade waits for {node}, and no drive can be replaced until "
+                    "then: start that node, with empty drives if its own are lost"
+                )
+        return tuple(warnings)
+
+    @property
+    def _format_level(self) -> int:
+        cluster = self._bootstrap.cluster
+        return LAYOUT if cluster and cluster.voters else SEGMENTS
 
     def _get_levels_by_node(self) -> dict[str, int | None]:
         """Returns each node's feature level, or None if it is offline: it may return with another version."""
@@ -84,15 +121,39 @@ class UpgradeFinalizer:
         levels[self._settings.node] = self._settings.feature_level
         return levels
 
-    async def finalize(self, *, deadline: float) -> None:
-        """Stores the decision on this node's drives and sends it to the peers. Does nothing if it is already taken.
+    async def finalize(self, exclude_pool_commands: ExcludeCommands, *, deadline: float) -> None:
+        """Takes the steps that every node's feature level allows, unless they are already taken.
 
-        Raises ClientError with the nodes that prevent it, and Unavailable if it cannot be stored.
+        Raises ClientError with what prevents it, or Unavailable, after which it may still take effect.
         """
-        if self._bootstrap.cluster is None:
+        if (cluster := self._bootstrap.cluster) is None:
             raise Unavailable("the node is waiting for its cluster")
-        if self.is_finalized:
+        if cluster.has_layout:
             return
+        if min(filter(None, self._get_levels_by_node().values())) >= LAYOUT:
+            await self._start_layout(exclude_pool_commands, deadline)
+        elif not cluster.uses_segments:
+            await self._start_segments(deadline)
+
+    async def _start_layout(self, exclude_pool_commands: ExcludeCommands, deadline: float) -> None:
+        self._require_no_layout_blockers()
+        async with exclude_pool_commands(deadline):
+            self._require_no_layout_blockers()  # now with what every node knows
+            if (cluster := self._bootstrap.cluster) and not cluster.voters:
+                starting = replace(cluster, uses_segments=True, voters=cluster.lock_servers)
+                self._bootstrap.merge_peer_format(starting)
+            await self._choose_first_layout(deadline)
+        self._log.info("upgrade finalized", feature_level=LAYOUT)
+        self.switch_local_drives()
+
+    def _require_no_layout_blockers(self) -> None:
+        if blockers := self.list_layout_blockers():
+            raise ClientError(
+                f"this needs every node online at feature level {LAYOUT} and no other change in "
+                f"progress, but {', '.join(blockers)}"
+            )
+
+    async def _start_segments(self, deadline: float) -> None:
         if blockers := self.list_blockers():
             raise ClientError(
                 f"this needs feature level {SEGMENTS} on every node, but {', '.join(blockers)}: "
@@ -119,11 +180,12 @@ class UpgradeFinalizer:
         """Sends EnableSegments if it is due. Called as a drive comes online, it precedes all client writes."""
         if not self._bootstrap.is_use_of_segments_stored(drive.index):
             return
-        if (level := self._settings.feature_level) < SEGMENTS:
-            if not self._has_logged_held_level:
-                self._has_logged_held_level = True
-                reason = _describe_held_node(self._settings.node, level)
-                self._log.warning("downgrade no longer possible", reason=reason)
+        level = self._settings.feature_level
+        if level < self._format_level and not self._has_logged_held_level:
+            self._has_logged_held_level = True
+            reason = _describe_held_node(self._settings.node, level, self._format_level)
+            self._log.warning("downgrade no longer possible", reason=reason)
+        if level < SEGMENTS:
             return
         is_due = drive.state is DriveState.ONLINE and drive.usage and not drive.usage.uses_segments
         if is_due and drive.index not in self._switching:
@@ -149,9 +211,9 @@ class UpgradeFinalizer:
             self._log.warning("switch to segment files failed", drive=drive.path, reason=reason)
 
 
-def _describe_held_node(node: str, level: int) -> str:
+def _describe_held_node(node: str, level: int, format_level: int) -> str:
     return (
         f"{node} runs at feature level {level}, but the cluster uses the drive format of level "
-        f"{SEGMENTS}, so a downgrade is no longer possible: run this version there, without "
+        f"{format_level}, so a downgrade is no longer possible: run this version there, without "
         "HOLDFAST_FEATURE_LEVEL"
     )

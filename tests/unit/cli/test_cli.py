@@ -841,6 +841,13 @@ def test_finalizing_an_upgrade_needs_confirmation(node: str) -> None:
     code, output, methods = finalize(models.Upgrade(finalized=False), "--yes")
     assert (code, methods) == (0, ["POST"]) and "1 of 4 drives converted, 2 KiB left" in output
 
+    # After 0.2.0, only the layout is left.
+    code, output, methods = finalize(models.Upgrade(finalized=True, layout="off"))
+    assert (code, methods) == (1, ["GET"]) and "irreversible" in output
+    held = models.Upgrade(finalized=True, layout="off", layout_blockers=("n:1 is held",))
+    code, output, methods = finalize(held)
+    assert (code, methods) == (0, ["GET"]) and "n:1 is held" in output
+
 
 def test_drive_list_shows_load_and_space_and_what_is_unknown(node: str) -> None:
     known = {"state": "online", "free_bytes": 0, "total_bytes": 8192, "live_bytes": 1024}

@@ -26,6 +26,7 @@ from node.cluster.drives.format_file import (
     encode_format,
     upgrade_format,
 )
+from node.cluster.layout.vote_files import decode_record, encode_record
 from node.storage_engine import layout
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog
@@ -40,6 +41,7 @@ DIRECTORY = ROOT / "tests" / "golden" / "drive"
 GOLDEN: dict[str, Any] = json.loads((DIRECTORY / "format-1.json").read_text())
 GOLDEN_2: dict[str, Any] = json.loads((DIRECTORY / "format-2.json").read_text())
 GOLDEN_3: dict[str, Any] = json.loads((DIRECTORY / "format-3.json").read_text())
+GOLDEN_4: dict[str, Any] = json.loads((DIRECTORY / "format-4.json").read_text())
 GOLDEN_SEGMENTS: dict[str, Any] = json.loads((DIRECTORY / "segments.json").read_text())
 GOLDEN_BACKLOG: dict[str, Any] = json.loads((DIRECTORY / "backlog.json").read_text())
 GOLDEN_BUCKETS: dict[str, Any] = json.loads((DIRECTORY / "buckets.json").read_text())
@@ -53,6 +55,7 @@ STORED = {
     name: (bytes.fromhex(each["row"]), bytes.fromhex(each["value"]))
     for name, each in (
         GOLDEN["rows"]
+        | GOLDEN_4["rows"]
         | GOLDEN_CHECKSUMS["rows"]
         | GOLDEN_BUCKETS["rows"]
         | GOLDEN_REBUILD["rows"]
@@ -227,10 +230,10 @@ def test_format_json_round_trips_and_a_newer_one_is_refused() -> None:
     assert encode_format(value) == text
     assert value.first_pool.nodes == ("node1:9002", "node2:9002") and value.first_pool.parity == 4
     layout.check_format_version(text)
-    newer = text.replace(b'"version": 1', b'"version": 4')
-    with pytest.raises(FormatError, match=r"version 4.*that wrote it"):
+    newer = text.replace(b'"version": 1', b'"version": 5')
+    with pytest.raises(FormatError, match=r"version 5.*that wrote it"):
         decode_format(newer)
-    with pytest.raises(DriveError, match="version 4") as found:
+    with pytest.raises(DriveError, match="version 5") as found:
         layout.check_format_version(newer)
     assert found.value.fault is DriveFault.FOREIGN, "not one that a rebuild would empty"
 
@@ -255,14 +258,39 @@ def test_format_json_version_3_says_that_the_cluster_uses_segments() -> None:
     layout.check_format_version(text)
 
 
+def test_format_json_version_4_lists_nodes_and_drives_by_id() -> None:
+    text = GOLDEN_4["format_json"].encode()
+    value = decode_format(text)
+    assert encode_format(value) == text and value.voters == ("node1:9002", "node2:9002")
+    assert value.nodes_by_id["node2:9002"].address == "10.0.0.2:9002"
+    assert [(drive.node, drive.path) for drive in value.spares] == [("node1:9002", "/spare")]
+    layout.check_format_version(text)
+
+
+def test_votes_round_trip_and_bit_flips_are_detected() -> None:
+    stored = bytes.fromhex(GOLDEN_4["votes"])
+    record = decode_record(stored)
+    assert record is not None and encode_record(record) == stored
+    assert (record.votes.promised, record.votes.accepted) == ((3, 30), (2, 20))
+    for at in range(len(stored)):
+        assert decode_record(stored[:at] + bytes([stored[at] ^ 1]) + stored[at + 1 :]) is None
+
+
 def test_format_json_migrations_preserve_ids_and_sets() -> None:
-    for golden in (GOLDEN, GOLDEN_2, GOLDEN_3):
+    for golden in (GOLDEN, GOLDEN_2, GOLDEN_3, GOLDEN_4):
         stored = json.loads(golden["format_json"])
         before = json.dumps(stored)
         newest = upgrade_format(stored)
         assert newest["version"] == VERSION and json.dumps(stored) == before
         assert newest["cluster_id"] == stored["cluster_id"]
         assert [p["sets"] for p in newest["pools"]] == [p["sets"] for p in stored["pools"]]
+
+
+def test_placement_rows_load() -> None:
+    engine = filled()
+    engine.write(dict(STORED[name] for name in ("placement", "sealed")), {})
+    catalog = Catalog(engine, DATA, lambda: 0.0, MemorySegments())  # type: ignore[arg-type]
+    assert (catalog.placement, catalog.sealed) == (5, 3)
 
 
 def test_shard_file_space_rows_load() -> None:

@@ -200,10 +200,11 @@ class NodeReadiness(ApiModel):
 
 
 class Upgrade(ApiModel):
-    """Whether the cluster uses the newest drive format, which rules out a downgrade. None until it is bootstrapped.
+    """The two steps of finalizing an upgrade, each of which rules out a downgrade. None until it is bootstrapped.
 
-    `blockers` names the nodes that prevent finalizing. Afterwards the drives are converted in the background, and
-    `unconverted_bytes` is the data that they have yet to move.
+    `finalized` means segment files, and `blockers` names the nodes that prevent them. Afterwards the drives are
+    converted in the background, and `unconverted_bytes` is the data that they have yet to move. `layout` is the state
+    of the stored layout, and `layout_blockers` says what prevents its start.
     """
 
     finalized: bool | None = None
@@ -211,6 +212,8 @@ class Upgrade(ApiModel):
     drives: int = 0
     converted_drives: int = 0
     unconverted_bytes: int = 0
+    layout: Literal["off", "starting", "started"] | None = None
+    layout_blockers: tuple[str, ...] = ()
 
 
 class LayoutNotes(ApiModel):
