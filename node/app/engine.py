@@ -240,6 +240,7 @@ class NodeEngine:
         return await self.scheduler.dispatcher.handle_call(payload, context.deadline)
 
     def evaluate_peers(self) -> None:
+        self.cluster.latencies.forget_former_nodes(self.topology.nodes, self._core.metrics.quorum)
         self.cluster.latencies.update_slow_nodes(self._core.metrics.quorum)
         self.cluster.update_rebuilding_nodes()
         self.cluster.update_drive_failures()

@@ -7,6 +7,7 @@ do not know each other, probes return the id at an address and any newer layout.
 from __future__ import annotations
 
 import asyncio
+import itertools
 from collections import deque
 
 from node.app.core import ProcessCore
@@ -22,6 +23,7 @@ from node.cluster.state.peer_directory import PeerDirectory
 PROBE_INTERVAL_S = 1.0
 PROBE_TIMEOUT_S = 3.0
 START_TIMEOUT_S = 1.0  # the longest that a round of probes delays the node's start
+_OWN_PROBE_ROUNDS = 10  # rarely, because NAT may keep a node from ever reaching its own address
 _MAX_HINTS = 64
 
 
@@ -30,7 +32,7 @@ class DuplicateNodeError(ConfigError):
         super().__init__(
             f"node {node} is already running at {address}, and this machine has a copy of its "
             "drives or its name. To move the node here, stop it there first. To add this machine, "
-            "use empty drives and `holdfast node invite`"
+            "use empty drives and `holdfast node invite`. If the other one stays offline, restart it"
         )
 
 
@@ -42,6 +44,7 @@ class PeerDiscovery:
         self._me = core.inbound.me
         self._hints: deque[str] = deque(maxlen=_MAX_HINTS)  # further addresses to probe once
         self._probes: dict[str, asyncio.Task[bool]] = {}  # in flight, by address
+        self._confirmed_address = ""  # where this process answered its own probe
         self._duplicate: DuplicateNodeError | None = None
         core.membership.screen_heartbeat = self._screen_heartbeat
 
@@ -70,11 +73,16 @@ class PeerDiscovery:
             await asyncio.wait(pending, timeout=left_s, return_when=asyncio.FIRST_COMPLETED)
 
     async def run(self) -> None:
-        while not self._duplicate:
+        for round_number in itertools.count(1):
             await self._core.clock.sleep(PROBE_INTERVAL_S)
-            for address in self._list_addresses_to_probe():
+            if self._duplicate:
+                raise self._duplicate
+            # The original of a copy may have been too slow for the check at the start.
+            own = self._get_stored_address()
+            if own not in ("", self._confirmed_address) and round_number % _OWN_PROBE_ROUNDS == 0:
+                self._start_probe(own)
+            for address in self._list_addresses_to_probe(round_number):
                 self._start_probe(address)
-        raise self._duplicate
 
     def stop(self) -> None:
         for task in self._probes.values():
@@ -84,17 +92,20 @@ class PeerDiscovery:
         own = self._directory.own_entry
         return own.address if own and own.is_member and _is_routable(own.address) else ""
 
-    def _list_addresses_to_probe(self) -> list[str]:
+    def _list_addresses_to_probe(self, round_number: int = 0) -> list[str]:
         directory, peers = self._directory, self._directory.table.peers
         found = list(self._hints)
         self._hints.clear()
         linked = {peer: at for peer, at in peers.items() if self._core.peers.is_connected(peer)}
+        informants = []
         if directory.layout and len(linked) < len(peers):
             stored = (node.address for node in directory.layout.members if node.is_member)
             found += (*peers.values(), *directory.listed, *stored)
-        # A node that peers can reach at its address has no duplicate there.
-        known = {*linked.values(), directory.table.address} if linked else ()
-        return [at for at in dict.fromkeys(found) if at not in known and _is_routable(at)]
+            # A connected peer may know where a missing one has moved.
+            informants = [list(linked.values())[round_number % len(linked)]] if linked else []
+        known = {*linked.values(), directory.table.address}
+        unknown = (at for at in dict.fromkeys(found) if at not in known and _is_routable(at))
+        return [*unknown, *informants]
 
     def _start_probe(self, address: str) -> asyncio.Task[bool]:
         if address not in self._probes:
@@ -122,7 +133,9 @@ class PeerDiscovery:
         if reply.layout:
             directory.apply_format(decode_format(reply.layout))
         if reply.node == self._me.node:
-            if reply.incarnation != self._me.incarnation and address == self._get_stored_address():
+            if reply.incarnation == self._me.incarnation:
+                self._confirmed_address = address
+            elif address == self._get_stored_address():
                 self._duplicate = DuplicateNodeError(reply.node, address)
             return False
         if reply.address:

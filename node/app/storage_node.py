@@ -54,7 +54,7 @@ from node.cluster.rpc.client import LinkFailure
 from node.cluster.rpc.methods import RpcMethod
 from node.cluster.rpc.probes import is_probe
 from node.cluster.rpc.server import CallContext
-from node.cluster.state.peer_directory import PeerDirectory
+from node.cluster.state.peer_directory import PeerDirectory, PeerTable
 from node.cluster.state.pools import LEVEL, LISTED, NEWEST_LEVEL
 from node.cluster.state.topology import build_topology
 from node.runtime.interfaces import InboundPeerStream
@@ -164,6 +164,8 @@ class Node:
         await self._discovery.check_before_start()
         self._workers.start()
         if self._own_entry.has_left:
+            self._discovery.stop()
+            core.set_peers(PeerTable((settings.node,), {}, core.peer_table.address, ""))
             core.spawn(self._own_entry.run_as_former_member())
         else:
             self._join_peers()

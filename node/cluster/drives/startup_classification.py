@@ -34,6 +34,8 @@ REPLACED_REASON = (
 FormatResponse = bytes | HoldfastError
 """format.json of a drive, b"" when it is empty, or why there is none."""
 
+_RENAMING = "Host names and ports can change after `holdfast upgrade finalize`"
+
 
 class DriveStartupState(enum.StrEnum):
     OURS = "ours"
@@ -220,7 +222,7 @@ def _describe_node_mismatch(stored: tuple[str, ...], listed: tuple[str, ...]) ->
     if len(missing) == len(stored):
         return (
             f"HOLDFAST_VOLUMES is missing the pool of {', '.join(stored)}: give this node the "
-            "same list as the other nodes"
+            f"list with which it last ran. {_RENAMING}"
         )
     parts = []
     if missing:
@@ -232,7 +234,7 @@ def _describe_node_mismatch(stored: tuple[str, ...], listed: tuple[str, ...]) ->
     return (
         "HOLDFAST_VOLUMES does not list the nodes that the cluster was created with: "
         f"{'; '.join(parts)}. Restore the same names in the same order (add new nodes as a "
-        "pool, after a +)"
+        f"pool, after a +). {_RENAMING}"
     )
 
 

@@ -96,6 +96,13 @@ class LatencyTracker:
         sites, ceiling_s = known if nodes is None else map(self._site_of, nodes), CEILINGS_S[kind]
         return max(map(known.get, sites, repeat(ceiling_s)), default=ceiling_s)
 
+    def forget_former_nodes(self, current: Iterable[str], observer: QuorumMetrics) -> None:
+        """Drops the samples of nodes that have left, which would otherwise count in every median."""
+        for node in set().union(*self._samples.values()).difference(current):
+            for by_node in self._samples.values():
+                by_node.pop(node, None)
+            observer.remove_peer(node)
+
     def update_slow_nodes(self, observer: QuorumMetrics) -> None:
         """Updates the timeouts and the set of slow nodes. Called twice a second."""
         now = self._clock.monotonic()

@@ -101,5 +101,9 @@ class QuorumMetrics:
     def set_hedge_delay(self, cls: str, seconds: float) -> None:
         self._late_after.cell(cls).value = seconds
 
+    def remove_peer(self, peer: str) -> None:
+        self._response_times.remove_series(peer)
+        self._slow.remove_series(peer)
+
     def set_peer_slow(self, peer: str, is_slow: bool) -> None:
         self._slow.cell(peer).value = float(is_slow)
