@@ -187,6 +187,7 @@ def test_peer_with_heartbeats_but_no_link_does_not_count_for_reads() -> None:
     view = SimpleNamespace(
         index=0,
         geometry=SimpleNamespace(k=8),
+        node_of=[name for name in names for _ in range(4)],
         members=[
             SimpleNamespace(node=name, slots=range(4 * i, 4 * i + 4))
             for i, name in enumerate(names)
