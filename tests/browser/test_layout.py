@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 from playwright.sync_api import Locator, Page, expect
@@ -12,8 +14,10 @@ from tests.cluster.dev_cluster import DevCluster, wait_for_console
 
 
 @pytest.fixture(scope="module")
-def world() -> Iterator[DevCluster]:
-    with DevCluster(nodes=1, drives=1) as cluster:
+def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DevCluster]:
+    with DevCluster(
+        nodes=1, drives=1, HOLDFAST_AUDIT=str(tmp_path_factory.mktemp("audit") / "log")
+    ) as cluster:
         wait_for_console(cluster.members[0].console)
         yield cluster
 
@@ -44,7 +48,7 @@ def test_layout_is_changed_on_a_phone(visit: Visit, world: DevCluster) -> None:
         apply(plan)
         expect(page.get_by_role("row").filter(has_text=folder.name)).to_contain_text("spare")
     plan = show_plan(page, "Set erasure code", "1+1")
-    expect(plan).to_contain_text("1+1 (now 1+0)")
+    expect(plan).to_contain_text("1+1 (before: 1+0)")
     check_access(page)
     apply(plan)
     first = page.get_by_role("row").filter(has_text="disk1")
@@ -58,3 +62,7 @@ def test_layout_is_changed_on_a_phone(visit: Visit, world: DevCluster) -> None:
     page.get_by_role("textbox").fill(world.name(1))
     page.get_by_role("button", name="Create invitation").click()
     assert "--join" in page.get_by_role("textbox", name="Command").input_value()
+
+    lines = Path(world.settings["HOLDFAST_AUDIT"]).read_text().splitlines()
+    changes = [json.loads(line)["on"] for line in lines if "admin:SetLayout" in line]
+    assert [each["code"] for each in changes if each["dry_run"] == "false"] == ["1+1"]

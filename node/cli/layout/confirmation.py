@@ -54,7 +54,7 @@ def _plan_and_apply(client: AdminClient, path: str, body: Json, options: ChangeO
         _require_confirmation(plan, options)
         try:
             confirmed = body | {"confirm": plan["id"], "weaker": options.weaker}
-            plan = client.request("POST", path, body=confirmed)
+            applied: Json = client.request("POST", path, body=confirmed)
         except RequestFailed as error:
             if not 400 <= error.status < 500:
                 raise RequestFailed(
@@ -64,7 +64,7 @@ def _plan_and_apply(client: AdminClient, path: str, body: Json, options: ChangeO
                 raise
             print_line("The layout has changed meanwhile, so that plan was not applied.", err=True)
         else:
-            return plan
+            return applied
     raise RequestFailed("the layout keeps changing: run `holdfast layout --wait`, and try again")
 
 

@@ -62,7 +62,7 @@ def format_plan(plan: Json) -> list[str]:
     lines = ["Plan:", *(f"  - {step}" for step in plan["steps"])]
     before, after = _describe_summary(plan["before"]), _describe_summary(plan["after"])
     for name, value in after.items():
-        former = "unchanged" if before[name] == value else f"now {before[name]}"
+        former = "unchanged" if before[name] == value else f"before: {before[name]}"
         lines.append(f"{name + ':':<14}{value} ({former})")
     size = plan["bytes_to_move"]
     lines.append(f"data to move: {f'about {format_bytes(size)}' if size else 'none'}")

@@ -33,12 +33,11 @@ function openForm(title, content, action, submit) {
   shown.querySelector("input:not([type=checkbox])")?.focus();
 }
 
-function describePlan({ steps, before, after, bytes_to_move, warnings, advice }) {
+function describePlan({ before, after, bytes_to_move, warnings, advice }) {
   const row = (name, value, kind) => [h("dt", {}, name), h("dd", { class: kind }, value)];
-  const compare = (name, read) => row(name, [read(after), " ", h("small", {}, read(before) === read(after) ? "(unchanged)" : `(now ${read(before)})`)]);
+  const compare = (name, read) => row(name, [read(after), " ", h("small", {}, read(before) === read(after) ? "(unchanged)" : `(before: ${read(before)})`)]);
   return h(
     "dl", { class: "facts" },
-    row("Change", steps.map((step) => h("div", {}, step))),
     compare("Erasure code", (each) => each.codes.join(", ")),
     compare("Capacity", (each) => bytes(each.capacity_bytes)),
     compare("Tolerance", (each) => each.tolerance.description),
@@ -54,7 +53,7 @@ async function review(route, body) {
   const plan = await post(route, body);
   if (!plan.steps.length) return toast("There is nothing to change");
   const consent = plan.weaker && checkbox("Accept the lower fault tolerance", { name: "weaker", required: true });
-  openForm("Apply this plan?", [describePlan(plan), consent], "Apply", async (form) => {
+  openForm("Apply this plan?", [h("ul", { class: "steps" }, plan.steps.map((step) => h("li", {}, step))), describePlan(plan), consent], "Apply", async (form) => {
     await post(route, { ...body, confirm: plan.id, weaker: form.has("weaker") });
     toast("Layout changed");
     document.querySelector("[data-refresh]").dispatchEvent(new Event("refresh"));

@@ -8,7 +8,9 @@ from hashlib import blake2b
 
 import msgspec
 
+from erasure.survival import ClusterTolerance
 from node.api.admin import models
+from node.api.console.health_summary import format_count
 from node.base.config.sizes import format_size
 from node.base.errors import ClientError, CodedError
 from node.cluster.drives.format_file import DriveFormat, LayoutEdit
@@ -55,7 +57,9 @@ def summarize(layout: DriveFormat, facts: Facts) -> models.LayoutSummary:
     return models.LayoutSummary(
         codes=found.codes,
         capacity_bytes=found.usable_bytes,
-        tolerance=models.Tolerance(**asdict(found.tolerance), description=str(found.tolerance)),
+        tolerance=models.Tolerance(
+            **asdict(found.tolerance), description=_describe_tolerance(found.tolerance)
+        ),
         spare_drives=spares,
         limits=tuple(limits),
     )
@@ -65,7 +69,18 @@ def list_advice(layout: DriveFormat, facts: Facts) -> tuple[str, ...]:
     if (best := suggest_code(layout, facts)) is None:
         return ()
     size = format_size(best.usable_bytes)
-    return (f"`holdfast layout set {best.codes[0]}` gives {size}, and tolerates {best.tolerance}",)
+    tolerance = _describe_tolerance(best.tolerance)
+    return (f"`holdfast layout set {best.codes[0]}` gives {size}, and tolerates {tolerance}",)
+
+
+def _describe_tolerance(tolerance: ClusterTolerance) -> str:
+    def describe(nodes: int, drives: int) -> str:
+        text = format_count(drives, "failed drive") if drives else "no failure"
+        return f"{text} or {format_count(nodes, 'node')}" if nodes else text
+
+    reads = describe(tolerance.read_nodes, tolerance.read_drives)
+    writes = describe(tolerance.write_nodes, tolerance.write_drives)
+    return reads if reads == writes else f"{reads} for reads, {writes} for writes"
 
 
 def build_plan(
