@@ -35,7 +35,7 @@ from node.app.status.admin_messages import (
 from node.app.status.exchange import StatusExchange
 from node.app.status.interfaces import NodeStatusSource
 from node.app.status.layout.changer import LayoutChanger, require_layout
-from node.app.status.layout.overview import describe_layout
+from node.app.status.layout.overview import AdviceCache, describe_layout
 from node.app.status.layout.progress import describe_progress
 from node.app.status.notices import collect_operator_notices
 from node.app.status.reports import NodeReport
@@ -60,6 +60,7 @@ class ClusterAdminService:
         self.inviter = node.inviter
         self._node, self._core = node, node.core
         self._exchange = exchange
+        self._advice = AdviceCache()
         self._uploads: IncompleteUploads | None = None
 
     def _require_maintenance(self) -> Maintenance:
@@ -288,7 +289,7 @@ class ClusterAdminService:
     async def get_layout(self, *, deadline: float) -> models.Layout:
         await self._exchange.refresh_stale_reports(deadline)
         layout, maintenance = require_layout(self._node), self._require_maintenance()
-        return describe_layout(self._node, layout, maintenance, self._exchange)
+        return describe_layout(self._node, layout, maintenance, self._exchange, self._advice)
 
     async def change_layout(
         self, wanted: models.LayoutChange, *, deadline: float

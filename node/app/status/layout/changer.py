@@ -111,8 +111,8 @@ class LayoutChanger:
         edit = partial(changes.remove_drive, facts=self._facts, drive_id=drive.id, lost=wanted.lost)
         warnings = await self._check_data_loss(wanted, edit, drive.path)
         warnings.append(
-            f"if {drive.node} is started with only the path {drive.path}, give it the path of "
-            "another of its drives before you unmount this one"
+            f"if the command line or HOLDFAST_VOLUMES of {drive.node} names {drive.path}, make sure "
+            "before you unmount it that it also names a drive that stays, or the next start finds no store"
         )
         return await self._plan_or_apply(wanted, edit, warnings)
 

@@ -16,10 +16,31 @@ from node.app.status.pools import describe_rebalance_progress
 from node.app.status.reports import NodeReport
 from node.cluster.drives.format_file import DriveFormat
 from node.cluster.drives.members import LayoutNode, MemberState
+from node.cluster.layout.assessment import Facts
+
+_ADVICE_AGE_S = 60.0
+
+
+class AdviceCache:
+    """Advice tries every code, which takes 0.1 s for 400 drives, and the console polls the layout."""
+
+    def __init__(self) -> None:
+        self._key: object = None
+        self._advice: tuple[str, ...] = ()
+
+    def get(self, layout: DriveFormat, facts: Facts, now: float) -> tuple[str, ...]:
+        key = (layout.revision, frozenset(facts), now // _ADVICE_AGE_S)
+        if key != self._key:
+            self._key, self._advice = key, plans.list_advice(layout, facts)
+        return self._advice
 
 
 def describe_layout(
-    node: NodeStatusSource, layout: DriveFormat, maintenance: Maintenance, exchange: StatusExchange
+    node: NodeStatusSource,
+    layout: DriveFormat,
+    maintenance: Maintenance,
+    exchange: StatusExchange,
+    advice: AdviceCache,
 ) -> models.Layout:
     reports = exchange.reports_of_online_nodes()
     facts = plans.round_capacities(exchange.collect_drive_facts())
@@ -42,7 +63,7 @@ def describe_layout(
             for run in r.list_runs("rebuild")
         ),
         problems=notes.problems,
-        advice=plans.list_advice(layout, facts),
+        advice=advice.get(layout, facts, node.core.clock.monotonic()),
     )
 
 

@@ -51,8 +51,9 @@ def _list_change_steps(layout: DriveFormat, maintenance: Maintenance) -> Iterato
         yield "the change is being completed"
     else:
         return
-    if layout.is_placement_changing and maintenance.engine.scheduler.is_paused("rebalance"):
-        yield "the move is paused: run `holdfast jobs resume rebalance`"
+    job = "rebuild" if layout.coming_weights else "rebalance"
+    if layout.is_placement_changing and maintenance.engine.scheduler.is_paused(job):
+        yield f"the {job} job is paused: run `holdfast jobs resume {job}`"
     leaving = [node.id for node in layout.members if node.state is MemberState.LEAVING]
     yield from (f"{node} is leaving: keep it running" for node in leaving)
     for drive in layout.drives:
