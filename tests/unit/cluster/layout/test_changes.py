@@ -97,7 +97,7 @@ class Hardware:
 def try_all_failures(hardware):
     def count(units, needed):
         return min(
-            len(failed) - 1
+            max(len(failed) - 1, 0)
             for size in range(len(units) + 1)
             for failed in itertools.combinations(set(units), size)
             if sum(unit not in failed for unit in units) < needed
