@@ -109,11 +109,17 @@ class CatalogFiller:
     def __init__(self, folder: Path) -> None:
         self._scratch = str(folder / "rows.sst")
         self._drives: list[_Drive] = []
-        opened_s = time.time()
+        opened_s, nodes_in_set = time.time(), set()
         for path in sorted(folder.glob("data/node*/disk*/format.json")):
             found = decode_format(path.read_bytes())
             self._pool, self._cluster_id = found.first_pool, bytes.fromhex(found.cluster_id)
-            set_index, slot = self._pool.slots_by_drive[found.node, found.drive]
+            if len(found.pools) > 1:
+                raise ValueError("only a cluster with one pool can be filled")
+            if found.drive_id not in found.slots_by_id:
+                continue  # a spare
+            _, set_index, slot = found.slots_by_id[found.drive_id]
+            if set_index == 0:
+                nodes_in_set.add(found.node)
             catalog = Catalog(
                 RocksDatabase(str(path.parent / "catalog")),
                 bytes.fromhex(found.drive_id),
@@ -127,9 +133,7 @@ class CatalogFiller:
             raise FileNotFoundError(f"there are no drives in {folder}")
         self._n = len(self._pool.sets[0])
         self._k = self._n - self._pool.parity
-        self._nodes_in_set = len(
-            {node for (node, _), (index, _) in self._pool.slots_by_drive.items() if index == 0}
-        )
+        self._nodes_in_set = len(nodes_in_set)
         self._base = max(drive.catalog.floor for drive in self._drives)
         self._epoch_number = ep.epoch_number(self._base) + 1
         self._attempts = ep.AttemptIdGenerator("filler", time.time_ns() // 10**6)

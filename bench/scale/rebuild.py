@@ -37,15 +37,21 @@ BASELINE_S = 8.0
 LOADED_WINDOW_S = 10.0  # a rebuild that takes longer beside clients is rated by its progress
 
 
+def build_load_generator(
+    cluster: ScaleCluster, op: str, prefix: str, keys: int
+) -> s3load.LoadGenerator:
+    argv = [part for endpoint in cluster.endpoints for part in ("--endpoint", endpoint)]
+    argv += ["--access-key", cluster.access_key, "--secret-key", cluster.secret_key]
+    argv += ["--bucket", BUCKET, "--prefix", prefix, "--op", op, "--auth", "presign"]
+    argv += ["--size", str(OBJECT_BYTES), "--keys", str(keys)]
+    return s3load.LoadGenerator(s3load.build_parser().parse_args(argv))
+
+
 class SaturatingLoad:
     """Sends GETs without pauses on several connections, from a thread, for the duration of a `with` statement."""
 
     def __init__(self, cluster: ScaleCluster, objects: int) -> None:
-        argv = [part for endpoint in cluster.endpoints for part in ("--endpoint", endpoint)]
-        argv += ["--access-key", cluster.access_key, "--secret-key", cluster.secret_key]
-        argv += ["--bucket", BUCKET, "--prefix", "", "--op", "get", "--auth", "presign"]
-        argv += ["--size", str(OBJECT_BYTES), "--keys", str(min(objects, READ_KEYS))]
-        self._generator = s3load.LoadGenerator(s3load.build_parser().parse_args(argv))
+        self._generator = build_load_generator(cluster, "get", "", min(objects, READ_KEYS))
         self._thread = ThreadPoolExecutor(1)
 
     def __enter__(self) -> SaturatingLoad:

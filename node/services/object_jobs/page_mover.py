@@ -246,11 +246,11 @@ def _select_intact_versions(
     for key, encoded in zip(pages[0].keys, pages[0].records, strict=True):
         try:
             record = records.decode(encoded)
-        except records.RecordError:  # also if it was withheld
+        except records.RecordError:  # or withheld, as is every object that is not inline
             continue
         if key not in agreed or record.epoch >= view.horizon:
             continue
-        if record.size:
+        if record.size and record.parts:
             numbers = view.shards[record.rotation % view.n]
             frames = {number: each[key] for number, each in zip(numbers, shards, strict=True)}
             if len(verify_frames(frames, data_id=record.parts[0].data_id, block=0)) < view.n:
@@ -261,7 +261,7 @@ def _select_intact_versions(
 
 def _is_small(record: Record) -> bool:
     """Returns whether a version has no data, or data that is inline under every code."""
-    is_inline = record.inline and record.size <= INLINE_SHARD_BYTES
+    is_inline = record.inline and bool(record.parts) and record.size <= INLINE_SHARD_BYTES
     return is_object_or_delete_marker(record) and (is_inline or not record.size)
 
 
