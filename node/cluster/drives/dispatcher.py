@@ -197,7 +197,7 @@ class DriveDispatcher:
         return any(d.usage and d.usage.rebuilding and not d.is_spare for d in self._listed)
 
     def full_drives_bitmask(self) -> int:
-        usages = [(d.index, d.usage) for d in self._drives if d.usage]
+        usages = [(d.number, d.usage) for d in self._listed if d.usage]
         return sum([1 << i for i, u in usages if u.full or u.free_bytes < u.reserve_bytes])
 
     def drive_state(self, drive_id: bytes) -> DriveState:

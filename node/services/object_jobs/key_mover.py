@@ -14,7 +14,7 @@ from itertools import compress
 
 import msgspec
 
-from node.base.errors import DataCorrupt, HoldfastError, QuorumLost
+from node.base.errors import DataCorrupt, HoldfastError, QuorumLost, Unavailable
 from node.base.limits import REPAIR_DEADLINE_S, REPAIR_GROUP_KEYS
 from node.base.model.versions import (
     VERSION_PREFIX,
@@ -172,6 +172,8 @@ class KeyMover:
 
         async def move(one: MisplacedKey) -> None:
             view, owning_set = self._get_view(request), self._cluster.set_for_key(*one.placed_by)
+            if full[owning_set.index]:
+                return
             name = records.split_catalog_key(one.key)
             try:
                 copied = await self._relocator.relocate(
@@ -179,6 +181,8 @@ class KeyMover:
                 )
             except HoldfastError as error:  # one key must not hold up the others
                 result.failed = self._describe_failure(one, view, owning_set, error)
+                if isinstance(error, Unavailable) and error.drives_full:  # heartbeats show it later
+                    full[owning_set.index] = result.failed
             else:
                 result.moved.append(one)
                 result.moved_bytes += copied
@@ -250,14 +254,17 @@ class KeyMover:
     async def _fetch_pages(
         self, view: SetView, op: drive_ops.ListEntries
     ) -> list[drive_ops.CatalogPage]:
-        """Returns a page for each drive that responds. Those that equal the first one are empty."""
+        """Returns a page for each drive of a read quorum, if one responds. Those that equal the first one are empty."""
         cluster = self._cluster
         # A replacement drive omits the keys that it is still missing, so it must not count towards the quorum.
         rebuilding = cluster.rebuilding_slots(view)
         members = cluster.members_by_preference(view)
         slots = [slot for member in members for slot in member.slots if slot not in rebuilding]
         pages: list[drive_ops.CatalogPage] = []
-        for some in (slots[:1], slots[1:]):
+        for some in (slots[:1], slots[1 : view.read_quorum], slots[view.read_quorum :]):
+            # Any drive's commit flag resolves an entry, so all drives are asked about one in doubt.
+            if len(pages) >= view.read_quorum and all(e.decided for p in pages for e in p.entries):
+                break
             if pages and all(e.decided for e in pages[0].entries):  # the digest omits this flag
                 op = msgspec.structs.replace(op, known=drive_ops.catalog_page_digest(pages[0]))
             responses = await run_ops_on_slots(
