@@ -464,6 +464,9 @@ class AdmissionController:
             client.queue.shares.release(client.share, client.weight)
         if client.lent_bytes:
             client.shrink_loan_to(0)
+        # A pooled connection that the request opened keeps its context, and so this permit. The borrower's view of
+        # its erasure set would then count as a running request, and hold up layout changes.
+        client.recall = _no_op
         client.queue.clients.discard(client)
         client.queue.freed += 1
         client.queue.permits.release(client.weight)

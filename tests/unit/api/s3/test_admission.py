@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import weakref
 from collections import Counter
 from typing import Any
 
@@ -267,5 +268,18 @@ def test_request_waiting_for_lent_memory_is_not_rejected() -> None:
         assert not client.borrow(MIB, lambda: None), "nothing is lent right after it was needed"
         port.admission.release(client)
         await port.end()
+
+    run_virtual(scenario())
+
+
+def test_released_permit_does_not_keep_its_borrower_alive() -> None:
+    async def scenario() -> None:
+        port, borrower = Port(), asyncio.Event()
+        client = await port.admission.admit(TrafficClass.DOWNLOAD, MIB, 1 << 30)
+        assert client.borrow(MIB, borrower.set)
+        alive = weakref.ref(borrower)
+        del borrower
+        port.admission.release(client)
+        assert alive() is None
 
     run_virtual(scenario())
