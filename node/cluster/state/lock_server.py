@@ -55,6 +55,9 @@ class LockServer:
         # Recovery concerns the locks from before the start, so these three do not follow later changes.
         self._first_revision = topology.voters_revision
         self._others = tuple(node for node in topology.lock_servers if node != me)
+        # Releases go only to voters. Any other node would keep the locks that it adopted, so it waits a lease instead.
+        has_vote = not topology.has_layout or me in topology.lock_servers
+        self._sources = self._others if has_vote else ()
         # A member without a vote keeps its locks while all servers restart.
         self._may_skip_recovery = not topology.has_layout or {*topology.nodes} <= {
             *topology.lock_servers
@@ -91,7 +94,7 @@ class LockServer:
         self._membership.set_heartbeat_value(LOCKS_RECOVERING, 1)
         loop = asyncio.get_running_loop()
         recovery = self._driver.recover(
-            self.transport, self._others, self._me, has_same_servers=self._has_same_servers
+            self.transport, self._sources, self._me, has_same_servers=self._has_same_servers
         )
         self._tasks = [
             loop.create_task(recovery),
