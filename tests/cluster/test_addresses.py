@@ -2,20 +2,29 @@
 
 import os
 import shutil
+from pathlib import Path
 
 import pytest
 
 from node.app.launch.folders import read_drive_format
 from tests.cluster.dev_cluster import DevCluster
+from tests.fakes.certificate_authority import CertAuthority
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.light, pytest.mark.timeout(300)]
 
 
 @pytest.mark.parametrize("workers", ["1", pytest.param("2", marks=pytest.mark.full)])
-def test_all_nodes_move_and_one_then_loses_its_drive(workers: str) -> None:
+def test_all_nodes_move_and_one_then_loses_its_drive(workers: str, tmp_path: Path) -> None:
+    authority = CertAuthority(tmp_path)
+    files = authority.files()
+    tls = {
+        "HOLDFAST_TLS_CERTIFICATE": files.certificate,
+        "HOLDFAST_TLS_KEY": files.key,
+        "HOLDFAST_TLS_CA": str(authority.ca),
+    }
     body = os.urandom(2_000_000)
     # The second pool only reserves ports.
-    with DevCluster(nodes=2, drives=1, pools=2, HOLDFAST_WORKERS=workers) as world:
+    with DevCluster(nodes=2, drives=1, pools=2, HOLDFAST_WORKERS=workers, **tls) as world:
         world.client().create_bucket(Bucket="kept")
         world.client().put_object(Bucket="kept", Key="key", Body=body)
         moved = {node: world.name(node + 2) for node in (1, 2)}

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from msgspec.structs import replace as replace_fields
 
-from node.base.errors import TargetDown
+from node.base.errors import ClientError, TargetDown
 from node.cluster.drives.layout_edits import drop_drives, put_node, set_drive_states
 from node.cluster.drives.members import MemberState
 from node.cluster.rpc.methods import RpcMethod
@@ -59,6 +59,9 @@ def test_one_node_moves_and_no_other_is_touched(workers: int) -> None:
         others = [world.boxes[number].node for number in (1, 3)]
         move(world, {2: "other:7000"})
         await check_every_node(world)
+        replacing = world.maintenance(1).pools.replace_node
+        with pytest.raises(ClientError, match="needs no replacement"):
+            await world.on(1, replacing("node2:9002", "other:7000", deadline=world.now + 5))
         assert others == [world.boxes[number].node for number in (1, 3)]
 
     assert simulate(scenario, seed=1, nodes=3, drives=1, workers=workers).anomalies == []
@@ -312,3 +315,39 @@ def test_sites_can_be_named_changed_and_dropped() -> None:
         return tuple(n.site for n in world.boxes[2].node.formation.bootstrap.cluster.members)
 
     assert simulate(scenario, seed=9, nodes=2, drives=1).anomalies == []
+
+
+@pytest.mark.full
+def test_moved_cluster_adds_a_pool_removes_it_and_adds_its_names_again() -> None:
+    async def scenario(world: SimulatedCluster) -> None:
+        async def run(command: str, *arguments: object, **options: object) -> None:
+            call = getattr(world.maintenance(1).pools, command)
+            await world.on(1, call(*arguments, **options, deadline=world.now + 30))
+            await world.until(
+                lambda: not node.formation.bootstrap.cluster.is_placement_changing, 300
+            )
+
+        await start_with_object(world)
+        move(world, {1: "new1:9002", 2: "new2:9002"}, everywhere=True)
+        added = [world.boxes[world.add_machine(drives=1)] for _ in range(2)]
+        listed = (*world.boxes[1].volumes, *(replace(box.volumes[0], pool=1) for box in added))
+        for box in world.boxes.values():
+            box.volumes = listed
+        await world.until(lambda: is_connected(world, 1, 2), 60)
+        node = world.boxes[1].node
+        for pool in (1, 2):
+            for box in added:
+                box.drives[0].wipe()
+                world.power_on(box.number)
+            await world.until(lambda: len(node.core.membership.online_peers()) == 3, 30)
+            await world.until(lambda: node.health.check_write_ready()[0], 30)
+            await run("add", None)
+            await check_every_node(world)
+            await run("drain", pool, force=True)
+            await run("remove", pool)
+            await world.until(lambda: not any(box.serving for box in added), 300)
+            for box in added:
+                world.power_off(box.number)
+            assert node.core.node_names == world.names[:2]
+
+    assert simulate(scenario, seed=10, nodes=2, drives=1).anomalies == []

@@ -46,6 +46,7 @@ from node.cluster.state.bootstrap import ClusterBootstrap
 from node.cluster.state.format_files import FormatFileClient
 from node.cluster.state.lock_server import LOCKS_RECOVERING
 from node.cluster.state.membership import Membership, PeerStatus
+from node.cluster.state.node_identity import find_member_at
 from node.cluster.state.pool_edits import remove_pool, replace_node, require_no_move, require_pool
 from node.cluster.state.topology import choose_parity
 from node.runtime.interfaces import Clock, Rng
@@ -146,6 +147,11 @@ class PoolManager:
         known, listed = self._require_cluster_format(), self._settings.node_names
         if old not in known.nodes and not known.drives_of(old):
             raise ClientError(f"{old} is not a node of the cluster: {', '.join(known.nodes)}")
+        if resident := find_member_at(known, new):
+            raise ClientError(
+                f"{new} is the address of the member {resident}; "
+                "a node that moved with its drives needs no replacement"
+            )
         is_listed = known.has_layout and new in listed and new not in known.nodes
         if not is_listed and (old, new) not in find_node_replacements(self._settings, known):
             raise ClientError(

@@ -114,7 +114,9 @@ class UpgradeFinalizer:
     def _get_levels_by_node(self) -> dict[str, int | None]:
         """Returns each node's feature level, or None if it is offline: it may return with another version."""
         cluster, online = self._bootstrap.cluster, self._members.online_peers()
-        nodes = (*self._settings.node_names, *(cluster.nodes if cluster else ()))
+        # Beside a stored layout, listed names are addresses.
+        listed = () if cluster and cluster.has_layout else self._settings.node_names
+        nodes = (*listed, *(cluster.nodes if cluster else ()))
         levels: dict[str, int | None] = dict.fromkeys(nodes)
         for peer in online:
             levels[peer] = self._members.peer_heartbeat_value(peer, LEVEL) or OLDEST

@@ -97,7 +97,8 @@ def node_with(pages: dict[str, Any], alive: tuple[str, ...]) -> tuple[Any, Any]:
         return answer
 
     node = SimpleNamespace(
-        settings=SimpleNamespace(node="a:1", node_names=("a:1", "b:1", "c:1", "d:1")),
+        settings=SimpleNamespace(node="a:1"),
+        node_names=("a:1", "b:1", "c:1", "d:1"),
         clock=SimpleNamespace(monotonic=lambda: 0.0, now=lambda: BEGAN_S + 100.0),
         membership=SimpleNamespace(
             online_peers=lambda: alive, has_no_recent_traffic=lambda peer: peer == "d:1"
