@@ -142,7 +142,9 @@ def check_settings_match_format(settings: Settings, cluster: DriveFormat) -> Non
     Pools that have not been added yet and replacement nodes are not differences: both await an operator's command.
     Once a cluster has formed with a stored layout, the volume list and the parity no longer matter.
     """
-    is_stored = cluster.has_layout and cluster.state is BootstrapState.FORMED
+    # The drives of a joining pool are still forming, but their cluster has formed.
+    is_formed = cluster.state is BootstrapState.FORMED or cluster.has_changed_pools
+    is_stored = cluster.has_layout and is_formed
     awaited = dict(find_node_replacements(settings, cluster))
     problems = [
         problem
