@@ -7,8 +7,6 @@ replacement drive never responds for its predecessor.
 from __future__ import annotations
 
 import asyncio
-import gc
-import weakref
 from collections.abc import Callable, Collection, Coroutine, Iterable
 from dataclasses import dataclass
 from functools import cache, cached_property
@@ -26,6 +24,7 @@ from node.base.protocol import record as records
 from node.cluster.quorum import messages
 from node.cluster.quorum.latency_tracker import LatencyTracker
 from node.cluster.quorum.local_member import LocalSetMember
+from node.cluster.quorum.old_views import OldViews
 from node.cluster.rpc.client import PeerClient
 from node.cluster.rpc.methods import RpcMethod
 from node.cluster.state.membership import Membership
@@ -42,7 +41,6 @@ DRIVES_FULL = "drives_full"  # heartbeat field: mask of drives that refuse new d
 VIEW = "view"  # heartbeat field: number of drive replacements that the node knows of
 CLIENTS = "clients"  # heartbeat field: client requests in the last half second
 LASTING_FAILURE_S = 60.0  # longer than a drive needs to restart and be checked
-_MAX_COLLECT_PAUSE_S = 30.0
 _PLACED_WITH_OBJECT = ("multipart/", "part/", records.VERSION_PREFIX)
 T = TypeVar("T")
 
@@ -184,7 +182,7 @@ class Cluster:
     ) -> None:
         self.me = topology.me
         self.cluster_id = topology.cluster_id
-        self._earlier: list[weakref.ref[SetView]] = []
+        self.old_views = OldViews()
         self.views: tuple[SetView, ...] = ()
         self.update_topology(topology)
         self.member = member
@@ -208,9 +206,7 @@ class Cluster:
 
     def update_topology(self, topology: Topology) -> None:
         """Applies a drive replacement or pool change to all requests that start from now on."""
-        self._earlier = [seen for seen in self._earlier if seen() is not None]
-        self._earlier += [weakref.ref(view) for view in self.views]
-        self._collect_at = self._collect_pause_s = 0.0
+        self.old_views.add(self.views)
         self.nodes = topology.nodes
         self.lock_servers = topology.lock_servers
         self.topology = topology
@@ -238,21 +234,11 @@ class Cluster:
 
     def oldest_placement_revision_in_use(self) -> int:
         """Returns the oldest placement revision that a request on this node still uses."""
-        alive = (seen() for seen in self._earlier)
-        own = min(
-            (view.revision for view in alive if view is not None), default=self.topology.revision
-        )
+        own = self.old_views.find_oldest_revision(self.topology.revision)
         return min(own, self.worker_revisions()[1])
 
     def release_unused_views(self) -> None:
-        """Frees old views that only a failed request's traceback cycle holds. Call it periodically."""
-        now, revision = self.clock.monotonic(), self.topology.revision
-        views = (seen() for seen in self._earlier)
-        if now >= self._collect_at and any(v is not None and v.revision < revision for v in views):
-            gc.collect()
-            # A download may hold its view for hours.
-            self._collect_pause_s = min(2 * self._collect_pause_s + 0.5, _MAX_COLLECT_PAUSE_S)
-            self._collect_at = now + self._collect_pause_s
+        self.old_views.release_unused(self.topology, self.clock.monotonic())
 
     def set_replacement_count(self, view: SetView) -> int:
         return self._by_index.get(view.index, view).number

@@ -30,9 +30,11 @@ class ActiveReads:
         """Registers a read and returns an idempotent function that ends it."""
         token = object()
         self._readings[token] = (self._cluster.clock.monotonic(), view, data_ids)
+        self._cluster.old_views.transfers[token] = view.revision
 
         def end() -> None:
             self._readings.pop(token, None)
+            self._cluster.old_views.transfers.pop(token, None)
 
         return end
 

@@ -126,6 +126,7 @@ class BodyWriter:
         large_bytes = self._plan_large_stripes(geometry, body.size, number, is_part=is_part)
         large = large_bytes > 0
         stripe_bytes = LARGE_STRIPE_DATA_BYTES if large else STRIPE_DATA_BYTES
+        self._cluster.old_views.transfers[data_id] = view.revision
         self._staging += 1
         self._large += large
         self._large_bytes += large_bytes
@@ -134,6 +135,7 @@ class BodyWriter:
                 view, geometry, rotation, body, data_id, number, stripe_bytes, budget_s
             )
         finally:
+            del self._cluster.old_views.transfers[data_id]
             self._staging -= 1
             self._large -= large
             self._large_bytes -= large_bytes

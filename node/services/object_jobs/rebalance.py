@@ -209,6 +209,9 @@ class Rebalancer:
             failed = max((state.failed for state in states), default="")
             if failed and not self._job.paused:
                 raise QuorumLost(f"some keys cannot be moved, such as {failed}")
+            if self._is_waiting_for_old_requests(states):
+                nodes = ", ".join(self._list_nodes_with_old_requests())
+                raise QuorumLost(f"waiting for requests on {nodes} that began before the move")
             kept = max((state.kept for state in states), default="")
             if kept and not self._job.paused:
                 raise QuorumLost(f"cannot delete a previous copy: {kept}")
@@ -218,6 +221,12 @@ class Rebalancer:
             self._blocked_since = None
         self.status.problem = problem or ("paused" if self._job.paused else "")
         self._report_blockers(own, problem)
+
+    def _is_waiting_for_old_requests(self, states: list[_ErasureSetProgress]) -> bool:
+        """Returns whether nothing else is left to do on this node."""
+        is_idle = all(state.rescan_at and not state.scan and not state.clear for state in states)
+        is_open = self._cluster.topology.has_layout and not self._is_old_placement_closed()
+        return is_idle and is_open and not self.have_old_requests_ended()
 
     def _note_problem(self, problem: str) -> str:
         """Returns the problem if it is to be reported."""
@@ -251,11 +260,8 @@ class Rebalancer:
         return self._job.track(_format_subject(view), total=self._expected(view), done=done)
 
     def _report_blockers(self, own: list[SetView], problem: str) -> None:
-        if not problem and not self._is_old_placement_closed():
-            if not self._cluster.topology.has_layout:
-                problem = "cannot finish until every node is online and uses the new placement"
-            elif nodes := ", ".join(self._list_nodes_with_old_requests()):
-                problem = f"cannot finish until earlier requests have ended on {nodes}"
+        if not (problem or self._cluster.topology.has_layout or self.have_old_requests_ended()):
+            problem = "cannot finish until every node is online and uses the new placement"
         left = [v for v in own if v.index not in self._sets or not self._sets[v.index].proven]
         self._job.untrack_all(keep=[_format_subject(view) for view in left])
         for view in left:

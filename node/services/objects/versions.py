@@ -25,6 +25,7 @@ from node.base.errors import (
     HoldfastError,
     LockContended,
     OutcomeUnknown,
+    PlacementChanged,
     PreconditionFailed,
 )
 from node.base.limits import COMMIT_ATTEMPTS, SYNC_BUDGET_S
@@ -367,7 +368,8 @@ class VersionStore:
 
     async def _promote(self, stored: VersionRecords, older: LookupResult, token: bytes) -> None:
         claimed = await stored.promote(older, token)
-        with suppress(ConcurrentWrite):  # a newer write has made it noncurrent again
+        # A newer write may have made it noncurrent again. After a move it keeps both names, which is harmless.
+        with suppress(ConcurrentWrite, PlacementChanged):
             await stored.delete_noncurrent(older.key, claimed)
 
     async def _find_newest_noncurrent(self, stored: VersionRecords) -> LookupResult | None:

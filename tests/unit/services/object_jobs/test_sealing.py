@@ -15,10 +15,12 @@ from node.base.model.objects import DeleteRequest, NewObjectMetadata
 from node.base.protocol import drive_ops
 from node.base.protocol import record as records
 from node.cluster.quorum.group_commit import GroupCommitter
+from node.cluster.quorum.old_views import OLD_VIEW_S
 from node.cluster.shards.upload_bodies import BytesBody
 from node.services.object_jobs.page_mover import PageMover
 from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate, simulate_with
 from tests.unit.services.object_jobs.rebalancing import live_keys
+from tests.unit.services.objects import versioning
 from tests.unit.services.objects.versioning import versioned
 
 LAYOUT = {"nodes": 5, "drives": 1, "pools": (3, 2), "has_layout": True}  # 2+1 and 1+1
@@ -199,7 +201,7 @@ def test_a_download_from_the_previous_set_outlasts_the_move() -> None:
         chunks = reading.chunks()
         received = bytes(await anext(chunks))
         await finish_move(world)
-        for _ in range(int(DRIVE_UNLINK_AFTER_S / SHARD_KEEP_INTERVAL_S) + 2):
+        for _ in range(int(max(DRIVE_UNLINK_AFTER_S, OLD_VIEW_S) / SHARD_KEEP_INTERVAL_S) + 2):
             await asyncio.sleep(SHARD_KEEP_INTERVAL_S)
             await world.on(
                 4, lambda _, d: node.engine.data_path.sources.active_reads.renew_shard_pins(d)
@@ -256,20 +258,32 @@ def test_a_listing_misses_no_key_that_moves_between_its_scans(delimiter: str) ->
 def test_requests_succeed_and_agree_with_a_dict_while_layouts_arrive_late(seed: int) -> None:
     rng = Random(seed)
 
-    async def use(world: InProcessCluster, prefix: str, expected: dict[str, bytes]) -> None:
+    async def use(
+        world: InProcessCluster, prefix: str, expected: dict[str, bytes], written: list[str]
+    ) -> None:
         def at() -> int:
             return rng.randint(1, 5)
 
         key, data = prefix + rng.choice("abc"), rng.randbytes(20)
-        kind = rng.choice(["put", "put", "delete", "batch", "tag", "upload", "bucket"])
+        kind = rng.choice(
+            ["put", "put", "copy", "undo", "delete", "batch", "tag", "upload", "bucket"]
+        )
         if kind == "put":
             await world.put(key, data, at=at())
             expected[key] = data
+        elif kind == "copy" and key in expected:
+            source, key = key, prefix + "a"
+            await world.on(at(), lambda o, d: o.copy("bucket", source, "bucket", key, deadline=d))
+            expected[key] = expected[source]
+            written.append(key)
+        elif kind == "undo" and seed % 2:
+            await versioning.delete(world, key, await versioning.delete(world, key, at=at()), at())
         elif kind == "batch":
             batch = [DeleteRequest(key=prefix + letter) for letter in "abc"]
             results = await world.on(at(), lambda o, d: o.delete_batch("bucket", batch, deadline=d))
             assert not any(isinstance(result, Exception) for result in results), results
             expected.clear()
+            written += [each.key for each in batch]
         elif kind == "delete":
             await world.delete(key, at=at())
             expected.pop(key, None)
@@ -294,6 +308,10 @@ def test_requests_succeed_and_agree_with_a_dict_while_layouts_arrive_late(seed: 
             await world.put("k", data, bucket=prefix, at=at())
             await world.delete("k", bucket=prefix, at=at())
             await world.on(at(), lambda o, d: o.delete_bucket(prefix, deadline=d))
+        written += [key] if kind in ("put", "delete", "upload") else []
+        if seed % 2:
+            listed = await versioning.versions(world, prefix=prefix)
+            assert [each.key for each in listed] == sorted(written)
         assert await world.keys(at=at(), prefix=prefix) == sorted(expected)
         assert key not in expected or await world.get(key, at=at()) == expected[key]
 
@@ -315,8 +333,9 @@ def test_requests_succeed_and_agree_with_a_dict_while_layouts_arrive_late(seed: 
 
         async def client(prefix: str) -> None:
             expected: dict[str, bytes] = {}
+            written: list[str] = []  # the key of each version and delete marker
             while not changing.done():
-                await use(world, prefix, expected)
+                await use(world, prefix, expected, written)
                 await asyncio.sleep(rng.uniform(0, 0.5))
 
         world.publish_topology = publish_late
@@ -431,5 +450,19 @@ def test_a_mover_that_resumes_after_the_move_restores_no_deleted_key(is_paged: b
         resume.set()
         await moving
         assert await world.keys() == []
+
+    run(scenario)
+
+
+def test_a_forgotten_view_delays_a_move_only_for_a_while() -> None:
+    async def scenario(world: InProcessCluster) -> None:
+        forgotten = world.node(2).engine.cluster.views[0]
+        world.set_weights(0, 1)
+        for _ in range(10):
+            await run_jobs(world)
+        assert world.names[1] in world.node(1).maintenance.rebalancer.status.problem
+        await asyncio.sleep(OLD_VIEW_S)
+        await finish_move(world)
+        assert forgotten.revision < world.sealed
 
     run(scenario)
