@@ -19,12 +19,14 @@ LAYOUTS = {
 }
 EVENTS = ["restart", "cut_power", "change_password", "boot_before_the_mounts"]
 EVENTS_WITH_PARITY = ["fail_drive", "fail_drive", "boot_without_a_mount"]
-LONG_EVENTS = ["fill_up", "restore_on_new_machines"]
+LONG_EVENTS = ["fill_up", "restore_on_new_machines", "outgrow_the_drives", "change_addresses"]
 # CI divides the long events among the layouts.
 LONG_EVENTS_IN_CI = {
     "1+0": ["restore_on_new_machines"],
     "1+1": ["replace_every_drive"],
+    "2+1": ["swap_mount_points", "outgrow_the_drives"],
     "2+2": ["fill_up"],
+    "three-nodes": ["change_addresses", "rebuild_on_a_spare"],
 }
 
 
@@ -56,6 +58,8 @@ def test_short_life(name):
 def test_long_life(name, seed):
     layout, events = LAYOUTS[name], 2 * EVENTS + LONG_EVENTS
     if layout.m:
-        events += [*2 * EVENTS_WITH_PARITY, "replace_every_drive"]
+        events += [*2 * EVENTS_WITH_PARITY, "replace_every_drive", "rebuild_on_a_spare"]
+    if layout.drives > 1:
+        events.append("swap_mount_points")
     random.Random(f"{name} {seed}").shuffle(events)
     live_through(layout, seed, events)

@@ -1,6 +1,7 @@
 """The machines of a small installation, set up as the manual describes."""
 
 import contextlib
+import itertools
 import json
 from typing import NamedTuple
 
@@ -26,15 +27,21 @@ class Installation(Servers):
         self.secret = f"{rng.getrandbits(256):064x}"
         self.nodes = range(layout.nodes)
         self.ports = [free_port(3) for _ in self.nodes]
-        self.processes, self.disks, self.clients = {}, [], {}
-        for node in self.nodes:
-            for number in range(1, layout.drives + 1):
-                self.disks.append(Disk(self.dir / f"node{node}/disk{number}", rng.randint(80, 120)))
-                self.callback(self.disks[-1].unmount)
+        self.processes, self.clients, self._bays = {}, {}, itertools.count(1)
+        places = itertools.product(self.nodes, range(layout.drives))
+        self.disks = [self.mount_new_disk(node, rng.randint(80, 120)) for node, _ in places]
         self.start_nodes(self.nodes, "ready/write")
 
+    def mount_new_disk(self, node, mib):
+        disk = Disk(self.dir / f"node{node}/disk{next(self._bays)}", mib)
+        self.callback(disk.unmount)
+        return disk
+
     def node_of(self, disk):
-        return self.disks.index(disk) // self.layout.drives
+        return int(disk.path.parent.name.removeprefix("node"))
+
+    def name_of(self, disk):
+        return f"{self._peer(self.node_of(disk))}{disk.path}" if self.nodes[1:] else disk.path
 
     def url(self, node):
         return f"http://127.0.0.1:{self.ports[node]}"
@@ -59,10 +66,8 @@ class Installation(Servers):
         if self.layout.nodes == 1:
             command += [disk.path for disk in self.disks]
         else:
-            disks = f"disk{{1...{self.layout.drives}}}"
-            volumes = (f"{self._peer(each)}{self.dir}/node{each}/{disks}" for each in self.nodes)
             settings |= {
-                "HOLDFAST_VOLUMES": " ".join(volumes),
+                "HOLDFAST_VOLUMES": " ".join(map(self.name_of, self.disks)),
                 "HOLDFAST_NODE": self._peer(node),
                 "HOLDFAST_PEER_LISTEN": self._peer(node),
                 "HOLDFAST_CLUSTER_SECRET": self.secret,

@@ -5,7 +5,7 @@ import random
 import time
 from collections import Counter
 
-from tests.servers.process import until
+from tests.servers.process import free_port, until
 
 from .contents import Contents, Refused
 from .installation import Installation
@@ -166,6 +166,59 @@ class Owner(contextlib.ExitStack):
             disk.replace()
             until("the drive to be formatted", (disk.path / "format.json").exists, 60)
             self._wait_until_healthy()
+
+    def swap_mount_points(self):
+        self.repair()
+        self.site.stop_nodes([0])
+        disks = [disk for disk in self.site.disks if self.site.node_of(disk) == 0]
+        for disk in disks:
+            disk.unmount()
+        disks[0].path, disks[-1].path = disks[-1].path, disks[0].path
+        for disk in disks:
+            disk.mount()
+        self.site.start_nodes([0])
+
+    def change_addresses(self):
+        self.repair()
+        self.site.ports = [free_port(3) for _ in self.site.nodes]
+        self.restart()
+
+    def _add_successor(self, disk, extra_mib=0):
+        site = self.site
+        new = site.mount_new_disk(site.node_of(disk), disk.mib + extra_mib)
+        site.command("drive", "add", site.name_of(new), "--yes", "--wait")
+        site.disks[site.disks.index(disk)] = new
+
+    def _remove(self, disk, *options):
+        self.site.command("drive", "remove", self.site.name_of(disk), "--yes", "--wait", *options)
+        disk.unmount()
+
+    def rebuild_on_a_spare(self):
+        self.repair()
+        self._add_successor(disk := self.rng.choice(self.working))
+        self._fail(disk)
+        eventually(self._check_claims_of_one_failure)
+        self._remove(disk, "--lost")
+        self._wait_until_healthy()
+
+    def _check_claims_of_one_failure(self):
+        assert read_tolerance(self.site.status()) == self.layout.m - 1
+
+    def outgrow_the_drives(self):
+        """Moves to larger drives when the old ones are full."""
+        self.repair()
+        self.check_everything()
+        count, old = 0, list(self.site.disks)
+        while self._put_succeeds(f"filler{count}", 4 * MIB):
+            count += 1
+        for disk in old:
+            self._add_successor(disk, 80)
+        for disk in old:
+            self._remove(disk)
+        self.contents.check(0)
+        for number in range(count + 1):
+            self.contents.delete("plain", f"filler{number}")
+        self._wait_until_healthy()
 
     def _choose_nodes(self):
         return self.rng.sample(self.site.nodes, self.rng.randint(1, self.layout.nodes))
