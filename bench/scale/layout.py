@@ -62,8 +62,8 @@ def start_move(cluster: ScaleCluster) -> None:
     wait_until(lambda: any(read_layout(cluster).weights[1:]), 120, "the start of the move", 0.05)
 
 
-def measure_put_s(cluster: ScaleCluster, objects: int) -> float:
-    generator = build_load_generator(cluster, "put", "", objects)
+def measure_put_s(cluster: ScaleCluster, objects: int, prefix: str = "") -> float:
+    generator = build_load_generator(cluster, "put", prefix, objects)
     with cluster.measure() as cost:
         counters, _ = generator.run_phase("put", SATURATING_CONNECTIONS, objects)
     if counters.errors:
@@ -81,6 +81,8 @@ def measure_move(objects: int, drives: int) -> dict[str, float]:
         with cluster.measure() as cost:
             wait_until(lambda: not read_layout(cluster).former_weights, TIMEOUT_S, "the move", 0.1)
         layout = read_layout(cluster)
+        # The speed of a shared machine varies, so the PUTs surround the move.
+        put_s = (put_s + measure_put_s(cluster, objects // 4 + 1, "later/")) / 2
     keys = map(name_key, range(objects))
     cluster_id = bytes.fromhex(layout.cluster_id)
     moved = sum(pool_index_for_key(cluster_id, BUCKET, key, layout.weights) for key in keys)

@@ -46,6 +46,11 @@ class JobHandle:
         """Whether an operator has paused the job. Loops check this between steps."""
         return self._is_paused()
 
+    @property
+    def are_clients_busy(self) -> bool:
+        """Whether the client load is above a tenth, so that long steps would show in their latency."""
+        return self._admission.compute_spare_limit() < 9
+
     # ---- steps ----------------------------------------------------------------------------------
     def step(self) -> AbstractAsyncContextManager[None]:
         """Waits until one unit of work may start. Steps must not nest, and deadlines start inside them."""

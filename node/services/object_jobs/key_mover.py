@@ -31,7 +31,7 @@ from node.services.buckets.listing import KeyLister
 from node.services.buckets.registry import BucketRegistry
 from node.services.jobs.job import JobHandle
 from node.services.object_jobs.move_check import MoveChecker, describe_obstacle
-from node.services.object_jobs.page_mover import MOVE_PAGE_KEYS, PageMover
+from node.services.object_jobs.page_mover import PageMover
 from node.services.objects.upload_records import (
     PART_PREFIX,
     UPLOAD_PREFIX,
@@ -41,6 +41,8 @@ from node.services.objects.version_names import parse_noncurrent_record_name
 from node.services.repair.key_repair import KeyRepairer
 from node.services.repair.relocate import KeyRelocator
 
+PAGE_KEYS = 128
+BUSY_PAGE_KEYS = 32  # a client's request waits behind a whole page on each drive
 MOVE_CONCURRENCY = 4  # keys per range
 MAX_MOVE_RANGES = 2  # per process, however many sets are rebalancing: each key holds stripe buffers
 
@@ -203,10 +205,11 @@ class KeyMover:
             if not one.key.startswith(_SYSTEM_KEYS) or one.key.startswith(_NONCURRENT_KEYS):
                 target = self._cluster.set_for_key(*one.placed_by)
                 by_target.setdefault(target.index, []).append((one.key, one.placed_by))
+        size = BUSY_PAGE_KEYS if self._job.are_clients_busy else PAGE_KEYS
         return [
-            dict(some[at : at + MOVE_PAGE_KEYS])
+            dict(some[at : at + size])
             for some in by_target.values()
-            for at in range(0, len(some), MOVE_PAGE_KEYS)
+            for at in range(0, len(some), size)
         ]
 
     def _get_sets(

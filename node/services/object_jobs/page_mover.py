@@ -35,7 +35,6 @@ from node.cluster.shards import stripes
 from node.services.buckets.registry import BucketRegistry
 from node.services.repair.page_repair import find_agreed_keys
 
-MOVE_PAGE_KEYS = 128
 _BATCH_BYTES = 2 * MIB  # of new shards in one group commit
 _KEYS_PER_YIELD = 16  # encoded between yields to the event loop, in which client requests wait
 
