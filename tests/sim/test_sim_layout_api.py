@@ -95,6 +95,9 @@ def test_drive_becomes_a_mirror_as_planned() -> None:
         for field in ("codes", "tolerance", "spare_drives"):
             assert layout["summary"][field] == plan["after"][field]
         assert list_roles(layout) == ["spare", "active", "active"]
+        info = await operator.world.client.request(1, "GET", "/minio/admin/v3/info")
+        drives = json.loads(info.body)["servers"][0]["drives"]
+        assert [d["disk_index"] for d in drives if d["pool_index"] == 0] == [0, 1]
 
         # A working drive is given up only with consent, even though a spare restores the tolerance.
         for route, body in (

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import Counter
+from itertools import takewhile
 from typing import Any
 
 import msgspec
@@ -28,7 +30,14 @@ class _Quota(msgspec.Struct):
 
 # ---- nodes and drives -------------------------------------------------------------------------------
 def _render_drives(status: models.ClusterStatus, node: models.Node) -> list[dict[str, Any]]:
-    return [_render_drive(status, node, drive) for drive in node.drives]
+    # mc adds up the first k drives of each set, so it needs their positions there, not their numbers on the node.
+    earlier = takewhile(lambda other: other.name != node.name, status.nodes)
+    positions = Counter(drive.set for other in earlier for drive in other.drives)
+    found = []
+    for drive in node.drives:
+        found.append(_render_drive(status, node, drive) | {"disk_index": positions[drive.set]})
+        positions[drive.set] += 1
+    return found
 
 
 def _render_drive(
@@ -50,7 +59,6 @@ def _render_drive(
         "local": node.this,
         "pool_index": -1 if drive.set is None and drive.role != "active" else 0,
         "set_index": -1 if drive.set is None else drive.set,
-        "disk_index": drive.index,
     }
 
 
