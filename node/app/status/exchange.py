@@ -28,8 +28,8 @@ from node.app.status.admin_messages import (
 )
 from node.app.status.drive_facts import build_drive_facts
 from node.app.status.interfaces import NodeStatusSource
-from node.app.status.layout.new_drives import NewDriveHandler
 from node.app.status.local_report import LocalReporter
+from node.app.status.new_drives import NewDriveHandler
 from node.app.status.reports import (
     NodeReport,
 )

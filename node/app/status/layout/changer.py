@@ -18,7 +18,7 @@ from node.app.status.admin_messages import NewDrivesRequest
 from node.app.status.exchange import StatusExchange
 from node.app.status.interfaces import NodeStatusSource
 from node.app.status.layout import names, plans
-from node.app.status.layout.new_drives import NewDrive
+from node.app.status.new_drives import NewDrive
 from node.base.errors import ClientError, Unavailable
 from node.cluster.drives.format_file import DriveFormat, LayoutEdit
 from node.cluster.drives.layout_edits import find_free_drive_number, put_drive
