@@ -212,6 +212,8 @@ class NodeController:
                 return ""
             if repair["paused"]:
                 return "repair is paused"
+            if not oldest_s:
+                return "checking that only offline drives still miss writes"
             if problem := repair.get("problem"):
                 return f"repair is blocked ({problem}); --force does not wait for it"
             return "repair is restoring missed writes"
