@@ -724,6 +724,7 @@ class CatalogPage(msgspec.Struct, array_like=True, frozen=True, tag=106):
     floor: bytes
     more: bool
     same: bool = False  # the entries match the request's digest and are omitted
+    is_rebuilding: bool = False  # only for ListEntries: the drive may lack keys
 
 
 class PendingEntry(msgspec.Struct, array_like=True, frozen=True):

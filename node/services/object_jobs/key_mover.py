@@ -238,7 +238,8 @@ class KeyMover:
     ) -> tuple[list[drive_ops.CatalogEntry], bytes | None]:
         """Returns one page of the range in key order, and the cursor after it if the range continues."""
         view, op = self._get_view(request), drive_ops.ListEntries(request.after, request.limit)
-        pages = await self._fetch_pages(view, op)
+        may_be_proof = bool(request.sealed) or not self._cluster.topology.has_layout
+        pages = await self._fetch_pages(view, op, view.n if may_be_proof else view.read_quorum)
         if len(pages) < view.read_quorum:
             raise QuorumLost("too few drives respond to rebalance their erasure set")
         horizon = min((p.entries[-1].key for p in pages if p.more and p.entries), default=None)
@@ -255,18 +256,18 @@ class KeyMover:
         return [newest[key] for key in sorted(newest)], horizon
 
     async def _fetch_pages(
-        self, view: SetView, op: drive_ops.ListEntries
+        self, view: SetView, op: drive_ops.ListEntries, wanted: int
     ) -> list[drive_ops.CatalogPage]:
-        """Returns a page for each drive of a read quorum, if one responds. Those that equal the first one are empty."""
+        """Returns the pages of `wanted` drives, if so many respond. Those that equal the first one are empty."""
         cluster = self._cluster
         # A replacement drive omits the keys that it is still missing, so it must not count towards the quorum.
         rebuilding = cluster.rebuilding_slots(view)
         members = cluster.members_by_preference(view)
         slots = [slot for member in members for slot in member.slots if slot not in rebuilding]
         pages: list[drive_ops.CatalogPage] = []
-        for some in (slots[:1], slots[1 : view.read_quorum], slots[view.read_quorum :]):
+        for some in (slots[:1], slots[1:wanted], slots[wanted:]):
             # Any drive's commit flag resolves an entry, so all drives are asked about one in doubt.
-            if len(pages) >= view.read_quorum and all(e.decided for p in pages for e in p.entries):
+            if len(pages) >= wanted and all(e.decided for p in pages for e in p.entries):
                 break
             if pages and all(e.decided for e in pages[0].entries):  # the digest omits this flag
                 op = msgspec.structs.replace(op, known=drive_ops.catalog_page_digest(pages[0]))
@@ -276,6 +277,7 @@ class KeyMover:
             pages += [
                 one for (one,) in responses.values() if isinstance(one, drive_ops.CatalogPage)
             ]
+            pages = [page for page in pages if not page.is_rebuilding]  # heartbeats may lag
         return pages
 
     async def _list_open_uploads(self, request: MoveRequest) -> dict[str, Name]:

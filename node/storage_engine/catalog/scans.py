@@ -40,7 +40,7 @@ class ScanOps:
         may_match = op.known and not op.epochs and not catalog.segments.missing
         if may_match and self._compute_catalog_page_digest(op) == op.known:
             return drive_ops.CatalogPage(
-                (), catalog.floor, False, True
+                (), catalog.floor, False, True, catalog.rebuilding
             ), catalog.has_unsynced_rows()
         limit = min(max(op.limit, 0), MAX_PAGE)
         found: list[drive_ops.CatalogEntry] = []
@@ -54,7 +54,8 @@ class ScanOps:
             if entry is not None:
                 found.append(entry)
                 named += len(entry.data)
-        return drive_ops.CatalogPage(tuple(found), catalog.floor, more), catalog.has_unsynced_rows()
+        page = drive_ops.CatalogPage(tuple(found), catalog.floor, more, False, catalog.rebuilding)
+        return page, catalog.has_unsynced_rows()
 
     def read_catalog_entries(self, op: drive_ops.ReadEntries) -> tuple[drive_ops.Reply, bool]:
         catalog = self._catalog

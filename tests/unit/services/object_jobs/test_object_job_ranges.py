@@ -142,16 +142,18 @@ def test_lifecycle_scan_survives_a_power_off(victim: int) -> None:
 
 @pytest.mark.parametrize("role", ["coordinator", "executor"])
 def test_rebalance_survives_a_power_off(role: str) -> None:
+    keys = [f"k{number:03}" for number in range(180)]  # enough for the cursor to be stored first
+
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
-        for key in KEYS:
+        for key in keys:
             await world.put(key, key.encode())
         world.set_weights(1, 3)
         off: list[int] = []
 
         def cut_power() -> None:
             requests = list_scan_requests()
-            if not off and len(requests) >= 24 and requests[-1][0] != requests[0][0]:
+            if not off and len(requests) >= 54 and requests[-1][0] != requests[0][0]:
                 off.append(requests[0 if role == "coordinator" else -1][0])
                 asyncio.get_running_loop().call_later(0.003, world.power_off, off[0])
 
@@ -181,8 +183,8 @@ def test_rebalance_survives_a_power_off(role: str) -> None:
         await move(world)
         await world.repair()
         assert live_keys(world, 1) == copied, "all copies were made without the node"
-        assert len(copied) > len(KEYS) / 2 and live_keys(world, 0) == set(KEYS) - copied
-        for key in KEYS:
+        assert len(copied) > len(keys) / 2 and live_keys(world, 0) == set(keys) - copied
+        for key in keys:
             assert await world.get(key, at=5) == key.encode()
 
     simulate(scenario, nodes=8, drives=1, pools=(4, 4))

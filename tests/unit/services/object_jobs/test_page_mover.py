@@ -8,8 +8,8 @@ from contextlib import suppress
 
 import pytest
 
-from node.base.errors import PlacementChanged
-from node.services.object_jobs import page_mover
+from node.base.errors import PlacementChanged, QuorumLost
+from node.services.object_jobs import key_mover, page_mover
 from tests.fakes.catalog_rows import count_work
 from tests.fakes.in_process_cluster import make_data, simulate_with
 from tests.fakes.mixed_pools import MixedPools
@@ -89,3 +89,24 @@ def test_client_wins_before_each_round_of_a_page(monkeypatch: pytest.MonkeyPatch
     for chosen in range(6):
         simulate_with(MixedPools, scenario, codes=CODES)
         assert interrupted[-1] == chosen
+
+
+def test_an_empty_replacement_proves_nothing_while_heartbeats_lag() -> None:
+    async def scenario(world: MixedPools) -> None:
+        await world.bucket()
+        await put_small_keys(world, 2)
+        world.power_off(1)
+        await world.replace(1, 0)
+        world.set_weights(0, 1)
+        node = world.node(1)
+        node.engine.cluster.rebuilding_slots = lambda view: frozenset()
+        run_range = node.engine.scheduler.executor.handlers["rebalance"]
+        request = key_mover.encode(key_mover.MoveRequest(world.revision, 0, 0.0, b"b", None, 9))
+        result = await world.spawn(node.process, run_range(request))
+        assert key_mover.decode_move_result(result).misplaced == 2
+        world.power_off(2)
+        await world.detect_failures()
+        with pytest.raises(QuorumLost, match="too few drives"):
+            await world.spawn(node.process, run_range(request))
+
+    simulate_with(MixedPools, scenario, codes=("1+1", "2+2"))
