@@ -163,9 +163,12 @@ def list_secret_warnings(
     if is_listed and resolved.values["cluster_secret"].text is None:
         return [f"set HOLDFAST_CLUSTER_SECRET on every node to the value in {stored.path}"]
     if "cluster_secret" in stored.values and not stored.is_used_by(settings):
+        names = decode_inherited(stored.values.get(INHERITED, "{}"))
+        copied = [BY_NAME[n].env_variable for n in names if resolved.values[n].origin == "default"]
         return [
             "the drives still hold the previous cluster secret, which is needed until `holdfast status --check` "
             f"passes. Only then, back up and delete {layout.SECRETS_NAME}* on every drive, and restart the node"
+            + (f". First configure {', '.join(copied)}, which that file provides" if copied else "")
         ]
     if is_cluster and stored.values.get("root_password") not in (
         None,

@@ -55,6 +55,9 @@ async def test_node_inherits_secrets_and_settings(first, tmp_path):
     check_launch(first, HOLDFAST_VOLUMES=str(tmp_path / "a"))
     (tmp_path / "own.toml").write_text('webhooks = ""')
     assert not serve("a", "b", HOLDFAST_CONFIG="own.toml").settings.webhooks
+    assert "HOLDFAST_REGION, HOLDFAST_WEBHOOKS" in str(
+        serve("a", "b", **OWN, **STRONG).settings.warnings
+    )
     with pytest.raises(ConfigError, match="already used"):
         await join(token, "c")
 
@@ -167,3 +170,9 @@ async def test_peer_port_stays_closed_under_weak_secret(start, env, cause):
 def test_unusable_address_is_refused(given):
     with pytest.raises(ValueError, match="not an address"):
         choose_peer_address(given, serve("first").settings, None)
+
+
+def test_default_address_is_that_of_the_default_route(monkeypatch):
+    routes = [["Iface", "Destination"], ["other", "000011AC"], ["lo", "00000000"]]
+    monkeypatch.setattr("node.app.joining.addresses.read_table", lambda _: routes)
+    assert choose_peer_address("", serve("first").settings, None) == "127.0.0.1:9002"
