@@ -114,7 +114,10 @@ def _call(method: Any, **arguments: Any) -> Any:
 
 def describe_identities(iam: Any) -> dict[str, Any]:
     return {
-        "all": _call(iam.get_account_authorization_details),
+        "users": iam.list_users()["Users"],
+        "groups": iam.list_groups()["Groups"],
+        "roles": iam.list_roles()["Roles"],
+        "policies": iam.list_policies(Scope="Local")["Policies"],
         "keys": iam.list_access_keys(UserName="app")["AccessKeyMetadata"],
     }
 

@@ -55,6 +55,16 @@ async def grow_and_shrink(operator):
     assert operator.has_faults or [each for each in later if " at 2:" not in each] == []
 
 
+async def add_sets_and_empty_one(operator):
+    """Some keys stay in their set, and others move twice."""
+    for number in (1, 2, 3, 1, 2, 3):
+        await operator.add_drive(number)
+    await operator.change(set_code, 2, 1)
+    assert len(operator.slot_paths) == 9
+    await operator.change(remove_drive, operator.find_drive("/node2/disk2"))
+    assert len(operator.slot_paths) == 6 and len(operator.layout.spares) == 2
+
+
 def test_planned_changes_fail_no_request():
     operate(grow_and_shrink, nodes=1, drives=1, workers=2)
 
@@ -62,9 +72,10 @@ def test_planned_changes_fail_no_request():
 @pytest.mark.parametrize(
     "seed", [1, *(pytest.param(seed, marks=pytest.mark.full) for seed in range(2, 21))]
 )
-def test_nodes_freeze_and_lose_power_at_each_revision(seed):
+@pytest.mark.parametrize(("story", "nodes"), [(grow_and_shrink, 1), (add_sets_and_empty_one, 3)])
+def test_nodes_freeze_and_lose_power_at_each_revision(story, nodes, seed):
     workers = 2 if seed % 4 == 3 else 1
-    operate(grow_and_shrink, seed=seed, has_faults=True, nodes=1, drives=1, workers=workers)
+    operate(story, seed=seed, has_faults=True, nodes=nodes, drives=1, workers=workers)
 
 
 @pytest.fixture

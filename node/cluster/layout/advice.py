@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import astuple
 
@@ -34,9 +35,11 @@ def _rank(each: Assessment) -> tuple[int, ...]:
     return *(min(count, _AMPLE_TOLERANCE) for count in astuple(each.tolerance)), each.usable_bytes
 
 
-def list_missing_spares(layout: DriveFormat, facts: Facts) -> list[str]:
-    """Returns a sentence for each node's lost or offline drives in a set, unless spares can take them over."""
-    absent = layout.slots_by_id.keys() - facts.keys()
+def list_missing_spares(
+    layout: DriveFormat, facts: Facts, awaited: Collection[str] = ()
+) -> list[str]:
+    """Returns a sentence for each node's absent drives in a set, unless they are `awaited` or spares can take over."""
+    absent = layout.slots_by_id.keys() - {*facts, *awaited}
     layout = use_spares(layout, facts, absent)
     found = []
     for ids, group in group_slots_by_node(layout, absent):

@@ -101,9 +101,12 @@ def _list_problems(
         for d in layout.slots_by_id
         if d not in facts and (delay_s := controller.seconds_until_takeover(d)) is not None
     }
-    if not delays_s and not list_vacant_slots(layout):
+    vacant = list_vacant_slots(layout)
+    if not delays_s and not vacant:
         return
-    yield from list_missing_spares(layout, facts)
+    # Until its delay has passed, a drive is expected back, and has a remedy of its own.
+    awaited = [d for d in layout.slots_by_id if delays_s.get(d) != 0 and d not in vacant]
+    yield from list_missing_spares(layout, facts, awaited)
     yield from controller.takeover_problems
     kept = use_spares(layout, facts, delays_s).slots_by_id
     for drive_id, delay_s in delays_s.items():
