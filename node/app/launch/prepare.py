@@ -13,6 +13,7 @@ from node.app.launch.folders import (
     Folder,
     check_folders,
     create_missing_folders,
+    has_other_nodes,
     inspect_added_drives,
     inspect_folders,
     select_own_drives,
@@ -54,13 +55,16 @@ def prepare_launch(resolved: ResolvedSettings) -> Launch:
     HOLDFAST_VOLUMES is a drive that is not mounted yet, and the node waits for it.
     """
     creates_folders = _creates_folders(resolved)
-    volumes = parse_setting_values(resolved, [])["volumes"] or ()
+    parsed = parse_setting_values(resolved, [])
+    volumes = parsed["volumes"] or ()
     is_single = len(node_names(volumes)) == 1
-    folders = inspect_folders([volume.path for volume in volumes if is_single])
-    is_invited = bool(resolved.values["join"].text) or has_traces_of_join(folders)
-    if not (is_single and (creates_folders or is_invited)):  # its credentials must be configured
-        paths = _build_settings(resolved, StoredSecrets()).local_drive_paths
-        folders = folders or inspect_folders(paths)
+    folders = inspect_folders([v.path for v in volumes if is_single or v.node == parsed["node"]])
+    is_invited = is_single and (bool(resolved.values["join"].text) or has_traces_of_join(folders))
+    # A node of a cluster has stored secrets only if it began as a single node, or joined.
+    has_secrets = any(each.format and SECRETS_NAME in each.credential_files for each in folders)
+    has_grown = has_secrets and has_other_nodes(folders)
+    if not (is_invited or has_grown or (is_single and creates_folders)):
+        _build_settings(resolved, StoredSecrets())  # its credentials must be configured
     listed, added = [folder.path for folder in folders], inspect_added_drives(folders)
     folders += added
     list_awaited = partial(list_awaited_drives, resolved)
@@ -73,8 +77,7 @@ def prepare_launch(resolved: ResolvedSettings) -> Launch:
     seed = require_seed_format(folders) if is_new and is_invited else None
     is_new = is_new and seed is None
     stored = StoredSecrets()
-    # A node of a cluster has stored secrets only if it began as a single node, or joined.
-    if is_single or any(each.format and SECRETS_NAME in each.credential_files for each in folders):
+    if is_single or has_secrets:
         stored = stored_secrets.load_secrets(resolved, folders)
     if is_single and is_new and not stored.values:
         stored = stored_secrets.generate_secrets(resolved, folders)
@@ -86,6 +89,12 @@ def prepare_launch(resolved: ResolvedSettings) -> Launch:
             raise
         hint = f"If this node generated its credentials, restore {SECRETS_NAME} to a drive instead"
         raise ConfigError(f"{error}\n{hint}") from error
+    if is_new and settings.address:
+        raise ConfigError(
+            f"the node address {settings.address} is set, but the drives are empty. Mount them or, if they "
+            "are lost, run `holdfast node remove NODE --lost` and `holdfast node invite` in the cluster. "
+            "To create a new, empty store, omit --node and HOLDFAST_NODE"
+        )
     uses_file = not has_password and "root_password" in stored.values
     if not has_password:
         check_fallback(settings, stored, folders)

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from node.app.joining.addresses import choose_peer_address
 from node.app.joining.protocol import decode_token, encode_token
 from node.base.errors import ClientError, ConfigError, OutcomeUnknown, Unavailable
-from node.cluster.drives.format_file import encode_format
+from node.cluster.drives.format_file import BootstrapState, encode_format
 from tests.servers.process import free_port
 from tests.unit.app.joining.inviting import InvitingNode, join, make_layout
 from tests.unit.app.launching import OWN, serve, server, snapshot
@@ -109,6 +109,21 @@ async def test_folder_with_data_is_left_untouched(first, name, tmp_path):
     with pytest.raises(ConfigError, match="left untouched"):
         await join(await first.invite(), "a", "b")
     assert snapshot(Path()) == before and len(first.cluster.nodes) == 1
+
+
+async def test_joined_node_starts_with_a_list_of_new_addresses(first, tmp_path):
+    await join(await first.invite(), "a")
+    node = first.cluster.nodes[-1]
+    formed = replace(first.cluster, node=node, state=BootstrapState.FORMED)
+    (tmp_path / "a/format.json").write_bytes(encode_format(formed))
+    settings = serve(HOLDFAST_VOLUMES=f"x:1/first y:1{tmp_path}/a", HOLDFAST_NODE="y:1").settings
+    assert (settings.node, settings.root_password) == (node, first.settings.root_password)
+
+
+def test_node_with_an_address_and_empty_drives_creates_no_store():
+    with pytest.raises(ConfigError, match="node invite"):
+        serve("a", HOLDFAST_NODE="node3:9002", **OWN)
+    assert not os.path.exists("a")
 
 
 async def test_lost_response_is_repeated(first):
