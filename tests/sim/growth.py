@@ -97,11 +97,12 @@ class Operator:
         async def command():
             exchange, deadline = node.status_exchange, world.now + 30
             running = {world.boxes[each].name for each in self.running}
-            spares = {drive.id for drive in self.layout.spares if drive.node in running}
+            active = (d for d in self.layout.drives if d.state is MemberState.ACTIVE)
+            expected = {drive.id for drive in active if drive.node in running}
             while True:
                 await exchange.refresh_stale_reports(deadline)
                 facts = exchange.collect_drive_facts()
-                if spares <= facts.keys() or world.now > deadline:
+                if expected <= facts.keys() or world.now > deadline:
                     break
                 await asyncio.sleep(0.5)
             try:

@@ -45,10 +45,12 @@ def format_progress(layout: Json) -> list[str]:
     lines = list(layout["pending"])
     if move := layout["move"]:
         line = f"{move['moved']:,} keys moved ({format_bytes(move['bytes'])})"
-        if move["left"]:
+        if move["problem"]:
+            line += f"; blocked: {move['problem']}"
+        elif move["left"]:
             line += f", at most {move['left']:,} left"
             line += f", about {format_duration(move['eta_s'])}" if move["eta_s"] else ""
-        lines.append(line + (f" ({move['problem']})" if move["problem"] else ""))
+        lines.append(line)
     for each in layout["rebuilds"]:
         name = f"the rebuild of {each['node']}{each['path']}"
         if each["problem"]:

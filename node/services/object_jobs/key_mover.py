@@ -14,6 +14,7 @@ from itertools import compress
 
 import msgspec
 
+from erasure.errors import NotEnoughShards
 from node.base.errors import DataCorrupt, HoldfastError, QuorumLost, Unavailable
 from node.base.limits import REPAIR_DEADLINE_S, REPAIR_GROUP_KEYS
 from node.base.model.versions import (
@@ -225,8 +226,8 @@ class KeyMover:
         self, one: MisplacedKey, source: SetView, target: SetView, error: HoldfastError
     ) -> str:
         text = f"{_format_key(one.key)}: {error}"
-        if isinstance(error, DataCorrupt):
-            return f"{text}; see `holdfast heal unreadable --scan`"
+        if isinstance(error, DataCorrupt) or isinstance(error.__cause__, NotEnoughShards):
+            return f"{text}; restore or delete what `holdfast heal unreadable --scan` lists"
         cluster = self._cluster
         reason = describe_obstacle(cluster, target, range(target.n))
         if not reason and len(online := cluster.online_slots(source)) <= source.n // 2:

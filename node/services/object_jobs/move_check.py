@@ -41,7 +41,7 @@ def describe_obstacle(cluster: Cluster, view: SetView, slots: Collection[int]) -
         slot = view.slots[at]
         drive = f"drive {slot.path} of {slot.node}"
         if slot.is_vacant:
-            return f"{drive} is lost: add a spare with `holdfast drive add` (see `holdfast layout`)"
+            return f"{drive} is lost: add the spare that `holdfast status` asks for"
         if at not in online:
             return f"{drive} is offline: bring it back, or replace it"
         if at in full:

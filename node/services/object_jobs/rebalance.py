@@ -113,7 +113,8 @@ class _MoveRanges:
         scan.failed = moved.failed or scan.failed
         due = self.cluster.clock.monotonic() + (DELETE_DELAY_S if self.view.stamp else MOVE_GRACE_S)
         self.state.clear.update(dict.fromkeys(moved.moved, due))
-        self.status.moved += len(moved.moved)
+        if not self.state.kept:  # otherwise each scan finds the same keys again
+            self.status.moved += len(moved.moved)
         self.status.moved_bytes += moved.moved_bytes
         self.progress.add(moved.seen, moved.moved_bytes)
         if moved.rest_after is None:

@@ -98,7 +98,8 @@ class KeyRelocator:
         record = found.record
         if record is None or record.kind == RecordKind.TOMBSTONE:
             return 0
-        if record.parts and not record.inline:  # a move that is blocked must not copy it repeatedly
+        # A blocked move must not copy data repeatedly, and deleting an unreadable object must unblock it.
+        if record.parts:
             there = await self._lookup.find(target, catalog_key, deadline=deadline)
             if there.supersedes_previous_set:
                 return 0

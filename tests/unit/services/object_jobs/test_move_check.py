@@ -132,6 +132,27 @@ def test_shards_that_the_target_corrupts_are_restored(damaged: int) -> None:
     simulate_with(MixedPools, scenario, codes=("1+0", "2+2"))
 
 
+@pytest.mark.parametrize("is_versioned", [False, True])
+@pytest.mark.parametrize("size", [SMALL, LARGE])
+def test_unreadable_object_blocks_the_move_until_it_is_deleted(
+    size: int, is_versioned: bool
+) -> None:
+    async def scenario(world: MixedPools) -> None:
+        await world.bucket()
+        if is_versioned:
+            await versioning.versioned(world)
+        version = await versioning.put(world, "k", make_data(size))
+        await asyncio.sleep(1)
+        corrupt(world, "k", list_intact_shards(world, 0, "k"))
+        world.set_weights(0, 1)
+        assert "restore or delete" in await move_until_blocked(world)
+        await versioning.delete(world, "k", version if is_versioned else "")
+        await move(world)
+        assert live_keys(world, 0) == live_keys(world, 1) == set()
+
+    simulate_with(MixedPools, scenario, codes=("1+0", "2+2"))
+
+
 @pytest.mark.parametrize("state", ["offline", "lost", "full"])
 def test_unusable_target_drive_is_named_and_a_full_source_drains(state: str) -> None:
     async def scenario(world: MixedPools) -> None:
