@@ -123,8 +123,8 @@ class OwnEntry:
         assert layout is not None and own is not None
         how = "declared lost and removed" if own.state is MemberState.LOST else "removed"
         remedy = (
-            f"this node was {how} from the cluster: stop it. To use the machine again, wait until "
-            "all objects are healthy, empty its drives and add it with `holdfast node invite`"
+            f"this node was {how} from the cluster: stop it. To use the machine again, check that "
+            "`holdfast heal unreadable` lists nothing, empty its drives and add it with `holdfast node invite`"
         )
         self._formation.bootstrap.waiting_for = (remedy,)
         self._core.log.warning("node is no longer a member", remedy=remedy)

@@ -50,8 +50,10 @@ def list_missing_spares(
         if len(group) == sum(layout.drives_by_id[d].node == node for d in ids):
             places.append("on a node outside the erasure set (`holdfast node invite`)")
         spares = f"{len(group)} spare drives" if group[1:] else "a spare drive"
+        if needed_bytes := measure_needed_capacity(ids, facts):
+            spares += f" with room for {format_size(needed_bytes)}"
         found.append(
             f"rebuilding {', '.join(str(layout.drives_by_id[d]) for d in group)} needs {spares} "
-            f"with room for {format_size(measure_needed_capacity(ids, facts))} {' or '.join(places)}"
+            + " or ".join(places)
         )
     return found

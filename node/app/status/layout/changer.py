@@ -182,7 +182,7 @@ class LayoutChanger:
                 await self._call_drive_node(node, paths[node], add=True)
             except ClientError as error:
                 raise ClientError(
-                    f"{error}. Drives that were added before stay, and repeating the command adds the rest"
+                    f"{error}. Drives that were added before stay, and are skipped when you repeat the command"
                 ) from error
         return self._record_applied(plan, await self._wait_for_drives(paths))
 

@@ -88,9 +88,11 @@ def build_plan(
 ) -> models.LayoutPlan:
     """The plan's id covers both layouts, the `warnings` and whether it is weaker."""
     given_up = find_drives_given_up(before, after)
-    # Giving up an offline drive loses no shard that is available now.
-    present = set_drive_states(before, given_up - facts.keys(), MemberState.LOST)
-    now, then = assess(present, facts).tolerance, assess(after, facts).tolerance
+    # Vacant slots can be filled again, and must not hide that new sets are weaker for good.
+    now, then = (
+        assess(set_drive_states(each, each.drives_by_id, MemberState.ACTIVE), facts).tolerance
+        for each in (before, after)
+    )
     is_cancelled = before.coming_weights is not None and after.coming_weights is None
     online = [
         f"{before.drives_by_id[d]} is online, and objects lack its shards until they are rebuilt"
@@ -102,14 +104,14 @@ def build_plan(
         id=blake2b(msgspec.msgpack.encode(content), digest_size=12).hexdigest(),
         revision=before.revision,
         steps=(*_list_member_steps(before, after, given_up), *_list_set_steps(before, after)),
-        before=summarize(present, facts),
+        before=summarize(before, facts),
         after=summarize(after, facts),
         bytes_to_move=estimate_bytes_to_move(before, after, facts),
         weaker=weaker,
         warnings=(
             *warnings,
             *online,
-            *_list_write_outages(present, given_up, facts),
+            *_list_write_outages(before, given_up, facts),
             *list_missing_spares(after, omit_lost_drives(after, facts)),
         ),
         advice=list_advice(after, facts),

@@ -70,6 +70,17 @@ def test_concurrent_change_never_alters_a_confirmed_plan() -> None:
                 assert confirmed(other) == other
 
 
+def test_vacant_slot_does_not_hide_a_weaker_set() -> None:
+    wide = changes.set_code(LAYOUT, FACTS, 2, 2)
+    wide = replace(wide, weights=wide.final_weights, coming_weights=None)
+    lost = changes.remove_drive(wide, FACTS, wide.pools[1].drive_ids[0], lost=True)
+    for n in range(1, 5):
+        lost = put_drive(lost, LayoutDrive(id=f"{n:02}" * 16, node="a:1", number=n, path=f"/s{n}"))
+    facts = {drive.id: DriveFacts(capacity_bytes=1 << 40) for drive in lost.drives}
+    plan = plans.build_plan(lost, changes.set_code(lost, facts, 2, 2), facts)
+    assert plan.weaker and plan.before.tolerance == plan.after.tolerance
+
+
 def test_plan_survives_small_changes_of_free_space() -> None:
     rng, found = random.Random(1), set()
     for _ in range(10):
