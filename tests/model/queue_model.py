@@ -32,7 +32,7 @@ from tests.model.queue_drive import Entry, Rows, Slots
 TARGETS = (2, 3)
 LATE_SLOT = 3  # offline at first in a scenario with an outage
 LAST_EPOCH = 99
-VIEW = SimpleNamespace(read_quorum=2)
+VIEW = SimpleNamespace(read_quorum=2, vacant=frozenset())
 
 LOST = "a missed write is neither repaired nor queued"
 STUCK = "the queue cannot drain"

@@ -16,7 +16,14 @@ PORTS = {"node.runtime.interfaces", "node.cluster.drives.dispatcher", "node.runt
 IMPLEMENTATIONS = ("node.runtime.drive_", "node.cluster.rpc.transport.")
 # The users of each port. node.app.machine, compose and process only inject the implementations.
 USERS = {
-    "PeerTransport": {"node.cluster.rpc.client", "node.cluster.rpc.link", "node.app.machine"},
+    "PeerTransport": {
+        "node.cluster.rpc.client",
+        "node.cluster.rpc.link",
+        "node.app.machine",
+        # These send single messages to addresses that are not peers yet, each with its own timeout.
+        "node.cluster.rpc.probes",
+        "node.app.joining.protocol",
+    },
     "PeerConnection": {"node.cluster.rpc.link"},
     "PeerStream": {
         "node.cluster.rpc.link",

@@ -142,7 +142,7 @@ class BootstrapCluster:
         async def change_layout(edit: LayoutEdit, _deadline: float) -> None:
             if not self.has_majority:
                 raise HoldfastError("no majority")
-            assert (old := bootstrap.cluster) is not None
+            old = bootstrap.cluster
             bootstrap.merge_peer_format(
                 msgspec.structs.replace(edit(old), revision=old.revision + 1)
             )

@@ -42,9 +42,9 @@ def record_ops(world: InProcessCluster) -> set[str | None]:
     for node in world.up():
         member = node.engine.cluster.member
 
-        def recording(items, made, *, deadline, run_ops=member.run_drive_ops):
+        def recording(items, made, stamp=None, *, deadline, run_ops=member.run_drive_ops):
             ops.update(peek_operation_name(op) for _, op in items)
-            return run_ops(items, made, deadline=deadline)
+            return run_ops(items, made, stamp, deadline=deadline)
 
         member.run_drive_ops = recording
     return ops
