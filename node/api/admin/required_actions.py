@@ -83,6 +83,8 @@ def _list_hardware_actions(status: ClusterStatus) -> Iterator[RequiredAction]:
     full = []
     if (layout := status.layout) and layout.lost:
         problem = f"redundancy is reduced by the loss of {', '.join(layout.lost)}"
+        if not status.write_ready:
+            problem += ", and writes fail"
         remedy = "; ".join(layout.problems) or "see `holdfast layout`"
         yield RequiredAction(kind="drive", problem=problem, remedy=remedy)
     for node in status.nodes:

@@ -20,6 +20,8 @@ def build_drive_facts(reports: Mapping[str, NodeReport]) -> dict[str, DriveFacts
         stored_bytes = drive.live_bytes or 0
         room_bytes = measure_room(drive, sharing[drive.location.file_system] or 1)
         found[drive.drive_id] = DriveFacts(
-            capacity_bytes=stored_bytes + room_bytes, stored_bytes=stored_bytes
+            capacity_bytes=stored_bytes + room_bytes,
+            stored_bytes=stored_bytes,
+            is_rebuilding=drive.is_rebuilding,
         )
     return found

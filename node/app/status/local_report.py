@@ -72,6 +72,7 @@ class LocalReporter:
             saturated=drive.saturated,
             reserve_bytes=usage.reserve_bytes,
             location=self._locations.get(drive.path, DriveLocation()),
+            is_rebuilding=usage.rebuilding,
         )
 
     def build_report(self) -> NodeReport:

@@ -35,6 +35,7 @@ class DriveReport(msgspec.Struct, array_like=True, frozen=True):
     saturated: bool = False
     reserve_bytes: int | None = None  # None from older versions
     location: DriveLocation = DriveLocation()
+    is_rebuilding: bool = False
 
 
 class ErasureSetScanReport(msgspec.Struct, array_like=True, frozen=True):

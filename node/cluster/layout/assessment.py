@@ -21,6 +21,7 @@ class DriveFacts:
 
     capacity_bytes: int
     stored_bytes: int = 0
+    is_rebuilding: bool = False
 
 
 Facts = Mapping[str, DriveFacts]  # by id, of the online drives only

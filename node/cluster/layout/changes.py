@@ -123,10 +123,13 @@ def _give_up(layout: DriveFormat, facts: Facts, drives: Sequence[LayoutDrive]) -
     layout = set_drive_states(layout, ids, MemberState.LOST)
     for number, row, _ in (layout.slots_by_id[d] for d in sorted(ids & layout.slots_by_id.keys())):
         pool = layout.pools[number]
-        left = sum(layout.drives_by_id[d].state is not MemberState.LOST for d in pool.sets[row])
+        kept = (d for d in pool.sets[row] if layout.drives_by_id[d].state is not MemberState.LOST)
+        left = sum(
+            d not in facts or not facts[d].is_rebuilding for d in kept
+        )  # offline ones may return
         if left < pool.geometry.k and layout.may_hold_keys(number):
             raise ClientError(
-                f"an erasure set of {format_code(pool.geometry)} would keep {left} of its drives, "
+                f"an erasure set of {format_code(pool.geometry)} would keep {left} of its complete drives, "
                 "and nothing could rebuild its objects. Bring the drives back, or restore a backup"
             )
     return use_spares(layout, facts)
@@ -200,9 +203,11 @@ def _require_write_quorum(layout: DriveFormat, facts: Facts, pool: Pool) -> None
     for ids in pool.sets:
         missing = [layout.drives_by_id[d] for d in ids if d not in facts]
         if len(ids) - len(missing) < pool.geometry.write_quorum:
+            remedy = f"bring back {missing[0]}, or let a spare take over with `holdfast drive remove --lost`"
+            if missing[0].state is MemberState.LOST:
+                remedy = "first add the spare that `holdfast status` asks for"
             raise ClientError(
-                f"objects cannot leave an erasure set that accepts no writes: bring back "
-                f"{missing[0]}, or let a spare take over with `holdfast drive remove --lost`"
+                f"objects cannot leave an erasure set that accepts no writes: {remedy}"
             )
 
 

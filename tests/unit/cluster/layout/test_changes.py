@@ -202,6 +202,15 @@ def test_the_last_copy_is_never_declared_lost():
         hardware.plan(changes.remove_drive, hardware.id_of("n1:1/d1"), lost=True)
 
 
+def test_a_spare_counts_as_a_copy_only_once_it_is_rebuilt():
+    hardware = Hardware(1, 2, 1)
+    spare = hardware.add("n1:1")
+    hardware.finish(hardware.plan(changes.remove_drive, hardware.id_of("n1:1/d1"), lost=True))
+    facts = hardware.facts | {spare: DriveFacts(capacity_bytes=8 * TB, is_rebuilding=True)}
+    with pytest.raises(ClientError, match="nothing could rebuild"):
+        changes.remove_drive(hardware.layout, facts, hardware.id_of("n1:1/d2"), lost=True)
+
+
 def test_a_spare_must_fit_and_keep_the_tolerance():
     hardware = Hardware(3, 1, 1, stored_tb=7)
     failed = hardware.id_of("n3:1/d1")
