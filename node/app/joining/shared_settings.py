@@ -42,8 +42,9 @@ def list_required_settings(values: Values) -> list[str]:
     """Returns the names of the settings that cannot be inherited."""
     own = _select_configured(values)
     names = [name for name in _LOCAL if name in own]
-    names += (name for name in _SECRETS if not can_store(own[name]))
-    if values["replication_targets"].path:  # the credentials in that file may be renewed
+    names += (name for name in _SECRETS if name in own and not can_store(own[name]))
+    # The credentials in that file may be renewed.
+    if "replication_targets" in own and values["replication_targets"].path:
         names.append("replication_targets")
     return names
 
