@@ -54,9 +54,8 @@ class HeldLock:
         self._service = service
         self._runner = pursuit
         self._keeper = keeper
-        self._grantors = (
-            pursuit.round.granted
-        )  # shared until the servers change, to include late grants
+        # Shared until the servers change, to include late grants.
+        self._grantors = pursuit.round.granted
         self._released = False
 
     def valid(self) -> bool:

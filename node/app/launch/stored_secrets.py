@@ -144,9 +144,8 @@ def _is_secret_missing(settings: Settings, drives: Sequence[Folder]) -> bool:
 def list_secret_warnings(
     resolved: ResolvedSettings, settings: Settings, stored: StoredSecrets, folders: Sequence[Folder]
 ) -> list[str]:
-    is_listed = (
-        len(settings.node_names) > 1
-    )  # a cluster that grew by joining keeps its secrets on the drives
+    # A cluster that grew by joining keeps its secrets on the drives.
+    is_listed = len(settings.node_names) > 1
     is_cluster = is_listed or has_other_nodes(folders)
     if _is_secret_missing(settings, select_own_drives(folders)):
         restore = "" if is_listed else f"restore {layout.SECRETS_NAME} to a drive or "

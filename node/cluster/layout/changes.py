@@ -124,9 +124,8 @@ def _give_up(layout: DriveFormat, facts: Facts, drives: Sequence[LayoutDrive]) -
     for number, row, _ in (layout.slots_by_id[d] for d in sorted(ids & layout.slots_by_id.keys())):
         pool = layout.pools[number]
         kept = (d for d in pool.sets[row] if layout.drives_by_id[d].state is not MemberState.LOST)
-        left = sum(
-            d not in facts or not facts[d].is_rebuilding for d in kept
-        )  # offline ones may return
+        # Offline ones may return.
+        left = sum(d not in facts or not facts[d].is_rebuilding for d in kept)
         if left < pool.geometry.k and layout.may_hold_keys(number):
             raise ClientError(
                 f"an erasure set of {format_code(pool.geometry)} would keep {left} of its complete drives, "
@@ -182,8 +181,8 @@ def _begin_move(
         weights = [w and _weigh(p, facts) for p, w in zip(layout.pools, weights, strict=True)]
     changed = replace(
         layout,
-        placement=layout.placement
-        + 1,  # a node that does not know the new sets must not fence buckets
+        # A node that does not know the new sets must not fence buckets.
+        placement=layout.placement + 1,
         pools=(*_mark_retiring(layout, retired).pools, *new),
         weights=(*layout.weights, *(0 for _ in new)),
         coming_weights=(*weights, *(_weigh(pool, facts) for pool in new)),

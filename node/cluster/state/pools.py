@@ -317,9 +317,8 @@ class PoolManager:
         grown = replace(cluster, pools=(*cluster.pools, pool))
         if cluster.has_layout:
             grown = add_members_of_listed_pool(grown, number, self._settings.volumes)
-            grown = replace(
-                grown, placement=cluster.placement + 1
-            )  # as in node.cluster.layout.changes
+            # A node that does not know the new sets must not fence buckets.
+            grown = replace(grown, placement=cluster.placement + 1)
         if sum(weight > 0 for weight in weights) == 1:  # a sole pool's weight moves no key
             weights = tuple(w and self._placement_weight(grown, i) for i, w in enumerate(weights))
         coming = (*weights, self._placement_weight(grown, number))

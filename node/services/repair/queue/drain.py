@@ -42,9 +42,8 @@ class RepairStatus:
 
     queue: int = 0
     oldest_s: float = 0.0
-    oldest_repairable_s: float = (
-        0.0  # without the entries that wait for an offline drive or a rebuild
-    )
+    # Without the entries that wait for an offline drive or a rebuild.
+    oldest_repairable_s: float = 0.0
     repaired: int = 0
     failed: int = 0
     last_error: str = ""
