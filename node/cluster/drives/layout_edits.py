@@ -75,7 +75,7 @@ def hand_over_slots(layout: DriveFormat, successors: Mapping[str, str]) -> Drive
 
 
 def replace_drive(layout: DriveFormat, old: str, new: str, path: str) -> DriveFormat:
-    """Puts an empty drive in the place of another one of the same node, with its number and its slot, if any."""
+    """Replaces a drive with an empty one on the same node, which takes over its number and any slot."""
     former = layout.drives_by_id[old]
     state = former.state if former.state is MemberState.LEAVING else MemberState.ACTIVE
     if old in layout.slots_by_id:
