@@ -12,7 +12,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from fractions import Fraction
 from hashlib import blake2b
 
 from erasure.errors import GeometryError
@@ -67,28 +66,19 @@ def pool_index_for_key(cluster_id: bytes, bucket: str, key: str, weights: Sequen
             return pool
         if weight:
             personalization = _POOL_PERSON + pool.to_bytes(2, "little")
-            if _hash_key(cluster_id, bucket, key, personalization) * total < weight * _HASH_RANGE:
+            if hash_key(cluster_id, bucket, key, personalization) * total < weight * _HASH_RANGE:
                 return pool
             total -= weight
     return 0
 
 
-def rank_pool_in_move(pool: int, before: Sequence[int], after: Sequence[int]) -> int:
-    """Ranks pools so that a change of weights moves keys only to pools of a higher rank.
-
-    Keys move between two pools only because the newer one's share of itself and all older pools has changed.
-    """
-    old, new = (Fraction(each[pool], sum(each[: pool + 1]) or 1) for each in (before, after))
-    return pool * ((new > old) - (new < old))
-
-
 def set_index_for_key(cluster_id: bytes, bucket: str, key: str, sets: int) -> int:
-    return _hash_key(cluster_id, bucket, key, _SET_PERSON) % _require_positive(sets, "sets")
+    return hash_key(cluster_id, bucket, key, _SET_PERSON) % _require_positive(sets, "sets")
 
 
 def compute_rotation(cluster_id: bytes, bucket: str, key: str, nodes_in_set: int) -> int:
     """Returns the index, within the set, of the node whose first drive holds shard 0."""
-    return _hash_key(cluster_id, bucket, key, _ROTATION_PERSON) % _require_positive(
+    return hash_key(cluster_id, bucket, key, _ROTATION_PERSON) % _require_positive(
         nodes_in_set, "nodes"
     )
 
@@ -105,7 +95,7 @@ def shard_of_slot(slot: int, rotation: int, drives_per_node: int, n: int) -> int
     return (slot - rotation * drives_per_node) % n
 
 
-def _hash_key(cluster_id: bytes, bucket: str, key: str, personalization: bytes) -> int:
+def hash_key(cluster_id: bytes, bucket: str, key: str, personalization: bytes) -> int:
     # The length prefix distinguishes ("a", "b/c") from ("ab", "/c").
     name = bucket.encode("utf-8", "surrogatepass")
     digest = blake2b(

@@ -115,9 +115,9 @@ class CatalogFiller:
             self._pool, self._cluster_id = found.first_pool, bytes.fromhex(found.cluster_id)
             if len(found.pools) > 1:
                 raise ValueError("only a cluster with one pool can be filled")
-            if found.drive_id not in found.slots_by_id:
+            if found.drive_id not in found.slots_by_drive:
                 continue  # a spare
-            _, set_index, slot = found.slots_by_id[found.drive_id]
+            _, set_index, slot = found.slots_by_drive[found.drive_id]
             if set_index == 0:
                 nodes_in_set.add(found.node)
             catalog = Catalog(

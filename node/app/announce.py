@@ -84,9 +84,8 @@ def _find_weakest_pool(node: Node) -> tuple[int, tuple[str, ...]]:
     layout = node.formation.bootstrap.cluster
     if layout is None or not layout.has_layout:
         return node.require_engine().topology.parity, node.core.settings.local_drive_paths
-    pools = (pool for number, pool in enumerate(layout.pools) if layout.may_hold_keys(number))
-    pool = min(pools, key=lambda each: each.parity)
-    return pool.parity, tuple(layout.drives_by_id[each].path for each in pool.drive_ids)
+    parity = min(each.parity for each in layout.sets_with_keys)
+    return parity, tuple(drive.path for drive in layout.drives if drive.id in layout.slots_by_drive)
 
 
 def _write_url_file(path: Path, text: str) -> None:

@@ -129,7 +129,7 @@ class LocalDrives:
             return f"{path} holds the missing drive {drive.path}, which returns with its data"
         if stored.replaces is not None:
             return ""
-        if stored.drive_id in layout.slots_by_id or self._is_any_set_degraded():
+        if stored.drive_id in layout.slots_by_drive or self._is_any_set_degraded():
             raise ClientError(
                 f"{path} is a former drive of this cluster, and may hold the only copy of some data while "
                 "an erasure set is degraded: add an empty drive, or wait until the cluster is healthy"

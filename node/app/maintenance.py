@@ -84,7 +84,7 @@ class Maintenance:
             require_data_elsewhere=admin.require_data_elsewhere,
         )
         self.layout = LayoutController(
-            core.settings, cluster, formation.bootstrap, formation.agreement, observations
+            core.settings, cluster, formation.bootstrap, formation.agreement, observations, core.cpu
         )
 
         log = get_logger("holdfast.repair")
@@ -165,7 +165,7 @@ def _build_rebalancer(
     core: ProcessCore, steps: MoveSteps, path: DataPath, job: JobHandle
 ) -> Rebalancer:
     def expected_keys(view: SetView) -> int:
-        drives = (d for d in core.dispatcher.local_drives() if d.drive_id in view.drive_of)
+        drives = (d for d in core.dispatcher.local_drives() if d.drive_id in view.slot_ids)
         return max((d.usage.keys_estimate for d in drives if d.usage is not None), default=0)
 
     return Rebalancer(

@@ -21,6 +21,7 @@ from node.base.limits import DRIVE_MESSAGE_BYTES, MIB
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
 from node.storage_engine.errors import DriveError, from_os_error
+from node.storage_engine.slot_list import parse_slot_list
 
 # A drive is reported as full for this long after refusing data, or until that data fits with this share to spare.
 DRIVE_FULL_S = 60.0
@@ -102,6 +103,9 @@ class _Topology(msgspec.Struct):
 
 def parse_slot(data: bytes) -> int | None:
     """Returns the drive's position in its erasure set, or None if format.json does not list the drive."""
+    if slots := parse_slot_list(data):
+        top = slots.serving.get(parse_drive_id(data))
+        return top.position if top else None
     with contextlib.suppress(msgspec.MsgspecError):
         found = msgspec.json.decode(data, type=_Topology)
         for pool in found.pools:
@@ -119,6 +123,9 @@ def has_several_sets(data: bytes) -> bool:
 
 def has_no_parity(data: bytes) -> bool:
     """Returns whether format.json lists the drive in an erasure set without parity."""
+    if slots := parse_slot_list(data):
+        top = slots.serving.get(parse_drive_id(data))
+        return top is not None and top.no_parity
     with contextlib.suppress(msgspec.MsgspecError):
         found = msgspec.json.decode(data, type=_Topology)
         return any(

@@ -42,7 +42,7 @@ def write_keys(
         row = row_format.REGISTER + name
         value = row_format.encode(row, row_format.RegisterRow(epoch, (entry,)))
         usage = rec.usage_contribution(record)
-        for slot, drive_id in enumerate(view.drive_of):
+        for slot, drive_id in enumerate(view.slot_ids):
             if not misses(key, slot):
                 catalog = catalogs[drive_id]
                 before = usage_of_key_state(catalog.load_key_state(name))

@@ -36,6 +36,7 @@ from node.base.limits import (
 )
 from node.base.model.objects import NewObjectMetadata
 from node.cluster.drives.dispatcher import DriveDispatcher
+from node.cluster.drives.layout_sets import find_node_starts
 from node.cluster.quorum.cluster import DRIVES_ONLINE, VIEW
 from node.cluster.quorum.epoch_cache import EpochCache
 from node.cluster.rpc.methods import RpcMethod
@@ -624,6 +625,7 @@ class InProcessCluster:
                 node=node,
                 drive=drive,
                 drive_id=self.disks[node][drive].drive_id,
+                slot_id=self.disks[node][drive].drive_id,
                 path=f"/{node}/disk{drive + 1}",
                 is_vacant=self.disks[node][drive].drive_id in self.vacant,
             )
@@ -635,6 +637,7 @@ class InProcessCluster:
             index=index,
             pool=pool,
             slots=slots,
+            starts=find_node_starts([slot.node for slot in slots]),
             geometry=Geometry(k=n - parity, n=n),
             system_geometry=Geometry(k=n - n // 2, n=n),
             view=sum(self.disks[s.node][s.drive].replaced for s in slots),

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from erasure.geometry import Geometry
+from node.cluster.drives.layout_sets import find_node_starts
 from node.cluster.state.topology import DriveSlot, ErasureSet, Topology
 from tests.fakes.in_process_cluster import InProcessCluster
 from tests.fakes.memory_drive import MemoryDisk
@@ -44,6 +45,7 @@ class MixedPools(InProcessCluster):
                 node=self.names[at],
                 drive=drive,
                 drive_id=disk.drive_id,
+                slot_id=disk.drive_id,
                 path=f"/disk{drive + 1}",
                 is_vacant=disk.drive_id in self.vacant,
             )
@@ -53,6 +55,7 @@ class MixedPools(InProcessCluster):
             index=pool,
             pool=pool,
             slots=slots,
+            starts=find_node_starts([slot.node for slot in slots]),
             geometry=code,
             system_geometry=Geometry(k=code.n - code.n // 2, n=code.n),
             view=sum(disk.replaced for disk in disks),

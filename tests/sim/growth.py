@@ -59,7 +59,7 @@ class Operator:
 
     @property
     def slot_paths(self) -> list[str]:
-        return sorted(self.layout.drives_by_id[d].path for d in self.layout.slots_by_id)
+        return sorted(self.layout.drives_by_id[d].path for d in self.layout.slots_by_drive)
 
     def find_drive(self, path: str) -> str:
         return next(drive.id for drive in self.layout.drives if drive.path == path)
@@ -157,11 +157,11 @@ class Operator:
         for drive in (each for each in layout.drives if each.node in running):
             if drive.state is MemberState.RELEASED:
                 return f"{drive} is not emptied"
-            if drive.state is MemberState.ACTIVE and drive.id in layout.slots_by_id:
+            if drive.state is MemberState.ACTIVE and drive.id in layout.slots_by_drive:
                 process = world.room.drives[drive.path].process
                 if not process or not process.catalog or process.catalog.rebuilding:
                     return f"{drive} is not rebuilt"
-        holders = {layout.drives_by_id[d].node for d in layout.slots_by_id} & running
+        holders = {layout.drives_by_id[d].node for d in layout.slots_by_drive} & running
         return "" if set(layout.voters) & running == holders else f"{layout.voters} are the voters"
 
     async def check_objects(self) -> None:

@@ -104,7 +104,7 @@ async def collect_tombstones(
         for key, epoch in _collectable(world):
             if is_deleting(key):
                 continue
-            for drive_id in view.drive_of:
+            for drive_id in view.slot_ids:
                 number = int(by_id[drive_id].split("/")[1].removeprefix("node"))
                 box = world.boxes[number]
                 if box.serving and box.proc is not None and box.node is not None:

@@ -84,7 +84,9 @@ async def release(world: SimulatedCluster, drive_id: str) -> None:
 
 async def hand_over(world: SimulatedCluster, old: str, new: str) -> None:
     await world.change_layout(
-        lambda now: layout_edits.hand_over_slots(now, {old: new}) if old in now.slots_by_id else now
+        lambda now: (
+            layout_edits.hand_over_slots(now, {old: new}) if old in now.slots_by_drive else now
+        )
     )
 
 
@@ -131,13 +133,13 @@ def test_enrollment_waits_for_a_majority() -> None:
         world.power_on(1)
         await asyncio.sleep(12)
         candidate = stored(world.drive(1, 2))
-        assert candidate.replaces in layout(world).slots_by_id
+        assert candidate.replaces in layout(world).slots_by_drive
         assert node(world).formation.bootstrap.waiting_for
         with pytest.raises(Unavailable):
             await add(world, world.add_drive(1))
         world.power_on(2)
         world.power_on(3)
-        await world.until(lambda: candidate.drive_id in layout(world).slots_by_id, 30)
+        await world.until(lambda: candidate.drive_id in layout(world).slots_by_drive, 30)
         assert len(layout(world).spares) == 1
 
     run(scenario, nodes=3, drives=2)

@@ -18,7 +18,7 @@ async def change_without_first_node(operator, k, m):
         layout = operator.layout
         others = (drive for drive in layout.drives if drive.node != "node1:9002")
         is_emptied = all(drive.state is MemberState.ACTIVE for drive in others)
-        return is_emptied and len(layout.slots_by_id) == k + m
+        return is_emptied and len(layout.slots_by_drive) == k + m
 
     await operator.begin(set_code, k, m)
     await operator.world.until(has_ended, MOVE_S)

@@ -314,7 +314,7 @@ class ClusterAdminService:
         drives[node.core.settings.node] = self._exchange.local.build_report().drives
         levels = [peer.versions.get(LEVEL, OLDEST) for peer in peers]
         move = None
-        if cluster and cluster.former_weights:
+        if cluster and (cluster.former_weights or cluster.former_ranges):
             move = pool_status.describe_rebalance_progress(self._exchange.reports_of_online_nodes())
         return models.Pools(
             pools=pool_status.describe_pools(cluster, node.core.settings.pools, drives),

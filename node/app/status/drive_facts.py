@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from node.app.status.reports import NodeReport
 from node.app.status.sets import measure_room
-from node.cluster.layout.assessment import DriveFacts
+from node.cluster.layout.assessment import DriveFacts, SlotFacts
 
 
 def build_drive_facts(reports: Mapping[str, NodeReport]) -> dict[str, DriveFacts]:
@@ -22,6 +22,10 @@ def build_drive_facts(reports: Mapping[str, NodeReport]) -> dict[str, DriveFacts
         found[drive.drive_id] = DriveFacts(
             capacity_bytes=stored_bytes + room_bytes,
             stored_bytes=stored_bytes,
-            is_rebuilding=drive.is_rebuilding,
+            slots={
+                drive.drive_id: SlotFacts(
+                    stored_bytes=stored_bytes, is_rebuilding=drive.is_rebuilding
+                )
+            },
         )
     return found

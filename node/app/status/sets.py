@@ -41,12 +41,10 @@ def assess_sets(cluster: Cluster, reports: Mapping[str, NodeReport]) -> list[Set
     """Returns the state of each set, from heartbeats and the reports of the online nodes."""
     drives = {(node, d.index): d for node, report in reports.items() for d in report.drives}
     sharing = Counter(filter(None, (d.location.file_system for d in drives.values())))
-    weights = cluster.topology.weights
-    pools = {each.index: each.pool for each in cluster.topology.sets}
-    sets_in_pool = Counter(pools.values())
+    shares = cluster.topology.shares
     found = []
     for view in cluster.views:
-        k, quorum, pool = view.geometry.k, view.geometry.write_quorum, pools[view.index]
+        k, quorum = view.geometry.k, view.geometry.write_quorum
         online = cluster.online_slots(view)
         usable = [view.slots[slot] for slot in online - cluster.rebuilding_slots(view)]
         known = [d for s in usable if (d := drives.get((s.node, s.drive))) and d.total_bytes]
@@ -65,10 +63,10 @@ def assess_sets(cluster: Cluster, reports: Mapping[str, NodeReport]) -> list[Set
                 read_tolerance=min(len(usable) - max(k, view.read_quorum), max(shards - k, 0)),
                 write_tolerance=min(len(usable) - quorum, max(writable - quorum, 0)),
                 margin=min(len(usable) - k, max(writable - k, 0)),
-                is_full=writable < quorum <= len(usable) and weights[pool] > 0,
+                is_full=writable < quorum <= len(usable) and shares[view.index] > 0,
                 free_bytes=k * rooms[quorum - 1],
                 protected_free_bytes=k * rooms[-1],
-                key_share=weights[pool] / sum(weights) / sets_in_pool[pool],
+                key_share=shares[view.index],
                 shares_disk=len(set(disks)) < len(disks),
             )
         )

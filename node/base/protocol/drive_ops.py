@@ -805,6 +805,9 @@ class DriveHealthReport(msgspec.Struct, array_like=True, frozen=True, tag=109):
     unconverted_bytes: int = 0  # small shards that have yet to move from the catalog to segments
     needs_recount: bool = False  # the usage counters lack their checksums
     journal_problem: str = ""  # why a drive without parity cannot copy its catalog
+    lacks_data: bool = False  # its rebuild stored a record without its data
+    # The report of each open slot by id, unless the drive holds exactly its top slot. The other fields are totals.
+    slots: tuple[tuple[bytes, DriveHealthReport], ...] = ()
 
 
 class FenceState(msgspec.Struct, array_like=True, frozen=True, tag=111):

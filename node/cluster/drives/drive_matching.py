@@ -26,7 +26,7 @@ def list_expected_drives(layout: DriveFormat, node: str) -> list[LayoutDrive]:
 
 
 def is_released(layout: DriveFormat, drive: LayoutDrive) -> bool:
-    return drive.state is MemberState.RELEASED and drive.id not in layout.slots_by_id
+    return False
 
 
 def match_drives(
@@ -141,9 +141,9 @@ def _build_binding(layout: DriveFormat, probe: DriveClassification) -> DriveBind
     if (drive := probe.member) is None:
         return DriveBinding(probe.path)
     label = f"spare-{drive.number}"
-    if place := layout.slots_by_id.get(drive.id):
-        pool, row, position = place
-        label = f"{sum(len(each.sets) for each in layout.pools[:pool]) + row}-{position}"
+    if slots := layout.slots_by_drive.get(drive.id):
+        first, position = layout.places_by_slot[slots[0].id]
+        label = f"{first.index}-{position}"
     if probe.is_wrong_drive:
         return DriveBinding(probe.path, drive.number, label, problem=probe.reason)
     if probe.kind is DriveStartupState.CANDIDATE or is_released(layout, drive):

@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import enum
 import functools
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import cached_property
 from typing import Any, TypeVar
 
@@ -27,11 +27,14 @@ import msgspec
 
 from erasure.errors import GeometryError
 from erasure.geometry import Geometry, group_drives
+from erasure.key_ranges import POINTS, KeyPoints, Ranges, measure_shares
+from erasure.planning.model import Plan
 from node.base.errors import ConfigError
 from node.base.limits import MAX_NODE_DRIVES, MIB
+from node.cluster.drives.layout_sets import LayoutSet, Slot
 from node.cluster.drives.members import LayoutDrive, LayoutNode, MemberState
 
-MAX_FORMAT_BYTES = 4 * MIB  # four times the size needed for MAX_VOLUMES drives
+MAX_FORMAT_BYTES = 4 * MIB
 T = TypeVar("T")
 
 VERSION = 4
@@ -50,8 +53,7 @@ class BootstrapState(enum.StrEnum):
 class Pool(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     """A group of nodes and their erasure sets. `generations` counts the drive replacements in each slot of `sets`.
 
-    A removed pool stays in the list, so that pool and set numbers never change. In a stored layout, `nodes` and
-    `drives_per_node` describe the pool when it was created, because spares may have taken over slots since.
+    A removed pool stays in the list, so that pool and set numbers never change.
     """
 
     nodes: tuple[str, ...]
@@ -60,7 +62,6 @@ class Pool(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     sets: tuple[tuple[str, ...], ...]
     generations: tuple[tuple[int, ...], ...]
     removed: bool = False
-    is_retiring: bool = False  # it is removed as soon as it holds no keys
 
     @property
     def geometry(self) -> Geometry:
@@ -121,6 +122,10 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     The fields after `pools` belong to a stored layout. `voters` choose its next revision and are the lock servers;
     `voters_revision` counts their changes. Requests under a placement older than `sealed` are refused.
     `history` pairs the latest revisions with random ids, which tell two values of one revision apart.
+
+    In a stored layout, `pools` and `weights` never change, and only define the points of keys. `ranges` assigns those
+    to `sets`, and `former_ranges` is set during a step. A change runs until it reaches `plan`; cancelling it returns to
+    `undo_plan`.
     """
 
     cluster_id: str
@@ -139,6 +144,12 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     pools: tuple[Pool, ...]
     members: tuple[LayoutNode, ...] = ()
     drives: tuple[LayoutDrive, ...] = ()
+    sets: tuple[LayoutSet, ...] = ()
+    next_set: int = 0
+    ranges: Ranges = ()
+    former_ranges: Ranges | None = None
+    plan: Plan = ()
+    undo_plan: Plan = ()
     voters: tuple[str, ...] = ()
     voters_revision: int = 0
     sealed: int = 0
@@ -169,15 +180,51 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         return {drive.id: drive for drive in self.drives}
 
     @cached_property
-    def slots_by_id(self) -> dict[str, tuple[int, int, int]]:
-        """Maps the id of each drive that holds a slot to (pool, set, slot)."""
-        return {
-            drive_id: (number, row, position)
-            for number, pool in enumerate(self.pools)
-            if not pool.removed
-            for row, ids in enumerate(pool.sets)
-            for position, drive_id in enumerate(ids)
-        }
+    def sets_by_index(self) -> dict[int, LayoutSet]:
+        return {each.index: each for each in self.sets}
+
+    @cached_property
+    def places_by_slot(self) -> dict[str, tuple[LayoutSet, int]]:
+        """Maps the id of each slot to its set and position."""
+        return {slot.id: (each, at) for each in self.sets for at, slot in enumerate(each.slots)}
+
+    @cached_property
+    def slots_by_drive(self) -> dict[str, list[Slot]]:
+        """Has only the drives that hold a slot."""
+        found: dict[str, list[Slot]] = {}
+        for each in self.sets:
+            for slot in each.slots:
+                found.setdefault(slot.drive, []).append(slot)
+        return found
+
+    @cached_property
+    def key_points(self) -> KeyPoints:
+        counts = [len(pool.sets) for pool in self.pools]
+        return KeyPoints(bytes.fromhex(self.cluster_id), self.weights, counts)
+
+    @cached_property
+    def shares(self) -> Mapping[int, int]:
+        """The share of each set that owns keys, by ascending index."""
+        return dict(sorted(measure_shares(self.ranges).items()))
+
+    @cached_property
+    def sets_with_keys(self) -> tuple[LayoutSet, ...]:
+        """The sets that own keys, and those that keys are leaving."""
+        indexes = {index for _, index in (*self.ranges, *(self.former_ranges or ()))}
+        return tuple(each for each in self.sets if each.index in indexes)
+
+    @cached_property
+    def current_plan(self) -> Plan:
+        """The sets once the running step has ended, in the order of `shares`."""
+        return tuple(self.sets_by_index[i].with_share(share) for i, share in self.shares.items())
+
+    @property
+    def final_plan(self) -> Plan:
+        return self.plan or self.current_plan
+
+    @cached_property
+    def planned_drives(self) -> frozenset[str]:
+        return frozenset(drive for each in self.final_plan for drive in each.drives)
 
     def drives_of(self, node: str) -> tuple[LayoutDrive, ...]:
         return tuple(drive for drive in self.drives if drive.node == node)
@@ -185,14 +232,12 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     @property
     def spares(self) -> tuple[LayoutDrive, ...]:
         active = (drive for drive in self.drives if drive.state is MemberState.ACTIVE)
-        return tuple(drive for drive in active if drive.id not in self.slots_by_id)
+        return tuple(drive for drive in active if drive.id not in self.slots_by_drive)
 
     def nodes_of_pool(self, number: int) -> tuple[str, ...]:
-        """Returns the nodes that hold the slots of a pool that has not been removed."""
-        pool = self.pools[number]
         if not self.has_layout:
-            return pool.nodes
-        return tuple(dict.fromkeys(self.drives_by_id[d].node for d in pool.drive_ids))
+            return self.pools[number].nodes
+        return tuple(node.id for node in self.members if node.is_member and node.pool == number)
 
     @property
     def lock_servers(self) -> tuple[str, ...]:
@@ -205,8 +250,7 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
     @property
     def is_placement_changing(self) -> bool:
-        """Returns whether a placement change is in progress, which blocks the next one."""
-        return self.former_weights is not None or self.coming_weights is not None
+        return bool(self.former_weights or self.coming_weights or self.former_ranges or self.plan)
 
     @property
     def final_weights(self) -> tuple[int, ...]:
@@ -231,11 +275,8 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         return tuple(node for pool in self.pools if not pool.removed for node in pool.nodes)
 
     @cached_property
-    def _slots_by_drive(self) -> dict[tuple[str, int], tuple[int, int, int]]:
+    def _matrix_places(self) -> dict[tuple[str, int], tuple[int, int, int]]:
         """Maps (node, drive index) to (pool, set, slot). A removed pool's node may have joined another pool."""
-        if self.has_layout:
-            slots = self.slots_by_id
-            return {(d.node, d.number): slots[d.id] for d in self.drives if d.id in slots}
         removed_first = sorted(enumerate(self.pools), key=lambda found: not found[1].removed)
         return {
             slot: (set_index, *place)
@@ -263,26 +304,25 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     def has_active_drive(self, node: str, drive: int) -> bool:
         if self.has_layout:
             return (node, drive) in self._drives_by_number
-        place = self._slots_by_drive.get((node, drive))
+        place = self._matrix_places.get((node, drive))
         return place is not None and not self.pools[place[0]].removed
 
     def has_drive_in_any_pool(self, node: str, drive: int) -> bool:
-        return (node, drive) in self._slots_by_drive or (node, drive) in self._drives_by_number
+        return (node, drive) in (self._drives_by_number if self.has_layout else self._matrix_places)
 
     def is_alone_in_set(self, node: str, drive: int) -> bool:
-        place = self._slots_by_drive.get((node, drive))
+        if self.has_layout:
+            found = self._drives_by_number.get((node, drive))
+            return found is not None and any(s.drives == (found.id,) for s in self.sets_with_keys)
+        place = self._matrix_places.get((node, drive))
         return place is not None and len(self.pools[place[0]].sets[0]) == 1
 
     def drive_id_at(self, node: str, drive: int) -> str:
         """Returns the hex id of the drive in this slot."""
         if self.has_layout:
             return self._drives_by_number[node, drive].id
-        pool, set_index, position = self._slots_by_drive[node, drive]
+        pool, set_index, position = self._matrix_places[node, drive]
         return self.pools[pool].sets[set_index][position]
-
-    def replacement_count_at(self, node: str, drive: int) -> int:
-        pool, set_index, position = self._slots_by_drive[node, drive]
-        return self.pools[pool].generations[set_index][position]
 
     def copy_for_drive(
         self, node: str, drive: int, state: BootstrapState | None = None
@@ -295,7 +335,7 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
     def replace_drive(self, node: str, drive: int, drive_id: str) -> DriveFormat:
         """Returns the format with a new drive in this slot and the slot's generation incremented."""
-        set_index, row, position = self._slots_by_drive[node, drive]
+        set_index, row, position = self._matrix_places[node, drive]
         changed = self.pools[set_index].replace_drive(row, position, drive_id)
         pools = (*self.pools[:set_index], changed, *self.pools[set_index + 1 :])
         mine = drive_id if (node, drive) == (self.node, self.drive) else self.drive_id
@@ -339,7 +379,20 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
 # Computes the next layout from the newest one. It may be called several times, and raises ClientError to refuse.
 LayoutEdit = Callable[[DriveFormat], DriveFormat]
-_LAYOUT_FIELDS = ("members", "drives", "voters", "voters_revision", "sealed", "history")
+_LAYOUT_FIELDS = (
+    "members",
+    "drives",
+    "sets",
+    "next_set",
+    "ranges",
+    "former_ranges",
+    "plan",
+    "undo_plan",
+    "voters",
+    "voters_revision",
+    "sealed",
+    "history",
+)
 
 
 def _replace_matrix_cell(
@@ -421,8 +474,6 @@ def encode_format(value: DriveFormat) -> bytes:
         del fields["replaces"]
     if version < 4:
         fields = {name: field for name, field in fields.items() if name not in _LAYOUT_FIELDS}
-        for pool in fields["pools"]:
-            del pool["is_retiring"]
     if version < 3:
         del fields["uses_segments"]
     if version == 1:
@@ -494,7 +545,7 @@ def _validate_format(value: DriveFormat) -> None:
     if value.has_layout:
         _validate_layout(value)
         return
-    _require((value.node, value.drive) in value._slots_by_drive, "its slot is not in the matrix")
+    _require((value.node, value.drive) in value._matrix_places, "its slot is not in the matrix")
     _require(
         value.drive_id_at(value.node, value.drive) == value.drive_id, "its id is not in its slot"
     )
@@ -507,7 +558,14 @@ def _validate_layout(value: DriveFormat) -> None:
     for drive in value.drives:
         _require(_is_valid_id(drive.id) and 0 <= drive.number < MAX_NODE_DRIVES, "invalid drive")
         _require(drive.node in value.nodes_by_id, "a drive has no node")
-    _require(value.slots_by_id.keys() <= value.drives_by_id.keys(), "a slot has no drive")
+    _require(value.slots_by_drive.keys() <= value.drives_by_id.keys(), "a slot has no drive")
+    _require(len(value.sets_by_index) == len(value.sets), "an erasure set is listed twice")
+    slots = sum(each.geometry.n for each in value.sets)
+    _require(sum(map(_is_valid_id, value.places_by_slot)) == slots, "invalid slots")
+    for ranges in (value.ranges, value.former_ranges or value.ranges):
+        starts = [*(start for start, _ in ranges), POINTS]
+        _require(starts == sorted({0, *starts}), "invalid key ranges")
+        _require(all(index in value.sets_by_index for _, index in ranges), "a key range has no set")
     _require(bool(value.voters) and set(value.voters) <= value.nodes_by_id.keys(), "invalid voters")
 
 

@@ -2,38 +2,58 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+import dataclasses
+from collections.abc import Collection, Sequence
 
 from msgspec.structs import replace
 
+from erasure.planning.model import Plan
 from node.base.config.volumes import Volume, sites_by_node
 from node.base.errors import ClientError
 from node.base.limits import MAX_NODE_DRIVES
-from node.cluster.drives.format_file import DriveFormat
+from node.cluster.drives.format_file import DriveFormat, Pool
+from node.cluster.drives.layout_sets import LayoutSet, Slot, find_node_starts
 from node.cluster.drives.members import LayoutDrive, LayoutNode, MemberState
+from node.cluster.drives.set_edits import hand_over_slot, put_set
 
 
 def derive_layout(cluster: DriveFormat, volumes: Sequence[Volume]) -> DriveFormat:
     """Converts a format without a stored layout. Every key keeps its erasure set, and every shard its drive."""
-    layout = cluster
+    layout = replace(cluster, voters=cluster.lock_servers, uses_segments=True)
     for number, pool in enumerate(cluster.pools):
-        if not pool.removed:
-            layout = add_members_of_listed_pool(layout, number, volumes)
-    return replace(layout, voters=cluster.lock_servers, uses_segments=True)
+        if pool.removed:
+            layout = replace(layout, next_set=layout.next_set + len(pool.sets))
+            continue
+        layout = add_listed_pool(layout, number, pool, volumes)
+        if not cluster.final_weights[number]:
+            layout = set_drive_states(layout, pool.drive_ids, MemberState.DRAINED)
+    return replace(layout, ranges=cluster.key_points.original_ranges)
 
 
-def add_members_of_listed_pool(
-    layout: DriveFormat, number: int, volumes: Sequence[Volume]
+def add_listed_pool(
+    layout: DriveFormat, number: int, pool: Pool, volumes: Sequence[Volume]
 ) -> DriveFormat:
-    """Adds the nodes and drives of a pool that the volume list defines."""
-    pool, sites = layout.pools[number], sites_by_node(volumes)
+    """Adds the nodes, drives and sets of a pool that the volume list defines."""
+    sites = sites_by_node(volumes)
     paths = {n: dict(enumerate(v.path for v in volumes if v.node == n)) for n in pool.nodes}
     drives = [
         LayoutDrive(id=pool.sets[row][slot], node=node, number=at, path=paths[node].get(at, ""))
         for (node, at), (row, slot) in sorted(pool.slots_by_drive.items())
     ]
     for node in pool.nodes:
-        layout = put_node(layout, LayoutNode(id=node, address=node, site=sites.get(node, "")))
+        layout = put_node(
+            layout, LayoutNode(id=node, address=node, site=sites.get(node, ""), pool=number)
+        )
+    nodes = {drive.id: drive.node for drive in drives}
+    for ids, generations in zip(pool.sets, pool.generations, strict=True):
+        new = LayoutSet(
+            index=layout.next_set,
+            parity=pool.parity,
+            slots=tuple(Slot(id=drive, drive=drive) for drive in ids),
+            starts=find_node_starts([nodes[drive] for drive in ids]),
+            view=sum(generations),
+        )
+        layout = put_set(layout, new)
     return replace(layout, drives=(*layout.drives, *drives))
 
 
@@ -49,8 +69,12 @@ def put_drive(layout: DriveFormat, drive: LayoutDrive) -> DriveFormat:
 
 def drop_drives(layout: DriveFormat, ids: Collection[str]) -> DriveFormat:
     """Forgets drives that hold no slot."""
-    assert layout.slots_by_id.keys().isdisjoint(ids)
-    return replace(layout, drives=tuple(d for d in layout.drives if d.id not in ids))
+    assert layout.slots_by_drive.keys().isdisjoint(ids)
+    sets = tuple(
+        replace(each, superseded=tuple(slot for slot in each.superseded if slot.drive not in ids))
+        for each in layout.sets
+    )
+    return replace(layout, sets=sets, drives=tuple(d for d in layout.drives if d.id not in ids))
 
 
 def set_drive_states(layout: DriveFormat, ids: Collection[str], state: MemberState) -> DriveFormat:
@@ -65,26 +89,32 @@ def find_free_drive_number(layout: DriveFormat, node: str) -> int:
     return min(free)
 
 
-def hand_over_slots(layout: DriveFormat, successors: Mapping[str, str]) -> DriveFormat:
-    """Gives the slot of each drive to a spare, which is rebuilt under a new view. The former drives become lost."""
-    pools = list(layout.pools)
-    for old, new in successors.items():
-        number, row, position = layout.slots_by_id[old]
-        pools[number] = pools[number].replace_drive(row, position, new)
-    return set_drive_states(replace(layout, pools=tuple(pools)), successors, MemberState.LOST)
-
-
 def replace_drive(layout: DriveFormat, old: str, new: str, path: str) -> DriveFormat:
-    """Replaces a drive with an empty one on the same node, which takes over its number and any slot."""
-    former = layout.drives_by_id[old]
-    state = former.state if former.state is MemberState.LEAVING else MemberState.ACTIVE
-    if old in layout.slots_by_id:
-        layout = hand_over_slots(layout, {old: new})
-    return put_drive(drop_drives(layout, [old]), replace(former, id=new, path=path, state=state))
+    """Replaces a drive with an empty one on the same node, which takes over its number and its slots."""
+    former, slots = layout.drives_by_id[old], layout.slots_by_drive.get(old, ())
+    for slot in slots:
+        layout = hand_over_slot(layout, slot.id, new, is_top=slot.id == old)
+    successor = replace(
+        former,
+        id=new,
+        path=path,
+        state=MemberState.ACTIVE if former.state is MemberState.LOST else former.state,
+        is_new=former.is_new or former.is_evicted or not slots,
+        is_evicted=False,
+    )
+
+    def follow(plan: Plan) -> Plan:
+        return tuple(
+            dataclasses.replace(each, drives=tuple(new if d == old else d for d in each.drives))
+            for each in plan
+        )
+
+    layout = replace(layout, plan=follow(layout.plan), undo_plan=follow(layout.undo_plan))
+    return put_drive(drop_drives(layout, [old]), successor)
 
 
 def start_move(cluster: DriveFormat, weights: tuple[int, ...]) -> DriveFormat:
-    """Places keys by `weights`, and keeps the old weights until they have moved."""
+    """Without a stored layout, places keys by `weights`, and keeps the old weights until they have moved."""
     return replace(
         cluster,
         placement=cluster.placement + 1,
@@ -95,32 +125,36 @@ def start_move(cluster: DriveFormat, weights: tuple[int, ...]) -> DriveFormat:
 
 
 def drop_pool(cluster: DriveFormat, number: int) -> DriveFormat:
-    """Removes a pool that holds no keys, and releases its drives."""
+    """Removes a pool that holds no keys from a format without a stored layout."""
     assert not cluster.may_hold_keys(number) and not cluster.final_weights[number]
     pools = list(cluster.pools)
     pools[number] = replace(pools[number], removed=True)
-    active = {d.id for d in cluster.drives if d.state is MemberState.ACTIVE}
-    released = active.intersection(pools[number].drive_ids)
-    return set_drive_states(replace(cluster, pools=tuple(pools)), released, MemberState.RELEASED)
+    return replace(cluster, pools=tuple(pools))
 
 
 def drop_departed_members(layout: DriveFormat) -> DriveFormat:
-    """Removes the leaving drives without a slot, and the leaving and lost nodes without a slot or a vote.
+    """Removes the leaving and lost drives without a slot, and such nodes without a slot or a vote.
 
     A leaving node keeps its drives to the end, because they store its votes. Returns `layout` itself if none is due.
     """
+    # The change may still be cancelled.
+    needed = layout.planned_drives.union(
+        layout.slots_by_drive, *(p.drives for p in layout.undo_plan)
+    )
     for node in layout.members:
         if node.state in (MemberState.LEAVING, MemberState.LOST) and node.id not in layout.voters:
             ids = {drive.id for drive in layout.drives_of(node.id)}
-            if ids.isdisjoint(layout.slots_by_id):
+            if ids.isdisjoint(needed):
                 layout = put_node(
                     drop_drives(layout, ids), replace(node, state=MemberState.REMOVED)
                 )
     departed = {
         drive.id
         for drive in layout.drives
-        if drive.state is MemberState.LEAVING
-        and drive.id not in layout.slots_by_id
+        if drive.state in (MemberState.LEAVING, MemberState.LOST)
+        # A node is known by its drives.
+        and any(other.state is MemberState.ACTIVE for other in layout.drives_of(drive.node))
+        and drive.id not in needed
         and layout.nodes_by_id[drive.node].state is MemberState.ACTIVE
     }
     return drop_drives(layout, departed) if departed else layout

@@ -11,7 +11,7 @@ class MemberState(enum.StrEnum):
     ACTIVE = "active"
     LEAVING = "leaving"  # serves until its data has moved, and is then removed
     LOST = "lost"  # never serves again; any slot that it still has is vacant
-    RELEASED = "released"  # a drive whose set was dropped; its node empties it and makes it a spare
+    DRAINED = "drained"  # a drive that stays, but gets no data (`pool drain`)
     REMOVED = "removed"  # a node that has left, listed so that it learns this when it returns
 
 
@@ -21,6 +21,7 @@ class LayoutNode(msgspec.Struct, frozen=True, kw_only=True):
     id: str
     address: str
     site: str = ""
+    pool: int = 0  # the group of nodes that the `pool` commands refer to
     state: MemberState = MemberState.ACTIVE
     invitations: tuple[str, ...] = ()  # those that it used to join (node.app.joining.admission)
 
@@ -30,10 +31,10 @@ class LayoutNode(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class LayoutDrive(msgspec.Struct, frozen=True, kw_only=True):
-    """A drive. An active one that is in no erasure set is a spare.
+    """A drive. An active one that holds no slot is a spare.
 
-    An id holds at most one slot in its life, so an emptied drive gets a new one. `number` is unique within the node,
-    and is the drive's bit in heartbeat masks. `path` is where the node last found it.
+    `number` is unique within the node, and is the drive's bit in heartbeat masks. `path` is where the node last found
+    it. An emptied drive gets a new id.
     """
 
     id: str
@@ -41,6 +42,8 @@ class LayoutDrive(msgspec.Struct, frozen=True, kw_only=True):
     number: int
     path: str
     state: MemberState = MemberState.ACTIVE
+    is_new: bool = False  # no plan has considered it yet
+    is_evicted: bool = False  # it failed and lost slots, and is planned with again once it works
 
     def __str__(self) -> str:
         return f"{self.node}{self.path}"

@@ -1,59 +1,83 @@
-"""Tells the operator what the spares could achieve, and what is missing for full redundancy."""
+"""Tells the operator which code would be better, and what is missing for full redundancy."""
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection
 from contextlib import suppress
-from dataclasses import astuple
 
-from erasure.geometry import MAX_SET_DRIVES
+from erasure.geometry import MAX_SET_DRIVES, Geometry
+from erasure.planning.spread import Spread
 from node.base.config.sizes import format_size
 from node.base.errors import ClientError
 from node.cluster.drives.format_file import DriveFormat
-from node.cluster.layout.assessment import Assessment, Facts, assess
-from node.cluster.layout.changes import set_code
-from node.cluster.layout.spares import group_slots_by_node, measure_needed_capacity, use_spares
+from node.cluster.layout import recovery
+from node.cluster.layout.assessment import (
+    Assessment,
+    Facts,
+    assess,
+    measure_intended_spread,
+    measure_slot_bytes,
+)
+from node.cluster.layout.planning import choose_for_code, plan_code
 
-_AMPLE_TOLERANCE = 2  # beyond this many failures, capacity is worth more
+_AMPLE_DRIVES = 2  # beyond this many failures, capacity is worth more
+_WORTHWHILE_GAIN = 1.1
 
 
 def suggest_code(layout: DriveFormat, facts: Facts) -> Assessment | None:
-    """Returns the best result of `layout set` that is safer or larger, and in no respect less safe."""
-    if layout.is_placement_changing:
-        return None
-    best = now = assess(layout, facts)
-    for n in range(2, min(len(layout.spares), MAX_SET_DRIVES) + 1):
-        for m in range(1, n // 2 + 1):
+    """Returns the best result of `layout set` that is safer or much larger, and neither weaker nor much smaller."""
+    now = assess(layout, facts)
+    reads, writes = now.tolerance.read_drives, now.tolerance.write_drives
+    best, best_rank = None, _rank(now.spread, reads, writes, now.usable_bytes * _WORTHWHILE_GAIN)
+    for n in range(2, min(len(layout.drives), MAX_SET_DRIVES) + 1):
+        for code in (Geometry(k=n - m, n=n) for m in range(max(reads, 1), n // 2 + 1)):
             with suppress(ClientError):
-                found = assess(set_code(layout, facts, n - m, m), facts)
-                if not found.tolerance.is_less_than(now.tolerance):
-                    best = max(best, found, key=_rank)
-    return None if best is now else best
+                _, option = choose_for_code(layout, facts, code)
+                spare = n - code.write_quorum
+                rank = _rank(option.spread, code.m, spare, option.bound_bytes)
+                is_large = not reads or option.bound_bytes * 2 >= now.usable_bytes
+                if (
+                    is_large
+                    and spare >= writes
+                    and option.spread.covers(now.spread)
+                    and rank > best_rank
+                ):
+                    best, best_rank = code, rank
+    with suppress(ClientError):
+        if best and (planned := plan_code(layout, facts, best)).plan != layout.plan:
+            return assess(planned, facts)
+    return None
 
 
-def _rank(each: Assessment) -> tuple[int, ...]:
-    return *(min(count, _AMPLE_TOLERANCE) for count in astuple(each.tolerance)), each.usable_bytes
+def _rank(spread: Spread, reads: int, writes: int, capacity_bytes: float) -> tuple[float, ...]:
+    return *spread.essentials, min(writes, 1), min(reads, _AMPLE_DRIVES), capacity_bytes
 
 
-def list_missing_spares(
+def list_missing_room(
     layout: DriveFormat, facts: Facts, awaited: Collection[str] = ()
 ) -> list[str]:
-    """Returns a sentence for each node's absent drives in a set, unless they are `awaited` or spares can take over."""
-    absent = layout.slots_by_id.keys() - {*facts, *awaited}
-    layout = use_spares(layout, facts, absent)
-    found = []
-    for ids, group in group_slots_by_node(layout, absent):
-        if not any(d in facts for d in ids):
-            continue  # no spare would help
-        node = layout.drives_by_id[group[0]].node
-        places = [f"on {node} (`holdfast drive add`)"] if node in layout.nodes else []
-        if len(group) == sum(layout.drives_by_id[d].node == node for d in ids):
-            places.append("on a node outside the erasure set (`holdfast node invite`)")
-        spares = f"{len(group)} spare drives" if group[1:] else "a spare drive"
-        if needed_bytes := measure_needed_capacity(ids, facts):
-            spares += f" with room for {format_size(needed_bytes)}"
-        found.append(
-            f"rebuilding {', '.join(str(layout.drives_by_id[d]) for d in group)} needs {spares} "
-            + " or ".join(places)
+    """Returns a sentence for each node with absent drives, unless they are `awaited` or can be recovered."""
+    absent = layout.slots_by_drive.keys() - {*facts, *awaited}
+    layout = recovery.recover(layout, facts, absent)
+    needed: dict[str, Counter[str]] = {}
+    for slot in recovery.list_absent_slots(layout, absent):
+        erasure_set, _ = layout.places_by_slot[slot.id]
+        is_moving = slot.drive not in layout.planned_drives and recovery.has_write_quorum(
+            layout, facts, erasure_set
         )
-    return found
+        if not is_moving and not facts.keys().isdisjoint(erasure_set.drives):
+            sizes = needed.setdefault(layout.drives_by_id[slot.drive].node, Counter())
+            sizes[slot.drive] += measure_slot_bytes(erasure_set, facts)
+    return [_describe_missing(layout, node, sizes) for node, sizes in needed.items()]
+
+
+def _describe_missing(layout: DriveFormat, node: str, sizes: Counter[str]) -> str:
+    places = [f"on {node} (`holdfast drive add`)"] if node in layout.nodes else []
+    if not places or measure_intended_spread(layout).read_nodes:
+        places.append("on a new node (`holdfast node invite`)")
+    drives = f"{len(sizes)} more drives" if len(sizes) > 1 else "another drive"
+    if needed_bytes := int(max(sizes.values()) / recovery.MAX_FILL):
+        drives += f" with room for {format_size(needed_bytes)}"
+    names = ", ".join(sorted(str(layout.drives_by_id[drive]) for drive in sizes))
+    return f"rebuilding {names} needs {drives} {' or '.join(places)}"

@@ -2,17 +2,26 @@
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
 
 from erasure.geometry import Geometry
-from erasure.placement import pool_index_for_key
+from erasure.key_ranges import POINTS
+from erasure.planning.capacity import measure_loads
+from erasure.planning.model import Plan
+from erasure.planning.spread import Spread, find_lowest_spread, measure_spread
+from erasure.planning.transfers import list_transfers, measure_movement
 from erasure.survival import ClusterTolerance
-from node.cluster.drives.format_file import DriveFormat, Pool
+from node.cluster.drives.format_file import DriveFormat
+from node.cluster.drives.layout_sets import LayoutSet, Slot
 from node.cluster.drives.members import LayoutDrive, MemberState
 
-_SAMPLED_KEYS = 2000  # estimates the share of moving keys to about one percent
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SlotFacts:
+    stored_bytes: int = 0
+    is_rebuilding: bool = False
+    lacks_data: bool = False  # its rebuild could not restore every object
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -21,7 +30,7 @@ class DriveFacts:
 
     capacity_bytes: int
     stored_bytes: int = 0
-    is_rebuilding: bool = False
+    slots: Mapping[str, SlotFacts] = field(default_factory=dict)  # the open ones, by id
 
 
 Facts = Mapping[str, DriveFacts]  # by id, of the online drives only
@@ -36,26 +45,30 @@ class Assessment:
     usable_bytes: int
     stored_bytes: int
     tolerance: ClusterTolerance
+    spread: Spread
     limiting_drive: LayoutDrive | None  # the first one to fill up
 
 
 def assess(layout: DriveFormat, facts: Facts) -> Assessment:
-    weights = layout.final_weights
-    owners = [(pool, weight) for pool, weight in zip(layout.pools, weights, strict=True) if weight]
+    plan = layout.final_plan
+    present = {drive.id for drive in layout.drives if drive.state is not MemberState.LOST}
+    loads = {d: load for d, load in measure_loads(plan).items() if d in facts and d in present}
     # Keys cannot avoid the drive that fills first.
-    limits = [
-        (facts[d].capacity_bytes * pool.geometry.k * len(pool.sets) * sum(weights) // weight, d)
-        for pool, weight in owners
-        for d in pool.drive_ids
-        if d in facts and layout.drives_by_id[d].state is not MemberState.LOST
-    ]
-    usable_bytes, limiting = min(limits, default=(0, ""))
+    limiting = min(loads, key=lambda d: facts[d].capacity_bytes / loads[d], default="")
+    sets = [(each.geometry, present.intersection(each.drives)) for each in plan]
+    spread = find_lowest_spread(measure_set_spread(layout, *each) for each in sets)
     return Assessment(
-        codes=tuple(dict.fromkeys(format_code(pool.geometry) for pool, _ in owners)),
-        sets=sum(len(pool.sets) for pool, _ in owners),
-        usable_bytes=usable_bytes,
+        codes=tuple(dict.fromkeys(format_code(geometry) for geometry, _ in sets)),
+        sets=len(plan),
+        usable_bytes=round(facts[limiting].capacity_bytes / loads[limiting]) if loads else 0,
         stored_bytes=measure_stored_bytes(layout, facts),
-        tolerance=find_lowest_tolerance(layout, (pool for pool, _ in owners)),
+        tolerance=ClusterTolerance(
+            read_nodes=spread.read_nodes,
+            read_drives=min(max(len(ids) - code.k, 0) for code, ids in sets),
+            write_nodes=spread.write_nodes,
+            write_drives=min(max(len(ids) - code.write_quorum, 0) for code, ids in sets),
+        ),
+        spread=spread,
         limiting_drive=layout.drives_by_id.get(limiting),
     )
 
@@ -64,54 +77,58 @@ def format_code(geometry: Geometry) -> str:
     return f"{geometry.k}+{geometry.m}"
 
 
-def measure_slot_bytes(ids: Sequence[str], facts: Facts) -> int:
-    """Returns what each drive of a set has to store."""
-    return max((facts[d].stored_bytes for d in ids if d in facts), default=0)
+def measure_set_spread(layout: DriveFormat, geometry: Geometry, drives: Iterable[str]) -> Spread:
+    nodes = (layout.nodes_by_id[layout.drives_by_id[drive].node] for drive in drives)
+    return measure_spread(geometry, [(node.site, node.id) for node in nodes])
 
 
-def measure_slot_capacity(ids: Sequence[str], facts: Facts) -> int:
-    return min((facts[d].capacity_bytes for d in ids if d in facts), default=0)
+def measure_intended_spread(layout: DriveFormat) -> Spread:
+    """Returns the spread at the end of the change, if no drive were lost."""
+    plan = layout.final_plan
+    return find_lowest_spread(measure_set_spread(layout, p.geometry, p.drives) for p in plan)
+
+
+def find_slot_facts(slot: Slot, facts: Facts) -> SlotFacts | None:
+    return facts[slot.drive].slots.get(slot.id) if slot.drive in facts else None
+
+
+def is_slot_complete(slot: Slot, facts: Facts) -> bool:
+    return (found := find_slot_facts(slot, facts)) is not None and not found.is_rebuilding
+
+
+def measure_slot_bytes(erasure_set: LayoutSet, facts: Facts) -> int:
+    """Returns what each slot of a set has to store."""
+    found = filter(None, (find_slot_facts(slot, facts) for slot in erasure_set.slots))
+    return max((each.stored_bytes for each in found), default=0)
+
+
+def measure_committed_bytes(layout: DriveFormat, facts: Facts) -> dict[str, int]:
+    """Returns what each online drive will store once its slots are rebuilt."""
+    found = {drive: each.stored_bytes for drive, each in facts.items()}
+    for each in layout.sets_with_keys:
+        slot_bytes = measure_slot_bytes(each, facts)
+        for slot in each.slots:
+            if slot.drive in facts and not is_slot_complete(slot, facts):
+                stored = find_slot_facts(slot, facts) or SlotFacts()
+                found[slot.drive] += slot_bytes - stored.stored_bytes
+    return found
 
 
 def measure_stored_bytes(layout: DriveFormat, facts: Facts) -> int:
-    pools = (pool for number, pool in enumerate(layout.pools) if layout.may_hold_keys(number))
-    return sum(p.geometry.k * measure_slot_bytes(ids, facts) for p in pools for ids in p.sets)
+    return sum(each.geometry.k * measure_slot_bytes(each, facts) for each in layout.sets_with_keys)
 
 
-def find_lowest_tolerance(layout: DriveFormat, pools: Iterable[Pool]) -> ClusterTolerance:
-    reads, writes = [], []
-    for pool in pools:
-        for ids in pool.sets:
-            drives = (layout.drives_by_id[d] for d in ids)
-            by_node = Counter(d.node for d in drives if d.state is not MemberState.LOST)
-            reads.append(_count_dispensable(by_node, pool.geometry.k))
-            writes.append(_count_dispensable(by_node, pool.geometry.write_quorum))
-    return ClusterTolerance(
-        read_nodes=min(nodes for nodes, _ in reads),
-        read_drives=min(drives for _, drives in reads),
-        write_nodes=min(nodes for nodes, _ in writes),
-        write_drives=min(drives for _, drives in writes),
-    )
-
-
-def _count_dispensable(drives_by_node: Counter[str], needed: int) -> tuple[int, int]:
-    """Returns how many nodes, or how many drives, may fail in the worst case."""
-    surplus = max(drives_by_node.total() - needed, 0)
-    counts = sorted(drives_by_node.values(), reverse=True)
-    return sum(sum(counts[:end]) <= surplus for end in range(1, len(counts) + 1)), surplus
+def measure_moving_share(current: Plan, planned: Plan) -> float:
+    """Returns the fraction of the keys that change their set."""
+    return sum(each.share for each in list_transfers(current, planned)) / POINTS
 
 
 def estimate_bytes_to_move(before: DriveFormat, after: DriveFormat, facts: Facts) -> int:
-    """Returns the size of the objects that change their set, plus that of the shards that spares must rebuild."""
-    old, new, moved = before.final_weights, after.final_weights, 0
-    if old != new and after.is_placement_changing:
-        moved = sum(
-            pool_index_for_key(b"", "", key, old) != pool_index_for_key(b"", "", key, new)
-            for key in map(str, range(_SAMPLED_KEYS))
-        )
+    """Returns the size of the shards that the remaining steps write if objects are large, and of new rebuilds."""
+    moved = measure_movement(after.current_plan, after.final_plan)
     rebuilt_bytes = sum(
-        measure_slot_bytes(ids, facts) * len(set(successors) - set(ids))
-        for pool, changed in zip(before.pools, after.pools, strict=False)
-        for ids, successors in zip(pool.sets, changed.sets, strict=True)
+        measure_slot_bytes(each, facts)
+        * (after.sets_by_index.get(each.index, each).view - each.view)
+        for each in before.sets_with_keys
     )
-    return measure_stored_bytes(before, facts) * moved // _SAMPLED_KEYS + rebuilt_bytes
+    return round(measure_stored_bytes(before, facts) * moved) + rebuilt_bytes

@@ -1,49 +1,41 @@
 """The operator's changes of a layout, as pure edits that raise ClientError if a change does not fit.
 
-A planned change never gives up a shard: it forms new erasure sets from spares, and retires others once their keys
-have moved (node.cluster.layout.controller).
+A change only sets the goal, so it is accepted while another runs. It gives up no shard unless a drive is declared
+lost. Planning is slow, so keep these functions off the event loop.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
 
 from msgspec.structs import replace
 
 from erasure.errors import GeometryError
 from erasure.geometry import Geometry
-from node.base.config.sizes import format_size
 from node.base.errors import ClientError
-from node.base.limits import GIB
-from node.cluster.drives.format_file import DriveFormat, Pool
-from node.cluster.drives.layout_edits import (
-    drop_departed_members,
-    drop_drives,
-    put_node,
-    set_drive_states,
-)
-from node.cluster.drives.members import LayoutDrive, MemberState
-from node.cluster.layout.assessment import Facts, assess, format_code, measure_slot_capacity
-from node.cluster.layout.new_sets import form_sets, group_spares_by_node
-from node.cluster.layout.spares import use_spares
+from node.cluster.drives.format_file import DriveFormat
+from node.cluster.drives.layout_edits import drop_departed_members, put_node, set_drive_states
+from node.cluster.drives.members import MemberState
+from node.cluster.layout import planning, recovery
+from node.cluster.layout.assessment import Facts, assess, format_code, is_slot_complete
 
-MAX_FILL_AFTER_SHRINKING = 0.9  # clients keep writing while the keys move
-_ADD_SPARES = "`holdfast drive add` or `holdfast node invite`"
+
+def use_new_drives(layout: DriveFormat, facts: Facts, failed: Collection[str] = ()) -> DriveFormat:
+    """Restores redundancy first, and then adds capacity. The controller applies this once new drives are online."""
+    return planning.plan_growth(recovery.recover(layout, facts, failed), facts, failed)
 
 
 def set_code(layout: DriveFormat, facts: Facts, k: int, m: int) -> DriveFormat:
-    """Forms sets of this code from the spares, and retires those of another code or on fewer nodes."""
+    """Spreads the objects over all drives and as many nodes as possible, with this code."""
     geometry = _require_code(k, m)
-    owners = [number for number, weight in enumerate(layout.final_weights) if weight]
-    alike = [number for number in owners if layout.pools[number].geometry == geometry]
-    new = form_sets(layout, facts, geometry) if m or not alike else []
-    if alike == owners and (not new or layout.is_placement_changing):
-        return layout
-    if not new and not alike:
-        raise ClientError(f"{_describe_missing_spares(layout, facts, geometry)}: use {_ADD_SPARES}")
-    spread = len(new[0].nodes) if new else 0
-    kept = [number for number in alike if _count_nodes_per_set(layout, number) >= spread]
-    return _begin_move(layout, facts, new, set(owners) - set(kept))
+    # Keys cannot leave such a set before it is rebuilt, so any drive will do.
+    stuck = [
+        slot
+        for slot in recovery.list_absent_slots(layout)
+        if not recovery.has_write_quorum(layout, facts, layout.places_by_slot[slot.id][0])
+    ]
+    layout = recovery.hand_over_slots(layout, facts, stuck, may_weaken=True)
+    return _require_write_quorums(planning.plan_code(layout, facts, geometry), facts)
 
 
 def remove_drive(
@@ -52,47 +44,46 @@ def remove_drive(
     if (drive := layout.drives_by_id.get(drive_id)) is None:
         return layout
     others = [d for d in layout.drives_of(drive.node) if d is not drive]
-    keeps_slot = lost and drive_id in layout.slots_by_id
-    if not keeps_slot and all(d.state is MemberState.LEAVING for d in others):
+    if not lost and not any(d.state is MemberState.ACTIVE for d in others):
         remedy = f", or run `holdfast node remove {drive.node}`" if layout.nodes[1:] else ""
         raise ClientError(f"{drive} is the last drive of its node: add another one first{remedy}")
-    if drive_id not in layout.slots_by_id:
-        return drop_drives(layout, [drive_id])
-    return _give_up(layout, facts, [drive]) if lost else _evacuate(layout, facts, [drive])
+    return _remove_drives(layout, facts, {drive_id}, lost)
 
 
-def remove_node(layout: DriveFormat, facts: Facts, node: str, *, lost: bool = False) -> DriveFormat:
-    if node not in layout.nodes:
+def remove_nodes(layout: DriveFormat, facts: Facts, *nodes: str, lost: bool = False) -> DriveFormat:
+    if not (members := [node for node in nodes if node in layout.nodes]):
         return layout
-    if not any(n.state is MemberState.ACTIVE and n.id != node for n in layout.members):
-        raise ClientError(f"{node} is the last node of the cluster")
+    if not any(n.state is MemberState.ACTIVE and n.id not in members for n in layout.members):
+        raise ClientError(f"{members[-1]} is the last node of the cluster")
     state = MemberState.LOST if lost else MemberState.LEAVING
-    layout = put_node(layout, replace(layout.nodes_by_id[node], state=state))
-    remove = _give_up if lost else _evacuate
-    return drop_departed_members(remove(layout, facts, layout.drives_of(node)))
+    for node in members:
+        layout = put_node(layout, replace(layout.nodes_by_id[node], state=state))
+    return _remove_drives(layout, facts, {d.id for d in layout.drives if d.node in members}, lost)
 
 
-def cancel(layout: DriveFormat) -> DriveFormat:
-    """Withdraws a change whose keys have not begun to move. The drives of its new sets become spares again."""
-    if layout.former_weights is not None:
-        raise ClientError(
-            "objects are already moving, so the change has to end before another can reverse it; "
-            "`holdfast jobs pause rebalance` suspends it"
-        )
-    if layout.coming_weights is None:
+def cancel(layout: DriveFormat, facts: Facts) -> DriveFormat:
+    """Moves the keys back once the running step has ended. Leaving members stay, and added drives become spares."""
+    drives = tuple(replace(drive, is_new=False) for drive in layout.drives)
+    layout = replace(layout, drives=drives)
+    if not layout.undo_plan:
         return layout
-    pools = tuple(
-        replace(pool, is_retiring=not now) if now or coming else pool
-        for pool, now, coming in zip(
-            layout.pools, layout.weights, layout.coming_weights, strict=True
-        )
-    )
     for node in layout.members:
         if node.state is MemberState.LEAVING:
             layout = put_node(layout, replace(node, state=MemberState.ACTIVE))
-    leaving = {drive.id for drive in layout.drives if drive.state is MemberState.LEAVING}
-    layout = set_drive_states(layout, leaving, MemberState.ACTIVE)
-    return replace(layout, pools=pools, coming_weights=None)
+    layout = replace(layout, plan=layout.undo_plan, undo_plan=())
+    staying = {
+        drive.id
+        for drive in layout.drives
+        if drive.state is MemberState.LEAVING
+        or (drive.state is MemberState.DRAINED and drive.id in layout.planned_drives)
+    }
+    layout = set_drive_states(layout, staying, MemberState.ACTIVE)
+    if planning.is_plan_outdated(layout):
+        layout = replace(planning.plan_shrinking(layout, facts, may_weaken=True), undo_plan=())
+    found = assess(layout, facts)
+    if layout.plan != layout.current_plan and found.stored_bytes > found.usable_bytes:
+        raise ClientError("the objects no longer fit the earlier layout: delete some first")
+    return layout
 
 
 def _require_code(k: int, m: int) -> Geometry:
@@ -104,113 +95,47 @@ def _require_code(k: int, m: int) -> Geometry:
         raise ClientError(f"{k}+{m} is not a valid code: {error}") from error
 
 
-def _count_nodes_per_set(layout: DriveFormat, number: int) -> int:
-    sets = ([layout.drives_by_id[d] for d in ids] for ids in layout.pools[number].sets)
-    return min(len({d.node for d in each if d.state is not MemberState.LOST}) for each in sets)
+def _remove_drives(layout: DriveFormat, facts: Facts, ids: set[str], lost: bool) -> DriveFormat:
+    return drop_departed_members((_give_up if lost else _evacuate)(layout, facts, ids))
 
 
-def _describe_missing_spares(layout: DriveFormat, facts: Facts, geometry: Geometry) -> str:
-    spares = group_spares_by_node(layout, facts)
-    found = ", ".join(f"{len(ids)} on {node}" for node, ids in spares.items()) or "none"
-    needed = f"{geometry.n} spare drives" if geometry.n > 1 else "a spare drive"
-    if layout.nodes[1:] and geometry.n > 2:
-        needed += ", equally many on each of its nodes"
-    return f"a new erasure set of {format_code(geometry)} needs {needed} (online spares: {found})"
-
-
-def _give_up(layout: DriveFormat, facts: Facts, drives: Sequence[LayoutDrive]) -> DriveFormat:
-    ids = {drive.id for drive in drives}
+def _give_up(layout: DriveFormat, facts: Facts, ids: set[str]) -> DriveFormat:
     layout = set_drive_states(layout, ids, MemberState.LOST)
-    for number, row, _ in (layout.slots_by_id[d] for d in sorted(ids & layout.slots_by_id.keys())):
-        pool = layout.pools[number]
-        kept = (d for d in pool.sets[row] if layout.drives_by_id[d].state is not MemberState.LOST)
+    lost = recovery.list_lost_drives(layout)
+    for each in (s for s in layout.sets_with_keys if not ids.isdisjoint(s.drives)):
+        kept = (slot for slot in each.slots if slot.drive not in lost)
         # Offline ones may return.
-        left = sum(d not in facts or not facts[d].is_rebuilding for d in kept)
-        if left < pool.geometry.k and layout.may_hold_keys(number):
+        left = sum(slot.drive not in facts or is_slot_complete(slot, facts) for slot in kept)
+        if left < each.geometry.k:
             raise ClientError(
-                f"an erasure set of {format_code(pool.geometry)} would keep {left} of its complete drives, "
+                f"an erasure set of {format_code(each.geometry)} would keep {left} of its complete drives, "
                 "and nothing could rebuild its objects. Bring the drives back, or restore a backup"
             )
-    return use_spares(layout, facts)
+    return recovery.recover(layout, facts)
 
 
-def _evacuate(layout: DriveFormat, facts: Facts, drives: Sequence[LayoutDrive]) -> DriveFormat:
-    """Retires the pools of the drives, and forms as many sets in their place as the other spares allow."""
-    active = {drive.id for drive in drives if drive.state is MemberState.ACTIVE}
-    layout = set_drive_states(layout, active, MemberState.LEAVING)
-    holders = [drive for drive in drives if drive.id in layout.slots_by_id]
-    retired = {layout.slots_by_id[drive.id][0] for drive in holders}
-    owners = [layout.pools[number] for number in sorted(retired) if layout.final_weights[number]]
-    if not owners:
-        return _mark_retiring(layout, retired)
-    if offline := [drive for drive in holders if drive.id not in facts]:
+def _evacuate(layout: DriveFormat, facts: Facts, ids: set[str]) -> DriveFormat:
+    ids = ids - recovery.list_lost_drives(layout)
+    holders = {drive for each in layout.sets_with_keys for drive in each.drives}
+    if offline := sorted(ids & holders - facts.keys()):
         raise ClientError(
-            f"{offline[0]} is not online: bring it back or, if it is gone for good, add --lost"
+            f"{layout.drives_by_id[offline[0]]} is not online: bring it back or, if it is gone for good, add --lost"
         )
-    geometry = owners[0].geometry
-    new = form_sets(layout, facts, geometry)[: sum(len(pool.sets) for pool in owners)]
-    if not new and len(owners) == sum(map(bool, layout.final_weights)):
-        rebuild = "; --lost gives up the shards instead, and a spare rebuilds them"
-        raise ClientError(
-            f"the objects have nowhere to go, because {_describe_missing_spares(layout, facts, geometry)}: "
-            f"use {_ADD_SPARES}{rebuild if geometry.m else ''}"
-        )
-    return _begin_move(layout, facts, new, retired)
+    layout = set_drive_states(layout, ids, MemberState.LEAVING)
+    if ids.isdisjoint(layout.planned_drives):
+        return layout
+    return _require_write_quorums(planning.plan_shrinking(layout, facts, may_weaken=True), facts)
 
 
-def _mark_retiring(layout: DriveFormat, numbers: Collection[int]) -> DriveFormat:
-    pools = (
-        replace(p, is_retiring=True) if n in numbers else p for n, p in enumerate(layout.pools)
-    )
-    return replace(layout, pools=tuple(pools))
-
-
-def _begin_move(
-    layout: DriveFormat, facts: Facts, new: Sequence[Pool], retired: Collection[int]
-) -> DriveFormat:
-    if layout.is_placement_changing:
-        raise ClientError(
-            "objects are moving, and only one such change runs at a time: `holdfast layout` "
-            "shows its progress"
-        )
-    for pool in (pool for pool, weight in zip(layout.pools, layout.weights, strict=True) if weight):
-        _require_write_quorum(layout, facts, pool)
-    # Pools that stay keep their weights, so that no keys move between them. A sole pool's weight is arbitrary.
-    weights = [0 if number in retired else weight for number, weight in enumerate(layout.weights)]
-    if sum(map(bool, weights)) == 1:
-        weights = [w and _weigh(p, facts) for p, w in zip(layout.pools, weights, strict=True)]
-    changed = replace(
-        layout,
-        # A node that does not know the new sets must not fence buckets.
-        placement=layout.placement + 1,
-        pools=(*_mark_retiring(layout, retired).pools, *new),
-        weights=(*layout.weights, *(0 for _ in new)),
-        coming_weights=(*weights, *(_weigh(pool, facts) for pool in new)),
-    )
-    before, after = assess(layout, facts), assess(changed, facts)
-    limit_bytes = after.usable_bytes * MAX_FILL_AFTER_SHRINKING
-    if after.usable_bytes < before.usable_bytes and after.stored_bytes > limit_bytes:
-        raise ClientError(
-            f"the objects take {format_size(after.stored_bytes)}, which is more than "
-            f"{MAX_FILL_AFTER_SHRINKING:.0%} of the {format_size(after.usable_bytes)} that would "
-            f"remain: delete some, or use {_ADD_SPARES}"
-        )
-    return changed
-
-
-def _require_write_quorum(layout: DriveFormat, facts: Facts, pool: Pool) -> None:
-    for ids in pool.sets:
-        missing = [layout.drives_by_id[d] for d in ids if d not in facts]
-        if len(ids) - len(missing) < pool.geometry.write_quorum:
-            remedy = f"bring back {missing[0]}, or let a spare take over with `holdfast drive remove --lost`"
-            if missing[0].state is MemberState.LOST:
-                remedy = "first add the spare that `holdfast status` asks for"
+def _require_write_quorums(layout: DriveFormat, facts: Facts) -> DriveFormat:
+    for each in layout.sets_with_keys if layout.plan else ():
+        if not recovery.has_write_quorum(layout, facts, each):
+            remedy = "first add the drive that `holdfast status` asks for"
+            for drive in sorted(
+                set(each.drives) - facts.keys() - recovery.list_lost_drives(layout)
+            ):
+                remedy = f"bring back {layout.drives_by_id[drive]}, or remove it with --lost"
             raise ClientError(
                 f"objects cannot leave an erasure set that accepts no writes: {remedy}"
             )
-
-
-def _weigh(pool: Pool, facts: Facts) -> int:
-    """Returns the pool's capacity in GiB."""
-    slot_bytes = measure_slot_capacity(pool.drive_ids, facts)
-    return max(slot_bytes * pool.geometry.k * len(pool.sets) // GIB, 1)
+    return layout

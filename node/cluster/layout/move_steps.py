@@ -12,16 +12,16 @@ from node.cluster.state.bootstrap import ClusterBootstrap
 
 
 def seal_move(placement: int, layout: DriveFormat) -> DriveFormat:
-    if layout.placement != placement or layout.former_weights is None:
+    if layout.placement != placement or layout.former_ranges is None:
         return layout
     return replace(layout, sealed=placement)
 
 
 def finish_move(placement: int, layout: DriveFormat) -> DriveFormat:
     """Drops the previous placement, which the caller has proven empty. A late caller changes nothing."""
-    if not layout.placement == layout.sealed == placement or layout.former_weights is None:
+    if not layout.placement == layout.sealed == placement or layout.former_ranges is None:
         return layout
-    return replace(layout, placement=placement + 1, former_weights=None)
+    return replace(layout, placement=placement + 1, former_ranges=None)
 
 
 class MoveSteps:

@@ -26,8 +26,8 @@ LAGGING_PEER_S = 30.0  # how long an online peer may keep locking under the prev
 
 
 def find_wanted_voters(layout: DriveFormat) -> tuple[str, ...]:
-    """Returns the members that hold a slot in a pool with a share of the keys."""
-    ids = (drive for drive, (pool, _, _) in layout.slots_by_id.items() if layout.weights[pool])
+    """Returns the members that hold a slot in a set that owns keys."""
+    ids = (drive for each in layout.current_plan for drive in each.drives)
     drives = (layout.drives_by_id[drive] for drive in ids)
     holders = {drive.node for drive in drives if drive.state is not MemberState.LOST}
     return tuple(node for node in layout.nodes if node in holders)

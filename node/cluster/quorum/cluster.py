@@ -1,7 +1,6 @@
 """Maps keys to erasure sets, tracks which nodes and drives of a set are reachable, and sends requests to them.
 
-A slot is a position in a set, and the slots of one node are consecutive. Requests identify drives by id, so a
-replacement drive never responds for its predecessor.
+Requests identify slots by id, so a replacement never responds for its predecessor.
 """
 
 from __future__ import annotations
@@ -10,12 +9,13 @@ import asyncio
 from collections.abc import Callable, Collection, Coroutine, Iterable
 from dataclasses import dataclass
 from functools import cache, cached_property
+from math import gcd
 from typing import TypeVar
 
 import msgspec
 
 from erasure.geometry import Geometry
-from erasure.placement import compute_rotation, rank_pool_in_move, shard_of_slot
+from erasure.placement import compute_rotation, shard_of_slot
 from node.base.config.feature_levels import OLDEST
 from node.base.errors import PlacementChanged
 from node.base.protocol import drive_ops
@@ -81,7 +81,6 @@ class SetView:
         self._topology = topology
         self.revision = topology.revision
         self.stamp = topology.stamp
-        self._pool = erasure_set.pool
         self._owner: SetView | None = None
         # The first epoch of later placements.
         self.horizon = ep.first_epoch_of_revision(self.revision + 1)
@@ -91,7 +90,7 @@ class SetView:
         self.system_geometry: Geometry = erasure_set.system_geometry
         self.slots = erasure_set.slots
         self.n = len(erasure_set.slots)
-        self.drive_of = tuple(slot.drive_id for slot in erasure_set.slots)
+        self.slot_ids = tuple(slot.slot_id for slot in erasure_set.slots)
         self.node_of = tuple(slot.node for slot in erasure_set.slots)
         # A vacant slot counts towards the size of quorums, but gets no request and no repair.
         self.vacant = frozenset(i for i, slot in enumerate(self.slots) if slot.is_vacant)
@@ -101,18 +100,20 @@ class SetView:
             SetMember(
                 name,
                 tuple(i for i in self.occupied if self.node_of[i] == name),
-                tuple(self.drive_of[i] for i in self.occupied if self.node_of[i] == name),
+                tuple(self.slot_ids[i] for i in self.occupied if self.node_of[i] == name),
                 erasure_set.index,
                 topology.stamp,
             )
             for name in names
         )
         self.by_node = {member.node: member for member in self.members}
-        self.drives_per_node = self.node_of.count(names[0])
+        self.drives_per_node = max(map(self.node_of.count, names))  # the most that a node holds
+        self.stride = gcd(self.n, *erasure_set.starts)  # slots per unit of rotation
+        self.rotations = tuple(start // self.stride for start in erasure_set.starts)
         # Indexed by a record's rotation, then by slot: the shard number.
-        self.shards = _build_slot_to_shard_tables(self.drives_per_node, self.n)
+        self.shards = _build_slot_to_shard_tables(self.stride, self.n)
         self.read_quorum = self.n - self.n // 2
-        self.is_rebalancing = topology.former_weights is not None  # keys may be in a previous set
+        self.is_rebalancing = topology.is_rebalancing  # keys may be in a previous set
         self.reach: tuple[int, Topology, Reachability] | None = None  # cached by Cluster
         sites = [topology.sites.get(node, "") for node in self.node_of]
         self.slots_by_site = tuple(
@@ -134,8 +135,7 @@ class SetView:
     @cached_property
     def move_rank(self) -> int:
         """Keys move only to sets of a higher rank."""
-        before, after = self._topology.former_weights, self._topology.weights
-        return rank_pool_in_move(self._pool, before, after) if before and self.stamp else 0
+        return int(bool(self.stamp) and self.index in self._topology.targets)
 
     def is_stray_write(self, key: bytes, epoch: bytes) -> bool:
         """Returns whether a write is from a sealed placement, and its key now belongs to another set."""
@@ -212,14 +212,9 @@ class Cluster:
         self.topology = topology
         # A pool that is waiting for its share or was drained owns no keys, and its nodes may be offline.
         self.views = tuple(
-            SetView(s, topology) for s in topology.sets if topology.pool_may_hold_objects(s.pool)
+            SetView(s, topology) for s in topology.sets if topology.may_hold_keys(s.index)
         )
-        coming = topology.coming_weights if topology.has_layout else None
-        self.coming_views = tuple(  # new sets, which will own keys once their move starts
-            SetView(s, topology)
-            for s in topology.sets
-            if coming and coming[s.pool] and not topology.pool_may_hold_objects(s.pool)
-        )
+        self.coming_views = tuple(SetView(s, topology) for s in topology.sets if s.is_new)
         self._by_index = {view.index: view for view in self.views}
 
     def set_for_key(self, bucket: str, key: str) -> SetView:
@@ -230,7 +225,7 @@ class Cluster:
     @property
     def is_rebalancing(self) -> bool:
         """Whether keys may still be in a previous erasure set."""
-        return self.topology.former_weights is not None
+        return self.topology.is_rebalancing
 
     def oldest_placement_revision_in_use(self) -> int:
         """Returns the oldest placement revision that a request on this node still uses."""
@@ -254,11 +249,11 @@ class Cluster:
         return next((node for node in self.nodes if node in alive), None) == self.me
 
     def shard_rotation(self, view: SetView, bucket: str, key: str) -> int:
-        return compute_rotation(self.cluster_id, bucket, key, len(view.members))
+        return view.rotations[compute_rotation(self.cluster_id, bucket, key, len(view.rotations))]
 
-    def set_for_drive(self, drive_id: bytes) -> SetView | None:
+    def set_for_slot(self, drive_id: bytes) -> SetView | None:
         for view in self.views:
-            if drive_id in view.drive_of:
+            if drive_id in view.slot_ids:
                 return view
         return None
 
@@ -498,7 +493,7 @@ class Cluster:
         """Sends operations and ignores their replies. Background jobs recover from a lost one."""
         encoded = [drive_ops.encode(op) for op in ops]
         for member in self.members_by_preference(view):
-            drives = [view.drive_of[slot] for slot in member.slots if slot in slots]
+            drives = [view.slot_ids[slot] for slot in member.slots if slot in slots]
             items = tuple((drive, op) for drive in drives for op in encoded)
             if items:
                 self.run_drive_ops(member, items, deadline=deadline).add_done_callback(

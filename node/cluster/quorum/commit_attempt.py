@@ -161,7 +161,7 @@ class CommitAttempt:
     def _send_to_member(
         self, member: SetMember, slots: tuple[int, ...], lock: bytes, deadline: float
     ) -> None:
-        drive_of, shards = self.view.drive_of, self._shards
+        drive_of, shards = self.view.slot_ids, self._shards
         self._record_request(member, slots)
         response: ReadOnlyFuture[tuple[bytes, ...] | bytes]
         if self.source is None:

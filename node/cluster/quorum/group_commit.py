@@ -214,7 +214,7 @@ class _GroupVotes:
         self._fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut()
         commits = [attempt.encode_commit_ops() for attempt in attempts]
         for member in cluster.members_by_preference(view):
-            items = [(view.drive_of[slot], ops[slot]) for slot in member.slots for ops in commits]
+            items = [(view.slot_ids[slot], ops[slot]) for slot in member.slots for ops in commits]
             for attempt in attempts:
                 attempt.mark_sent(member)
             response = cluster.run_drive_ops(member, tuple(items), deadline=deadline)

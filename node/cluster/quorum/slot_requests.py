@@ -40,7 +40,7 @@ async def run_ops_on_slots(
         if slots:
             slots_by_node[member.node] = slots
             items = tuple(
-                (view.drive_of[slot], data)
+                (view.slot_ids[slot], data)
                 for slot in member.slots
                 if slot in ops_by_slot
                 for data in _encode_ops_cached(ops_by_slot[slot], encoded)

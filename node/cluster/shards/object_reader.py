@@ -289,7 +289,7 @@ class ShardedObjectReader:
         if lacks_it or not is_online or slot in cluster.slots_avoided_for_reads(view):
             return None
         stream = self._sources.open_stream(
-            node, [view.drive_of[slot]], (row,), part.data_id, layout, stripe, stripe + 1
+            node, [view.slot_ids[slot]], (row,), part.data_id, layout, stripe, stripe + 1
         )
         # Reconstructing a late row reads k shards. Spare a busy machine that work if the client is slow anyway.
         timeout_s = SHARD_READER_LAG_S if self._speed.is_fast() else MAX_SHARD_READER_LAG_S

@@ -36,7 +36,7 @@ async def restage_body(
             cluster, view.stamp, error, cluster.clock.monotonic() + budget_s
         )
         target = cluster.set_for_key(*name)
-        if is_kept := target.drive_of == view.drive_of:
+        if is_kept := target.slot_ids == view.slot_ids:
             return target, stored
         reading = _open_staged_body(sources, view, name, stored)
         try:

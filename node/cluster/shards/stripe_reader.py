@@ -117,7 +117,7 @@ class StripeReader:
             by_node.setdefault(str(source.node), []).append(source.shard)
         for node, shards in by_node.items():
             shards.sort()
-            drives = [self._view.drive_of[self._slot_of[shard]] for shard in shards]
+            drives = [self._view.slot_ids[self._slot_of[shard]] for shard in shards]
             stream = self._sources.open_stream(
                 node,
                 drives,

@@ -174,7 +174,9 @@ def _edit_layout(
             continue
         if not candidate.replaces:
             number = layout_edits.find_free_drive_number(layout, node)
-            spare = LayoutDrive(id=candidate.drive_id, node=node, number=number, path=path)
+            spare = LayoutDrive(
+                id=candidate.drive_id, node=node, number=number, path=path, is_new=True
+            )
             layout = layout_edits.put_drive(layout, spare)
         elif _may_replace(layout, node, candidate.replaces):
             layout = layout_edits.replace_drive(

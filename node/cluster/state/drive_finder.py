@@ -191,4 +191,4 @@ def _has_left_in_order(probe: DriveClassification, layout: DriveFormat) -> bool:
     if stored.drive_id in layout.drives_by_id:
         return False
     was_drained = any(stored.drive_id in ids for pool in layout.pools for ids in pool.sets)
-    return was_drained or stored.drive_id not in stored.slots_by_id
+    return was_drained or stored.drive_id not in stored.slots_by_drive

@@ -46,7 +46,7 @@ def remove_pool(cluster: DriveFormat, number: int) -> DriveFormat:
     nodes, changed = cluster.nodes_of_pool(number), drop_pool(cluster, number)
     for node in cluster.members:
         ids = {drive.id for drive in cluster.drives_of(node.id)}
-        if node.id in nodes and node.is_member and ids.isdisjoint(changed.slots_by_id):
+        if node.id in nodes and node.is_member and ids.isdisjoint(changed.slots_by_drive):
             changed = put_node(changed, replace(node, state=MemberState.LEAVING))
             changed = set_drive_states(changed, ids, MemberState.LEAVING)
     return drop_departed_members(changed)
@@ -66,7 +66,7 @@ def replace_node(
     if not cluster.has_layout:
         return changed
     paths = [volume.path for volume in volumes if volume.node == new]
-    holders = [drive for drive in cluster.drives_of(old) if drive.id in cluster.slots_by_id]
+    holders = [drive for drive in cluster.drives_of(old) if drive.id in cluster.slots_by_drive]
     if not holders:
         raise ClientError(f"{old} holds no data: run `holdfast node remove {old}` instead")
     if len(paths) < len(holders):

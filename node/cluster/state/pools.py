@@ -39,7 +39,7 @@ from node.cluster.drives.format_file import (
     encode_format,
     new_pool,
 )
-from node.cluster.drives.layout_edits import add_members_of_listed_pool, start_move
+from node.cluster.drives.layout_edits import add_listed_pool, start_move
 from node.cluster.drives.members import MemberState
 from node.cluster.drives.startup_classification import find_node_replacements
 from node.cluster.state.bootstrap import ClusterBootstrap
@@ -316,7 +316,7 @@ class PoolManager:
         number, weights = len(cluster.pools), cluster.weights
         grown = replace(cluster, pools=(*cluster.pools, pool))
         if cluster.has_layout:
-            grown = add_members_of_listed_pool(grown, number, self._settings.volumes)
+            grown = add_listed_pool(grown, number, pool, self._settings.volumes)
             # A node that does not know the new sets must not fence buckets.
             grown = replace(grown, placement=cluster.placement + 1)
         if sum(weight > 0 for weight in weights) == 1:  # a sole pool's weight moves no key

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -10,12 +11,14 @@ from hashlib import blake2b
 import msgspec
 
 from erasure.geometry import Geometry
+from erasure.key_ranges import POINTS, KeyPoints, Ranges, find_owner, measure_moves, measure_shares
 from erasure.placement import pool_index_for_key, set_index_for_key
 from erasure.sites import default_pool_parity
 from node.base.config.settings import ConfiguredPool, Settings
-from node.cluster.drives.format_file import DriveFormat, Pool
+from node.cluster.drives.format_file import DriveFormat
 from node.cluster.drives.layout_edits import derive_layout
-from node.cluster.drives.members import LayoutDrive, MemberState
+from node.cluster.drives.layout_sets import LayoutSet
+from node.cluster.drives.members import MemberState
 from node.cluster.state.node_identity import find_sites
 
 # Incremented for every change that nodes of different versions would misinterpret.
@@ -26,18 +29,20 @@ Stamp = tuple[int, int] | None  # the placement revision and seal that drive req
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DriveSlot:
-    """One drive of a set. `drive` is its number on its node. A vacant slot's drive never serves again."""
+    """One slot of a set. `drive` is the number of its drive on its node. A vacant slot never serves again."""
 
     node: str
     drive: int
     drive_id: bytes
+    slot_id: bytes  # what requests name
+    since: int = 0  # the first layout revision with this slot
     path: str
     is_vacant: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ErasureSet:
-    """The drives that hold the shards of the same keys, in slot order. A node's drives are consecutive."""
+    """The drives that hold the shards of the same keys, in slot order."""
 
     index: int  # across all pools
     pool: int = 0
@@ -45,6 +50,8 @@ class ErasureSet:
     geometry: Geometry
     system_geometry: Geometry  # parity n // 2, for identity and bucket configuration
     view: int = 0  # number of drive replacements; commits carry it
+    starts: tuple[int, ...]  # the positions that shard 0 can have
+    is_new: bool = False  # it is being prepared for its first keys
 
     @property
     def nodes(self) -> tuple[str, ...]:
@@ -58,6 +65,8 @@ class Topology:
     `weights` has each pool's share of the keys, 0 for a draining or removed pool. During a relocation
     `former_weights` has the previous shares, and `revision` counts such changes. `sites` has each node's site from
     this node's volume list, and is empty if the list names none.
+
+    With a stored layout, `points`, `ranges` and `former_ranges` take the place of the weights.
     """
 
     cluster_id: bytes
@@ -69,6 +78,9 @@ class Topology:
     weights: tuple[int, ...] = (1,)
     former_weights: tuple[int, ...] | None = None
     coming_weights: tuple[int, ...] | None = None
+    points: KeyPoints | None = field(default=None, compare=False)
+    ranges: Ranges = ()
+    former_ranges: Ranges | None = None
     revision: int = 0
     sites: Mapping[str, str] = field(default_factory=dict)
     has_layout: bool = False  # the layout is stored, and a majority can change it
@@ -80,9 +92,15 @@ class Topology:
     )
 
     def set_for_key(self, bucket: str, key: str) -> ErasureSet:
+        if self.points:
+            return self.sets_by_index[find_owner(self.ranges, self.points.point_of(bucket, key))]
         return self._set_for_key_with_weights(bucket, key, self.weights)
 
     def previous_set_for_key(self, bucket: str, key: str) -> ErasureSet | None:
+        if self.points and self.former_ranges:
+            point = self.points.point_of(bucket, key)
+            index = find_owner(self.former_ranges, point)
+            return None if index == find_owner(self.ranges, point) else self.sets_by_index[index]
         if self.former_weights is None:
             return None
         found = self._set_for_key_with_weights(bucket, key, self.former_weights)
@@ -104,8 +122,43 @@ class Topology:
     def stamp(self) -> Stamp:
         return (self.revision, self.sealed) if self.has_layout and self.revision else None
 
-    def pool_may_hold_objects(self, pool: int) -> bool:
-        return any(each[pool] for each in (self.weights, self.former_weights or self.weights))
+    @cached_property
+    def sets_by_index(self) -> dict[int, ErasureSet]:
+        return {each.index: each for each in self.sets}
+
+    @property
+    def is_rebalancing(self) -> bool:
+        return bool(self.former_ranges or self.former_weights)
+
+    @cached_property
+    def shares(self) -> dict[int, float]:
+        """The fraction of the keys that each set owns."""
+        if self.points:
+            points = measure_shares(self.ranges)
+            return {each.index: points[each.index] / POINTS for each in self.sets}
+        weights, pools = self.weights, self._sets_by_pool
+        return {s.index: weights[s.pool] / sum(weights) / len(pools[s.pool]) for s in self.sets}
+
+    @cached_property
+    def _moves(self) -> Counter[tuple[int, int]]:
+        return measure_moves(self.former_ranges, self.ranges) if self.former_ranges else Counter()
+
+    @cached_property
+    def sources(self) -> frozenset[int]:
+        """The sets that keys may be leaving."""
+        if self.former_weights:
+            return frozenset(s.index for s in self.sets if self.former_weights[s.pool])
+        return frozenset(source for source, _ in self._moves)
+
+    @cached_property
+    def targets(self) -> frozenset[int]:
+        """The sets whose keys may still be in a previous set. With a stored layout, none is also a source."""
+        if self.former_weights:
+            return frozenset(index for index, share in self.shares.items() if share)
+        return frozenset(target for _, target in self._moves)
+
+    def may_hold_keys(self, index: int) -> bool:
+        return bool(self.shares[index]) or index in self.sources
 
     @property
     def lock_servers(self) -> tuple[str, ...]:
@@ -121,23 +174,18 @@ class Topology:
         mine = [(s, i) for s in self.sets for i, slot in enumerate(s.slots) if slot.node == self.me]
         return tuple(sorted(mine, key=lambda found: found[0].slots[found[1]].drive))
 
-    def find_slot(self, drive_id: bytes) -> DriveSlot | None:
-        return self._slots_by_drive_id.get(drive_id)
+    def find_slot(self, slot_id: bytes) -> DriveSlot | None:
+        return self._slots_by_id.get(slot_id)
 
     @cached_property
-    def _slots_by_drive_id(self) -> dict[bytes, DriveSlot]:
-        return {slot.drive_id: slot for erasure_set in self.sets for slot in erasure_set.slots}
+    def _slots_by_id(self) -> dict[bytes, DriveSlot]:
+        return {slot.slot_id: slot for erasure_set in self.sets for slot in erasure_set.slots}
 
 
 def build_topology(settings: Settings, cluster: DriveFormat) -> Topology:
     """Builds the topology of a formed cluster. `cluster` must already be validated against the settings."""
     layout = cluster if cluster.has_layout else derive_layout(cluster, settings.volumes)
-    sets: list[ErasureSet] = []
-    first_index = 0
-    for number, pool in enumerate(cluster.pools):
-        if not pool.removed:
-            sets += _build_erasure_sets(pool, number, first_index, layout.drives_by_id)
-        first_index += len(pool.sets)
+    sets = [_build_erasure_set(layout, each) for each in layout.sets]
     return Topology(
         cluster_id=bytes.fromhex(cluster.cluster_id),
         nodes=cluster.nodes,
@@ -148,6 +196,9 @@ def build_topology(settings: Settings, cluster: DriveFormat) -> Topology:
         weights=cluster.weights,
         former_weights=cluster.former_weights,
         coming_weights=cluster.coming_weights,
+        points=cluster.key_points if cluster.has_layout else None,
+        ranges=cluster.ranges,
+        former_ranges=cluster.former_ranges,
         revision=cluster.placement,
         sites=find_sites(settings, cluster),
         has_layout=cluster.has_layout,
@@ -158,33 +209,31 @@ def build_topology(settings: Settings, cluster: DriveFormat) -> Topology:
     )
 
 
-def _build_erasure_sets(
-    pool: Pool, number: int, first_index: int, drives: Mapping[str, LayoutDrive]
-) -> list[ErasureSet]:
-    found = []
-    for row, ids in enumerate(pool.sets):
-        slots = tuple(
-            DriveSlot(
-                node=drive.node,
-                drive=drive.number,
-                drive_id=bytes.fromhex(drive.id),
-                path=drive.path,
-                is_vacant=drive.state is MemberState.LOST,
-            )
-            for drive in (drives[drive_id] for drive_id in ids)
+def _build_erasure_set(layout: DriveFormat, stored: LayoutSet) -> ErasureSet:
+    drives = [layout.drives_by_id[drive] for drive in stored.drives]
+    slots = tuple(
+        DriveSlot(
+            node=drive.node,
+            drive=drive.number,
+            drive_id=bytes.fromhex(drive.id),
+            slot_id=bytes.fromhex(slot.id),
+            since=slot.since,
+            path=drive.path,
+            is_vacant=drive.state is MemberState.LOST,
         )
-        n = len(slots)
-        found.append(
-            ErasureSet(
-                index=first_index + row,
-                pool=number,
-                slots=slots,
-                geometry=Geometry(k=n - pool.parity, n=n),
-                system_geometry=Geometry(k=n - n // 2, n=n),
-                view=sum(pool.generations[row]),
-            )
-        )
-    return found
+        for slot, drive in zip(stored.slots, drives, strict=True)
+    )
+    n = len(slots)
+    return ErasureSet(
+        index=stored.index,
+        pool=layout.nodes_by_id[slots[0].node].pool,
+        slots=slots,
+        geometry=stored.geometry,
+        system_geometry=Geometry(k=n - n // 2, n=n),
+        view=stored.view,
+        starts=stored.starts,
+        is_new=stored.is_new,
+    )
 
 
 def choose_parity(pool: ConfiguredPool, configured: int | None) -> int:

@@ -218,7 +218,7 @@ class QuorumPageFetcher:
         return len(slots)
 
     def _send_scan(self, member: SetMember, slots: Iterable[int]) -> asyncio.Future[Response]:
-        return self._sender.send(member, [self._view.drive_of[slot] for slot in slots], self._scan)
+        return self._sender.send(member, [self._view.slot_ids[slot] for slot in slots], self._scan)
 
     def _hedge_timeout_s(self, nodes: Iterable[str]) -> float:
         """Returns the hedging timeout. It grows with the page, which costs a drive far more than one record."""

@@ -53,7 +53,7 @@ def read_capacity(cluster: Cluster) -> tuple[int, int]:
 
     total = free = 0
     for erasure_set in cluster.topology.sets:
-        if not cluster.topology.weights[erasure_set.pool]:
+        if not cluster.topology.shares[erasure_set.index]:
             continue  # its pool receives no new objects
         smallest, least_free = _name_fields(cluster.topology, erasure_set.pool)
         nodes = [node for node in erasure_set.nodes if read(node, smallest)]

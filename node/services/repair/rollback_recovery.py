@@ -73,11 +73,11 @@ class RollbackRecovery:
         Accepted drives have each forgotten different writes. With more of them than a write quorum, some could
         acknowledge a write below a version that only another remembers, which would then replace it.
         """
-        view = self._cluster.set_for_drive(drive_id)
+        view = self._cluster.set_for_slot(drive_id)
         if view is None:
             return True
         # Heartbeats do not yet show a drive that was just accepted. It replies REBUILDING until its rollback check.
-        probes = {slot: (_PROBE,) for slot in range(view.n) if view.drive_of[slot] != drive_id}
+        probes = {slot: (_PROBE,) for slot in range(view.n) if view.slot_ids[slot] != drive_id}
         deadline = self._clock.monotonic() + _PROBE_TIMEOUT_S
         replies = await run_ops_awaiting_slow_drives(self._cluster, view, probes, deadline=deadline)
         serving = {
@@ -102,7 +102,7 @@ class RollbackRecovery:
         return why
 
     def _reason_rebuild_is_blocked(self, drive: LocalDriveStatus) -> str:
-        view = self._cluster.set_for_drive(drive.drive_id)
+        view = self._cluster.set_for_slot(drive.drive_id)
         if view is None:
             return "the drive belongs to no erasure set"
         intact = self._cluster.online_slots(view) - self._cluster.rebuilding_slots(view)

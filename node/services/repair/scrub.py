@@ -88,14 +88,14 @@ class Scrubber:
         now = self._clock.monotonic()
         passes = []
         for drive in self._drives.local_drives():
-            view = self._cluster.set_for_drive(drive.drive_id)
+            view = self._cluster.set_for_slot(drive.drive_id)
             usage = drive.usage
             is_online = drive.state is DriveState.ONLINE
             if not is_online or view is None or usage is None or usage.rebuilding:
                 self.states.pop(drive.drive_id, None)  # it may return with a different saved cursor
                 continue
             state = self.states.setdefault(drive.drive_id, usage.scrub)
-            slot = view.drive_of.index(drive.drive_id)
+            slot = view.slot_ids.index(drive.drive_id)
             scrub = _ScrubPass(drive, view, slot, state, now + SCRUB_RUN_S, now)
             if drive.drive_id in self._requested:
                 self._requested.discard(drive.drive_id)
@@ -157,7 +157,7 @@ class Scrubber:
             op = drive_ops.Scrub(
                 scrub.state.after,
                 scrub.slot,
-                scrub.view.drives_per_node,
+                scrub.view.stride,
                 SCRUB_PAGE_KEYS,
                 SCRUB_CHUNK_BYTES // 4,
             )

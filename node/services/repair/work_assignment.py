@@ -36,8 +36,8 @@ async def ask_local_drives(
         (view, drive.drive_id, dispatcher.submit_op(drive.drive_id, op, deadline=deadline))
         for drive in dispatcher.local_drives()
         if drive.state is DriveState.ONLINE
-        and (view := cluster.set_for_drive(drive.drive_id)) is not None
-        and view.drive_of.index(drive.drive_id) not in view.vacant
+        and (view := cluster.set_for_slot(drive.drive_id)) is not None
+        and view.slot_ids.index(drive.drive_id) not in view.vacant
     ]
     replies = []
     for view, drive_id, answer in asked:

@@ -1,7 +1,6 @@
 from __future__ import annotations
 
 from collections import Counter
-from itertools import product
 
 import pytest
 
@@ -12,7 +11,6 @@ from erasure.placement import (
     compute_rotation,
     place_key,
     pool_index_for_key,
-    rank_pool_in_move,
     set_index_for_key,
     shard_of_slot,
     slot_of_shard,
@@ -104,15 +102,3 @@ def test_positions_that_do_not_exist() -> None:
     for weights in ((), (0, 0), (3, -1)):
         with pytest.raises(GeometryError):
             pool_index_for_key(CLUSTER, "b", "k", weights)
-
-
-def test_keys_move_only_to_pools_of_a_higher_rank() -> None:
-    placed = {
-        weights: [pool_index_for_key(bytes(16), "b", str(key), weights) for key in range(60)]
-        for weights in product((0, 1, 3), repeat=4)
-        if any(weights)
-    }
-    for before, after in product(placed, repeat=2):
-        ranks = [rank_pool_in_move(pool, before, after) for pool in range(4)]
-        for old, new in set(zip(placed[before], placed[after], strict=True)):
-            assert old == new or ranks[old] < ranks[new], (before, after)

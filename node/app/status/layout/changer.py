@@ -25,7 +25,7 @@ from node.cluster.drives.layout_edits import find_free_drive_number, put_drive
 from node.cluster.drives.members import LayoutDrive, MemberState
 from node.cluster.layout import changes
 from node.cluster.layout.assessment import DriveFacts, Facts
-from node.cluster.layout.spares import use_spares
+from node.cluster.layout.recovery import recover
 
 _AGREEMENT_TIMEOUT_S = 10.0
 _POLL_S = 0.25
@@ -92,13 +92,13 @@ class LayoutChanger:
         reports = self._exchange.reports_of_online_nodes().values()
         disks = {d.drive_id: d.location.disk for report in reports for d in report.drives}
         groups: dict[tuple[int, int, str], list[str]] = {}
-        for drive_id, (pool, row, _) in planned.slots_by_id.items():
+        for drive_id, (pool, row, _) in planned.slots_by_drive.items():
             if disk := disks.get(drive_id):
                 groups.setdefault((pool, row, disk), []).append(drive_id)
         return [
             f"{', '.join(sorted(str(planned.drives_by_id[d]) for d in ids))} are on one disk, and fail together"
             for ids in groups.values()
-            if len(ids) > 1 and set(ids) - self._layout.slots_by_id.keys()
+            if len(ids) > 1 and set(ids) - self._layout.slots_by_drive.keys()
         ]
 
     def _record_applied(self, plan: models.LayoutPlan, revision: int) -> models.LayoutPlan:
@@ -173,7 +173,7 @@ class LayoutChanger:
                 facts[drive.id] = DriveFacts(capacity_bytes=new.capacity_bytes)
                 warnings += [f"{node}: {warning}" for warning in new.warnings]
         rounded: Facts = plans.round_capacities(facts)
-        plan = plans.build_plan(self._layout, use_spares(planned, rounded), rounded, warnings)
+        plan = plans.build_plan(self._layout, recover(planned, rounded), rounded, warnings)
         if not wanted.confirm:
             return plan
         plans.require_confirmation(plan, wanted)

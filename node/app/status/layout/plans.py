@@ -16,7 +16,7 @@ from node.base.errors import ClientError, CodedError
 from node.cluster.drives.format_file import DriveFormat, LayoutEdit
 from node.cluster.drives.layout_edits import set_drive_states
 from node.cluster.drives.members import MemberState
-from node.cluster.layout.advice import list_missing_spares, suggest_code
+from node.cluster.layout.advice import list_missing_room, suggest_code
 from node.cluster.layout.assessment import Facts, assess, estimate_bytes_to_move, format_code
 
 _CAPACITY_BITS = 10
@@ -25,7 +25,7 @@ _STATE_STEPS = {
     MemberState.ACTIVE: "keep {}",
     MemberState.LEAVING: "remove {} once it holds no data",
     MemberState.LOST: "give up {} for good",
-    MemberState.RELEASED: "empty {}",
+    MemberState.DRAINED: "empty {}",
     MemberState.REMOVED: "remove {}",
 }
 
@@ -45,10 +45,10 @@ def summarize(layout: DriveFormat, facts: Facts) -> models.LayoutSummary:
     if drive := found.limiting_drive:
         size = format_size(facts[drive.id].capacity_bytes)
         limits.append(f"{drive} has room for {size} of shards, and fills first")
-    slots, weights = layout.slots_by_id, layout.final_weights
+    slots, weights = layout.slots_by_drive, layout.final_weights
     freed = {n for n, pool in enumerate(layout.pools) if pool.is_retiring and not weights[n]}
     spares = sum(
-        d.state in (MemberState.ACTIVE, MemberState.RELEASED)
+        d.state in (MemberState.ACTIVE, MemberState.DRAINED)
         and (d.id not in slots or slots[d.id][0] in freed)
         for d in layout.drives
     )
@@ -112,7 +112,7 @@ def build_plan(
             *warnings,
             *online,
             *_list_write_outages(before, given_up, facts),
-            *list_missing_spares(after, omit_lost_drives(after, facts)),
+            *list_missing_room(after, omit_lost_drives(after, facts)),
         ),
         advice=list_advice(after, facts),
     )
@@ -120,7 +120,7 @@ def build_plan(
 
 def _list_write_outages(layout: DriveFormat, given_up: set[str], facts: Facts) -> Iterator[str]:
     remaining = omit_lost_drives(layout, facts).keys() - given_up
-    for number, row in sorted({layout.slots_by_id[d][:2] for d in given_up}):
+    for number, row in sorted({layout.slots_by_drive[d][:2] for d in given_up}):
         pool = layout.pools[number]
         if len(remaining.intersection(pool.sets[row])) < pool.geometry.write_quorum:
             yield "too few drives remain for writes, which fail until a spare has been rebuilt"
@@ -170,7 +170,7 @@ def find_drives_given_up(before: DriveFormat, after: DriveFormat) -> set[str]:
 
     def find_serving(layout: DriveFormat) -> set[str]:
         lost = {drive.id for drive in layout.drives if drive.state is MemberState.LOST}
-        return layout.slots_by_id.keys() - lost
+        return layout.slots_by_drive.keys() - lost
 
     return find_serving(before) - find_serving(after)
 

@@ -13,10 +13,10 @@ from node.app.status.layout.plans import omit_lost_drives
 from node.app.status.reports import NodeReport
 from node.cluster.drives.format_file import DriveFormat
 from node.cluster.drives.members import MemberState
-from node.cluster.layout.advice import list_missing_spares
+from node.cluster.layout.advice import list_missing_room
 from node.cluster.layout.assessment import Facts
 from node.cluster.layout.controller import LayoutController, is_changing
-from node.cluster.layout.spares import list_vacant_slots, use_spares
+from node.cluster.layout.recovery import list_absent_slots, recover
 from node.cluster.layout.voters import find_wanted_voters
 
 
@@ -25,8 +25,8 @@ def describe_progress(
 ) -> models.LayoutNotes:
     """`reports` are those of the online nodes."""
     facts = omit_lost_drives(layout, build_drive_facts(reports))
-    vacant = list_vacant_slots(layout)
-    unfilled = list_vacant_slots(use_spares(layout, facts)) if vacant else []
+    vacant = list_absent_slots(layout)
+    unfilled = list_absent_slots(recover(layout, facts)) if vacant else []
     drives = layout.drives_by_id
     lost = (str(drives[d]) if drives[d].node in layout.nodes else drives[d].node for d in unfilled)
     return models.LayoutNotes(
@@ -98,17 +98,17 @@ def _list_problems(
     # A drive whose report is merely late has not failed.
     delays_s = {
         d: delay_s
-        for d in layout.slots_by_id
-        if d not in facts and (delay_s := controller.seconds_until_takeover(d)) is not None
+        for d in layout.slots_by_drive
+        if d not in facts and (delay_s := controller.watch.seconds_until_recovery(d)) is not None
     }
-    vacant = list_vacant_slots(layout)
+    vacant = list_absent_slots(layout)
     if not delays_s and not vacant:
         return
     # Until its delay has passed, a drive is expected back, and has a remedy of its own.
-    awaited = [d for d in layout.slots_by_id if delays_s.get(d) != 0 and d not in vacant]
-    yield from list_missing_spares(layout, facts, awaited)
+    awaited = [d for d in layout.slots_by_drive if delays_s.get(d) != 0 and d not in vacant]
+    yield from list_missing_room(layout, facts, awaited)
     yield from controller.takeover_problems
-    kept = use_spares(layout, facts, delays_s).slots_by_id
+    kept = recover(layout, facts, delays_s).slots_by_drive
     for drive_id, delay_s in delays_s.items():
         drive = layout.drives_by_id[drive_id]
         if drive_id not in kept and delay_s and drive.state is not MemberState.LOST:

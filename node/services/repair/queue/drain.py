@@ -99,7 +99,7 @@ class RepairQueue:
         cluster, fewest = self._cluster, dict[int, int]()
         if not (self._has_read_queue and self._is_counted):
             for drive in self._drives.local_drives():
-                view = cluster.set_for_drive(drive.drive_id)
+                view = cluster.set_for_slot(drive.drive_id)
                 if view and drive.usage and drive.usage.repair_queue:
                     fewest[view.index] = view.geometry.k  # unknown, so promise nothing
         views = {group.view for group in self._groups.values()}

@@ -62,8 +62,8 @@ class RangeRebuilder:
         request, result = decode_request(encoded), RangeResult()
         if not request.targets:
             return encode(result)
-        view = self._cluster.set_for_drive(request.drives[0])
-        if view is None or view.drive_of != request.drives:
+        view = self._cluster.set_for_slot(request.drives[0])
+        if view is None or view.slot_ids != request.drives:
             # A drive that took over one of the `adopted` slots has adopted nothing.
             raise PlacementChanged("another drive of the erasure set was replaced")
         if self._job.paused:  # the coordinator would send the remainder again at once

@@ -110,13 +110,13 @@ class DriveRebuilder:
             if drive.state is DriveState.ONLINE
             and drive.usage is not None
             and drive.usage.rebuilding
-            and drive.drive_id in view.drive_of
+            and drive.drive_id in view.slot_ids
             and drive.drive_id not in self._finished
         }
 
     def _forget_absent_drives(self) -> None:
         for drive_id in list(self.rebuilds):
-            view = self._cluster.set_for_drive(drive_id)
+            view = self._cluster.set_for_slot(drive_id)
             if view is None or drive_id not in self._list_replacement_drives(view):
                 self._forget_drive(drive_id)
 
@@ -127,7 +127,7 @@ class DriveRebuilder:
     async def _prepare_new_set(self, view: SetView) -> None:
         drives = self._list_replacement_drives(view)
         try:
-            await copy_fences_to_new_set(self._cluster, view, [*map(view.drive_of.index, drives)])
+            await copy_fences_to_new_set(self._cluster, view, [*map(view.slot_ids.index, drives)])
             for drive_id in drives:
                 await self._send_to_drive(drive_id, drive_ops.FinishRebuild(ep.ZERO))
                 self._finished.add(drive_id)
@@ -143,7 +143,7 @@ class DriveRebuilder:
             while self._clock.monotonic() < until and await self._run_round(view):
                 view = self._cluster.latest_set_view(view)
         except HoldfastError as error:
-            for drive_id in view.drive_of:
+            for drive_id in view.slot_ids:
                 if drive_id in self.rebuilds and not self._job.paused:
                     self._report_problem(self.rebuilds[drive_id], str(error))
 
@@ -190,7 +190,7 @@ class DriveRebuilder:
             assert isinstance(stored, drive_ops.RebuildCheckpoint)
             self.rebuilds[drive.drive_id] = RebuildProgress(
                 drive,
-                view.drive_of.index(drive.drive_id),
+                view.slot_ids.index(drive.drive_id),
                 stored,
                 self._job.track(drive.path, done=stored.keys),
             )

@@ -73,7 +73,7 @@ class RebuildScan:
                 self._range_ends.extend(_divide_into_ranges(await self._list_entries(cursor)))
             end = self._range_ends.popleft()
             targets = [drive.slot for drive in drives if not end or drive.after < end]
-        request = RangeRequest(self._view.drive_of, self._adopted, tuple(targets), cursor, end)
+        request = RangeRequest(self._view.slot_ids, self._adopted, tuple(targets), cursor, end)
         return rebuild_ranges.encode(request), end or None
 
     async def record_result(self, request: bytes, result: bytes) -> bytes | None:

@@ -98,7 +98,7 @@ class RedundancyScanner:
         """Returns an upper bound on the keys of `sets`. Those without a local drive count as the largest with one."""
         most: dict[int, int] = {}
         for drive in self._drives.local_drives():
-            view = self._cluster.set_for_drive(drive.drive_id)
+            view = self._cluster.set_for_slot(drive.drive_id)
             if view is not None and drive.usage is not None:
                 most[view.index] = max(most.get(view.index, 0), drive.usage.keys_estimate)
         return sum(most.get(index, max(most.values(), default=0)) for index in sets)

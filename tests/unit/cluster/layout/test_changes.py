@@ -7,6 +7,7 @@ from dataclasses import astuple
 
 import pytest
 from msgspec.structs import replace
+from node.cluster.layout.spares import use_spares
 
 from erasure.placement import pool_index_for_key
 from node.base.config.volumes import parse_volumes
@@ -17,7 +18,6 @@ from node.cluster.drives.members import LayoutDrive, LayoutNode, MemberState
 from node.cluster.layout import advice, changes
 from node.cluster.layout.assessment import DriveFacts, assess, estimate_bytes_to_move
 from node.cluster.layout.controller import is_changing
-from node.cluster.layout.spares import use_spares
 
 TB = 10**12
 
@@ -140,11 +140,13 @@ def test_every_change_keeps_its_promises(seed):
             continue
         applied += 1
         if not options.get("lost"):
-            assert before.slots_by_id.items() <= planned.slots_by_id.items(), "a shard was given up"
+            assert before.slots_by_drive.items() <= planned.slots_by_drive.items(), (
+                "a shard was given up"
+            )
             assert edit(planned, facts, *arguments, **options) == planned
         if planned.coming_weights and rng.random() < 0.2:
             hardware.finish(changes.cancel(planned))
-            assert hardware.layout.slots_by_id == before.slots_by_id
+            assert hardware.layout.slots_by_drive == before.slots_by_drive
             assert sorted(map(str, hardware.layout.spares)) == sorted(map(str, before.spares))
             continue
         promised = assess(planned, facts)
@@ -222,5 +224,7 @@ def test_a_spare_must_fit_and_keep_the_tolerance():
     _, best, _ = (hardware.add("n5:1", tb) for tb in (5, 8, 20))
     assert hardware.plan(advice.list_missing_spares) == []
     changed = hardware.plan(use_spares, [failed])
-    assert changed.slots_by_id[best] == (0, 0, 2) and changed.pools[0].generations == ((0, 0, 1),)
+    assert changed.slots_by_drive[best] == (0, 0, 2) and changed.pools[0].generations == (
+        (0, 0, 1),
+    )
     assert changed.drives_by_id[failed].state is MemberState.LOST

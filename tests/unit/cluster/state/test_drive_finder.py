@@ -46,7 +46,7 @@ async def test_shuffled_drives_keep_their_slots_and_empty_ones_fill_the_rest(see
     rng, world = random.Random(seed), await form()
     bootstrap = await start(world)
     for _ in range(5):
-        slots = world.format(ME, 0).slots_by_id
+        slots = world.format(ME, 0).slots_by_drive
         kept = rng.sample(range(4), rng.randint(2, 4))
         wanted = {(found := world.format(ME, n).drive_id): slots[found] for n in kept}
         disks = [world.content[ME, n] if n in kept else b"" for n in range(4)]
@@ -59,7 +59,7 @@ async def test_shuffled_drives_keep_their_slots_and_empty_ones_fill_the_rest(see
             assert world.has_majority or set(list_serving(bootstrap).values()) == set(wanted)
             disks = [world.content[ME, n] for n in range(4)]
         layout = world.format(ME, 0)
-        assert wanted.items() <= layout.slots_by_id.items() and not layout.spares
+        assert wanted.items() <= layout.slots_by_drive.items() and not layout.spares
         actual = {f"/disk{n + 1}": world.format(ME, n).drive_id for n in range(4)}
         assert list_serving(bootstrap) == actual == {d.path: d.id for d in layout.drives_of(ME)}
 

@@ -314,7 +314,7 @@ async def rebuild_drive(world: InProcessCluster) -> int:
     await at(world, 4, maintenance.rebuilder.run_once())
     await asyncio.sleep(4)
     await share_ranges(world)
-    return maintenance.engine.cluster.set_for_drive(fresh.drive_id).index
+    return maintenance.engine.cluster.set_for_slot(fresh.drive_id).index
 
 
 async def restart_leader(world: InProcessCluster) -> None:

@@ -107,7 +107,7 @@ def test_commit_from_before_the_replacement_is_refused() -> None:
             for slot in view.by_node[node.name].slots:
                 reply = await world.spawn(
                     node.process,
-                    refused(node.dispatcher, view.drive_of[slot], key, records.encode(late)),
+                    refused(node.dispatcher, view.slot_ids[slot], key, records.encode(late)),
                 )
                 assert reply == DriveFault.OLD_VIEW
         assert await world.get("k") == make_data(SMALL, 1)

@@ -24,7 +24,7 @@ def test_blocked_rollback_recovery_is_reported_after_a_delay():
         renewed.append(path)
 
     cluster = SimpleNamespace(
-        set_for_drive=lambda _drive: SimpleNamespace(geometry=SimpleNamespace(k=4)),
+        set_for_slot=lambda _drive: SimpleNamespace(geometry=SimpleNamespace(k=4)),
         online_slots=lambda _view: frozenset(online),
         rebuilding_slots=lambda _view: frozenset(),
     )

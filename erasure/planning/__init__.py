@@ -1,0 +1,1 @@
+"""Plans erasure sets that share drives of any size."""

@@ -1,0 +1,126 @@
+"""Divides a change into steps, each of which moves some key ranges between erasure sets.
+
+A running step cannot be reversed, so it is small, and takes only part of its targets' free space. Each step scans all
+keys of its sources, which is why steps grow with the stored data.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from msgspec.structs import replace
+
+from erasure.key_ranges import POINTS
+from erasure.planning.model import PlannedSet
+from erasure.planning.transfers import list_transfers
+from node.base.limits import GIB
+from node.cluster.drives.format_file import DriveFormat
+from node.cluster.drives.layout_sets import LayoutSet
+from node.cluster.drives.set_edits import add_sets, begin_step
+from node.cluster.layout.assessment import (
+    Facts,
+    measure_committed_bytes,
+    measure_slot_bytes,
+    measure_stored_bytes,
+)
+from node.cluster.layout.recovery import has_write_quorum, list_lost_drives
+
+MIN_STEP_BYTES = 128 * GIB
+STEPS_FOR_ALL_KEYS = 32
+_ROOM_PER_STEP = 0.5  # the rest is for clients, and for keys that are larger than the average
+_MIN_SHARE = POINTS >> 12
+
+
+@dataclass(slots=True)
+class Step:
+    """The (source, target, share) moves that can begin, and why the others cannot. It is empty at the goal."""
+
+    moves: list[tuple[LayoutSet, PlannedSet, int]] = field(default_factory=list)
+    obstacles: list[str] = field(default_factory=list)
+
+
+def choose_step(layout: DriveFormat, facts: Facts) -> Step:
+    """Relieves degraded sets first, and then the fullest drives."""
+    stored, owners = measure_committed_bytes(layout, facts), list(layout.shares)
+    room = {d: max(facts[d].capacity_bytes - stored[d], 0) * _ROOM_PER_STEP for d in facts}
+    budget_bytes: float = max(
+        MIN_STEP_BYTES, measure_stored_bytes(layout, facts) / STEPS_FOR_ALL_KEYS
+    )
+    moves = [
+        (layout.sets_by_index[owners[each.source]], layout.plan[each.target], each.share)
+        for each in list_transfers(layout.current_plan, layout.plan)
+    ]
+
+    def measure_urgency(move: tuple[LayoutSet, PlannedSet, int]) -> float:
+        relieved = set(move[0].drives) - set(move[1].drives)
+        fills = (stored[d] / max(facts[d].capacity_bytes, 1) if d in facts else 2 for d in relieved)
+        return max(fills, default=0)
+
+    step = Step()
+    for source, target, wanted in sorted(moves, key=measure_urgency, reverse=True):
+        if obstacle := _describe_obstacle(layout, facts, source, target):
+            step.obstacles.append(obstacle)
+            continue
+        # Bytes per point: of a shard in the source, of the objects, and of each target drive's growth.
+        old = max(measure_slot_bytes(source, facts), 1) / layout.shares[source.index]
+        density = old * source.geometry.k
+        new = old * (source.geometry.k / target.geometry.k)
+        growth = {d: max(new - old * (d in source.drives), 0) for d in target.drives}
+        fitting = {drive: room[drive] / size for drive, size in growth.items() if size}
+        share = int(min(wanted, budget_bytes / density, *fitting.values()))
+        if share >= min(wanted, _MIN_SHARE):
+            step.moves.append((source, target, share))
+            budget_bytes -= share * density
+            for drive, size in growth.items():
+                room[drive] -= share * size
+        elif fitting and not step.moves:
+            full = layout.drives_by_id[min(fitting, key=fitting.__getitem__)]
+            step.obstacles.append(f"{full} is full: delete objects, or add a drive")
+    return step
+
+
+def _describe_obstacle(
+    layout: DriveFormat, facts: Facts, source: LayoutSet, target: PlannedSet
+) -> str:
+    lost = list_lost_drives(layout)
+    for drive in (layout.drives_by_id[d] for d in target.drives):
+        if drive.id in lost:
+            return f"{drive} is lost: add a drive, or choose a code that fits (`holdfast layout set K+M`)"
+        if drive.id not in facts:
+            return f"{drive} is not online: bring it back, remove it with --lost, or run `holdfast layout cancel`"
+    if not has_write_quorum(layout, facts, source):
+        return f"erasure set {source.index} accepts no writes, so its objects cannot leave: see `holdfast status`"
+    return ""
+
+
+def advance(
+    layout: DriveFormat, step: Step, is_ready: Callable[[LayoutSet], bool]
+) -> tuple[str, DriveFormat]:
+    """Returns the next revision on the way to `step`, with its description, or else what it waits for."""
+    if not step.moves:
+        if step.obstacles:
+            return step.obstacles[0], layout
+        return "all objects have moved", replace(layout, plan=(), undo_plan=())
+    # An emptied set may have missed bucket fences, so it never gets keys again.
+    existing = [layout.sets_by_index[index] for index in layout.shares]
+    existing += [each for each in layout.sets if each.is_new]
+    sets = {each.shape: each for each in reversed(existing)}
+    if missing := {t.shape: t for _, t, _ in step.moves if t.shape not in sets}:
+        return "erasure sets added", add_sets(layout, missing.values())
+    for _, target, _ in step.moves:
+        if not is_ready(unready := sets[target.shape]):
+            work = "prepared" if unready.is_new else "rebuilt"
+            return f"erasure set {unready.index} is being {work}", layout
+    moves = {(s.index, sets[t.shape].index): share for s, t, share in step.moves}
+    return "objects begin to move", begin_step(layout, moves)
+
+
+def list_unused_sets(layout: DriveFormat) -> list[int]:
+    """Returns the sets that have been emptied, and the new ones that the plan no longer has."""
+    used, planned = {s.index for s in layout.sets_with_keys}, {p.shape for p in layout.plan}
+    return [
+        s.index
+        for s in layout.sets
+        if s.index not in used and not (s.is_new and s.shape in planned)
+    ]

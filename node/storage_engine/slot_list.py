@@ -1,0 +1,78 @@
+"""Reads from format.json which slots a drive holds (node.cluster.drives.layout_sets)."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+import msgspec
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ListedSlot:
+    position: int
+    since: int
+    no_parity: bool
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SlotList:
+    """The slots of one drive, by id. The one with the drive's own id is at the top of its folder."""
+
+    revision: int
+    serving: dict[bytes, ListedSlot]
+    superseded: frozenset[bytes]
+    is_member: bool  # a lost or removed drive keeps its contents for a salvage
+
+    def is_dropped(self, slot_id: bytes, since: int) -> bool:
+        """Returns whether a slot may be deleted. A layout that is older than the slot says nothing about it."""
+        is_listed = slot_id in self.serving or slot_id in self.superseded
+        return self.is_member and self.revision > since and not is_listed
+
+
+class _Slot(msgspec.Struct):
+    id: str
+    drive: str
+    since: int
+
+
+class _Set(msgspec.Struct):
+    parity: int
+    slots: tuple[_Slot, ...]
+    superseded: tuple[_Slot, ...]
+
+
+class _Drive(msgspec.Struct):
+    id: str
+    state: str
+
+
+class _Layout(msgspec.Struct):
+    drive_id: str
+    revision: int = 0
+    sets: tuple[_Set, ...] = ()
+    drives: tuple[_Drive, ...] = ()
+
+
+def parse_slot_list(data: bytes) -> SlotList | None:
+    """Returns None without a readable stored layout."""
+    try:
+        layout = msgspec.json.decode(data, type=_Layout)
+        me = layout.drive_id
+        found = SlotList(
+            revision=layout.revision,
+            serving={
+                bytes.fromhex(slot.id): ListedSlot(
+                    position=position, since=slot.since, no_parity=not each.parity
+                )
+                for each in layout.sets
+                for position, slot in enumerate(each.slots)
+                if slot.drive == me
+            },
+            superseded=frozenset(
+                bytes.fromhex(slot.id) for each in layout.sets for slot in each.superseded
+            ),
+            is_member=any(drive.id == me and drive.state != "lost" for drive in layout.drives),
+        )
+    except (msgspec.MsgspecError, ValueError):
+        return None
+    return found if layout.sets else None
