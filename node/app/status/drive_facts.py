@@ -23,9 +23,12 @@ def build_drive_facts(reports: Mapping[str, NodeReport]) -> dict[str, DriveFacts
             capacity_bytes=stored_bytes + room_bytes,
             stored_bytes=stored_bytes,
             slots={
-                drive.drive_id: SlotFacts(
-                    stored_bytes=stored_bytes, is_rebuilding=drive.is_rebuilding
+                slot.id: SlotFacts(
+                    stored_bytes=slot.live_bytes,
+                    is_rebuilding=slot.is_rebuilding,
+                    lacks_data=slot.lacks_data,
                 )
+                for slot in drive.slots
             },
         )
     return found

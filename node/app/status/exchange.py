@@ -1,8 +1,8 @@
 """Exchanges status reports and administrative requests between nodes.
 
 Peers are polled in the background with a 2 s timeout, and their reports are cached with their age, so a page never
-waits for an offline node. Polling is frequent while a user views the status or repair is in progress. Otherwise it
-slows down, because it is a sixth of an idle cluster's work.
+waits for an offline node. Polling is frequent while a user views the status, the layout changes or repair is in
+progress. Otherwise it slows down, because it is a sixth of an idle cluster's work.
 """
 
 from __future__ import annotations
@@ -107,6 +107,8 @@ class StatusExchange:
             or now - self._polled_at >= STATUS_REPORT_IDLE_INTERVAL_S
         ):
             return True
+        if (maintenance := self._node.maintenance) and maintenance.layout.is_due():
+            return True  # its next step waits for these reports
         reported = self.reports_of_online_nodes()
         # Under load, some writes are always in doubt for a moment.
         return len(reported) <= len(self._core.membership.online_peers()) or any(

@@ -9,6 +9,7 @@ from node.app.status.reports import (
     NodeReport,
     RebalanceReport,
     RedundancyScanReport,
+    SlotReport,
 )
 from node.cluster.drives.monitored_drive import DriveState, LocalDriveStatus
 from node.runtime.system.drive_locations import DriveLocation
@@ -72,7 +73,11 @@ class LocalReporter:
             saturated=drive.saturated,
             reserve_bytes=usage.reserve_bytes,
             location=self._locations.get(drive.path, DriveLocation()),
-            is_rebuilding=usage.rebuilding,
+            slots=tuple(
+                SlotReport(slot_id.hex(), each.live_bytes, each.rebuilding, each.lacks_data)
+                for slot_id, each in usage.slots or ((drive.drive_id, usage),)
+                if each.formatted
+            ),
         )
 
     def build_report(self) -> NodeReport:

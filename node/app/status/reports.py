@@ -10,6 +10,15 @@ from node.services.jobs.progress import ProgressReport
 from node.services.object_jobs.lifecycle import LifecycleStatus
 
 
+class SlotReport(msgspec.Struct, array_like=True, frozen=True):
+    """An open slot of a drive."""
+
+    id: str
+    live_bytes: int = 0
+    is_rebuilding: bool = False
+    lacks_data: bool = False
+
+
 class DriveReport(msgspec.Struct, array_like=True, frozen=True):
     """The status of one drive, as reported by its node."""
 
@@ -35,7 +44,7 @@ class DriveReport(msgspec.Struct, array_like=True, frozen=True):
     saturated: bool = False
     reserve_bytes: int | None = None  # None from older versions
     location: DriveLocation = DriveLocation()
-    is_rebuilding: bool = False
+    slots: tuple[SlotReport, ...] = ()
 
 
 class ErasureSetScanReport(msgspec.Struct, array_like=True, frozen=True):
