@@ -12,6 +12,8 @@ from dataclasses import replace
 from functools import partial
 from typing import TypeVar
 
+import msgspec
+
 from node.base.errors import DriveFailed, HoldfastError, Shed, TargetDown
 from node.base.limits import DRIVE_BULK_GROUPS, LATE_DRIVE_S
 from node.base.protocol import drive_ops
@@ -26,6 +28,7 @@ from node.cluster.drives.monitored_drive import (
     LocalDriveStatus,
     MonitoredDrive,
     ReplyCallback,
+    SlotBinding,
 )
 from node.runtime.guard.adaptive_window import AdaptiveWindow
 from node.runtime.guard.breaker import CLOSED
@@ -71,7 +74,8 @@ class DriveDispatcher:
             MonitoredDrive(index, path, service, guard.get_target("drive", path, "drive"))
             for index, (path, service) in enumerate(drives)
         ]
-        self._by_id: dict[bytes, MonitoredDrive] = {}
+        self._by_id: dict[bytes, MonitoredDrive] = {}  # by drive id and by slot id
+        self._set_by_slot: dict[bytes, int] = {}
         self._policies = _scale_policies(len(drives))
         self._listed = list(self._drives)
         self.follows_layout = False  # `apply_bindings` has taken over from `bind_drive_id`
@@ -112,27 +116,35 @@ class DriveDispatcher:
             if is_other or (drive.drive_id, drive.left_out) != (new.drive_id, new.problem):
                 drive.drive_id, drive.left_out, drive.fault = new.drive_id, new.problem, ""
                 self._health.check_soon(drive)
+            slots = new.slots if new.drive_id else ()
+            if slots != drive.slots:
+                drive.slots = slots
+                self._health.check_soon(drive)
             if new.number is not None:
-                drive.number, drive.label = new.number, new.label
-                set_index = new.label.partition("-")[0]
-                drive.is_spare = not set_index.isdecimal()
-                drive.set_index = 0 if drive.is_spare else int(set_index)
+                drive.number, drive.is_spare = new.number, not new.slots
+                drive.label = new.slots[0].label if new.slots else f"spare-{new.number}"
         self._listed = sorted((d for d in self._drives if d.is_listed), key=lambda d: d.number)
+        self._index_drives()
+
+    def _index_drives(self) -> None:
+        slots = [(slot, drive) for drive in self._listed for slot in drive.slots]
         self._by_id = {drive.drive_id: drive for drive in self._listed if drive.drive_id}
+        self._by_id.update((slot.slot_id, drive) for slot, drive in slots)
+        self._set_by_slot = {slot.slot_id: slot.set_index for slot, _ in slots}
+        for dropped in self._stripe_windows.keys() - self._set_by_slot.values():
+            del self._stripe_windows[dropped]
 
     def bind_drive_id(self, index: int, drive_id: bytes, label: str | None = None) -> None:
         """Sets a drive's id (b"" clears it). `label` is its position, as "set-drive"."""
         drive = self._drives[index]
-        if drive.drive_id:
-            self._by_id.pop(drive.drive_id, None)
         if drive_id != drive.drive_id or not drive_id:
             drive.left_out, drive.fault = "" if drive_id else "not part of this cluster", ""
             self._health.check_soon(drive)
         drive.drive_id = drive_id
-        if drive_id:
-            self._by_id[drive_id] = drive
-        if label is not None:
-            drive.label, drive.set_index = label, int(label.partition("-")[0])
+        drive.label = label or drive.label
+        set_index, position = map(int, drive.label.split("-"))
+        drive.slots = (SlotBinding(drive_id, set_index, position),) if drive_id else ()
+        self._index_drives()
 
     def check_health_now(self, drive_id: bytes) -> None:
         """Checks a drive immediately, because it may have become ready."""
@@ -152,6 +164,25 @@ class DriveDispatcher:
 
     def local_drives(self) -> tuple[LocalDriveStatus, ...]:
         return tuple(map(self._health.build_status, self._listed))
+
+    def local_slots(self) -> tuple[LocalDriveStatus, ...]:
+        """Returns the slots that are in a set, each with its own label and report. Drives without an id have none.
+
+        A slot of an online drive is STARTING, and has no report, until it is open and has passed its rollback check.
+        """
+        found = []
+        for drive in self._listed:
+            status = self._health.build_status(drive)
+            for slot in drive.slots:
+                usage, state = drive.find_slot_usage(slot.slot_id), drive.state
+                if usage is None and state is DriveState.ONLINE:
+                    state = DriveState.STARTING
+                found.append(
+                    msgspec.structs.replace(
+                        status, slot_id=slot.slot_id, label=slot.label, usage=usage, state=state
+                    )
+                )
+        return tuple(found)
 
     def drive_delays_s(self) -> dict[int, float]:
         """Returns how long operations wait at each drive, by number. Idle spares would hide a common delay."""
@@ -193,8 +224,8 @@ class DriveDispatcher:
         return sum([1 << d.number for d in self._listed if d.usage and d.usage.rebuilding])
 
     def is_any_slot_rebuilding(self) -> bool:
-        """Leaves out spares, which are in the rebuilding state although they have nothing to rebuild."""
-        return any(d.usage and d.usage.rebuilding and not d.is_spare for d in self._listed)
+        usages = (d.find_slot_usage(slot.slot_id) for d in self._listed for slot in d.slots)
+        return any(usage and usage.rebuilding for usage in usages)
 
     def full_drives_bitmask(self) -> int:
         usages = [(d.number, d.usage) for d in self._listed if d.usage]
@@ -277,11 +308,10 @@ class DriveDispatcher:
         return waited_s > _BACKLOG_S and waited_s > self.backpressure.extend_for_drives(_BACKLOG_S)
 
     async def send_stripe_throttled(
-        self, drive_id: bytes, call_group: Callable[[], asyncio.Future[T]]
+        self, slot_id: bytes, call_group: Callable[[], asyncio.Future[T]]
     ) -> T:
-        """Waits for room in the window of the drive's erasure set, and holds it until the drives reply."""
-        drive = self._by_id.get(drive_id)
-        set_index = 0 if drive is None else drive.set_index
+        """Waits for room in the window of the slot's erasure set, and holds it until the drives reply."""
+        set_index = self._set_by_slot.get(slot_id, 0)
         if (window := self._stripe_windows.get(set_index)) is None:
             window = self._stripe_windows[set_index] = AdaptiveWindow(
                 "stripe writes",

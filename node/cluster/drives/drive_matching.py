@@ -11,7 +11,7 @@ from dataclasses import replace
 
 from node.cluster.drives.format_file import DriveFormat
 from node.cluster.drives.members import LayoutDrive, MemberState
-from node.cluster.drives.monitored_drive import DriveBinding
+from node.cluster.drives.monitored_drive import DriveBinding, SlotBinding
 from node.cluster.drives.startup_classification import (
     REPLACED_REASON,
     DriveClassification,
@@ -140,12 +140,14 @@ def build_bindings(layout: DriveFormat, probes: Probes) -> tuple[DriveBinding, .
 def _build_binding(layout: DriveFormat, probe: DriveClassification) -> DriveBinding:
     if (drive := probe.member) is None:
         return DriveBinding(probe.path)
-    label = f"spare-{drive.number}"
-    if slots := layout.slots_by_drive.get(drive.id):
-        first, position = layout.places_by_slot[slots[0].id]
-        label = f"{first.index}-{position}"
+    slots = tuple(_bind_slot(layout, slot.id) for slot in layout.slots_by_drive.get(drive.id, ()))
     if probe.is_wrong_drive:
-        return DriveBinding(probe.path, drive.number, label, problem=probe.reason)
-    if probe.kind is DriveStartupState.CANDIDATE or is_released(layout, drive):
-        return DriveBinding(probe.path, drive.number, label)
-    return DriveBinding(probe.path, drive.number, label, bytes.fromhex(drive.id))
+        return DriveBinding(probe.path, drive.number, slots, problem=probe.reason)
+    if probe.kind is DriveStartupState.CANDIDATE:
+        return DriveBinding(probe.path, drive.number, slots)
+    return DriveBinding(probe.path, drive.number, slots, bytes.fromhex(drive.id))
+
+
+def _bind_slot(layout: DriveFormat, slot_id: str) -> SlotBinding:
+    erasure_set, position = layout.places_by_slot[slot_id]
+    return SlotBinding(bytes.fromhex(slot_id), erasure_set.index, position)

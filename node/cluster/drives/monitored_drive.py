@@ -53,12 +53,22 @@ class DriveProcessClient(Protocol):
     def restart(self) -> None: ...
 
 
+class SlotBinding(msgspec.Struct, array_like=True, frozen=True):
+    slot_id: bytes
+    set_index: int
+    position: int
+
+    @property
+    def label(self) -> str:
+        return f"{self.set_index}-{self.position}"
+
+
 class DriveBinding(msgspec.Struct, array_like=True, frozen=True):
     """Which drive of the stored layout a path is. Without a `number` it is neither checked nor reported."""
 
     path: str
     number: int | None = None
-    label: str = ""  # "set-drive" or "spare-number"
+    slots: tuple[SlotBinding, ...] = ()
     drive_id: bytes = b""  # empty unless it may serve
     problem: str = ""  # why the path does not hold that drive
 
@@ -71,6 +81,7 @@ class LocalDriveStatus(msgspec.Struct, frozen=True, kw_only=True):
     path: str
     label: str  # "set-drive"
     drive_id: bytes
+    slot_id: bytes = b""  # only from `local_slots`
     state: DriveState
     detail: str
     usage: drive_ops.DriveHealthReport | None
@@ -90,7 +101,7 @@ class MonitoredDrive:
         self.is_listed = True  # False if the stored layout has no drive at this path
         self.path = path
         self.label = f"0-{index}"
-        self.set_index = 0
+        self.slots: tuple[SlotBinding, ...] = ()  # empty while the drive has no id
         self.is_spare = False
         self.process = service
         self.target = target
@@ -112,6 +123,13 @@ class MonitoredDrive:
         self.restart_pause_s = DRIVE_STATE_CHECK_S
         self.count = 0
         self.shared_delay_s = 0.0  # as the node's other processes see it
+
+    def find_slot_usage(self, slot_id: bytes) -> drive_ops.DriveHealthReport | None:
+        """Returns a slot's last report, or None until the slot is open and has passed its rollback check."""
+        usage = self.usage
+        if usage is not None and (usage.slots or slot_id != self.drive_id):
+            usage = dict(usage.slots).get(slot_id)
+        return usage if usage is not None and usage.rollback_checked else None
 
     def delay_s(self, now: float) -> float:
         """Returns how long operations are waiting, or have recently waited."""
