@@ -1,0 +1,74 @@
+"""Redundancy returns on free space if that is safe, and otherwise the advice names what is missing."""
+
+import operator
+import random
+
+import pytest
+
+from node.base.errors import ClientError
+from node.cluster.layout import advice, changes, steps
+from node.cluster.layout.assessment import assess
+from node.cluster.layout.recovery import recover
+from tests.unit.cluster.layout.hardware import Hardware
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_a_failure_is_recovered_safely_or_by_following_the_advice(seed, monkeypatch):
+    monkeypatch.setattr(steps, "STEPS_FOR_ALL_KEYS", 2)
+    rng = random.Random(seed)
+    hardware = Hardware(*rng.choice([(3, 1, 1), (4, 1, 2), (3, 2, 2)]))
+    for _ in range(rng.randint(0, 6)):
+        hardware.add(f"n{rng.randint(1, 6)}:1", rng.randint(4, 20))
+    hardware.change(changes.use_new_drives)
+    hardware.stored = int(hardware.plan(assess).usable_bytes * rng.uniform(0.1, 0.8))
+    tolerance, victim = hardware.try_all_failures(), rng.choice(hardware.sets[0][1])
+    failed = hardware.layout.drives_of(victim.node) if seed % 2 else [victim]
+    hardware.offline = {drive.id for drive in failed}
+
+    missing = hardware.plan(advice.list_missing_room)
+    hardware.change(recover, hardware.offline)
+    assert hardware.offline.isdisjoint(hardware.layout.slots_by_drive) == (not missing)
+    assert hardware.measure_highest_fill(hardware.stored) <= 0.85
+    if missing:
+        assert "on a new node" in missing[0]
+        for _ in failed:
+            hardware.add("new:1", 20)
+        hardware.change(changes.use_new_drives, hardware.offline)
+    assert hardware.offline.isdisjoint(hardware.layout.slots_by_drive)
+    assert all(map(operator.ge, hardware.try_all_failures(), tolerance))
+
+
+def test_a_slot_that_fits_no_drive_is_divided():
+    hardware = Hardware(3, 1, 1, stored_tb=12)
+    hardware.offline.add(hardware.id_of("n3:1/d1"))
+    hardware.add("n1:1", 20), hardware.add("n3:1", 4)
+    (missing,) = hardware.plan(advice.list_missing_room)
+    assert "n3:1/d1 needs another drive with room for 6.42 TiB on n3:1" in missing
+    hardware.add("n3:1", 4)
+    hardware.change(recover, hardware.offline)
+    assert [str(drive) for drive in hardware.layout.spares if drive.is_evicted] == ["n3:1/d1"]
+
+
+def test_the_last_copy_is_never_declared_lost():
+    hardware = Hardware(2, 1, 1)
+    hardware.change(changes.remove_nodes, "n2:1", lost=True)
+    with pytest.raises(ClientError, match="nothing could rebuild"):
+        hardware.plan(changes.remove_drive, hardware.id_of("n1:1/d1"), lost=True)
+
+
+def test_a_slot_counts_as_a_copy_only_once_it_is_rebuilt():
+    hardware = Hardware(1, 2, 1)
+    hardware.add("n1:1")
+    facts = hardware.facts
+    layout = changes.remove_drive(hardware.layout, facts, hardware.id_of("n1:1/d1"), lost=True)
+    with pytest.raises(ClientError, match="nothing could rebuild"):
+        changes.remove_drive(layout, facts, hardware.id_of("n1:1/d2"), lost=True)
+
+
+def test_the_survivor_of_two_nodes_becomes_a_local_mirror_on_request():
+    hardware = Hardware(2, 1, 1)
+    hardware.add("n1:1")
+    hardware.change(changes.remove_nodes, "n2:1", lost=True)
+    assert hardware.try_all_failures() == (0, 0, 0, 0)
+    hardware.change(changes.set_code, 1, 1)
+    assert hardware.try_all_failures() == (0, 1, 0, 0)
