@@ -552,6 +552,10 @@ def _validate_format(value: DriveFormat) -> None:
 
 
 def _validate_layout(value: DriveFormat) -> None:
+    if not value.next_set:
+        raise FormatError(
+            "format.json is from a development build: copy the data out with that build"
+        )
     _require(len(value.nodes_by_id) == len(value.members), "a node is listed twice")
     counts = {len(value.drives), len(value.drives_by_id), len(value._drives_by_number)}
     _require(len(counts) == 1, "a drive is listed twice")

@@ -30,6 +30,7 @@ class DriveFacts:
 
     capacity_bytes: int
     stored_bytes: int = 0
+    reserve_bytes: int = 0  # beyond the capacity; moves may borrow it
     slots: Mapping[str, SlotFacts] = field(default_factory=dict)  # the open ones, by id
 
 

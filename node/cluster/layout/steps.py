@@ -6,8 +6,10 @@ keys of its sources, which is why steps grow with the stored data.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from math import ceil
 
 from msgspec.structs import replace
 
@@ -32,11 +34,14 @@ _ROOM_PER_STEP = 0.5  # the rest is for clients, and for keys that are larger th
 _MIN_SHARE = POINTS >> 12
 
 
+Move = tuple[LayoutSet, PlannedSet, int]  # source, target and share
+
+
 @dataclass(slots=True)
 class Step:
-    """The (source, target, share) moves that can begin, and why the others cannot. It is empty at the goal."""
+    """The moves that can begin, and why others cannot. It is empty at the goal."""
 
-    moves: list[tuple[LayoutSet, PlannedSet, int]] = field(default_factory=list)
+    moves: list[Move] = field(default_factory=list)
     obstacles: list[str] = field(default_factory=list)
 
 
@@ -44,40 +49,66 @@ def choose_step(layout: DriveFormat, facts: Facts) -> Step:
     """Relieves degraded sets first, and then the fullest drives."""
     stored, owners = measure_committed_bytes(layout, facts), list(layout.shares)
     room = {d: max(facts[d].capacity_bytes - stored[d], 0) * _ROOM_PER_STEP for d in facts}
-    budget_bytes: float = max(
-        MIN_STEP_BYTES, measure_stored_bytes(layout, facts) / STEPS_FOR_ALL_KEYS
-    )
-    moves = [
-        (layout.sets_by_index[owners[each.source]], layout.plan[each.target], each.share)
-        for each in list_transfers(layout.current_plan, layout.plan)
-    ]
+    budget_bytes = max(MIN_STEP_BYTES, measure_stored_bytes(layout, facts) / STEPS_FOR_ALL_KEYS)
+    step, possible = Step(), []
+    for each in list_transfers(layout.current_plan, layout.plan):
+        source, target = layout.sets_by_index[owners[each.source]], layout.plan[each.target]
+        if obstacle := _describe_obstacle(layout, facts, source, target):
+            step.obstacles.append(obstacle)
+        else:
+            possible.append((source, target, each.share))
 
-    def measure_urgency(move: tuple[LayoutSet, PlannedSet, int]) -> float:
+    def measure_urgency(move: Move) -> float:
         relieved = set(move[0].drives) - set(move[1].drives)
         fills = (stored[d] / max(facts[d].capacity_bytes, 1) if d in facts else 2 for d in relieved)
         return max(fills, default=0)
 
-    step = Step()
-    for source, target, wanted in sorted(moves, key=measure_urgency, reverse=True):
-        if obstacle := _describe_obstacle(layout, facts, source, target):
-            step.obstacles.append(obstacle)
-            continue
-        # Bytes per point: of a shard in the source, of the objects, and of each target drive's growth.
-        old = max(measure_slot_bytes(source, facts), 1) / layout.shares[source.index]
-        density = old * source.geometry.k
-        new = old * (source.geometry.k / target.geometry.k)
-        growth = {d: max(new - old * (d in source.drives), 0) for d in target.drives}
-        fitting = {drive: room[drive] / size for drive, size in growth.items() if size}
-        share = int(min(wanted, budget_bytes / density, *fitting.values()))
+    for source, target, wanted in sorted(possible, key=measure_urgency, reverse=True):
+        density, changes = _measure_point(layout, facts, source, target)
+        growth = {drive: size for drive, size in changes.items() if size > 0}
+        share = int(min(wanted, budget_bytes / density, *(room[d] / growth[d] for d in growth)))
         if share >= min(wanted, _MIN_SHARE):
             step.moves.append((source, target, share))
             budget_bytes -= share * density
             for drive, size in growth.items():
                 room[drive] -= share * size
-        elif fitting and not step.moves:
-            full = layout.drives_by_id[min(fitting, key=fitting.__getitem__)]
-            step.obstacles.append(f"{full} is full: delete objects, or add a drive")
+    if possible and not step.moves and not step.obstacles:
+        return _choose_exchange(layout, facts, possible, room)
     return step
+
+
+def _choose_exchange(
+    layout: DriveFormat, facts: Facts, moves: list[Move], room: dict[str, float]
+) -> Step:
+    """Takes the same part of all moves, so that full drives give as much as they get. Their reserve bridges that."""
+    gained: dict[str, float] = defaultdict(float)
+    net: dict[str, float] = defaultdict(float)
+    for source, target, share in moves:
+        for drive, size in _measure_point(layout, facts, source, target)[1].items():
+            net[drive] += size * share
+            if size > 0:
+                gained[drive] += size * share
+    parts = {}
+    for drive in gained:
+        loan = facts[drive].reserve_bytes * _ROOM_PER_STEP
+        is_overfilled = net[drive] * _ROOM_PER_STEP > room[drive] + loan * _ROOM_PER_STEP
+        parts[drive] = 0 if is_overfilled else (room[drive] + loan) / gained[drive]
+    part = min([1, *parts.values()])
+    if part:
+        return Step([(source, target, ceil(share * part)) for source, target, share in moves])
+    full = layout.drives_by_id[min(parts, key=parts.__getitem__)]
+    return Step(obstacles=[f"{full} is full: delete objects, or add a drive"])
+
+
+def _measure_point(
+    layout: DriveFormat, facts: Facts, source: LayoutSet, target: PlannedSet
+) -> tuple[float, dict[str, float]]:
+    """Returns the object bytes of one point, and the bytes that each drive gains when it moves."""
+    old = max(measure_slot_bytes(source, facts), 1) / layout.shares[source.index]
+    new = old * (source.geometry.k / target.geometry.k)
+    drives = (*source.drives, *target.drives)
+    changes = {d: new * (d in target.drives) - old * (d in source.drives) for d in drives}
+    return old * source.geometry.k, changes
 
 
 def _describe_obstacle(

@@ -263,7 +263,8 @@ def test_format_json_version_4_lists_nodes_and_drives_by_id() -> None:
     value = decode_format(text)
     assert encode_format(value) == text and value.voters == ("node1:9002", "node2:9002")
     assert value.nodes_by_id["node2:9002"].address == "10.0.0.2:9002"
-    assert [(drive.node, drive.path) for drive in value.spares] == [("node1:9002", "/spare")]
+    assert (value.former_ranges, value.ranges) == (((0, 0),), ((0, 0), (3 << 38, 1)))
+    assert "/spare" in {value.drives_by_id[drive].path for drive in value.sets[1].drives}
     layout.check_format_version(text)
 
 

@@ -69,6 +69,7 @@ class Hardware:
             d.id: DriveFacts(
                 capacity_bytes=self.sizes[d.id],
                 stored_bytes=sum(each.stored_bytes for each in slots[d.id].values()),
+                reserve_bytes=TB // 100,
                 slots=slots[d.id],
             )
             for d in self.layout.drives
@@ -93,7 +94,7 @@ class Hardware:
         assert self._dropped_slots.isdisjoint(layout.places_by_slot), "a slot id was reused"
         self._dropped_slots |= self.layout.places_by_slot.keys() - layout.places_by_slot.keys()
         self.layout = replace(layout, revision=layout.revision + 1)
-        assert self.measure_highest_fill(self.stored) <= 1
+        assert self.measure_highest_fill(self.stored) < 1.001
 
     def take_steps(self, count):
         for _ in range(count):

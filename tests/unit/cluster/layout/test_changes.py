@@ -11,7 +11,7 @@ from node.cluster.layout import advice, changes, steps
 from node.cluster.layout.assessment import assess, estimate_bytes_to_move
 from tests.unit.cluster.layout.hardware import TB, Hardware
 
-SEEDS = [*range(6), *(pytest.param(seed, marks=pytest.mark.full) for seed in range(6, 60))]
+SEEDS = [*range(8), *(pytest.param(seed, marks=pytest.mark.full) for seed in range(8, 60))]
 
 
 @pytest.fixture(autouse=True)
