@@ -9,10 +9,10 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
-from collections import deque
+from collections import Counter, deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from types import SimpleNamespace
 from typing import Any, TypeVar
 
@@ -20,6 +20,7 @@ import msgspec
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
 from erasure.geometry import Geometry, default_parity, group_drives
+from erasure.key_ranges import KeyPoints, Ranges, measure_shares, transfer_share
 from node.app.engine import NodeEngine
 from node.app.maintenance import Maintenance
 from node.app.siblings import Siblings
@@ -83,7 +84,7 @@ class NodePoweredOff(Exception):
 class _Placement(msgspec.Struct):
     placement: int
     sealed: int
-    former_weights: tuple[int, ...] | None
+    former_ranges: Ranges | None
 
 
 class InlineCpu:
@@ -538,6 +539,8 @@ class InProcessCluster:
         self.former_weights: tuple[int, ...] | None = None
         self.coming_weights: tuple[int, ...] | None = None
         self.has_layout = has_layout
+        self.ranges: Ranges = ()  # with a layout; until the first step, they follow the weights
+        self.former_ranges: Ranges | None = None
         self.revision = self.sealed = 0
         self.uninformed: set[str] = set()  # nodes that learn of no change
         self.vacant: set[bytes] = set()  # the ids of lost drives
@@ -586,7 +589,7 @@ class InProcessCluster:
         self.incarnations += 1
         return self.node_type(self, name, self.incarnations)
 
-    def topology(self, me: str) -> Topology:
+    def list_sets(self) -> list[ErasureSet]:
         sets: list[ErasureSet] = []
         first_node = 0
         for pool, count in enumerate(self.pools):
@@ -594,6 +597,23 @@ class InProcessCluster:
             first_node += count
             for places in group_drives([self.drives_per_node] * count):
                 sets.append(self._set(len(sets), pool, [(names[node], d) for node, d in places]))
+        return sets
+
+    def topology(self, me: str) -> Topology:
+        sets = self.list_sets()
+        placement: dict[str, Any] = {
+            "weights": self.weights,
+            "former_weights": self.former_weights,
+            "coming_weights": self.coming_weights,
+        }
+        if self.has_layout:
+            coming = self.coming_weights or self.weights
+            sets = [replace(s, is_new=coming[s.pool] > 0 == self.weights[s.pool]) for s in sets]
+            placement = {
+                "points": KeyPoints(self.cluster_id, (1,), (sum(not s.pool for s in sets) or 1,)),
+                "ranges": self.ranges or self._divide_points(self.weights),
+                "former_ranges": self.former_ranges,
+            }
         return Topology(
             cluster_id=self.cluster_id,
             nodes=self.names,
@@ -601,14 +621,16 @@ class InProcessCluster:
             sets=tuple(sets),
             parity=self.parity,
             durability="strict",
-            weights=self.weights,
-            former_weights=self.former_weights,
-            coming_weights=self.coming_weights,
             revision=self.revision,
             has_layout=self.has_layout,
             voters=self._list_voters(),
             sealed=self.sealed,
+            **placement,
         )
+
+    def _divide_points(self, weights: tuple[int, ...]) -> Ranges:
+        counts = Counter(each.pool for each in self.list_sets())
+        return KeyPoints(self.cluster_id, weights, list(counts.values())).original_ranges
 
     def _list_voters(self) -> tuple[str, ...]:
         """Without a layout, these are the nodes of the pools that own keys before and after a change."""
@@ -645,6 +667,9 @@ class InProcessCluster:
 
     def set_weights(self, *weights: int, only: Iterable[int] = ()) -> None:
         """Changes the pool weights, which starts a rebalance. `only` limits which nodes learn of it."""
+        if self.has_layout:
+            self.former_ranges = self.ranges or self._divide_points(self.weights)
+            self.ranges = _reach_shares(self.former_ranges, self._divide_points(weights))
         self.former_weights, self.weights = self.weights, weights
         self.coming_weights = None
         self.revision += 1
@@ -652,8 +677,10 @@ class InProcessCluster:
 
     async def change_layout(self, edit: Callable[[Any], Any], **_: Any) -> None:
         """Replaces the agreement, for edits of the placement."""
-        edited = edit(_Placement(self.revision, self.sealed, self.former_weights))
-        self.revision, self.sealed, self.former_weights = msgspec.structs.astuple(edited)
+        edited = edit(_Placement(self.revision, self.sealed, self.former_ranges))
+        self.revision, self.sealed, self.former_ranges = msgspec.structs.astuple(edited)
+        if self.former_ranges is None:
+            self.former_weights = None
         self.publish_topology()
 
     async def finish_rebalance(self, revision: int) -> None:
@@ -920,6 +947,19 @@ class InProcessCluster:
     async def keys(self, *, at: int = 1, bucket: str = "bucket", **options: Any) -> list[str]:
         page = await self.on(at, lambda o, d: o.list_objects(bucket, deadline=d, **options))
         return [o.key for o in page.objects]
+
+
+def _reach_shares(ranges: Ranges, goal: Ranges) -> Ranges:
+    """Gives each set its share in `goal`, by one step in which no set is both source and target."""
+    now, wanted = measure_shares(ranges), measure_shares(goal)
+    surplus, deficit = now - wanted, wanted - now
+    for source in surplus:
+        for target in deficit:
+            share = min(surplus[source], deficit[target])
+            ranges = transfer_share(ranges, source, target, share)
+            surplus[source] -= share
+            deficit[target] -= share
+    return ranges
 
 
 def _context(process: NodeProcess, deadline: float) -> CallContext:

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import dataclasses
 from collections import Counter
 from collections.abc import Sequence
 from typing import Any
 
 from erasure.geometry import Geometry
 from node.cluster.drives.layout_sets import find_node_starts
-from node.cluster.state.topology import DriveSlot, ErasureSet, Topology
+from node.cluster.state.topology import DriveSlot, ErasureSet
 from tests.fakes.in_process_cluster import InProcessCluster
 from tests.fakes.memory_drive import MemoryDisk
 
@@ -34,9 +33,8 @@ class MixedPools(InProcessCluster):
         """Returns a pool's disks by slot."""
         return [self.disks[self.names[at]][drive] for at, drive in self._shapes[pool][1]]
 
-    def topology(self, me: str) -> Topology:
-        sets = tuple(map(self._build_set, range(len(self._shapes))))
-        return dataclasses.replace(super().topology(me), sets=sets)
+    def list_sets(self) -> list[ErasureSet]:
+        return list(map(self._build_set, range(len(self._shapes))))
 
     def _build_set(self, pool: int) -> ErasureSet:
         (code, places), disks = self._shapes[pool], self.list_disks(pool)
