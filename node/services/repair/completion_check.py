@@ -1,8 +1,8 @@
 """Starts the scans that confirm that repair is complete. They cover what has changed, once the queues have drained.
 
     a missed write           Its key is counted before its entry is removed (node.services.repair.queue.pages), so it
-    needs no
-                             scan. Every other write is on all drives, which synced it before they acknowledged it.
+                             needs no scan. Every other write is on all drives, which synced it before acknowledging.
+    a layout change          Each move is verified, so it needs no scan either.
     a rebuild                It has written every key of its erasure set, so that set is scanned. The scan is due
                              until the leader has stored that it ended, so it survives a power-off or a new leader.
     relaxed durability       A drive that returns may have lost writes that it acknowledged, so its set is scanned.
@@ -57,6 +57,7 @@ class RepairCompletionCheck:
         is_relaxed = cluster.topology.durability == "relaxed"
         self._sets_to_scan = {view.index for view in cluster.views if is_relaxed}
         self._repaired = 0
+        self._ranges = cluster.topology.ranges
         self._not_before = 0.0
         self._scanned_s = 0.0  # spent on the running scan, without its outages and pauses
 
@@ -90,6 +91,9 @@ class RepairCompletionCheck:
         is_whole = len(complete) == len(cluster.views) and not self._sets_to_scan
         if status.queue or status.repaired != self._repaired or not is_whole or self._rebuilding():
             self._has_changed = True
+        if cluster.topology.ranges != self._ranges and not cluster.is_rebalancing:
+            self._has_changed |= bool(self._ranges)  # storing the first layout moves nothing
+            self._ranges = cluster.topology.ranges
         self._repaired = status.repaired
         return complete
 

@@ -13,6 +13,7 @@ not have the row, and the resolution is cheap, so the delay is short.
 from __future__ import annotations
 
 import asyncio
+from collections import Counter, defaultdict
 from dataclasses import dataclass
 
 from node.base.errors import HoldfastError
@@ -24,7 +25,7 @@ from node.runtime.observe.metrics.repair import RepairMetrics
 from node.services.jobs.job import JobHandle
 from node.services.repair.key_repair import KeyRepairer
 from node.services.repair.queue.groups import FAILURE_WAIT_FACTOR, MAX_RETRY_WAIT_S
-from node.services.repair.work_assignment import ask_local_drives, measure_age_s, rendezvous_rank
+from node.services.repair.work_assignment import ask_local_slots, measure_age_s, rendezvous_rank
 
 RESOLVE_DEADLINE_S = 10.0  # per key
 RESOLVE_RUN_S = 30.0
@@ -33,8 +34,8 @@ RESOLVE_TAKEOVER_S = 1.0  # for each node that ranks before this one
 
 
 @dataclass(slots=True)
-class _DrivePass:
-    """The state of the pass over one drive's in-doubt writes, which continues from run to run."""
+class _SlotPass:
+    """The state of the pass over one slot's in-doubt writes, which continues from run to run."""
 
     online: frozenset[int]  # a change ends the backoff
     after: bytes = b""
@@ -70,19 +71,22 @@ class InDoubtResolver:
         self._repairer = repairer
         self._job = job
         self._observer = observer
-        self._passes: dict[bytes, _DrivePass] = {}
+        self._passes: dict[bytes, _SlotPass] = {}
         self.status = ResolverStatus()
 
     async def run_once(self) -> None:
         until = self._clock.monotonic() + RESOLVE_RUN_S
-        replies = await ask_local_drives(self._cluster, self._drives, drive_ops.ReadBacklog())
+        replies = await ask_local_slots(self._cluster, self._drives, drive_ops.ReadBacklog())
         found = [
-            (view, drive_id, reply)
-            for view, drive_id, reply in replies
+            (view, local, reply)
+            for view, local, reply in replies
             if isinstance(reply, drive_ops.BacklogSummary) and reply.in_doubt_keys
         ]
         ages_s = (measure_age_s(self._clock, each.oldest_in_doubt_s) for _, _, each in found)
-        self.status.undecided = max((each.in_doubt_keys for _, _, each in found), default=0)
+        by_drive: Counter[bytes] = Counter()
+        for _, local, summary in found:
+            by_drive[local.drive_id] += summary.in_doubt_keys
+        self.status.undecided = max(by_drive.values(), default=0)
         self.status.oldest_s = max(ages_s, default=0.0)
         self._observer.set_in_doubt_writes(self.status.undecided, self.status.oldest_s)
         progress = self._job.track()
@@ -90,36 +94,39 @@ class InDoubtResolver:
         if self.status.oldest_s < self._cluster.backpressure.extend(RESOLVE_AFTER_S):
             progress.finish()  # every write is in doubt while it commits
         known, self._passes = self._passes, {}
-        seen: set[tuple[bytes, bytes]] = set()
-        for at, (view, drive_id, summary) in enumerate(found):
+        # By set, because a moving key can be in doubt in two of them.
+        seen: defaultdict[int, set[tuple[bytes, bytes]]] = defaultdict(set)
+        for at, (view, local, summary) in enumerate(found):
             online = self._cluster.online_slots(view)
-            state = self._passes[drive_id] = known.get(drive_id) or _DrivePass(online)
+            state = self._passes[local.slot_id] = known.get(local.slot_id) or _SlotPass(online)
             if online != state.online:
                 state.online, state.retry_at = online, 0.0
             if len(online) >= view.read_quorum:
                 now = self._clock.monotonic()
                 share_until = now + (until - now) / (len(found) - at)
                 is_long = summary.in_doubt_keys > RESOLVE_PAGE_KEYS
-                await self._continue_pass(view, drive_id, seen, share_until, is_long=is_long)
+                await self._continue_pass(
+                    view, local.slot_id, seen[view.index], share_until, is_long=is_long
+                )
             else:
                 progress.blocked = f"erasure set {view.index} has no read quorum"
 
     async def _continue_pass(
         self,
         view: SetView,
-        drive_id: bytes,
+        slot_id: bytes,
         seen: set[tuple[bytes, bytes]],
         until: float,
         *,
         is_long: bool,
     ) -> None:
-        """Resolves a drive's writes up to the end of the pass, `until`, or a page that mostly fails."""
-        state = self._passes[drive_id]
+        """Resolves a slot's writes up to the end of the pass, `until`, or a page that mostly fails."""
+        state = self._passes[slot_id]
         while state.retry_at <= (began := self._clock.monotonic()) < until:
             op = drive_ops.ListPending(state.after, RESOLVE_PAGE_KEYS)
             try:
                 page = await self._drives.request_decoded_reply(
-                    drive_id, op, deadline=began + REPAIR_DEADLINE_S
+                    slot_id, op, deadline=began + REPAIR_DEADLINE_S
                 )
             except HoldfastError:
                 return  # the page is read again in the next run

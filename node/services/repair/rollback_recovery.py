@@ -2,12 +2,13 @@
 
 A rolled-back drive stops responding (node.storage_engine.catalog.watermarks). Its data is stale but not lost: the
 rebuild reuses every shard file that is still valid and reconstructs the rest (node.services.repair.rebuild.rebuilder).
-The rebuild starts automatically while k healthy drives remain. They are a read quorum, so one of them holds every
-acknowledged write. With fewer drives the operator must decide, because a current copy of the drive may exist.
+The rebuild starts automatically while k healthy drives remain in each of its sets. They are a read quorum, so one of
+them holds every acknowledged write. With fewer the operator must decide, because a current copy of the drive may exist.
 """
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
 
 from node.base.errors import HoldfastError
@@ -17,7 +18,7 @@ from node.base.protocol.drive_ops import DriveFault
 from node.base.protocol.record import SYSTEM_BUCKET, catalog_key
 from node.cluster.drives.dispatcher import DriveDispatcher
 from node.cluster.drives.monitored_drive import LocalDriveStatus
-from node.cluster.quorum.cluster import Cluster
+from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.slot_requests import run_ops_awaiting_slow_drives
 from node.runtime.interfaces import Clock
 from node.runtime.observe.log import Log
@@ -68,16 +69,27 @@ class RollbackRecovery:
             self.stuck[drive.path] = f"The rebuild is blocked because {why}: {REMEDY}"
 
     async def is_needed_as_it_is(self, drive_id: bytes) -> bool:
-        """Returns False if the other drives are a write quorum and can rebuild this one.
+        """Returns False if, in each of its sets, the other drives are a write quorum and can rebuild this one.
 
         Accepted drives have each forgotten different writes. With more of them than a write quorum, some could
         acknowledge a write below a version that only another remembers, which would then replace it.
         """
-        view = self._cluster.set_for_slot(drive_id)
-        if view is None:
-            return True
+        views = self._list_sets(drive_id)
+        needs = await asyncio.gather(*(self._is_needed_by(view, drive_id) for view in views))
+        return any(needs) or not (views or self._is_member(drive_id))
+
+    def _list_sets(self, drive_id: bytes) -> list[SetView]:
+        return [v for v in self._cluster.views if any(s.drive_id == drive_id for s in v.slots)]
+
+    def _is_member(self, drive_id: bytes) -> bool:
+        """With a stored layout, only a listed drive has an id. It may be a spare, or have only empty slots."""
+        return bool(drive_id) and self._cluster.topology.has_layout
+
+    async def _is_needed_by(self, view: SetView, drive_id: bytes) -> bool:
         # Heartbeats do not yet show a drive that was just accepted. It replies REBUILDING until its rollback check.
-        probes = {slot: (_PROBE,) for slot in range(view.n) if view.slot_ids[slot] != drive_id}
+        probes = {
+            slot: (_PROBE,) for slot in range(view.n) if view.slots[slot].drive_id != drive_id
+        }
         deadline = self._clock.monotonic() + _PROBE_TIMEOUT_S
         replies = await run_ops_awaiting_slow_drives(self._cluster, view, probes, deadline=deadline)
         serving = {
@@ -102,10 +114,12 @@ class RollbackRecovery:
         return why
 
     def _reason_rebuild_is_blocked(self, drive: LocalDriveStatus) -> str:
-        view = self._cluster.set_for_slot(drive.drive_id)
-        if view is None:
+        views = self._list_sets(drive.drive_id)
+        if not (views or self._is_member(drive.drive_id)):
             return "the drive belongs to no erasure set"
-        intact = self._cluster.online_slots(view) - self._cluster.rebuilding_slots(view)
-        if len(intact) < view.geometry.k:
-            return f"only {len(intact)} drives of its erasure set hold all acknowledged writes"
+        for view in views:
+            if (intact := len(self._cluster.voting_slots(view))) < view.geometry.k:
+                return (
+                    f"only {intact} drives of erasure set {view.index} hold all acknowledged writes"
+                )
         return ""

@@ -6,11 +6,15 @@ added. The cursor is saved on the drive, so a restart repeats only a few seconds
 repair on the drives of the set. Nothing is deleted here: repair quarantines a corrupt file when it installs the
 rebuilt one. A pass reads at most SCRUB_BYTES_PER_S and SCRUB_KEYS_PER_S per drive unless an operator requested it.
 At these rates, a drive of 16 TB with 200 million keys takes about eight days.
+
+Each slot has its own cursor. A pass starts on all slots of a drive together, and reads one after the other.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
+from collections.abc import Iterator
 from dataclasses import dataclass
 
 import msgspec
@@ -20,13 +24,14 @@ from node.base.limits import MIB, REPAIR_DEADLINE_S, SCRUB_EVERY_S
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault, ScrubState
 from node.cluster.drives.dispatcher import DriveDispatcher
-from node.cluster.drives.monitored_drive import DriveState, LocalDriveStatus
+from node.cluster.drives.monitored_drive import LocalDriveStatus
 from node.cluster.quorum.cluster import Cluster, SetView
 from node.runtime.observe.log import Log
 from node.runtime.observe.metrics.integrity import IntegrityMetrics
 from node.services.jobs.job import JobHandle
 from node.services.jobs.progress import Progress
 from node.services.repair.drive_steps import DriveSteps
+from node.services.repair.work_assignment import list_serving_slots
 
 SCRUB_BYTES_PER_S = 32 * MIB  # per drive; the scheduler allows less while clients are busy
 SCRUB_CHUNK_BYTES = 4 * MIB  # verified in one operation
@@ -40,7 +45,7 @@ _replace_fields = msgspec.structs.replace
 
 @dataclass(slots=True)
 class _ScrubPass:
-    """The state of one drive's scrub during a job run."""
+    """The state of one slot's scrub during a job run."""
 
     drive: LocalDriveStatus
     view: SetView
@@ -72,10 +77,11 @@ class Scrubber:
         self._steps = DriveSteps(job)
         self._observer = observer
         self._log = log
-        self.states: dict[bytes, ScrubState] = {}  # by drive id; newer than the drive checks
+        self.states: dict[bytes, ScrubState] = {}  # by slot id; newer than the drive checks
+        self._passes: dict[bytes, list[_ScrubPass]] = {}  # of the latest run, by drive id
         self._requested: set[bytes] = set()  # drives for which an operator requested a new pass
         self._unthrottled: set[bytes] = set()  # drives on which that pass is running
-        # By drive id: the file and block at which the last run stopped.
+        # By slot id: the file and block at which the last run stopped.
         self._resume_at: dict[bytes, tuple[bytes, int]] = {}
 
     def request_scrub(self) -> None:
@@ -83,69 +89,101 @@ class Scrubber:
             drive.drive_id for drive in self._drives.local_drives() if drive.drive_id
         }
 
+    def get_drive_state(self, drive_id: bytes) -> ScrubState | None:
+        """Returns the totals of a drive's slots, or None if the latest run has skipped the drive."""
+        slots = self._passes.get(drive_id)
+        return _combine_states(slots) if slots else None
+
     async def run_once(self) -> None:
         """Continues every pass that is due or in progress, for at most SCRUB_RUN_S."""
         now = self._clock.monotonic()
-        passes = []
-        for drive in self._drives.local_drives():
-            view = self._cluster.set_for_slot(drive.drive_id)
-            usage = drive.usage
-            is_online = drive.state is DriveState.ONLINE
-            if not is_online or view is None or usage is None or usage.rebuilding:
-                self.states.pop(drive.drive_id, None)  # it may return with a different saved cursor
-                continue
-            state = self.states.setdefault(drive.drive_id, usage.scrub)
-            slot = view.slot_ids.index(drive.drive_id)
-            scrub = _ScrubPass(drive, view, slot, state, now + SCRUB_RUN_S, now)
-            if drive.drive_id in self._requested:
-                self._requested.discard(drive.drive_id)
-                self._unthrottled.add(drive.drive_id)
-                self._resume_at.pop(drive.drive_id, None)
-                await self._start_pass(scrub)
-                passes.append(scrub)
-            elif state.started_s or await self._start_pass_if_due(scrub):
-                passes.append(scrub)
-            self._observer.set_last_scrub_time(drive.path, scrub.state.finished_s)
-        self._job.untrack_all(keep=[scrub.drive.path for scrub in passes])
-        outcomes = await asyncio.gather(*map(self._continue_pass, passes), return_exceptions=True)
-        for scrub, outcome in zip(passes, outcomes, strict=True):
-            if isinstance(outcome, HoldfastError):
-                # The other drives continue. This one resumes at its cursor in the next run.
-                self._track(scrub).blocked = str(outcome)
-                self._log.warning("scrub interrupted", drive=scrub.drive_name, error=str(outcome))
-            elif outcome is not None:
-                raise outcome
+        # An absent slot is forgotten, because it may return with a different saved cursor.
+        known, self.states, self._passes = self.states, {}, {}
+        for view, local in list_serving_slots(self._cluster, self._drives):
+            if local.usage is not None and not local.usage.rebuilding:
+                state = self.states[local.slot_id] = known.get(local.slot_id, local.usage.scrub)
+                slot = view.slot_ids.index(local.slot_id)
+                scrub = _ScrubPass(local, view, slot, state, now + SCRUB_RUN_S, now)
+                self._passes.setdefault(local.drive_id, []).append(scrub)
+        self._resume_at = {each: at for each, at in self._resume_at.items() if each in self.states}
+        drives = self._passes.values()
+        self._job.untrack_all(keep=[s.drive.path for d in drives for s in d if s.state.started_s])
+        for error in await asyncio.gather(*map(self._scrub_drive, drives), return_exceptions=True):
+            if error is not None:
+                raise error
 
-    async def _start_pass_if_due(self, scrub: _ScrubPass) -> bool:
-        """Starts a pass if one is due. A drive that was never scrubbed counts as verified when it was added."""
-        now, state = self._clock.now(), scrub.state
-        if not state.finished_s:
-            await self._save_state(scrub, _replace_fields(state, finished_s=now))
+    async def _scrub_drive(self, slots: list[_ScrubPass]) -> None:
+        first = slots[0]
+        with self._report_interruption(first):
+            await self._date_new_slots(slots)
+            await self._start_due_passes(slots)
+        self._observer.set_last_scrub_time(first.drive.path, _combine_states(slots).finished_s)
+        running = [scrub for scrub in slots if scrub.state.started_s]
+        for scrub in running:
+            with self._report_interruption(scrub):
+                await self._continue_pass(scrub)
+            if self._has_run_ended(scrub):
+                break
+        if (total := _combine_states(slots)).started_s:
+            return
+        self._unthrottled.discard(first.drive.drive_id)
+        if running:
+            self._track(first).finish()
+            self._observer.set_last_scrub_time(first.drive.path, total.finished_s)
+            self._log.info(
+                "scrub finished", drive=first.drive_name, keys=total.keys, faults=total.faults
+            )
+
+    @contextlib.contextmanager
+    def _report_interruption(self, scrub: _ScrubPass) -> Iterator[None]:
+        """Lets the other slots continue. This one resumes at its cursor in the next run, unless it was dropped."""
+        try:
+            yield
+        except HoldfastError as error:
+            if self._cluster.set_for_slot(scrub.drive.slot_id) is not None:
+                self._track(scrub).blocked = str(error)
+                self._log.warning("scrub interrupted", drive=scrub.drive_name, error=str(error))
+
+    async def _date_new_slots(self, slots: list[_ScrubPass]) -> None:
+        """A new drive counts as verified now. A new slot takes its drive's date, because it links old shard files."""
+        finished_s = _combine_states(slots).finished_s or self._clock.now()
+        for scrub in slots:
+            if not scrub.state.finished_s:
+                await self._save_state(scrub, _replace_fields(scrub.state, finished_s=finished_s))
+
+    async def _start_due_passes(self, slots: list[_ScrubPass]) -> None:
+        now, drive_id = self._clock.now(), slots[0].drive.drive_id
+        idle = [scrub for scrub in slots if not scrub.state.started_s]
         # A clock that was set back must not postpone the next pass indefinitely.
-        if 0 <= now - scrub.state.finished_s < SCRUB_EVERY_S:
-            return False
-        await self._start_pass(scrub)
-        return True
-
-    async def _start_pass(self, scrub: _ScrubPass) -> None:
-        fresh = ScrubState(started_s=self._clock.now(), finished_s=scrub.state.finished_s)
-        self._track(scrub).finish()  # a pass that this one replaces
-        await self._save_state(scrub, fresh)
-        self._log.info("scrub started", drive=scrub.drive_name)
+        due = [scrub for scrub in idle if not 0 <= now - scrub.state.finished_s < SCRUB_EVERY_S]
+        if is_requested := drive_id in self._requested:
+            self._unthrottled.add(drive_id)
+        if is_requested or (due and len(idle) == len(slots)):
+            due = slots
+            self._track(slots[0]).finish()  # a pass that this one replaces
+            self._log.info("scrub started", drive=slots[0].drive_name)
+        for scrub in due:
+            self._resume_at.pop(scrub.drive.slot_id, None)
+            fresh = ScrubState(started_s=now, finished_s=scrub.state.finished_s)
+            await self._save_state(scrub, fresh)
+        if is_requested:
+            self._requested.discard(drive_id)
 
     async def _save_state(self, scrub: _ScrubPass, state: ScrubState) -> None:
-        scrub.state = self.states[scrub.drive.drive_id] = state
+        scrub.state = self.states[scrub.drive.slot_id] = state
         scrub.marked_at = self._clock.monotonic()
         await self._drives.request_decoded_reply(
-            scrub.drive.drive_id,
+            scrub.drive.slot_id,
             drive_ops.SaveScrubState(state),
             deadline=scrub.marked_at + REPAIR_DEADLINE_S,
         )
 
     def _track(self, scrub: _ScrubPass) -> Progress:
-        usage = scrub.drive.usage
+        slots = self._passes[scrub.drive.drive_id]
         return self._job.track(
-            scrub.drive.path, total=usage.keys_estimate if usage else None, done=scrub.state.keys
+            scrub.drive.path,
+            total=sum(each.drive.usage.keys_estimate for each in slots if each.drive.usage),
+            done=sum(each.state.keys for each in slots),
         )
 
     def _has_run_ended(self, scrub: _ScrubPass) -> bool:
@@ -179,29 +217,20 @@ class Scrubber:
                 faults=scrub.state.faults + state_faults,
             )
             if not page.next_after:
-                await self._finish_pass(scrub, state)
+                ended = _replace_fields(state, started_s=0.0, finished_s=self._clock.now())
+                await self._save_state(scrub, ended)
                 return
-            scrub.state = self.states[scrub.drive.drive_id] = state
+            scrub.state = self.states[scrub.drive.slot_id] = state
             if self._clock.monotonic() > scrub.marked_at + SCRUB_MARK_S:
                 await self._save_state(scrub, state)
         await self._save_state(scrub, scrub.state)
-
-    async def _finish_pass(self, scrub: _ScrubPass, state: ScrubState) -> None:
-        now = self._clock.now()
-        self._unthrottled.discard(scrub.drive.drive_id)
-        self._track(scrub).finish()
-        await self._save_state(scrub, _replace_fields(state, started_s=0.0, finished_s=now))
-        self._observer.set_last_scrub_time(scrub.drive.path, now)
-        self._log.info(
-            "scrub finished", drive=scrub.drive_name, keys=state.keys, faults=state.faults
-        )
 
     async def _verify_files(
         self, scrub: _ScrubPass, page: drive_ops.ScrubPage
     ) -> tuple[int, int] | None:
         """Verifies a page's shard files. Returns (faults, bytes read), or None if the run ends first."""
-        drive_id = scrub.drive.drive_id
-        left = self._resume_at.pop(drive_id, None)
+        slot_id = scrub.drive.slot_id
+        left = self._resume_at.pop(slot_id, None)
         files = list(page.files)
         block = 0
         names = [data_id for _, _, data_id, _ in files]
@@ -213,12 +242,12 @@ class Scrubber:
         faults, total = len(page.faults), 0
         for key, epoch, data_id, size in files:
             if self._has_run_ended(scrub):
-                self._resume_at[drive_id] = (data_id, block)
+                self._resume_at[slot_id] = (data_id, block)
                 return None
             reason, read, block = await self._verify_file(scrub, data_id, size, block)
             total += read
             if block:
-                self._resume_at[drive_id] = (data_id, block)
+                self._resume_at[slot_id] = (data_id, block)
                 return None
             if reason and await self._has_version(scrub, key, epoch):
                 self._report_fault(scrub, key, epoch, reason)
@@ -263,7 +292,7 @@ class Scrubber:
         async with self._steps.step():
             deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
             return await self._drives.request_decoded_reply(
-                scrub.drive.drive_id, op, deadline=deadline
+                scrub.drive.slot_id, op, deadline=deadline
             )
 
     async def _limit_rate(
@@ -290,3 +319,14 @@ class Scrubber:
         entry = drive_ops.EnqueueRepair(key, epoch, (scrub.slot,))
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
         self._cluster.send_one_way_ops(scrub.view, range(scrub.view.n), entry, deadline=deadline)
+
+
+def _combine_states(slots: list[_ScrubPass]) -> ScrubState:
+    states = [scrub.state for scrub in slots]
+    return ScrubState(
+        started_s=max(state.started_s for state in states),
+        finished_s=min((state.finished_s for state in states if state.finished_s), default=0.0),
+        keys=sum(state.keys for state in states),
+        size_bytes=sum(state.size_bytes for state in states),
+        faults=sum(state.faults for state in states),
+    )

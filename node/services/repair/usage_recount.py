@@ -22,7 +22,7 @@ RECOUNT_RUN_S = 30.0
 
 
 class UsageRecounter:
-    """Paces the recounts. Each drive stores its own cursor (node.storage_engine.catalog.usage_recount)."""
+    """Recounts the slots of a drive in turn. Each stores its cursor (node.storage_engine.catalog.usage_recount)."""
 
     def __init__(
         self,
@@ -38,53 +38,74 @@ class UsageRecounter:
         self._steps = DriveSteps(job)
         self._observer = observer
         self._log = log
+        self._counted: dict[
+            str, dict[bytes, int]
+        ] = {}  # keys by slot id, for each drive in progress
 
     async def run_once(self) -> None:
         until = self._clock.monotonic() + RECOUNT_RUN_S
-        due = list(filter(self._is_recount_due, self._drives.local_drives()))
-        self._job.untrack_all(keep=[drive.path for drive in due])
-        await asyncio.gather(*(self._recount_drive(drive, until) for drive in due))
+        due: dict[str, list[LocalDriveStatus]] = {}
+        for local in filter(self._is_recount_due, self._drives.local_slots()):
+            due.setdefault(local.path, []).append(local)
+        self._job.untrack_all(keep=due)
+        self._counted = {path: self._counted.get(path, {}) for path in due}
+        await asyncio.gather(*(self._recount_drive(path, due[path], until) for path in due))
 
-    def _is_recount_due(self, drive: LocalDriveStatus) -> bool:
-        if drive.state is not DriveState.ONLINE or drive.usage is None or drive.usage.rebuilding:
+    def _is_recount_due(self, local: LocalDriveStatus) -> bool:
+        if local.state is not DriveState.ONLINE or local.usage is None or local.usage.rebuilding:
             return False
-        if drive.usage.needs_recount:
+        if local.usage.needs_recount:
             return True
         # A clock that was set back must not postpone the next recount indefinitely.
-        return not 0 <= self._clock.now() - drive.usage.counted_s < RECOUNT_EVERY_S
+        return not 0 <= self._clock.now() - local.usage.counted_s < RECOUNT_EVERY_S
 
-    async def _recount_drive(self, drive: LocalDriveStatus, until: float) -> None:
-        assert drive.usage is not None
-        progress = self._job.track(drive.path, total=drive.usage.keys_estimate)
-        try:
-            while self._clock.monotonic() < until and not self._job.paused:
-                if await self._recount_page(drive, progress):
+    async def _recount_drive(self, path: str, slots: list[LocalDriveStatus], until: float) -> None:
+        usages = {local.slot_id: local.usage for local in slots if local.usage}
+        estimates = {slot_id: usage.keys_estimate for slot_id, usage in usages.items()}
+        progress = self._job.track(path, total=sum((self._counted[path] | estimates).values()))
+        problem = ""
+        # Unknown counters come first, because quotas need them.
+        for local in sorted(slots, key=lambda each: usages[each.slot_id].counted_s):
+            try:
+                if not await self._recount_slot(local, progress, until):
                     return
-        except HoldfastError as error:  # this drive resumes in the next run
-            progress.blocked = str(error)
-            self._log.warning("usage recount interrupted", drive=drive.path, error=str(error))
+            except HoldfastError as error:  # this slot resumes in the next run
+                problem = str(error)
+                self._log.warning("usage recount interrupted", drive=path, error=problem)
+        progress.blocked = problem
+        if not problem:
+            progress.finish()
 
-    async def _recount_page(self, drive: LocalDriveStatus, progress: Progress) -> bool:
+    async def _recount_slot(
+        self, local: LocalDriveStatus, progress: Progress, until: float
+    ) -> bool:
+        while self._clock.monotonic() < until and not self._job.paused:
+            if await self._recount_page(local, progress):
+                return True
+        return False
+
+    async def _recount_page(self, local: LocalDriveStatus, progress: Progress) -> bool:
         """Returns whether the recount has finished."""
         async with self._steps.step():
             reply = await self._drives.request_decoded_reply(
-                drive.drive_id,
+                local.slot_id,
                 drive_ops.Recount(RECOUNT_PAGE_KEYS),
                 deadline=self._clock.monotonic() + RECOUNT_DEADLINE_S,
             )
         assert isinstance(reply, drive_ops.RecountProgress)
         # The drive's count may include keys from before a restart, which must not count towards the rate.
-        progress.add(min(max(reply.keys - progress.done, 0), RECOUNT_PAGE_KEYS))
-        progress.done, progress.blocked = reply.keys, ""
+        counted = self._counted[local.path]
+        progress.add(min(max(reply.keys - counted.get(local.slot_id, 0), 0), RECOUNT_PAGE_KEYS))
+        counted[local.slot_id] = reply.keys
+        progress.done, progress.blocked = sum(counted.values()), ""
         if reply.done:
-            progress.finish()
             self._observer.count_usage_corrections(reply.corrected)
             log = self._log.warning if reply.corrected else self._log.info
             log(
                 "usage recount finished",
-                drive=drive.path,
+                drive=local.path,
                 keys=reply.keys,
                 corrected=reply.corrected,
             )
-            self._drives.check_health_now(drive.drive_id)  # or it would still seem due
+            self._drives.check_health_now(local.drive_id)  # or it would still seem due
         return reply.done

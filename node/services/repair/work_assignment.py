@@ -9,14 +9,14 @@ every step.
 from __future__ import annotations
 
 import math
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from hashlib import blake2b
 
 from node.base.errors import HoldfastError
 from node.base.limits import REPAIR_DEADLINE_S
 from node.base.protocol import drive_ops
 from node.cluster.drives.dispatcher import DriveDispatcher
-from node.cluster.drives.monitored_drive import DriveState
+from node.cluster.drives.monitored_drive import DriveState, LocalDriveStatus
 from node.cluster.quorum.cluster import Cluster, SetMember, SetView
 from node.cluster.quorum.slot_requests import run_ops_on_slots
 from node.runtime.interfaces import Clock
@@ -25,26 +25,38 @@ TAKEOVER_DELAY_S = 10.0  # time without progress that each node gets before the 
 SUMMARY_TIMEOUT_S = 2.0
 
 Slots = tuple[int, ...]
+ServingSlot = tuple[SetView, LocalDriveStatus]
 
 
-async def ask_local_drives(
-    cluster: Cluster, dispatcher: DriveDispatcher, op: drive_ops.DriveOp
-) -> list[tuple[SetView, bytes, drive_ops.Reply]]:
-    """Sends `op` to all online drives of this node at once. Returns (set, drive id, reply) for those that respond."""
+def list_serving_slots(cluster: Cluster, dispatcher: DriveDispatcher) -> list[ServingSlot]:
+    """Returns the slots of this node's online drives whose sets may hold keys."""
+    return [
+        (view, local)
+        for local in dispatcher.local_slots()
+        if local.state is DriveState.ONLINE
+        and (view := cluster.set_for_slot(local.slot_id)) is not None
+        and view.slot_ids.index(local.slot_id) not in view.vacant
+    ]
+
+
+async def ask_local_slots(
+    cluster: Cluster,
+    dispatcher: DriveDispatcher,
+    op: drive_ops.DriveOp,
+    slots: Iterable[ServingSlot] | None = None,
+) -> list[tuple[SetView, LocalDriveStatus, drive_ops.Reply]]:
+    """Sends `op` concurrently to `slots`, by default all serving ones. Returns the replies that arrive."""
     deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S
     asked = [
-        (view, drive.drive_id, dispatcher.submit_op(drive.drive_id, op, deadline=deadline))
-        for drive in dispatcher.local_drives()
-        if drive.state is DriveState.ONLINE
-        and (view := cluster.set_for_slot(drive.drive_id)) is not None
-        and view.slot_ids.index(drive.drive_id) not in view.vacant
+        (view, local, dispatcher.submit_op(local.slot_id, op, deadline=deadline))
+        for view, local in (list_serving_slots(cluster, dispatcher) if slots is None else slots)
     ]
     replies = []
-    for view, drive_id, answer in asked:
+    for view, local, answer in asked:
         try:
-            replies.append((view, drive_id, drive_ops.decode_reply(await answer)))
+            replies.append((view, local, drive_ops.decode_reply(await answer)))
         except HoldfastError:
-            continue  # the drive is asked again in the next run
+            continue  # the slot is asked again in the next run
     return replies
 
 

@@ -12,6 +12,7 @@ until its group can be repaired. The groups with the fewest spare shards come fi
 
 from __future__ import annotations
 
+from collections import Counter
 from dataclasses import dataclass
 
 import msgspec
@@ -32,7 +33,7 @@ from node.services.repair.work_assignment import TAKEOVER_DELAY_S, Slots
 MIN_PAGE_ENTRIES = 32  # a short queue is divided among the nodes, because its objects may be large
 # A long group is repaired in key order, because a catalog lookup in order of arrival is a random read.
 MIN_SWEEP_ENTRIES = 4 * PAGE_KEYS
-MIN_SWEEP_SHARE = 1 / 8  # of the drive's entries, all of which the sweep reads
+MIN_SWEEP_SHARE = 1 / 8  # of the slot's entries, all of which the sweep reads
 COUNT_RUN_S = 5.0  # of each run, while a drive has not counted its backlog
 
 
@@ -80,6 +81,7 @@ class RepairQueue:
         self._observer = observer
         self.status = RepairStatus()
         self._groups: dict[tuple[int, Slots], QueueGroup] = {}
+        self._slot_depths: dict[bytes, int] = {}
         self._is_counted = True
         self._has_read_queue = False
         self._refreshed_at = 0.0
@@ -98,9 +100,9 @@ class RepairQueue:
         """Returns, for each set with entries on this node, the fewest shards that one of them has on usable drives."""
         cluster, fewest = self._cluster, dict[int, int]()
         if not (self._has_read_queue and self._is_counted):
-            for drive in self._drives.local_drives():
-                view = cluster.set_for_slot(drive.drive_id)
-                if view and drive.usage and drive.usage.repair_queue:
+            for local in self._drives.local_slots():
+                view = cluster.set_for_slot(local.slot_id)
+                if view and local.usage and local.usage.repair_queue:
                     fewest[view.index] = view.geometry.k  # unknown, so promise nothing
         views = {group.view for group in self._groups.values()}
         usable = {v: cluster.online_slots(v) - cluster.rebuilding_slots(v) for v in views}
@@ -168,24 +170,26 @@ class RepairQueue:
 
     async def _read_summaries(self) -> None:
         op = drive_ops.ReadBacklog(continue_count=True)
-        replies = await work_assignment.ask_local_drives(self._cluster, self._drives, op)
+        replies = await work_assignment.ask_local_slots(self._cluster, self._drives, op)
         found: dict[tuple[SetView, Slots], dict[bytes, drive_ops.RepairGroup]] = {}
-        depth, self._is_counted = 0, True
-        for view, drive_id, summary in replies:
+        drive_depths: Counter[bytes] = Counter()
+        self._slot_depths, self._is_counted = {}, True
+        for view, local, summary in replies:
             if isinstance(summary, drive_ops.BacklogSummary):
                 self._is_counted &= summary.is_counted
-                depth = max(depth, sum(group.count for group in summary.groups))
+                self._slot_depths[local.slot_id] = sum(group.count for group in summary.groups)
+                drive_depths[local.drive_id] += self._slot_depths[local.slot_id]
                 for reported in summary.groups:
-                    found.setdefault((view, reported.missed), {})[drive_id] = reported
+                    found.setdefault((view, reported.missed), {})[local.slot_id] = reported
         self._has_read_queue |= bool(replies)
         known, self._groups = self._groups, {}
-        for (view, missed), by_drive in found.items():
+        for (view, missed), by_slot in found.items():
             group = known.get((view.index, missed)) or QueueGroup(view, missed)
             group.view = view
-            group.update_entries(by_drive, self._clock.monotonic())
+            group.update_entries(by_slot, self._clock.monotonic())
             self._groups[view.index, missed] = group
         ages_s = (self._measure_age_s(group) for group in self._groups.values())
-        self.status.queue = max(depth, int(not self._is_counted))
+        self.status.queue = max([*drive_depths.values(), int(not self._is_counted)])
         self.status.oldest_s = max(ages_s, default=0.0)
         self.status.oldest_repairable_s = self._measure_repairable_age_s()
         self._observer.set_repair_queue(self.status.queue, self.status.oldest_s)
@@ -283,7 +287,7 @@ class RepairQueue:
 
     def _plan_sweep(self, drive: DriveCursors) -> Sweep | None:
         is_long = drive.count_untried() > max(
-            MIN_SWEEP_ENTRIES, MIN_SWEEP_SHARE * self.status.queue
+            MIN_SWEEP_ENTRIES, MIN_SWEEP_SHARE * self._slot_depths.get(drive.slot_id, 0)
         )
         return Sweep(drive.reported.tail) if is_long else None
 
@@ -308,7 +312,7 @@ class RepairQueue:
 
     async def _ask_drive(self, state: _GroupPass, op: drive_ops.DriveOp) -> drive_ops.Reply:
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
-        return await self._drives.request_decoded_reply(state.drive.drive_id, op, deadline=deadline)
+        return await self._drives.request_decoded_reply(state.drive.slot_id, op, deadline=deadline)
 
     # ---- the source of ranges (node.services.jobs.ranges.RangeSource) ----
     async def plan_range(self, cursor: _Page) -> tuple[bytes, _Page | None]:

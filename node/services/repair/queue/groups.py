@@ -31,7 +31,7 @@ class Sweep(NamedTuple):
 class DriveCursors:
     """A group as one drive last reported it, and the positions up to which it was read there."""
 
-    drive_id: bytes
+    slot_id: bytes
     reported: drive_ops.RepairGroup
     tried: int = 0
     retried: int = 0
@@ -87,8 +87,8 @@ class QueueGroup:
     def update_entries(self, reported: dict[bytes, drive_ops.RepairGroup], now: float) -> None:
         """Takes the group's current counters on each drive."""
         self.drives = {name: self.drives[name] for name in reported if name in self.drives}
-        for drive_id, group in reported.items():
-            drive = self.drives.setdefault(drive_id, DriveCursors(drive_id, group))
+        for slot_id, group in reported.items():
+            drive = self.drives.setdefault(slot_id, DriveCursors(slot_id, group))
             if group.tail - group.count != drive.reported.tail - drive.reported.count:
                 self.waiting_since = now
             drive.reported = group

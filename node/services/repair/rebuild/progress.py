@@ -1,4 +1,4 @@
-"""Tracks the rebuild of one drive, and converts it to and from the checkpoint that the drive stores."""
+"""Tracks the rebuild of one slot, and converts it to and from the checkpoint that the slot stores."""
 
 from __future__ import annotations
 
@@ -10,34 +10,54 @@ from node.services.jobs.progress import Progress
 CHECKPOINT_KEY_BYTES = 256 * KIB  # of failed keys in one checkpoint
 
 
+class DriveProgress:
+    """Reports the rebuilds of a drive's slots as one run. Finished slots keep counting until the last one ends."""
+
+    def __init__(self, tracker: Progress) -> None:
+        self.tracker = tracker
+        self.slots: dict[bytes, RebuildProgress] = {}
+
+    def update(self) -> None:
+        slots = self.slots.values()
+        self.tracker.done = sum(each.keys for each in slots)
+        self.tracker.total = sum(each.total for each in slots)
+        self.tracker.blocked = next((each.problem for each in slots if each.problem), "")
+
+
 class RebuildProgress:
-    """The drive has every key up to `after`, or all keys if `ended`, except `failed_keys`."""
+    """The slot has every key up to `after`, or all keys if `ended`, except `failed_keys`."""
 
     def __init__(
-        self,
-        drive: LocalDriveStatus,
-        slot: int,
-        stored: RebuildCheckpoint,
-        tracker: Progress,
+        self, local: LocalDriveStatus, slot: int, stored: RebuildCheckpoint, drive: DriveProgress
     ) -> None:
-        self.drive = drive.path
-        self.drive_id = drive.drive_id
+        self.path = local.path
+        self.drive_id = local.drive_id
+        self.slot_id = local.slot_id
         self.slot = slot
-        self.tracker = tracker
+        self.keys = stored.keys
+        self.total = 0
+        self.problem = ""  # why the rebuild is blocked
         self.after = stored.after
         self.ended = stored.ended
         self.floor = stored.floor
         self.failed_keys = dict.fromkeys(stored.failed_keys, "not retried yet")  # with the reason
         self.has_bucket_fences = False
+        self._drive = drive
+        drive.slots[self.slot_id] = self
+        drive.update()
 
-    @property
-    def keys(self) -> int:
-        return self.tracker.done
+    def add(self, keys: int, size_bytes: int) -> None:
+        self.keys += keys
+        self._drive.tracker.add(keys, size_bytes)
+        self.set_problem("")
 
-    @property
-    def problem(self) -> str:
-        """The reason why the rebuild is blocked, or ""."""
-        return self.tracker.blocked
+    def set_total(self, total: int) -> None:
+        self.total = total
+        self._drive.update()
+
+    def set_problem(self, problem: str) -> None:
+        self.problem = problem
+        self._drive.update()
 
     @property
     def can_scan(self) -> bool:

@@ -1,4 +1,4 @@
-"""Rebuilds replacement drives from the other drives of their erasure set.
+"""Rebuilds replacement slots from the other slots of their erasure set. Within a set, each slot is another drive.
 
 The lost drive may have held, accepted or promised anything, so until the rebuild ends its replacement responds
 REBUILDING for keys that it does not have, which counts as no response. Coordinators may still be counting the lost
@@ -21,6 +21,7 @@ Otherwise one lost object would keep every replacement drive in its set from vot
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Collection, Sequence
 
 from node.base.errors import DriveFailed, HoldfastError
@@ -35,8 +36,8 @@ from node.runtime.observe.log import Log
 from node.services.jobs.job import JobHandle
 from node.services.repair.key_repair import KeyRepairer, RepairTask
 from node.services.repair.rebuild.fences import adopt_view, copy_bucket_fences
-from node.services.repair.rebuild.new_sets import copy_fences_to_new_set
-from node.services.repair.rebuild.progress import RebuildProgress
+from node.services.repair.rebuild.new_sets import copy_fences_to_new_sets
+from node.services.repair.rebuild.progress import DriveProgress, RebuildProgress
 from node.services.repair.rebuild.ranges import describe_failure
 from node.services.repair.rebuild.scan import RebuildScan
 
@@ -45,10 +46,12 @@ ROUND_S = 300.0  # of scanning between two retries of the failed keys
 RETRY_S = 10.0  # spent on failed keys per round
 RETRY_CONCURRENCY = 4
 RECHECK_S = 3.0  # between checks for new drives and blocked sets while other sets are being rebuilt
+NEW_SET_PATIENCE_S = 5.0  # until then, a failure is retried quickly: peers may not know the set yet
+_NEW_SETS = -1  # in place of a set's index
 
 
 class DriveRebuilder:
-    """Coordinates the rebuild of this node's replacement drives. `rebuilds` has their progress by drive id."""
+    """Coordinates the rebuild of this node's replacement slots. `rebuilds` has their progress by slot id."""
 
     def __init__(
         self,
@@ -67,11 +70,16 @@ class DriveRebuilder:
         self.rebuilds: dict[bytes, RebuildProgress] = {}
         self._finished: set[bytes] = set()  # finished, possibly before a drive check reports it
         self._retry_at = 0.0
-        self._new_set_problems: dict[int, str] = {}
+        self._drive_progress: dict[str, DriveProgress] = {}  # by path
+        self._new_set_problems: dict[int, str] = {}  # those that were logged, by set
+        self._new_set_failing_since: dict[int, float] = {}
 
     def is_due(self) -> bool:
-        has_work = self._drives.is_any_slot_rebuilding() or self.rebuilds
-        return bool(has_work) and self._clock.monotonic() >= self._retry_at
+        if not (self._drives.is_any_slot_rebuilding() or self.rebuilds):
+            return False
+        return self._clock.monotonic() >= self._retry_at or any(
+            view.index not in self._new_set_problems for view in self._list_new_slots()
+        )
 
     async def run_once(self) -> None:
         """Rebuilds all erasure sets concurrently, until each is finished, blocked or paused."""
@@ -79,14 +87,14 @@ class DriveRebuilder:
         tasks: dict[int, asyncio.Task[None]] = {}
         try:
             while True:
-                self._forget_absent_drives()
+                self._forget_absent_slots()
+                waiting = self._list_rebuilding_slots().keys()
                 for view in self._cluster.views:
                     is_due = view.index not in tasks and self._clock.monotonic() < until
-                    if is_due and self._list_replacement_drives(view):
+                    if is_due and not waiting.isdisjoint(view.slot_ids):
                         tasks[view.index] = asyncio.ensure_future(self._rebuild_set(view, until))
-                for view in self._cluster.coming_views:
-                    if view.index not in tasks and self._list_replacement_drives(view):
-                        tasks[view.index] = asyncio.ensure_future(self._prepare_new_set(view))
+                if _NEW_SETS not in tasks and (new := self._list_new_slots()):
+                    tasks[_NEW_SETS] = asyncio.ensure_future(self._prepare_new_sets(new))
                 if tasks:
                     await asyncio.wait(tasks.values(), timeout=RECHECK_S)
                 for index in [index for index, task in tasks.items() if task.done()]:
@@ -101,61 +109,95 @@ class DriveRebuilder:
                 task.cancel()
             await asyncio.gather(*tasks.values(), return_exceptions=True)
 
-    def _list_replacement_drives(self, view: SetView) -> dict[bytes, LocalDriveStatus]:
-        if not self._drives.rebuilding_drives_bitmask():
-            return {}
+    def _list_rebuilding_slots(self) -> dict[bytes, LocalDriveStatus]:
         return {
-            drive.drive_id: drive
-            for drive in self._drives.local_drives()
-            if drive.state is DriveState.ONLINE
-            and drive.usage is not None
-            and drive.usage.rebuilding
-            and drive.drive_id in view.slot_ids
-            and drive.drive_id not in self._finished
+            local.slot_id: local
+            for local in self._drives.local_slots()
+            if local.state is DriveState.ONLINE
+            and local.usage is not None
+            and local.usage.rebuilding
+            and local.slot_id not in self._finished
         }
 
-    def _forget_absent_drives(self) -> None:
-        for drive_id in list(self.rebuilds):
-            view = self._cluster.set_for_slot(drive_id)
-            if view is None or drive_id not in self._list_replacement_drives(view):
-                self._forget_drive(drive_id)
+    def _list_replacements(self, view: SetView) -> dict[bytes, LocalDriveStatus]:
+        """Leaves out a slot that was replaced in turn, and all of them once the set's keys have moved away."""
+        return {
+            slot_id: local
+            for slot_id, local in self._list_rebuilding_slots().items()
+            if slot_id in view.slot_ids and self._cluster.set_for_slot(slot_id) is not None
+        }
 
-    def _forget_drive(self, drive_id: bytes) -> None:
-        if (progress := self.rebuilds.pop(drive_id, None)) is not None:
-            progress.tracker.finish()
+    def _forget_absent_slots(self) -> None:
+        self._finished &= {local.slot_id for local in self._drives.local_slots()}
+        waiting = self._list_rebuilding_slots()
+        for slot_id in list(self.rebuilds):
+            if slot_id not in waiting or self._cluster.set_for_slot(slot_id) is None:
+                self._forget_slot(slot_id)
 
-    async def _prepare_new_set(self, view: SetView) -> None:
-        drives = self._list_replacement_drives(view)
-        try:
-            await copy_fences_to_new_set(self._cluster, view, [*map(view.slot_ids.index, drives)])
-            for drive_id in drives:
-                await self._send_to_drive(drive_id, drive_ops.FinishRebuild(ep.ZERO))
-                self._finished.add(drive_id)
-                self._drives.check_health_now(drive_id)
-        except HoldfastError as error:
-            self._retry_at = self._clock.monotonic() + RECHECK_S
-            if self._new_set_problems.get(view.index) != str(error):
-                self._new_set_problems[view.index] = str(error)
-                self._log.warning("new erasure set blocked", set=view.index, error=str(error))
+    def _forget_slot(self, slot_id: bytes) -> None:
+        if (progress := self.rebuilds.pop(slot_id, None)) is None:
+            return
+        progress.set_total(progress.keys)
+        progress.set_problem("")
+        if all(other.path != progress.path for other in self.rebuilds.values()):
+            self._drive_progress.pop(progress.path).tracker.finish()
 
+    # ---- new sets -----------------------------------------------------------------------------------
+    def _list_new_slots(self) -> dict[SetView, list[int]]:
+        waiting = self._list_rebuilding_slots()
+        return {
+            view: slots
+            for view in self._cluster.coming_views
+            if (slots := [at for at, slot_id in enumerate(view.slot_ids) if slot_id in waiting])
+        }
+
+    async def _prepare_new_sets(self, new: dict[SetView, list[int]]) -> None:
+        problems = await copy_fences_to_new_sets(self._cluster, new)
+
+        async def finish(view: SetView, slot: int) -> None:
+            try:
+                await self._send_to_slot(view.slot_ids[slot], drive_ops.FinishRebuild(ep.ZERO))
+                self._finished.add(view.slot_ids[slot])
+            except HoldfastError as error:
+                problems[view] = str(error)
+
+        ready = [(view, slot) for view in new if view not in problems for slot in new[view]]
+        await asyncio.gather(*(finish(*each) for each in ready))
+        for drive_id in dict.fromkeys(view.slots[slot].drive_id for view, slot in ready):
+            self._drives.check_health_now(drive_id)
+        self._report_new_set_problems({view.index: text for view, text in problems.items()})
+
+    def _report_new_set_problems(self, problems: dict[int, str]) -> None:
+        now = self._clock.monotonic()
+        since = {index: self._new_set_failing_since.get(index, now) for index in problems}
+        lasting = {i: text for i, text in problems.items() if now - since[i] >= NEW_SET_PATIENCE_S}
+        for index, text in lasting.items():
+            self._retry_at = now + RECHECK_S
+            if self._new_set_problems.get(index) != text:
+                self._log.warning("new erasure set blocked", set=index, error=text)
+        self._new_set_failing_since, self._new_set_problems = since, lasting
+
+    # ---- sets with keys -----------------------------------------------------------------------------
     async def _rebuild_set(self, view: SetView, until: float) -> None:
         try:
             while self._clock.monotonic() < until and await self._run_round(view):
                 view = self._cluster.latest_set_view(view)
         except HoldfastError as error:
-            for drive_id in view.slot_ids:
-                if drive_id in self.rebuilds and not self._job.paused:
-                    self._report_problem(self.rebuilds[drive_id], str(error))
+            if self._job.paused or self._cluster.topology.stamp != view.stamp:
+                return  # the next run uses the new placement
+            for slot_id in view.slot_ids:
+                if slot_id in self.rebuilds:
+                    self._report_problem(self.rebuilds[slot_id], str(error))
 
     async def _run_round(self, view: SetView) -> bool:
         """Continues the rebuild of one set and returns whether to run another round. Raises QuorumLost."""
-        found = self._list_replacement_drives(view)
+        found = self._list_replacements(view)
         drives = [await self._load_progress(view, drive) for drive in found.values()]
         if not drives:
             return False
         adopted = await adopt_view(self._cluster, view, [drive.slot for drive in drives])
         for drive in drives:
-            drive.tracker.total = max((each.keys_estimate for each in adopted.values()), default=0)
+            drive.set_total(max((each.keys_estimate for each in adopted.values()), default=0))
         if self._job.paused:
             return False
         if fresh := [drive for drive in drives if not drive.has_bucket_fences]:
@@ -166,48 +208,51 @@ class DriveRebuilder:
         scanning = [drive for drive in drives if drive.can_scan]
         if not scanning:
             return has_recovered_keys
-        others = found.keys() - {drive.drive_id for drive in complete}
+        others = found.keys() - {drive.slot_id for drive in complete}
         scan = RebuildScan(
             self._cluster,
             view,
             adopted.keys(),
             scanning,
             self._save_checkpoint,
-            is_outdated=lambda: self._list_replacement_drives(view).keys() != others,
+            is_outdated=lambda: (
+                self._list_replacements(view).keys() != others
+                or self._cluster.topology.stamp != view.stamp
+            ),
         )
-        await scan.run(self._job, self._clock.monotonic() + ROUND_S)
+        scans = Counter(local.path for local in self._list_rebuilding_slots().values())
+        most = max(1, *(scans[drive.path] for drive in scanning))
+        await scan.run(self._job, self._clock.monotonic() + ROUND_S, most)
         return True
 
     def _report_problem(self, drive: RebuildProgress, problem: str) -> None:
         if problem != drive.problem:
-            self._log.warning("drive rebuild blocked", drive=drive.drive, error=problem)
-        drive.tracker.blocked = problem
+            self._log.warning("drive rebuild blocked", drive=drive.path, error=problem)
+        drive.set_problem(problem)
 
     # ---- checkpoints --------------------------------------------------------------------------------
-    async def _load_progress(self, view: SetView, drive: LocalDriveStatus) -> RebuildProgress:
-        if drive.drive_id not in self.rebuilds:
-            stored = await self._send_to_drive(drive.drive_id, drive_ops.LoadRebuildCheckpoint())
+    async def _load_progress(self, view: SetView, local: LocalDriveStatus) -> RebuildProgress:
+        slot_id, path = local.slot_id, local.path
+        if slot_id not in self.rebuilds:
+            stored = await self._send_to_slot(slot_id, drive_ops.LoadRebuildCheckpoint())
             assert isinstance(stored, drive_ops.RebuildCheckpoint)
-            self.rebuilds[drive.drive_id] = RebuildProgress(
-                drive,
-                view.slot_ids.index(drive.drive_id),
-                stored,
-                self._job.track(drive.path, done=stored.keys),
-            )
-            self._log.info("drive rebuild started", drive=drive.path, keys=stored.keys)
-        return self.rebuilds[drive.drive_id]
+            drive = self._drive_progress.setdefault(path, DriveProgress(self._job.track(path)))
+            slot = view.slot_ids.index(slot_id)
+            self.rebuilds[slot_id] = RebuildProgress(local, slot, stored, drive)
+            self._log.info("drive rebuild started", drive=path, set=view.index, keys=stored.keys)
+        return self.rebuilds[slot_id]
 
     async def _save_checkpoint(self, drive: RebuildProgress) -> None:
         op = drive_ops.SaveRebuildCheckpoint(drive.build_checkpoint())
-        await self._send_to_drive(drive.drive_id, op)
+        await self._send_to_slot(drive.slot_id, op)
 
-    async def _send_to_drive(self, drive_id: bytes, op: drive_ops.DriveOp) -> drive_ops.Reply:
+    async def _send_to_slot(self, slot_id: bytes, op: drive_ops.DriveOp) -> drive_ops.Reply:
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
         try:
-            return await self._drives.request_decoded_reply(drive_id, op, deadline=deadline)
+            return await self._drives.request_decoded_reply(slot_id, op, deadline=deadline)
         except DriveFailed as error:
             if error.fault == DriveFault.NOT_FOUND:
-                self._forget_drive(drive_id)  # it was reopened; the next round loads what it kept
+                self._forget_slot(slot_id)  # it was reopened; the next round loads what it kept
             raise
 
     # ---- fences and failed keys ---------------------------------------------------------------------
@@ -245,7 +290,8 @@ class DriveRebuilder:
                 if reason := describe_failure(results[key], drive.slot):
                     drive.failed_keys[key] = reason
             if any(key not in drive.failed_keys for key in tried):
-                has_recovered_keys, drive.tracker.blocked = True, ""
+                has_recovered_keys = True
+                drive.set_problem("")
                 await self._save_checkpoint(drive)
             elif tried and not drive.can_scan:
                 self._report_problem(drive, drive.describe_failed_keys(min(tried)))
@@ -255,8 +301,10 @@ class DriveRebuilder:
         await self._copy_fences(view, drives)  # to include what was fenced during the scan
         for drive in drives:
             op = drive_ops.FinishRebuild(drive.floor, checkpointed=True)
-            await self._send_to_drive(drive.drive_id, op)
-            self._forget_drive(drive.drive_id)
-            self._finished.add(drive.drive_id)
+            await self._send_to_slot(drive.slot_id, op)
+            self._forget_slot(drive.slot_id)
+            self._finished.add(drive.slot_id)
             self._drives.check_health_now(drive.drive_id)  # repair waits for its report
-            self._log.info("drive rebuild finished", drive=drive.drive, keys=drive.keys)
+            self._log.info(
+                "drive rebuild finished", drive=drive.path, set=view.index, keys=drive.keys
+            )

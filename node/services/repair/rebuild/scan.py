@@ -23,7 +23,7 @@ from node.services.repair.rebuild.ranges import RangeRequest
 
 RANGE_KEYS = 1024
 RANGE_SHARD_BYTES = 8 * MIB  # of shard files per drive, unless one object has more
-MAX_RANGES = 16  # running at once; all of them write to the same drives
+MAX_RANGES = 16  # that write to one drive concurrently
 
 
 class RebuildScan:
@@ -48,12 +48,13 @@ class RebuildScan:
         self._range_ends: deque[bytes] = deque()
         self._stopped_at: bytes | None = None
 
-    async def run(self, job: JobHandle, until: float) -> None:
+    async def run(self, job: JobHandle, until: float, scans_per_drive: int) -> None:
+        limit = max(MAX_RANGES // scans_per_drive, 1)
         cursor = min(drive.after for drive in self._drives.values())
         # A node whose drives are all new has no shards to read, and enough to do with storing them.
         rebuilding = self._cluster.rebuilding_slots(self._view)
         nodes = [member.node for member in self._view.members if set(member.slots) - rebuilding]
-        if not await job.run_ranges(self, cursor, until=until, nodes=nodes, max_ranges=MAX_RANGES):
+        if not await job.run_ranges(self, cursor, until=until, nodes=nodes, max_ranges=limit):
             return
         if self._stopped_at is not None:
             await self.save_cursor(self._stopped_at)
@@ -81,8 +82,7 @@ class RebuildScan:
         for slot in asked.targets:
             drive = self._drives[slot]
             drive.floor = max(drive.floor, done.floor)
-            drive.tracker.add(done.keys, done.size_bytes)
-            drive.tracker.blocked = ""
+            drive.add(done.keys, done.size_bytes)
         for key, slot, reason in done.failures:
             self._drives[slot].failed_keys[key] = reason
         if done.resume_after is None:

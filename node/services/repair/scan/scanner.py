@@ -23,7 +23,7 @@ from node.services.jobs.key_ranges import find_range_end
 from node.services.repair.scan import ranges as scan_ranges
 from node.services.repair.scan.ranges import RangeCounts, RangeScanner, ScanRange
 from node.services.repair.scan.report import RedundancyReport, SetRedundancy
-from node.services.repair.work_assignment import ask_local_drives
+from node.services.repair.work_assignment import ask_local_slots, list_serving_slots
 
 RANGE_KEYS = 4 * REDUNDANCY_SCAN_PAGE
 
@@ -97,10 +97,10 @@ class RedundancyScanner:
     def estimate_key_count(self, sets: Collection[int]) -> int:
         """Returns an upper bound on the keys of `sets`. Those without a local drive count as the largest with one."""
         most: dict[int, int] = {}
-        for drive in self._drives.local_drives():
-            view = self._cluster.set_for_slot(drive.drive_id)
-            if view is not None and drive.usage is not None:
-                most[view.index] = max(most.get(view.index, 0), drive.usage.keys_estimate)
+        for local in self._drives.local_slots():
+            view = self._cluster.set_for_slot(local.slot_id)
+            if view is not None and local.usage is not None:
+                most[view.index] = max(most.get(view.index, 0), local.usage.keys_estimate)
         return sum(most.get(index, max(most.values(), default=0)) for index in sets)
 
     # ---- scans for a waiting caller --------------------------------------------------------------
@@ -165,6 +165,10 @@ class RedundancyScanner:
         for each in scan.report.sets:
             if each.all_drives_responded and each.index in scan.replacements:
                 self._verified_replacements[each.index] = scan.replacements[each.index]
+        for index in (
+            self._verified_replacements.keys() - self._cluster.topology.sets_by_index.keys()
+        ):
+            del self._verified_replacements[index]
         self._drop_covered_request(scan)
         self._publish_report(scan.report, is_full=scan.is_full)
         self.progress = None
@@ -253,13 +257,15 @@ class RedundancyScanner:
             elapsed_s = self._clock.monotonic() - scan.began
         checkpoint = _Checkpoint(number, stored, elapsed_s, self._verified_replacements)
         op = drive_ops.ScanCheckpoint(msgspec.msgpack.encode(checkpoint))
-        await ask_local_drives(self._cluster, self._drives, op)
+        slots = list_serving_slots(self._cluster, self._drives)
+        one_per_drive = {local.drive_id: (view, local) for view, local in slots}
+        await ask_local_slots(self._cluster, self._drives, op, one_per_drive.values())
 
     async def load_checkpoint(self) -> None:
         """Restores an interrupted scan. It does nothing once a drive has been read."""
         if self._checkpoint_number is not None:
             return
-        replies = await ask_local_drives(self._cluster, self._drives, drive_ops.ScanCheckpoint())
+        replies = await ask_local_slots(self._cluster, self._drives, drive_ops.ScanCheckpoint())
         found: list[_Checkpoint] = []
         for _, _, reply in replies:
             if isinstance(reply, drive_ops.FileContents):

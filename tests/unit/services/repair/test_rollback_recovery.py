@@ -23,10 +23,13 @@ def test_blocked_rollback_recovery_is_reported_after_a_delay():
     async def renew(path):
         renewed.append(path)
 
+    # The drive shares sets 0 and 1. Only the second is short of drives, like a set that it is not in.
     cluster = SimpleNamespace(
-        set_for_slot=lambda _drive: SimpleNamespace(geometry=SimpleNamespace(k=4)),
-        online_slots=lambda _view: frozenset(online),
-        rebuilding_slots=lambda _view: frozenset(),
+        views=[
+            SimpleNamespace(index=index, geometry=SimpleNamespace(k=4), slots=[drive])
+            for index, drive in enumerate([ROLLED_BACK, ROLLED_BACK, HEALTHY])
+        ],
+        voting_slots=lambda view: [{1, 2, 3, 4}, online, set()][view.index],
     )
     dispatcher = SimpleNamespace(local_drives=lambda: [ROLLED_BACK, HEALTHY])
 
@@ -38,7 +41,7 @@ def test_blocked_rollback_recovery_is_reported_after_a_delay():
         await clock.sleep(ROLLBACK_WARN_AFTER_S)
         await rollback_recovery.run_once()
         assert list(rollback_recovery.stuck) == ["/a"]
-        assert "only 3 drives" in rollback_recovery.stuck["/a"]
+        assert "only 3 drives of erasure set 1" in rollback_recovery.stuck["/a"]
         assert "`holdfast drive accept`" in rollback_recovery.stuck["/a"]
         online.add(4)
         await rollback_recovery.run_once()
