@@ -45,7 +45,7 @@ from node.storage_engine.server import DriveServer
 from node.storage_engine.shards import direct_io, file_reclaimer, files, orphan_sweep, verify
 from tests.fakes.memory_drive import MemoryEngine
 from tests.sim.device import SimThreads, after_io, estimate_io_wait_s
-from tests.sim.filesystem import FileSystem, Inode, SimDisk, SimOpen, SimOs
+from tests.sim.filesystem import Directory, FileSystem, Inode, SimDisk, SimOpen, SimOs
 from tests.sim.loop import SimProcess, current_process
 
 _FAILED_TAG = 100
@@ -101,17 +101,17 @@ class SimEngine:
     damage = ""  # only single rows get corrupted here, never a block
 
     def __init__(self, path: str, cache_bytes: int = 0, sizes: object = None) -> None:
-        drive = _here().drive_at(posixpath.dirname(path))
-        self._drive = drive
-        if "catalog" not in drive.disk.root.names:
-            drive.log = CatalogLog()  # the old rows were deleted with the directory
-            _here().os.makedirs(path)
-            drive.disk.sync_directory(drive.disk.root)
+        self._drive = drive = _here().drive_at(path)
+        self._path = path
+        if not self.exists(path):
+            _here().os.makedirs(path, exist_ok=True)
+            drive.disk.directory(path).rows = CatalogLog()
+            drive.disk.sync_directory(drive.disk.parent(path)[0])
             descriptor = _here().os.open(posixpath.join(path, "CURRENT"), SimOs.O_CREAT)
             _here().os.fsync(descriptor)
             _here().os.close(descriptor)
             drive.disk.sync_directory(drive.disk.directory(path))
-        self._log = log = drive.log
+        self._log = log = drive.disk.directory(path).rows
         self.get, self.get_inline_shard = log.get, log.get_inline_shard
         self.estimate_inline_shard_bytes = log.estimate_inline_shard_bytes
         self.scan, self.open_cursor, self.estimate_key_count = (
@@ -122,7 +122,10 @@ class SimEngine:
 
     @staticmethod
     def exists(path: str) -> bool:
-        return "catalog" in _here().drive_at(posixpath.dirname(path)).disk.root.names
+        try:
+            return _here().drive_at(path).disk.directory(path).rows is not None
+        except OSError:
+            return False
 
     def write(self, rows: Any, shards: Any) -> None:
         self._touch("write")
@@ -150,9 +153,13 @@ class SimEngine:
     def written(self) -> int:
         return self._log.written
 
+    @property
+    def unsynced(self) -> int:
+        return self._log.unsynced
+
     def _touch(self, operation: str) -> None:
         try:
-            self._drive.disk.before(operation, posixpath.join(self._drive.path, "catalog"))
+            self._drive.disk.before(operation, self._path)
         except OSError as error:
             fault = DriveError(DriveFault.IO, str(error), condemns=True)
             raise fault from error
@@ -358,6 +365,14 @@ class _Socket:
         after_io(functools.partial(self._deliver, bytes(data)))
 
 
+def _find_logs(directory: Directory) -> Iterator[CatalogLog]:
+    if directory.rows is not None:
+        yield directory.rows
+    for entry in directory.names.values():
+        if isinstance(entry, Directory):
+            yield from _find_logs(entry)
+
+
 class SimDrive:
     """The drive state that outlives processes: disk, catalog and latency."""
 
@@ -366,12 +381,23 @@ class SimDrive:
     ) -> None:
         self.path = path
         self.disk = disk
-        self.log = CatalogLog()
         self.rng = rng
         self.wall = wall
         self.slowness = 1.0
         self.start_delay_s = 0.0  # added to the start of each process
         self.process: SimDriveProcess | None = None
+
+    @property
+    def logs(self) -> list[CatalogLog]:
+        return list(_find_logs(self.disk.root))
+
+    @property
+    def catalogs(self) -> dict[bytes, Catalog]:
+        """The open catalogs by slot id, including the top one. Empty unless the drive works."""
+        server = self.process.server if self.process else None
+        if server is None or server.store is None or server.condemned is not None:
+            return {}
+        return {server.store.drive_id: server.store.catalog}
 
     def sync_s(self) -> float:
         return self.rng.uniform(0.0003, 0.003) * self.slowness
@@ -382,27 +408,30 @@ class SimDrive:
     def wipe(self) -> None:
         """Replaces the drive with an empty one. No process may have it open."""
         assert self.process is None
+        old = self.disk
         self.disk = _here().files.mount(self.path, random.Random(self.rng.randbytes(16)))
-        self.log = CatalogLog()
+        if old.is_limited:
+            self.disk.limit(old.size_bytes)
 
     def snapshot(self) -> object:
         """Returns a snapshot of the drive's contents."""
-        log, root = copy.deepcopy((self.log, self.disk.root))
-        log.sync_wal()
-        return log, root
+        root = copy.deepcopy(self.disk.root)
+        for log in _find_logs(root):
+            log.sync_wal()
+        return root
 
     def roll_back(self, image: object) -> None:
         """Rolls the drive back to a snapshot. No process may have it open."""
         assert self.process is None
-        self.log, self.disk.root = copy.deepcopy(image)  # type: ignore[misc]
+        assert isinstance(image, Directory)
+        self.disk.root = copy.deepcopy(image)
 
     def power_off(self) -> None:
         if self.process is not None:
             self.process.proc.end()
             self.process = None
         self.disk.power_off()
-        lost = self.log.power_off(self.rng)
-        self.disk.lost["lost"] += lost
+        self.disk.lost["lost"] += sum(log.power_off(self.rng) for log in self.logs)
 
 
 class SimDriveService:
@@ -592,9 +621,11 @@ class SimDrives:
         self.on_drive_op: Callable[[SimDrive, bytes], None] = lambda drive, frame: None
         self.on_line: Callable[[str], None] = lambda line: None
 
-    def add(self, path: str, wall: Callable[[], float]) -> SimDrive:
+    def add(self, path: str, wall: Callable[[], float], capacity_bytes: int = 0) -> SimDrive:
         rng = random.Random(self._rng.randbytes(16))
         drive = SimDrive(path, self.files.mount(path, rng), rng, wall)
+        if capacity_bytes:
+            drive.disk.limit(capacity_bytes)
         self.drives[path] = drive
         return drive
 
@@ -602,7 +633,7 @@ class SimDrives:
         self._by_life[proc] = drive
 
     def drive_at(self, path: str) -> SimDrive:
-        return self.drives[path]
+        return self.drives["/".join(path.split("/", 3)[:3])]
 
     def rmtree(self, path: str, _ignore_errors: bool) -> None:
         disk = self.files.disk_of(path)
@@ -617,7 +648,7 @@ class SimDrives:
         return DriveInspection(
             path=path,
             total_bytes=disk.size_bytes,
-            free_bytes=disk.size_bytes - disk.used_bytes,
+            free_bytes=disk.measure_free_bytes(),
             format=bytes(stored.data) if isinstance(stored, Inode) else b"",
         )
 

@@ -412,7 +412,7 @@ async def bit_rot(faults: FaultInjector) -> None:
         return
     drive = _drive(faults)
     faults.destroyed = True
-    count = rot_files(drive.disk, faults.rng) + drive.log.rot(faults.rng)
+    count = rot_files(drive.disk, faults.rng) + sum(log.rot(faults.rng) for log in drive.logs)
     faults.note("bit rot", f"{drive.path}: {count} places")
     await faults.pause(1, 5)
 
@@ -421,6 +421,8 @@ def rot_files(disk: SimDisk, rng: Random) -> int:
     """Flips one bit in about half of a disk's shard files and segments. Returns their number."""
     count = 0
     for path, inode in disk.files():
+        if path.startswith("slots/"):
+            path = path.split("/", 2)[-1]
         if path.startswith(("shards/", "segments/")) and inode.data and rng.random() < 0.5:
             place, bit = rng.randrange(len(inode.data)), 1 << rng.randrange(8)
             inode.data[place] ^= bit

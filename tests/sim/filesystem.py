@@ -54,6 +54,7 @@ class Inode:
 class Directory:
     number: int
     names: dict[str, Inode | Directory] = field(default_factory=dict)
+    rows: Any = None  # of a catalog (tests.sim.drive), which move and vanish with its directory
 
 
 @dataclass(eq=False, slots=True)
@@ -74,6 +75,7 @@ class SimDisk:
         self.root = Directory(next(numbers))
         self.size_bytes = 1 << 34
         self.used_bytes = 1 << 30
+        self.is_limited = False
         self.full = False
         self.can_punch_holes = True
         self.device = Device()
@@ -83,6 +85,25 @@ class SimDisk:
         self.lost: dict[str, int] = {"kept": 0, "lost": 0, "torn": 0}
         self._changes: list[_Change] = []
         self._touched: dict[Inode, None] = {}
+
+    def limit(self, size_bytes: int) -> None:
+        """Makes the files count against a size. Catalog rows take no space."""
+        self.size_bytes, self.is_limited = size_bytes, True
+        self.measure_free_bytes()
+
+    def measure_free_bytes(self) -> int:
+        if self.is_limited:
+            inodes = {inode for _, inode in self.files()}
+            self.used_bytes = sum(len(each.data) - len(each.holes) * _PAGE for each in inodes)
+        return 0 if self.full else max(0, self.size_bytes - self.used_bytes)
+
+    def allocate(self, inode: Inode, end: int) -> None:
+        """Raises ENOSPC unless the file can grow to `end`."""
+        growth = max(0, end - len(inode.data)) if self.is_limited else 0
+        may_not_fit = self.used_bytes + growth > self.size_bytes
+        if self.full or (may_not_fit and growth > self.measure_free_bytes()):
+            raise _fail(errno.ENOSPC)
+        self.used_bytes += growth
 
     def find(self, path: str) -> Inode | Directory:
         place: Inode | Directory = self.root
@@ -358,8 +379,7 @@ class SimOs:
 
     def posix_fallocate(self, descriptor: int, offset: int, length: int) -> None:
         disk, inode = self._inode("write", descriptor)
-        if disk.full:
-            raise _fail(errno.ENOSPC)
+        disk.allocate(inode, offset + length)
         disk.truncate(inode, max(len(inode.data), offset + length))
 
     def pwrite(self, descriptor: int, data: bytes, offset: int) -> int:
@@ -367,8 +387,7 @@ class SimOs:
 
     def pwritev(self, descriptor: int, buffers: list[Any], offset: int) -> int:
         disk, inode = self._inode("write", descriptor)
-        if disk.full:
-            raise _fail(errno.ENOSPC)
+        disk.allocate(inode, offset + sum(map(len, buffers)))
         if is_direct := self._files.opened(descriptor).is_direct:
             assert offset % _PAGE == 0 and all(map(_is_aligned, buffers)), "a device refuses this"
             disk.direct_writes += 1
@@ -404,7 +423,7 @@ class SimOs:
 
     def statvfs(self, path: str) -> Any:
         disk = self._at("stat", path)
-        free = 0 if disk.full else disk.size_bytes - disk.used_bytes
+        free = disk.measure_free_bytes()
         blocks = disk.size_bytes // _PAGE
         return SimpleNamespace(f_blocks=blocks, f_frsize=_PAGE, f_bavail=free // _PAGE)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 from locks.errors import LockError
 from locks.messages import LockMode
@@ -13,9 +13,10 @@ from node.base.limits import LOCK_LEASE_S
 from node.base.protocol import drive_ops
 from node.base.protocol import record as records
 from node.base.protocol.record import RecordKind
-from node.cluster.quorum.cluster import SetView
+from node.cluster.state.topology import ErasureSet
 
 if TYPE_CHECKING:
+    from tests.sim.drive import SimEngine
     from tests.sim.world import SimMachine, SimulatedCluster
 
 POLL_INTERVAL_S = 0.25
@@ -97,32 +98,27 @@ async def collect_tombstones(
 
     `is_deleting(key)` replaces the grace period, within which a coordinator may repeat the tombstone's commit.
     """
-    view: SetView = world.engine(1).cluster.views[0]
-    by_id = {read_drive_id(world, path): path for path in world.room.drives}
+    topology = world.engine(1).topology
     while True:
         await asyncio.sleep(0.05)
-        for key, epoch in _collectable(world):
+        known = [world.engine(n).topology for n, box in world.boxes.items() if box.serving]
+        topology = max([*known, topology], key=lambda each: each.revision)
+        # A tombstone also hides the key in its previous set.
+        sets = () if topology.is_rebalancing else topology.sets
+        for slots, (key, epoch) in [(s.slots, t) for s in sets for t in _collectable(world, s)]:
             if is_deleting(key):
                 continue
-            for drive_id in view.slot_ids:
-                number = int(by_id[drive_id].split("/")[1].removeprefix("node"))
+            for slot in slots:
+                number = int(slot.path.split("/")[1].removeprefix("node"))
                 box = world.boxes[number]
                 if box.serving and box.proc is not None and box.node is not None:
                     ask = box.node.core.dispatcher.request_decoded_reply(
-                        drive_id,
+                        slot.slot_id,
                         drive_ops.PurgeTombstones(((key, epoch),)),
                         deadline=world.now + 2.0,
                     )
                     box.proc.spawn(_quietly(ask))
             world.faults["tombstone collected"] += 1
-
-
-def read_drive_id(world: SimulatedCluster, path: str) -> bytes:
-    process = world.room.drives[path].process
-    assert process is not None and process.server is not None
-    store = process.server.store
-    assert store is not None
-    return store.drive_id
 
 
 async def _quietly(ask: object) -> None:
@@ -132,12 +128,12 @@ async def _quietly(ask: object) -> None:
         return
 
 
-def _collectable(world: SimulatedCluster) -> list[tuple[bytes, bytes]]:
-    """Returns the keys for which every drive holds only a tombstone."""
+def _collectable(world: SimulatedCluster, erasure_set: ErasureSet) -> list[tuple[bytes, bytes]]:
+    """Returns the keys for which every slot holds only a tombstone."""
     counts: dict[tuple[bytes, bytes], int] = {}
-    for drive in world.room.drives.values():
-        catalog = drive.process.catalog if drive.process is not None else None
-        if catalog is None or drive.log.unsynced:
+    for slot in erasure_set.slots:
+        catalog = world.room.drives[slot.path].catalogs.get(slot.slot_id)
+        if catalog is None or cast("SimEngine", catalog.engine).unsynced:
             return []
         for row, _ in catalog.engine.scan(b"r", b"s"):
             register = catalog.load_key_state(row[1:])
@@ -147,4 +143,4 @@ def _collectable(world: SimulatedCluster) -> list[tuple[bytes, bytes]]:
             if records.decode(entry.payload.record).kind == RecordKind.TOMBSTONE:
                 place = (row[1:], entry.epoch)
                 counts[place] = counts.get(place, 0) + 1
-    return [place for place, count in counts.items() if count == len(world.room.drives)]
+    return [place for place, count in counts.items() if count == len(erasure_set.slots)]

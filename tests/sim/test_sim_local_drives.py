@@ -91,7 +91,7 @@ async def hand_over(world: SimulatedCluster, old: str, new: str) -> None:
 
 
 def swap(world: SimulatedCluster, one: SimDrive, two: SimDrive) -> None:
-    one.disk, two.disk, one.log, two.log = two.disk, one.disk, two.log, one.log
+    one.disk, two.disk = two.disk, one.disk
     for drive in (one, two):
         drive.disk.path = drive.path
         world.room.files.disks[drive.path] = drive.disk

@@ -11,7 +11,6 @@ import pytest
 
 from node.api.admin import models
 from node.base.limits import MIB
-from tests.sim.filesystem import Directory, Inode, SimDisk
 from tests.sim.object_requests import put
 from tests.sim.world import SimulatedCluster, simulate
 
@@ -35,28 +34,13 @@ async def send(
     return (await world.client.request(1, method, path, body=body, query=[*query.items()])).status
 
 
-def limit_disk(disk: SimDisk, size_bytes: int) -> None:
-    """Makes the disk's files count against its size."""
-
-    def measure(entry: Directory | Inode) -> int:
-        return (
-            len(entry.data) if isinstance(entry, Inode) else sum(map(measure, entry.names.values()))
-        )
-
-    def update_usage(operation: str, path: str) -> None:
-        if (operation, path) == ("stat", disk.path):
-            disk.used_bytes = measure(disk.root)
-
-    disk.size_bytes, disk.before = size_bytes, update_usage
-
-
 @pytest.mark.parametrize(("nodes", "drives"), [(1, 1), (1, 2), (1, 4), (3, 1)])
 def test_free_space_tolerance_and_readiness_match_reality(nodes: int, drives: int) -> None:
     async def scenario(world: SimulatedCluster) -> None:
         disks = [drive.disk for box in world.boxes.values() for drive in box.drives]
         sizes = random.Random(world.seed).sample(range(8, 28, 5), len(disks))
         for disk, size in zip(disks, sizes, strict=True):
-            limit_disk(disk, size * MIB)
+            disk.limit(size * MIB)
         await world.start()
         await send(world, "PUT", "/bucket")
         empty = await fetch_status(world)

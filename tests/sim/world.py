@@ -257,7 +257,7 @@ class SimulatedCluster:
         await self.until(self.all_serving, timeout_s)
         await self.wait_healthy(timeout_s)
 
-    def add_machine(self, drives: int = 4, site: str = "") -> int:
+    def add_machine(self, drives: int = 4, site: str = "", capacity_bytes: int = 0) -> int:
         """Adds a machine without power, whose volume list names only itself. Returns its number."""
         number = max(self.boxes) + 1
         name = f"node{number}:9002"
@@ -266,7 +266,7 @@ class SimulatedCluster:
         self.network.hosts[name].powered = False
         box = self.boxes[number] = SimMachine(self, number, name, [])
         paths = [f"/node{number}/disk{d}" for d in range(1, drives + 1)]
-        box.drives += [self.room.add(path, box.wall_s) for path in paths]
+        box.drives += [self.room.add(path, box.wall_s, capacity_bytes) for path in paths]
         box.volumes = tuple(
             Volume(host=f"node{number}", port=9002, path=p, site=site) for p in paths
         )
@@ -471,11 +471,12 @@ class SimulatedCluster:
     def drive(self, number: int, disk: int) -> SimDrive:
         return self.boxes[number].drives[disk - 1]
 
-    def add_drive(self, number: int) -> str:
+    def add_drive(self, number: int, capacity_bytes: int = 0) -> str:
         """Mounts an empty drive that no volume list names, and returns its path."""
         box = self.boxes[number]
-        box.drives.append(self.room.add(f"/node{number}/disk{len(box.drives) + 1}", box.wall_s))
-        return box.drives[-1].path
+        path = f"/node{number}/disk{len(box.drives) + 1}"
+        box.drives.append(self.room.add(path, box.wall_s, capacity_bytes))
+        return path
 
     def all_serving(self) -> bool:
         return all(box.serving for box in self.boxes.values())
@@ -528,13 +529,14 @@ class SimulatedCluster:
             for drive in running.core.dispatcher.local_drives():
                 if drive.state is not DriveState.ONLINE:
                     found.append(f"{box.name}: {drive.path} {drive.state.name} {drive.detail}")
-                if not drive.label.startswith("spare"):
-                    found += self._pending(self.room.drive_at(drive.path))
+            for slot in running.core.dispatcher.local_slots():
+                if slot.usage is None:
+                    found.append(f"{box.name}: slot {slot.label} on {slot.path} does not serve")
+                found += self._pending(self.room.drive_at(slot.path), slot.slot_id)
         return found
 
-    def _pending(self, drive: SimDrive) -> list[str]:
-        process = drive.process
-        catalog = process.catalog if process is not None else None
+    def _pending(self, drive: SimDrive, slot_id: bytes) -> list[str]:
+        catalog = drive.catalogs.get(slot_id)
         if catalog is None:
             return [f"{drive.path} is not open"]
         found = []
