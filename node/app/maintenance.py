@@ -18,15 +18,13 @@ from node.app.core import ProcessCore
 from node.app.engine import NodeEngine
 from node.app.formation import ClusterFormation
 from node.base.errors import ClientError
+from node.cluster.drives.slot_masks import SLOT_FIELDS
 from node.cluster.layout.assessment import Facts
 from node.cluster.layout.controller import LayoutController, Observations
 from node.cluster.layout.move_steps import MoveSteps
 from node.cluster.quorum.cluster import (
     DRIVES_AVOIDED,
     DRIVES_FULL,
-    DRIVES_ONLINE,
-    DRIVES_REBUILDING,
-    VIEW,
     SetView,
 )
 from node.cluster.state.pools import PoolManager
@@ -146,11 +144,9 @@ class Maintenance:
     def publish_heartbeat_values(self) -> None:
         metrics, publish = self._core.metrics, self._core.membership.set_heartbeat_value
         cluster = self.engine.cluster
-        publish(DRIVES_REBUILDING, self._core.dispatcher.rebuilding_drives_bitmask())
-        publish(VIEW, cluster.replacements_known_to_node)
+        self._core.membership.replace_heartbeat_values(SLOT_FIELDS, cluster.build_slot_fields())
         for name, revision in self.rebalancer.heartbeat_fields().items():
             publish(name, revision)
-        publish(DRIVES_ONLINE, self._core.dispatcher.online_drives_bitmask())
         publish(DRIVES_AVOIDED, cluster.own_avoided())
         if cluster.topology.has_layout:
             publish(DRIVES_FULL, cluster.own_full())

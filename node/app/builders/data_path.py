@@ -89,6 +89,7 @@ def build_quorum_cluster(
     local = LocalState(
         online_drives=core.dispatcher.online_drives_bitmask,
         rebuilding_drives=core.dispatcher.rebuilding_drives_bitmask,
+        slot_masks=core.dispatcher.slot_masks,
         full_drives=core.dispatcher.full_drives_bitmask,
         avoided_drives=avoided_drives,
         avoided_for_reads=partial(avoided_peers, AvoidanceLevel.AVOIDED_FOR_READS),

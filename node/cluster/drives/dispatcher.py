@@ -7,7 +7,7 @@ pinned until the drive replies or its process exits, even after the guard has ti
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import TypeVar
@@ -30,6 +30,7 @@ from node.cluster.drives.monitored_drive import (
     ReplyCallback,
     SlotBinding,
 )
+from node.cluster.drives.slot_masks import build_slot_masks, is_drive_rebuilding
 from node.runtime.guard.adaptive_window import AdaptiveWindow
 from node.runtime.guard.breaker import CLOSED
 from node.runtime.guard.calls import PENDING, Outcome, Send
@@ -117,7 +118,8 @@ class DriveDispatcher:
                 drive.drive_id, drive.left_out, drive.fault = new.drive_id, new.problem, ""
                 self._health.check_soon(drive)
             slots = new.slots if new.drive_id else ()
-            if slots != drive.slots:
+            # A new layout often follows the end of a rebuild, which a worker has not seen yet.
+            if slots != drive.slots or drive.has_rebuilding_slot:
                 drive.slots = slots
                 self._health.check_soon(drive)
             if new.number is not None:
@@ -131,6 +133,7 @@ class DriveDispatcher:
         self._by_id = {drive.drive_id: drive for drive in self._listed if drive.drive_id}
         self._by_id.update((slot.slot_id, drive) for slot, drive in slots)
         self._set_by_slot = {slot.slot_id: slot.set_index for slot, _ in slots}
+        self._health.slot_masks = None
         for dropped in self._stripe_windows.keys() - self._set_by_slot.values():
             del self._stripe_windows[dropped]
 
@@ -175,8 +178,9 @@ class DriveDispatcher:
             status = self._health.build_status(drive)
             for slot in drive.slots:
                 usage, state = drive.find_slot_usage(slot.slot_id), drive.state
-                if usage is None and state is DriveState.ONLINE:
-                    state = DriveState.STARTING
+                if not drive.is_slot_serving(slot.slot_id):
+                    usage = None
+                    state = DriveState.STARTING if state is DriveState.ONLINE else state
                 found.append(
                     msgspec.structs.replace(
                         status, slot_id=slot.slot_id, label=slot.label, usage=usage, state=state
@@ -221,11 +225,16 @@ class DriveDispatcher:
         return sum([1 << d.number for d in self._listed if d.process.is_running])
 
     def rebuilding_drives_bitmask(self) -> int:
-        return sum([1 << d.number for d in self._listed if d.usage and d.usage.rebuilding])
+        return sum([1 << d.number for d in self._listed if is_drive_rebuilding(d)])
+
+    def slot_masks(self) -> Mapping[str, int]:
+        """Returns the heartbeat fields of the slots whose state is not that of their drive."""
+        if self._health.slot_masks is None:
+            self._health.slot_masks = build_slot_masks(self._listed) if self.follows_layout else {}
+        return self._health.slot_masks
 
     def is_any_slot_rebuilding(self) -> bool:
-        usages = (d.find_slot_usage(slot.slot_id) for d in self._listed for slot in d.slots)
-        return any(usage and usage.rebuilding for usage in usages)
+        return any(drive.has_rebuilding_slot for drive in self._listed)
 
     def full_drives_bitmask(self) -> int:
         usages = [(d.number, d.usage) for d in self._listed if d.usage]

@@ -25,10 +25,6 @@ def list_expected_drives(layout: DriveFormat, node: str) -> list[LayoutDrive]:
     return [drive for drive in layout.drives_of(node) if drive.state is not MemberState.LOST]
 
 
-def is_released(layout: DriveFormat, drive: LayoutDrive) -> bool:
-    return False
-
-
 def match_drives(
     layout: DriveFormat, node: str, probes: Probes, listed: Sequence[str]
 ) -> tuple[DriveClassification, ...]:

@@ -81,6 +81,7 @@ class DriveHealthMonitor:
         self._metrics = metrics
         self.policy = policy
         self._task: asyncio.Task[None] | None = None
+        self.slot_masks: dict[str, int] | None = None  # the dispatcher's cache
         self.state_listeners: list[Callable[[LocalDriveStatus], None]] = []
         self.full_listeners: list[Callable[[LocalDriveStatus], None]] = []
 
@@ -139,6 +140,8 @@ class DriveHealthMonitor:
                 ):
                     drive.due_at = now + DRIVE_STATE_CHECK_S
                     self._run_scheduled_health_check(drive)
+                elif drive.state is DriveState.ONLINE and drive.has_starting_slot:
+                    self.check_now(drive)
             await self._clock.sleep(
                 align_delay_to_tick(self._clock.monotonic(), DRIVE_UNRESPONSIVE_CHECK_S)
             )
@@ -236,7 +239,7 @@ class DriveHealthMonitor:
 
     def _on_check_passed(self, drive: MonitoredDrive, usage: drive_ops.DriveHealthReport) -> None:
         was_full = drive.usage is not None and drive.usage.full
-        drive.usage = usage
+        drive.usage, self.slot_masks = usage, None
         if usage.full is not was_full:
             for listener in self.full_listeners:
                 listener(self.build_status(drive))
@@ -323,7 +326,7 @@ class DriveHealthMonitor:
             asyncio.get_running_loop().call_later(_FIRST_PROBE_S, self.check_now, drive)
         if state is drive.state:
             return
-        drive.state = state
+        drive.state, self.slot_masks = state, None
         self._metrics.set_drive_state(drive.path, int(state))
         for listener in self.state_listeners:
             listener(self.build_status(drive))
@@ -358,9 +361,18 @@ def _state_after_good_check(
         return DriveState.FOREIGN, drive.left_out
     if not drive.drive_id:
         return DriveState.STARTING, "waiting to join the cluster"
-    if not usage.rollback_checked:
+    if _awaits_rollback_check(drive, usage):
         return DriveState.STARTING, "waiting for the rollback check by other nodes"
     return DriveState.ONLINE, ""
+
+
+def _awaits_rollback_check(drive: MonitoredDrive, usage: drive_ops.DriveHealthReport) -> bool:
+    """A drive is online from when its first slot serves. Slots that are added or dropped later do not change that."""
+    has_only_top_slot = [slot.slot_id for slot in drive.slots] == [drive.drive_id]
+    if drive.state is DriveState.ONLINE and not has_only_top_slot:
+        return False
+    reports = [report for _, report in usage.slots] or [usage]
+    return not any(report.rollback_checked for report in reports)
 
 
 def copy_future_result(future: asyncio.Future[bytes], outer: asyncio.Future[bytes]) -> None:

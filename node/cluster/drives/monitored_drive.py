@@ -125,11 +125,26 @@ class MonitoredDrive:
         self.shared_delay_s = 0.0  # as the node's other processes see it
 
     def find_slot_usage(self, slot_id: bytes) -> drive_ops.DriveHealthReport | None:
-        """Returns a slot's last report, or None until the slot is open and has passed its rollback check."""
-        usage = self.usage
-        if usage is not None and (usage.slots or slot_id != self.drive_id):
-            usage = dict(usage.slots).get(slot_id)
-        return usage if usage is not None and usage.rollback_checked else None
+        """Returns a slot's last report, or None if it was not open."""
+        if self.usage is None or (slot_id == self.drive_id and not self.usage.slots):
+            return self.usage
+        return next((usage for each, usage in self.usage.slots if each == slot_id), None)
+
+    def is_slot_serving(self, slot_id: bytes) -> bool:
+        usage = self.find_slot_usage(slot_id)
+        return usage is not None and usage.rollback_checked
+
+    def is_slot_rebuilding(self, slot_id: bytes) -> bool:
+        usage = self.find_slot_usage(slot_id)
+        return usage is not None and usage.rebuilding
+
+    @property
+    def has_starting_slot(self) -> bool:
+        return not all(self.is_slot_serving(slot.slot_id) for slot in self.slots)
+
+    @property
+    def has_rebuilding_slot(self) -> bool:
+        return any(self.is_slot_rebuilding(slot.slot_id) for slot in self.slots)
 
     def delay_s(self, now: float) -> float:
         """Returns how long operations are waiting, or have recently waited."""

@@ -6,7 +6,7 @@ Requests identify slots by id, so a replacement never responds for its predecess
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Coroutine, Iterable
+from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping
 from dataclasses import dataclass
 from functools import cache, cached_property
 from math import gcd
@@ -21,6 +21,7 @@ from node.base.errors import PlacementChanged
 from node.base.protocol import drive_ops
 from node.base.protocol import epoch as ep
 from node.base.protocol import record as records
+from node.cluster.drives.slot_masks import SLOTS_REBUILDING, SLOTS_STARTING
 from node.cluster.quorum import messages
 from node.cluster.quorum.latency_tracker import LatencyTracker
 from node.cluster.quorum.local_member import LocalSetMember
@@ -38,7 +39,8 @@ DRIVES_ONLINE = "drives_online"  # heartbeat field: bit mask of the node's drive
 DRIVES_REBUILDING = "drives_filling"  # heartbeat field: mask of drives being rebuilt
 DRIVES_AVOIDED = "drives_avoided"  # heartbeat field: mask of drives that reads avoid
 DRIVES_FULL = "drives_full"  # heartbeat field: mask of drives that refuse new data
-VIEW = "view"  # heartbeat field: number of drive replacements that the node knows of
+VIEW = "view"  # heartbeat field: see Cluster.replacements_known_to_process
+_REVISION_BASE = 1 << 20  # above any number of replacements without a stored layout
 CLIENTS = "clients"  # heartbeat field: client requests in the last half second
 LASTING_FAILURE_S = 60.0  # longer than a drive needs to restart and be checked
 _PLACED_WITH_OBJECT = ("multipart/", "part/", records.VERSION_PREFIX)
@@ -91,6 +93,7 @@ class SetView:
         self.slots = erasure_set.slots
         self.n = len(erasure_set.slots)
         self.slot_ids = tuple(slot.slot_id for slot in erasure_set.slots)
+        self.newest_slot = max(slot.since for slot in self.slots)
         self.node_of = tuple(slot.node for slot in erasure_set.slots)
         # A vacant slot counts towards the size of quorums, but gets no request and no repair.
         self.vacant = frozenset(i for i, slot in enumerate(self.slots) if slot.is_vacant)
@@ -160,6 +163,7 @@ class LocalState:
 
     online_drives: Callable[[], int]
     rebuilding_drives: Callable[[], int]
+    slot_masks: Callable[[], Mapping[str, int]]
     full_drives: Callable[[], int]
     avoided_drives: Callable[[], int]  # reads prefer other drives
     avoided_for_reads: Callable[[], Collection[str]]  # slow peers that are read last
@@ -193,6 +197,7 @@ class Cluster:
         self.latencies = LatencyTracker(clock, lambda node: self.topology.sites.get(node, ""))
         self.own_drives = local.online_drives
         self.own_rebuilding = local.rebuilding_drives
+        self._own_slot_masks = local.slot_masks
         self.own_full = local.full_drives
         self.own_avoided = local.avoided_drives
         self.avoided_for_reads = local.avoided_for_reads
@@ -215,6 +220,7 @@ class Cluster:
             SetView(s, topology) for s in topology.sets if topology.may_hold_keys(s.index)
         )
         self.coming_views = tuple(SetView(s, topology) for s in topology.sets if s.is_new)
+        self._newest_slot = max(slot.since for each in topology.sets for slot in each.slots)
         self._by_index = {view.index: view for view in self.views}
 
     def set_for_key(self, bucket: str, key: str) -> SetView:
@@ -251,9 +257,9 @@ class Cluster:
     def shard_rotation(self, view: SetView, bucket: str, key: str) -> int:
         return view.rotations[compute_rotation(self.cluster_id, bucket, key, len(view.rotations))]
 
-    def set_for_slot(self, drive_id: bytes) -> SetView | None:
+    def set_for_slot(self, slot_id: bytes) -> SetView | None:
         for view in self.views:
-            if drive_id in view.slot_ids:
+            if slot_id in view.slot_ids:
                 return view
         return None
 
@@ -381,19 +387,49 @@ class Cluster:
         return held >= k and len(self.online_slots(view)) >= needed
 
     def online_slots(self, view: SetView) -> frozenset[int]:
-        """Returns the slots whose drive is online, according to heartbeats."""
-        return self._slots_from_heartbeat_mask(view, DRIVES_ONLINE, self.own_drives)
+        """Returns the slots that serve, according to heartbeats."""
+        found = self._slots_from_heartbeat_mask(view, DRIVES_ONLINE, self.own_drives)
+        if self._newest_slot:
+            found -= self._slots_from_set_mask(view, SLOTS_STARTING)
+            found -= self._slots_unknown_to_their_nodes(view)
+        return found
 
     def rebuilding_slots(self, view: SetView) -> frozenset[int]:
-        """Returns the slots whose drive is being rebuilt, according to heartbeats."""
-        return self._slots_from_heartbeat_mask(view, DRIVES_REBUILDING, self.own_rebuilding)
+        """Returns the slots that report a rebuild. It never guesses, because rebuilds do not wait for these."""
+        found = self._slots_from_heartbeat_mask(view, DRIVES_REBUILDING, self.own_rebuilding)
+        if self._newest_slot:
+            found |= self._slots_from_set_mask(view, SLOTS_REBUILDING)
+        return found and found - self._slots_unknown_to_their_nodes(view)
+
+    def build_slot_fields(self) -> dict[str, int]:
+        """Returns the heartbeat fields from which peers derive the state of this node's slots."""
+        return {
+            DRIVES_ONLINE: self.own_drives(),
+            DRIVES_REBUILDING: self.own_rebuilding(),
+            VIEW: self.replacements_known_to_node,
+            **self._own_slot_masks(),
+        }
+
+    def _slots_from_set_mask(self, view: SetView, prefix: str) -> frozenset[int]:
+        name = f"{prefix}{view.index}"
+        return self._slots_from_heartbeat_mask(
+            view, name, lambda: self._own_slot_masks().get(name, 0)
+        )
+
+    def _slots_unknown_to_their_nodes(self, view: SetView) -> set[int]:
+        unknown: set[int] = set()
+        for member in view.members if view.newest_slot else ():
+            known = max(0, self.membership.peer_heartbeat_value(member.node, VIEW) - _REVISION_BASE)
+            if known < view.newest_slot and member.node != self.me:
+                unknown.update(slot for slot in member.slots if view.slots[slot].since > known)
+        return unknown
 
     def full_slots(self, view: SetView) -> frozenset[int]:
         """Returns the slots whose drive refuses new data, according to heartbeats."""
         return self._slots_from_heartbeat_mask(view, DRIVES_FULL, self.own_full)
 
     def voting_slots(self, view: SetView) -> frozenset[int]:
-        """Returns the slots whose drive is online and knows every key, according to heartbeats."""
+        """Returns the slots that serve and know every key, according to heartbeats."""
         return self.online_slots(view) - self.rebuilding_slots(view)
 
     def latest_set_view(self, view: SetView) -> SetView:
@@ -402,6 +438,12 @@ class Cluster:
 
     @property
     def replacements_known_to_process(self) -> int:
+        """A process with at least this value knows of every slot that this one knows of.
+
+        The number of replacements falls when a set is dropped, so a stored layout uses its newest slot's revision.
+        """
+        if self._newest_slot:
+            return _REVISION_BASE + self._newest_slot
         return sum(view.number for view in self.views)
 
     @property
@@ -426,7 +468,7 @@ class Cluster:
                 mask = own()
             else:
                 mask = self.membership.peer_heartbeat_value(member.node, name)
-            for slot in member.slots:
+            for slot in member.slots if mask else ():
                 if mask >> view.slots[slot].drive & 1:
                     found.add(slot)
         return frozenset(found)

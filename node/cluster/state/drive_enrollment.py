@@ -17,7 +17,6 @@ from msgspec.structs import replace
 
 from node.base.errors import ClientError
 from node.cluster.drives import layout_edits
-from node.cluster.drives.drive_matching import is_released
 from node.cluster.drives.format_file import ID_BYTES, DriveFormat, LayoutEdit
 from node.cluster.drives.members import LayoutDrive, MemberState
 from node.cluster.drives.startup_classification import DriveClassification, DriveStartupState
@@ -48,12 +47,12 @@ class DriveEnrollment:
         self._prepare_drive = prepare_drive
         self._rng = rng
         self._log = log
-        self.adding: set[str] = set()  # the paths that are to become spares
+        self.adding: set[str] = set()  # the paths that are being added
         self.reusable: set[str] = set()  # the ids of former drives that the operator adds again
         self.failures: dict[str, str] = {}  # by path: why it could not be formatted
 
     def add_first_drives(self, layout: DriveFormat, *, has_just_joined: bool) -> None:
-        """Makes the listed paths of a new node spares. A candidate shows that an earlier start began to."""
+        """Adds the listed paths of a new node. A candidate shows that an earlier start began to."""
         probes = self._finder.probes
         has_begun = any(p.format is not None and p.format.replaces == "" for p in probes)
         if (has_just_joined or has_begun) and not layout.drives_of(self._node):
@@ -85,8 +84,6 @@ class DriveEnrollment:
     ) -> str | None:
         """Returns the id that a new candidate at this path replaces, "" for none, or None to leave the path alone."""
         drive, stored = probe.member, probe.format or probe.excluded_format
-        if probe.kind is DriveStartupState.OURS:
-            return drive.id if drive and is_released(layout, drive) else None
         is_reused = probe.kind is DriveStartupState.FORMER and (
             stored is not None and stored.drive_id in self.reusable
         )
@@ -174,10 +171,10 @@ def _edit_layout(
             continue
         if not candidate.replaces:
             number = layout_edits.find_free_drive_number(layout, node)
-            spare = LayoutDrive(
+            added = LayoutDrive(
                 id=candidate.drive_id, node=node, number=number, path=path, is_new=True
             )
-            layout = layout_edits.put_drive(layout, spare)
+            layout = layout_edits.put_drive(layout, added)
         elif _may_replace(layout, node, candidate.replaces):
             layout = layout_edits.replace_drive(
                 layout, candidate.replaces, candidate.drive_id, path

@@ -321,6 +321,11 @@ class Membership:
             # Replaced rather than mutated, because the heartbeat thread may be reading the old dict.
             self._versions = {**self._versions, name: version}
 
+    def replace_heartbeat_values(self, prefix: str, values: Mapping[str, int]) -> None:
+        """Sets `values` and removes the others that begin with `prefix`. No heartbeat has only a part of the change."""
+        kept = {name: v for name, v in self._versions.items() if not name.startswith(prefix)}
+        self._versions = {**kept, **values}
+
     def may_open_circuit_breaker(self, target: CallTarget, guard: Guard) -> bool:
         """Returns whether a circuit breaker may open. Errors alone must never cost a quorum.
 

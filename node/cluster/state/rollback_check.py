@@ -11,6 +11,8 @@ their own drives of that set. After a start, a node's drives serve no key until 
     quorum      The responders and this node hold a read quorum of the set. Until then no read can need its drives.
     second-hand A node that learns of a higher watermark from a third party queries the drive's own node again.
 
+Every slot of a shared drive has its own watermark and passes separately, but one that fails takes the drive with it.
+
 Each drive makes the comparison itself. Writes that it acknowledged in the last WATERMARK_INTERVAL_S before a power
 failure may not be remembered by any node.
 """
@@ -22,7 +24,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from node.base.errors import HoldfastError
+from node.base.errors import DriveFailed, HoldfastError
 from node.base.limits import (
     BACKGROUND_TICK_S,
     OFFLINE_AFTER_S,
@@ -30,17 +32,18 @@ from node.base.limits import (
     WATERMARK_PEER_TIMEOUT_S,
 )
 from node.base.protocol import drive_ops, watermarks
-from node.base.protocol.drive_ops import Watermark
+from node.base.protocol.drive_ops import DriveFault, Watermark
 from node.cluster.drives.dispatcher import DriveDispatcher
 from node.cluster.drives.monitored_drive import DriveState
 from node.cluster.rpc.client import PeerClient
 from node.cluster.rpc.methods import RpcMethod
 from node.cluster.state.membership import Membership, PeerStatus
-from node.cluster.state.topology import Topology
+from node.cluster.state.topology import ErasureSet, Topology
 from node.runtime.interfaces import Clock
 from node.runtime.system.scheduling import align_delay_to_tick
 
 WATERMARK_TIMEOUT_S = 1.0
+_NEW_SLOT_S = 5.0  # how long a drive is asked often whether it has opened a new slot
 
 Marks = watermarks.Watermarks
 
@@ -49,7 +52,7 @@ class WatermarkMessage(msgspec.Struct, array_like=True, frozen=True, tag=4):
     """Carries each drive's last write number between nodes. `ready` means that the sender has read its own drives."""
 
     watermarks: tuple[Watermark, ...]
-    ready: bool
+    ready: bool | None  # None in an update, whose response lists no watermarks
 
 
 _encoder = msgspec.msgpack.Encoder()
@@ -76,10 +79,14 @@ class RollbackCheck:
         self._topology: Topology | None = None
         self._set_peers: frozenset[str] = frozenset()  # the nodes that share an erasure set
         self._known = Marks()
-        self._set_drives: dict[bytes, tuple[bytes, ...]] = {}  # by local drive: those of its set
-        self._kept: dict[bytes, Marks] = {}  # by local drive: what it has stored
+        self._slots: frozenset[bytes] = frozenset()  # of all nodes
+        self._has_shared_drives = False
+        self._sets: dict[bytes, ErasureSet] = {}  # by local slot
+        self._unopened: set[bytes] = set()  # local slots that their drives do not have yet
+        self._new_slots_at = float("-inf")
+        self._kept: dict[bytes, Marks] = {}  # by local slot: what it has stored
         self._sent: dict[tuple[str, int], Marks] = {}  # by (peer, incarnation): what it knows
-        self._waiting: set[bytes] = set()  # local drives that have not passed the check
+        self._waiting: set[bytes] = set()  # local slots that have not passed the check
         self._responded: set[str] = set()
         self._asked_at: dict[str, float] = {}  # time of the first request to each peer
         self._awaited: frozenset[str] = frozenset()
@@ -90,33 +97,37 @@ class RollbackCheck:
         self._set_peers = frozenset(
             node for nodes in shared for node in nodes if node in topology.nodes
         ) - {self._me}
-        self._set_drives = {
-            local.drive_id: tuple(slot.drive_id for slot in erasure_set.slots)
-            for erasure_set in topology.sets
-            for local in erasure_set.slots
-            if local.node == self._me
-        }
-        self._known.remove_drives(
-            [drive for drive in self._known.drives if not topology.find_slot(drive)]
-        )
+        slots = [(slot, each) for each in topology.sets for slot in each.slots]
+        self._sets = {slot.slot_id: each for slot, each in slots if slot.node == self._me}
+        self._has_shared_drives = any(slot.slot_id != slot.drive_id for slot, _ in slots)
+        before, self._slots = self._slots, frozenset(slot.slot_id for slot, _ in slots)
+        self._known.remove_drives(before - self._slots)
+        # The watermarks of slots that this node did not know of were ignored, so it asks again.
+        if self._slots != before:
+            self._sent.clear()
+        if self._sets.keys() - before:
+            self._responded.clear()
+            self._next_at = self._new_slots_at = self._clock.monotonic()
 
     def drive_watermarks(self, drive: bytes) -> tuple[Watermark, ...]:
-        return tuple(mark for mark in self._known if mark.drive == drive)
+        """Returns the watermarks of all slots of a local drive."""
+        slots = {s.slot_id for e in self._sets.values() for s in e.slots if s.drive_id == drive}
+        return tuple(mark for mark in self._known if mark.drive in slots)
 
     def is_due(self) -> bool:
-        """Returns True while drives are waiting for the check, and otherwise every WATERMARK_INTERVAL_S."""
-        return bool(self._waiting) or self._clock.monotonic() >= self._next_at
+        """Returns True while slots are waiting for the check, and otherwise every WATERMARK_INTERVAL_S."""
+        now = self._clock.monotonic()
+        is_opening = bool(self._unopened) and now < self._new_slots_at + _NEW_SLOT_S
+        return bool(self._waiting) or is_opening or now >= self._next_at
 
     async def run_once(self) -> None:
         """Exchanges watermarks with local drives and peers, and runs the check on waiting drives when allowed."""
         # The next exchange shares a wake-up of the drives with the other jobs.
         now = self._clock.monotonic()
         self._next_at = now + align_delay_to_tick(now, WATERMARK_INTERVAL_S) - BACKGROUND_TICK_S / 2
-        drives = [
-            drive.drive_id
-            for drive in self._dispatcher.local_drives()
-            if drive.drive_id and drive.state in (DriveState.ONLINE, DriveState.STARTING)
-        ]
+        drives = self._list_local_stores()
+        self._kept = {drive: self._kept[drive] for drive in drives if drive in self._kept}
+        self._unopened.intersection_update(drives)
         await asyncio.gather(*(self._exchange_watermarks_with_drive(drive) for drive in drives))
         set_peers = self._set_peers
         self._discard_responses_if_peer_lost(set_peers)
@@ -132,23 +143,36 @@ class RollbackCheck:
             )
 
     # ---- this node's drives ------------------------------------------------------------------------
+    def _list_local_stores(self) -> list[bytes]:
+        """Returns the slots of the working drives, including each top slot that is in no set."""
+        found = [(each.drive_id, each.state) for each in self._dispatcher.local_drives()]
+        if self._has_shared_drives:
+            found += [(each.slot_id, each.state) for each in self._dispatcher.local_slots()]
+        working = (DriveState.ONLINE, DriveState.STARTING)
+        return [store for store, state in dict(found).items() if store and state in working]
+
     async def _exchange_watermarks_with_drive(
         self, drive: bytes, *, pass_rollback_check: bool = False
     ) -> None:
         first = drive not in self._kept
         kept = Marks() if first else self._kept[drive]
-        unsent = self._known.newer_than(kept, self._set_drives.get(drive, ()))
+        slots = self._sets[drive].slots if drive in self._sets else ()
+        unsent = self._known.newer_than(kept, (slot.slot_id for slot in slots))
         op = drive_ops.StoreWatermarks(
             unsent, pass_rollback_check=pass_rollback_check, include_others=first
         )
         deadline = self._clock.monotonic() + WATERMARK_TIMEOUT_S
         try:
             reply = await self._dispatcher.request_decoded_reply(drive, op, deadline=deadline)
-        except HoldfastError:
+        except HoldfastError as error:
             self._waiting.discard(drive)  # it is not serving; the dispatcher has the reason
             self._kept.pop(drive, None)  # its process may be restarted
-            self._dispatcher.check_health_now(drive)
+            if isinstance(error, DriveFailed) and error.fault == DriveFault.WRONG_DRIVE:
+                self._unopened.add(drive)
+            else:
+                self._dispatcher.check_health_now(drive)
             return
+        self._unopened.discard(drive)
         assert isinstance(reply, drive_ops.RollbackStatus)
         kept.add_all(unsent)
         self._kept[drive] = kept
@@ -201,31 +225,36 @@ class RollbackCheck:
         unsent = self._known.newer_than(peer_knows)
         asked_at = self._asked_at.setdefault(peer, self._clock.monotonic())
         late = self._clock.monotonic() - asked_at >= WATERMARK_PEER_TIMEOUT_S
-        payload = _encoder.encode(WatermarkMessage(unsent, self._has_read_local_watermarks()))
+        # Shared drives multiply the watermarks, and each peer sends its new ones anyway.
+        is_update = self._has_shared_drives and not self._waiting and bool(peer_knows.drives)
+        is_ready = None if is_update else self._has_read_local_watermarks()
+        payload = _encoder.encode(WatermarkMessage(unsent, is_ready))
         deadline = self._clock.monotonic() + WATERMARK_TIMEOUT_S
         try:
             answer = await self._peers.call(peer, RpcMethod.FORMING, payload, deadline=deadline)
             received = _decoder.decode(answer)
         except (HoldfastError, msgspec.MsgspecError):
-            if late:
+            if late and not is_update:
                 self._responded.add(peer)
             return
         peer_knows.add_all((*unsent, *received.watermarks))
-        if received.ready or late:
+        if (received.ready or late) and not is_update:
             self._responded.add(peer)
         self._merge_watermarks(received.watermarks, peer)
 
     def handle_peer_watermarks(self, peer: str, received: WatermarkMessage) -> WatermarkMessage:
-        answer = WatermarkMessage(tuple(self._known), self._has_read_local_watermarks())
+        answer = WatermarkMessage((), False)
+        if received.ready is not None:
+            answer = WatermarkMessage(tuple(self._known), self._has_read_local_watermarks())
         self._merge_watermarks(received.watermarks, peer)
         return answer
 
     def _has_read_local_watermarks(self) -> bool:
-        """Returns whether every starting local drive has reported the watermarks that it stores."""
-        return self._topology is not None and all(
-            drive.drive_id in self._kept or drive.state is not DriveState.STARTING
-            for drive in self._dispatcher.local_drives()
-            if drive.drive_id in self._set_drives
+        """Returns whether every starting local slot has reported the watermarks that it stores."""
+        unread = self._sets.keys() - self._kept.keys() - self._unopened
+        slots = self._dispatcher.local_slots() if unread else ()
+        return self._topology is not None and not any(
+            slot.slot_id in unread and slot.state is DriveState.STARTING for slot in slots
         )
 
     def _merge_watermarks(self, received: Iterable[Watermark], sender: str) -> None:
@@ -236,11 +265,10 @@ class RollbackCheck:
 
     def _has_enough_responses(self, drive: bytes) -> bool:
         """A spare has no writes to lose. The round includes the peers of other sets, which relay watermarks too."""
-        assert self._topology is not None
-        if drive not in self._set_drives:
+        if drive not in self._sets:
             return True
         if any(self._may_be_online(p) and p not in self._responded for p in self._set_peers):
             return False
         there = {*self._responded, self._me}
-        mine = (s for s in self._topology.sets if any(slot.drive_id == drive for slot in s.slots))
-        return all(sum(slot.node in there for slot in s.slots) * 2 >= len(s.slots) for s in mine)
+        slots = self._sets[drive].slots
+        return sum(slot.node in there for slot in slots) * 2 >= len(slots)

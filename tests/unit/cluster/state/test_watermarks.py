@@ -92,7 +92,7 @@ class Nodes:
 
         def local_drives() -> tuple[Any, ...]:
             state = DriveState.ONLINE if drive.rollback_checked else DriveState.STARTING
-            return (SimpleNamespace(drive_id=drive.drive_id, state=state),)
+            return (SimpleNamespace(drive_id=drive.drive_id, slot_id=drive.drive_id, state=state),)
 
         def state(peer: str) -> Any:
             return SimpleNamespace(
@@ -101,7 +101,10 @@ class Nodes:
             )
 
         dispatcher: Any = SimpleNamespace(
-            local_drives=local_drives, request_decoded_reply=ask, check_health_now=lambda _: None
+            local_drives=local_drives,
+            local_slots=local_drives,
+            request_decoded_reply=ask,
+            check_health_now=lambda _: None,
         )
         members: Any = SimpleNamespace(
             online_peers=lambda: tuple(
@@ -112,7 +115,9 @@ class Nodes:
         peers: Any = SimpleNamespace(call=lambda to, _, data, deadline: self.call(node, to, data))
         node.marks = RollbackCheck(node.name, dispatcher, peers, members, LoopClock())
         slots = {
-            n.drive.drive_id: SimpleNamespace(node=n.name, drive_id=n.drive.drive_id)
+            n.drive.drive_id: SimpleNamespace(
+                node=n.name, drive_id=n.drive.drive_id, slot_id=n.drive.drive_id
+            )
             for n in self.nodes.values()
         }
         one = SimpleNamespace(nodes=tuple(self.nodes), slots=tuple(slots.values()))
