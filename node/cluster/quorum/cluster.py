@@ -8,14 +8,15 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping
 from dataclasses import dataclass
-from functools import cache, cached_property
+from functools import cached_property
 from math import gcd
 from typing import TypeVar
 
 import msgspec
 
 from erasure.geometry import Geometry
-from erasure.placement import compute_rotation, shard_of_slot
+from erasure.placement import compute_rotation
+from erasure.shard_map import get_shard_maps
 from node.base.config.feature_levels import OLDEST
 from node.base.errors import PlacementChanged
 from node.base.protocol import drive_ops
@@ -114,7 +115,7 @@ class SetView:
         self.stride = gcd(self.n, *erasure_set.starts)  # slots per unit of rotation
         self.rotations = tuple(start // self.stride for start in erasure_set.starts)
         # Indexed by a record's rotation, then by slot: the shard number.
-        self.shards = _build_slot_to_shard_tables(self.stride, self.n)
+        self.shards = get_shard_maps(self.stride, self.n)
         self.read_quorum = self.n - self.n // 2
         self.is_rebalancing = topology.is_rebalancing  # keys may be in a previous set
         self.reach: tuple[int, Topology, Reachability] | None = None  # cached by Cluster
@@ -154,7 +155,7 @@ class SetView:
         return self.system_geometry if bucket == SYSTEM_BUCKET else self.geometry
 
     def shard_at(self, slot: int, rotation_index: int) -> int:
-        return self.shards[rotation_index % self.n][slot]
+        return self.shards[rotation_index][slot]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -541,14 +542,6 @@ class Cluster:
                 self.run_drive_ops(member, items, deadline=deadline).add_done_callback(
                     ignore_result
                 )
-
-
-@cache
-def _build_slot_to_shard_tables(drives_per_node: int, n: int) -> tuple[tuple[int, ...], ...]:
-    return tuple(
-        tuple(shard_of_slot(slot, rotation_index, drives_per_node, n) for slot in range(n))
-        for rotation_index in range(n)
-    )
 
 
 def unpack_replies(response: tuple[bytes, ...] | bytes) -> tuple[bytes, ...]:

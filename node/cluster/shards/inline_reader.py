@@ -46,7 +46,7 @@ def _decode_inline_shards(
     assert record is not None and record.inline
     if not record.size:
         return b""
-    shard_at = found.view.shards[record.rotation % found.view.n]
+    shard_at = found.view.shards[record.rotation]
     shards = {shard_at[slot]: data for slot, data in found.inline_shards().items()}
     good = frame.verify_frames(shards, data_id=record.parts[0].data_id, block=0)
     if len(good) < len(found.holders):

@@ -1,7 +1,7 @@
 """Encodes, checksums, verifies and reconstructs stripes with synchronous functions that can run in a thread.
 
 A stripe buffer holds n frames (a 16-byte checksum, then the block) in shard order, so the shards of one node are
-one slice of it.
+usually one slice of it.
 """
 
 from __future__ import annotations

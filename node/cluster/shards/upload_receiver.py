@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from erasure.stripe import StripeLayout
@@ -94,17 +94,19 @@ class ShardReceiver:
             elif not gaps:
                 await self._flush_batch()
 
-    async def send_stripe(self, slab: Slab, begin: int, end: int) -> None:
-        """Accepts a whole stripe that is already in this node's arena.
+    async def send_stripe(self, slab: Slab, runs: Sequence[range], frame_bytes: int) -> None:
+        """Accepts this node's rows (`runs`) of a stripe that is already in its arena.
 
         The holder of one slab must not wait for another, so if none is free the drives write from this one.
         """
         if self._gaps or self._try_allocate_buffer():
-            await self.send(slab.view[begin:end])
+            for run in runs:
+                await self.send(slab.view[run.start * frame_bytes : run.stop * frame_bytes])
             return
         batch = _StripeBatch.from_layout(self._layout, self._stripe, 1)
         self._stripe += 1
-        await self._write_batch(batch, slab, lambda row: begin + row * batch.length)
+        starts = [row * frame_bytes for run in runs for row in run]
+        await self._write_batch(batch, slab, starts.__getitem__)
 
     async def finish(self) -> tuple[bytes, ...]:
         """Syncs the files and returns an encoded reply per row: Done if its file is durable."""

@@ -51,8 +51,8 @@ class Stripe:
     frame_bytes: int
     users: int = 0
 
-    def byte_range_of_shards(self, rows: Sequence[ShardAssignment]) -> tuple[int, int]:
-        return rows[0].row * self.frame_bytes, (rows[0].row + len(rows)) * self.frame_bytes
+    def get_frames(self, rows: range) -> memoryview:
+        return self.slab.view[rows.start * self.frame_bytes : rows.stop * self.frame_bytes]
 
     def release(self) -> None:
         self.users -= 1
@@ -70,11 +70,12 @@ class ShardAssignment:
 
 
 class ShardSink:
-    """The destination of one node's shards. `rows` are consecutive in the buffer."""
+    """The destination of one node's shards."""
 
     def __init__(self, node: str, rows: tuple[ShardAssignment, ...]) -> None:
         self.node = node
         self.rows = rows
+        self.runs = _find_runs(rows)
         self.error: BaseException | None = None
         self.full: set[int] = set()  # slots whose drives are out of space
         self.queue: deque[Stripe] = deque()
@@ -122,7 +123,7 @@ class LocalSink(ShardSink):
         self._check_drive_faults()
 
     async def write(self, stripe: Stripe) -> None:
-        await self._receiver.send_stripe(stripe.slab, *stripe.byte_range_of_shards(self.rows))
+        await self._receiver.send_stripe(stripe.slab, self.runs, stripe.frame_bytes)
         self._check_drive_faults()
 
     async def finish(self) -> Sequence[bytes]:
@@ -155,9 +156,9 @@ class PeerSink(ShardSink):
 
     async def write(self, stripe: Stripe) -> None:
         assert self._upload is not None
-        begin, end = stripe.byte_range_of_shards(self.rows)
-        for at in range(begin, end, PEER_FRAME_BYTES):
-            await self._upload.send(stripe.slab.view[at : min(at + PEER_FRAME_BYTES, end)])
+        for frames in map(stripe.get_frames, self.runs):
+            for at in range(0, len(frames), PEER_FRAME_BYTES):
+                await self._upload.send(frames[at : at + PEER_FRAME_BYTES])
 
     async def finish(self) -> Sequence[bytes]:
         assert self._upload is not None
@@ -181,14 +182,15 @@ class BulkPeerSink(PeerSink):
         self._unsent = bytearray()
 
     async def write(self, stripe: Stripe) -> None:
-        begin, end = stripe.byte_range_of_shards(self.rows)
-        if len(self._unsent) + end - begin > PEER_FRAME_BYTES:
+        size = len(self.rows) * stripe.frame_bytes
+        if len(self._unsent) + size > PEER_FRAME_BYTES:
             await self._flush()
-        if 2 * (end - begin) > PEER_FRAME_BYTES:
+        if 2 * size > PEER_FRAME_BYTES:
             await self._flush()
             await super().write(stripe)
         else:
-            self._unsent += stripe.slab.view[begin:end]
+            for run in self.runs:
+                self._unsent += stripe.get_frames(run)
 
     async def finish(self) -> Sequence[bytes]:
         await self._flush()
@@ -439,6 +441,15 @@ class ShardWriters:
             if not task.done():
                 task.cancel()
             self._drop_sink(sink, DeadlineExceeded("shard upload aborted"))
+
+
+def _find_runs(rows: Iterable[ShardAssignment]) -> list[range]:
+    """Returns the ranges of consecutive rows. A node has several after it took over a slot."""
+    runs: list[range] = []
+    for each in rows:
+        start = runs.pop().start if runs and runs[-1].stop == each.row else each.row
+        runs.append(range(start, each.row + 1))
+    return runs
 
 
 def _build_upload_header(

@@ -9,7 +9,7 @@ of their own (node.storage_engine.catalog.segment_scrub).
 from __future__ import annotations
 
 from erasure import frame
-from erasure.placement import shard_of_slot
+from erasure.shard_map import get_shard_maps
 from node.base.protocol import drive_ops
 from node.base.protocol import epoch as ep
 from node.base.protocol import record as rec
@@ -101,7 +101,7 @@ class ScrubOps:
         if location is not None:
             self._catalog.segments.table.ensure_indexed(location, key, entry.epoch)
         shard = self._catalog.read_inline_shard(key, entry, evict=True) or b""
-        index = shard_of_slot(op.slot, record.rotation, op.drives_per_node, record.n)
+        index = get_shard_maps(op.drives_per_node, record.n)[record.rotation][op.slot]
         good = bool(shard) and frame.verify_inline(
             shard, data_id=record.parts[0].data_id, shard=index
         )

@@ -114,15 +114,17 @@ def test_local_stripe_needs_no_second_buffer():
     async def scenario(world: InProcessCluster) -> None:
         (receiver, stream), arena = receiver_at(world), world.node(1).arena
         layout, own = StripeLayout(SIZE, 8, MIB), arena.try_alloc(len(stream))
-        own.view[:] = stream
         await receiver.open()
         at, rest = 0, None
         for stripe in range(layout.stripes):
             if stripe == 4:  # exhaust the arena
                 await asyncio.sleep(1)
                 rest = arena.try_alloc(arena.free_bytes)
-            begin, at = at, at + 4 * layout.frame_bytes(stripe)
-            await receiver.send_stripe(own, begin, at)
+            size, runs = layout.frame_bytes(stripe), [range(1, 2), range(4, 7)]
+            for row in (*runs[0], *runs[1]):
+                own.view[row * size : (row + 1) * size] = stream[at : at + size]
+                at += size
+            await receiver.send_stripe(own, runs, size)
         await receiver.finish()
         assert rest is not None and files_at(world) == files_of(stream)
 
