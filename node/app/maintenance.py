@@ -27,8 +27,8 @@ from node.cluster.quorum.cluster import (
     DRIVES_FULL,
     SetView,
 )
-from node.cluster.state.pools import PoolManager
 from node.cluster.state.rollback_check import RollbackCheck
+from node.cluster.state.unfinalized_pools import UnfinalizedPools
 from node.runtime.observe.log import get_logger
 from node.services.events import event_outbox
 from node.services.events.event_delivery import DeliveryJob
@@ -176,7 +176,7 @@ def _build_rebalancer(
 
 def _build_pool_manager(
     core: ProcessCore, formation: ClusterFormation, lock_service: LockService
-) -> PoolManager:
+) -> UnfinalizedPools:
     @contextlib.asynccontextmanager
     async def topology_lock(deadline: float) -> AsyncIterator[Callable[[], None]]:
         try:
@@ -188,14 +188,13 @@ def _build_pool_manager(
         except LockError as error:
             raise ClientError(f"another change of the cluster is in progress ({error})") from error
 
-    return PoolManager(
+    return UnfinalizedPools(
         settings=core.settings,
         bootstrap=formation.bootstrap,
         access=formation.format_files,
         members=core.membership,
         shake_hands=formation.shake_hands,
         topology_lock=topology_lock,
-        change_layout=formation.agreement.change,
         clock=core.clock,
         rng=core.rng,
         log=get_logger("holdfast.pools"),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import asdict
 from typing import Annotated, Any
 
 import typer
@@ -9,7 +10,7 @@ from rich.console import Console
 
 from erasure.errors import ErasureError
 from erasure.sites import default_pool_parity
-from erasure.survival import combine_tolerances
+from erasure.survival import ClusterTolerance, combine_tolerances
 from node.cli.admin_requests import AdminApi, AsJson, Command, print_json
 from node.cli.status_output import format_bytes, format_duration
 from node.cli.terminal_output import make_plain_console, make_table, print_line
@@ -46,15 +47,16 @@ def _add_pool(
 ) -> None:
     """Activate the pool that you appended to HOLDFAST_VOLUMES. Objects move to it in the background."""
     before = api.request("GET", "/pools")
-    _check_new_pool_fault_tolerance(before.get("pools", []), parity, weaker=weaker)
+    _check_new_pool_fault_tolerance(before, parity, weaker=weaker)
     response = api.request("POST", "/pools", {"parity": parity})
     print_pools(response, make_plain_console())
 
 
 def _check_new_pool_fault_tolerance(
-    pools: list[dict[str, Any]], parity: int | None, *, weaker: bool
+    before: dict[str, Any], parity: int | None, *, weaker: bool
 ) -> None:
     """Prints the fault tolerance with the new pool. Exits if that is lower than now, unless `weaker` is set."""
+    pools, reported = before.get("pools", []), before.get("tolerance")
     holding = [
         _get_nodes_drives_parity(pool) for pool in pools if pool["state"] not in ("listed", "empty")
     ]
@@ -62,10 +64,11 @@ def _check_new_pool_fault_tolerance(
     if listed is None or not holding:
         return  # the node reports the error
     try:
-        now = combine_tolerances(holding)
-        then = combine_tolerances((*holding, _get_nodes_drives_parity(listed, parity)))
+        now = ClusterTolerance(**reported) if reported else combine_tolerances(holding)
+        new = asdict(combine_tolerances([_get_nodes_drives_parity(listed, parity)]))
     except ErasureError as error:
         raise typer.BadParameter(str(error)) from error
+    then = ClusterTolerance(**{name: min(old, new[name]) for name, old in asdict(now).items()})
     if not then.is_less_than(now):
         print_line(f"The cluster tolerates: {then}.")
         return

@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 from msgspec.structs import replace as replace_fields
 
+from node.app.status.pool_commands import PoolCommands
 from node.base.errors import ClientError, TargetDown
 from node.cluster.drives.layout_edits import drop_drives, put_node, set_drive_states
 from node.cluster.drives.members import MemberState
@@ -59,7 +60,7 @@ def test_one_node_moves_and_no_other_is_touched(workers: int) -> None:
         others = [world.boxes[number].node for number in (1, 3)]
         move(world, {2: "other:7000"})
         await check_every_node(world)
-        replacing = world.maintenance(1).pools.replace_node
+        replacing = PoolCommands(others[0], others[0].status_exchange).replace_node
         with pytest.raises(ClientError, match="needs no replacement"):
             await world.on(1, replacing("node2:9002", "other:7000", deadline=world.now + 5))
         assert others == [world.boxes[number].node for number in (1, 3)]

@@ -38,6 +38,7 @@ from node.app.status.layout.changer import LayoutChanger, require_layout
 from node.app.status.layout.overview import AdviceCache, describe_layout
 from node.app.status.layout.progress import describe_progress
 from node.app.status.notices import collect_operator_notices
+from node.app.status.pool_commands import PoolCommands
 from node.app.status.reports import NodeReport
 from node.app.status.safe_shutdown import NodeReadiness, ReadinessRequest, StopNodeRequest
 from node.app.status.sets import assess_sets, sum_free_bytes
@@ -48,6 +49,7 @@ from node.base.limits import ADMIN_PAGE, LOCK_ATTEMPT_S
 from node.base.model.buckets import BucketUsage
 from node.cluster.quorum.fan_out import FanOut
 from node.cluster.state.pools import LEVEL
+from node.cluster.state.unfinalized_pools import UnfinalizedPools
 from node.runtime.observe.ring_buffers import RecordPage, TracedRequest
 
 _readiness_decoder = msgspec.msgpack.Decoder(NodeReadiness)
@@ -323,18 +325,24 @@ class ClusterAdminService:
             change=pool_status.current_rebalance_phase(cluster),
             awaited=maintenance.pools.awaited + maintenance.layout.awaited if maintenance else (),
             move=move,
+            tolerance=pool_status.describe_tolerance(cluster),
         )
 
+    def _choose_pool_commands(self) -> PoolCommands | UnfinalizedPools:
+        unfinalized = self._require_maintenance().pools
+        has_layout = self._require_engine().topology.has_layout
+        return PoolCommands(self._node, self._exchange) if has_layout else unfinalized
+
     async def add_pool(self, parity: int | None, *, deadline: float) -> models.Pools:
-        await self._require_maintenance().pools.add(parity, deadline=deadline)
+        await self._choose_pool_commands().add(parity, deadline=deadline)
         return self.list_pools()
 
     async def drain_pool(self, number: int, *, force: bool, deadline: float) -> models.Pools:
-        await self._require_maintenance().pools.drain(number - 1, force=force, deadline=deadline)
+        await self._choose_pool_commands().drain(number - 1, force=force, deadline=deadline)
         return self.list_pools()
 
     async def remove_pool(self, number: int, *, deadline: float) -> models.Pools:
-        await self._require_maintenance().pools.remove(number - 1, deadline=deadline)
+        await self._choose_pool_commands().remove(number - 1, deadline=deadline)
         return self.list_pools()
 
     async def replace_node(
@@ -342,7 +350,7 @@ class ClusterAdminService:
     ) -> models.Pools:
         if not force and not await data_guards.wait_for_data_elsewhere(self._node, old):
             await data_guards.require_data_elsewhere(self._require_engine().cluster, old)
-        await self._require_maintenance().pools.replace_node(old, new, deadline=deadline)
+        await self._choose_pool_commands().replace_node(old, new, deadline=deadline)
         return self.list_pools()
 
     # ---- upgrades -------------------------------------------------------------------------------

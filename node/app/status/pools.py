@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import asdict
 
 from node.api.admin import models
 from node.app.status.reports import DriveReport, NodeReport
 from node.base.config.settings import ConfiguredPool
 from node.cluster.drives.format_file import DriveFormat
+from node.cluster.layout import pools
+from node.cluster.layout.assessment import assess
+from node.cluster.state.pool_checks import list_new_pools
 from node.cluster.state.topology import choose_parity
 
 
@@ -17,73 +21,76 @@ def describe_pools(
     drives: Mapping[str, tuple[DriveReport, ...]],
 ) -> tuple[models.Pool, ...]:
     """Returns the cluster's pools, then the configured ones that are not yet added. `drives` is keyed by node."""
-    found = []
-    for number, pool in enumerate(cluster.pools if cluster is not None else ()):
-        if cluster is not None and not pool.removed:
-            nodes = cluster.nodes_of_pool(number)
-            known = [drive for node in nodes for drive in drives.get(node, ())]
-            if cluster.has_layout:  # its nodes may have other drives too
-                ids = set(pool.drive_ids)
-                known = [drive for drive in known if drive.drive_id in ids]
-            found.append(
-                models.Pool(
-                    number=number + 1,
-                    nodes=nodes,
-                    drives_per_node=pool.drives_per_node,
-                    parity=pool.parity,
-                    state=_pool_state(cluster, number),
-                    share=cluster.weights[number] / sum(cluster.weights),
-                    **_sum_capacity(known),
-                )
-            )
-    members = cluster.nodes if cluster is not None else ()
+    found = [
+        models.Pool(
+            nodes=each.nodes,
+            drives_per_node=each.drives_per_node,
+            parity=choose_parity(each, None),
+            state="listed",
+        )
+        for each in list_new_pools(cluster, listed)
+    ]
     if cluster is not None and cluster.has_layout:
-        members += tuple(cluster.nodes_by_id[node].address for node in members)
-        listed = listed if len(listed) > 1 else ()  # a sole entry only tells this node its drives
-    for each in listed:
-        if not set(each.nodes) & set(members):
-            found.append(
-                models.Pool(
-                    nodes=each.nodes,
-                    drives_per_node=each.drives_per_node,
-                    parity=choose_parity(each, None),
-                    state="listed",
-                    **_sum_capacity([d for node in each.nodes for d in drives.get(node, ())]),
-                )
-            )
-    return tuple(found)
+        found[:0] = (_describe_label(cluster, n) for n in pools.list_pool_numbers(cluster))
+    elif cluster is not None:
+        numbers = (number for number, pool in enumerate(cluster.pools) if not pool.removed)
+        found[:0] = (_describe_unfinalized_pool(cluster, number) for number in numbers)
+    return tuple(_add_capacity(pool, drives) for pool in found)
+
+
+def _describe_label(layout: DriveFormat, number: int) -> models.Pool:
+    """If a pool has become irregular, reports its largest node and its lowest parity."""
+    nodes, drives = layout.nodes_of_pool(number), pools.list_pool_drives(layout, number)
+    sets = (*layout.final_plan, *(each.with_share(0) for each in layout.sets))
+    original = layout.pools[number].parity if number < len(layout.pools) else None
+    is_starting = current_rebalance_phase(layout) == "starting"
+    return models.Pool(
+        number=number + 1,
+        nodes=nodes,
+        drives_per_node=max(len(layout.drives_of(node)) for node in nodes),
+        parity=min((s.parity for s in sets if drives.intersection(s.drives)), default=original),
+        state=pools.find_pool_state(layout, number),
+        share=pools.measure_share(
+            layout.current_plan if is_starting else layout.final_plan, drives
+        ),
+    )
+
+
+def _describe_unfinalized_pool(cluster: DriveFormat, number: int) -> models.Pool:
+    pool, before = cluster.pools[number], (cluster.former_weights or cluster.weights)[number]
+    state: models.PoolState = "draining" if before else "empty"
+    if cluster.final_weights[number]:
+        state = "active" if before else "joining"
+    return models.Pool(
+        number=number + 1,
+        nodes=pool.nodes,
+        drives_per_node=pool.drives_per_node,
+        parity=pool.parity,
+        state=state,
+        share=cluster.weights[number] / sum(cluster.weights),
+    )
+
+
+def _add_capacity(pool: models.Pool, drives: Mapping[str, tuple[DriveReport, ...]]) -> models.Pool:
+    known = [drive for node in pool.nodes for drive in drives.get(node, ())]
+    total, free = sum(d.total_bytes for d in known), sum(d.free_bytes for d in known)
+    return pool.model_copy(update={"total_bytes": total, "free_bytes": free})
+
+
+def describe_tolerance(cluster: DriveFormat | None) -> dict[str, int] | None:
+    """The pools of a stored layout do not imply its tolerance."""
+    return asdict(assess(cluster, {}).tolerance) if cluster and cluster.has_layout else None
 
 
 def current_rebalance_phase(cluster: DriveFormat | None) -> models.ChangeName:
-    if cluster is None or not cluster.is_placement_changing:
+    if cluster is None:
         return ""
-    return "moving" if cluster.former_weights else "starting"
-
-
-def _pool_state(cluster: DriveFormat, number: int) -> models.PoolState:
-    before = cluster.former_weights or cluster.weights
-    after = cluster.coming_weights or cluster.weights
-    if before[number] and after[number]:
-        return "active"
-    if after[number]:
-        return "joining"
-    return "draining" if before[number] or _has_departing_voters(cluster, number) else "empty"
-
-
-def _has_departing_voters(cluster: DriveFormat, number: int) -> bool:
-    """Returns whether stopping the nodes that hold only this pool would stop a lock server."""
-    weights = cluster.final_weights
-    staying = {
-        node for n, weight in enumerate(weights) if weight for node in cluster.nodes_of_pool(n)
-    }
-    return not staying.issuperset(set(cluster.voters) & set(cluster.nodes_of_pool(number)))
-
-
-def _sum_capacity(known: list[DriveReport]) -> dict[str, int]:
-    return {
-        "total_bytes": sum(drive.total_bytes for drive in known),
-        "free_bytes": sum(drive.free_bytes for drive in known),
-    }
+    states = {n: pools.find_pool_state(cluster, n) for n in pools.list_pool_numbers(cluster)}
+    joining = (pools.list_pool_drives(cluster, n) for n in states if states[n] == "joining")
+    has_keys = all(pools.measure_share(cluster.current_plan, drives) for drives in joining)
+    if cluster.coming_weights or not (has_keys or cluster.former_ranges):
+        return "starting"
+    return "moving" if cluster.is_placement_changing or "draining" in states.values() else ""
 
 
 def describe_rebalance_progress(reports: Mapping[str, NodeReport]) -> models.RebalanceProgress:

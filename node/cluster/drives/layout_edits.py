@@ -99,7 +99,8 @@ def replace_drive(layout: DriveFormat, old: str, new: str, path: str) -> DriveFo
         id=new,
         path=path,
         state=MemberState.ACTIVE if former.state is MemberState.LOST else former.state,
-        is_new=former.is_new or former.is_evicted or not slots,
+        is_new=former.is_new or former.is_evicted or not (slots or old in layout.planned_drives),
+        is_awaited=False,
         is_evicted=False,
     )
 

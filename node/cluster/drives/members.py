@@ -43,6 +43,7 @@ class LayoutDrive(msgspec.Struct, frozen=True, kw_only=True):
     path: str
     state: MemberState = MemberState.ACTIVE
     is_new: bool = False  # no plan has considered it yet
+    is_awaited: bool = False  # `pool add` has planned with it, and its node has yet to format it
     is_evicted: bool = False  # it failed and lost slots, and is planned with again once it works
 
     def __str__(self) -> str:

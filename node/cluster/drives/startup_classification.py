@@ -173,6 +173,8 @@ def check_settings_match_format(settings: Settings, cluster: DriveFormat) -> Non
 
 def find_node_replacements(settings: Settings, cluster: DriveFormat) -> tuple[tuple[str, str], ...]:
     """Returns (old, new) for each configured node that replaces a cluster node, at most one per pool."""
+    if cluster.has_layout:
+        return tuple(pair for each in settings.pools for pair in _find_successor(cluster, each))
     found = []
     for pool in cluster.pools:
         for listed in settings.pools:
@@ -182,17 +184,20 @@ def find_node_replacements(settings: Settings, cluster: DriveFormat) -> tuple[tu
             new = [node for node in listed.nodes if node not in pool.nodes]
             if len(gone) != 1 or len(new) != 1 or len(pool.nodes) == 1 or new[0] in cluster.nodes:
                 continue
-            if cluster.has_layout and (gone[0] not in cluster.nodes or _is_known(cluster, new[0])):
-                continue
             before = tuple(gone[0] if node == new[0] else node for node in listed.nodes)
             if _has_same_nodes(before, pool.nodes):
                 found.append((gone[0], new[0]))
     return tuple(found)
 
 
-def _is_known(layout: DriveFormat, name: str) -> bool:
+def _find_successor(layout: DriveFormat, listed: ConfiguredPool) -> list[tuple[str, str]]:
     """An outdated list may name a node that has left, and a current one a member's new address."""
-    return any(name in (node.id, node.address) for node in layout.members)
+    named = [n for n in layout.members if n.id in listed.nodes or n.address in listed.nodes]
+    new = set(listed.nodes).difference(*((node.id, node.address) for node in named))
+    labels = {node.pool for node in named}
+    expected = (n for n in layout.members if n.is_member and n.pool in labels and not n.invitations)
+    gone = [node.id for node in expected if node not in named]
+    return [(gone[0], new.pop())] if len(gone) == len(new) == 1 else []
 
 
 def _has_same_nodes(listed: tuple[str, ...], stored: tuple[str, ...]) -> bool:

@@ -93,7 +93,7 @@ class DriveEnrollment:
             return "" if probe.path in self.adding else None
         if layout.is_alone_in_set(drive.node, drive.number):
             return None  # nothing could rebuild it
-        return drive.id if await self._may_format(probe) else None
+        return drive.id if drive.is_awaited or await self._may_format(probe) else None
 
     def is_waiting(self, probe: DriveClassification) -> bool:
         """Returns whether the path holds a candidate that is still wanted."""

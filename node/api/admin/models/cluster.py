@@ -161,6 +161,7 @@ class Pools(ApiModel):
     change: ChangeName = ""
     awaited: tuple[str, ...] = ()
     move: RebalanceProgress | None = None
+    tolerance: dict[str, int] | None = None  # as in the layout, once an upgrade is finalized
 
 
 class NewPool(ApiModel):

@@ -1,4 +1,4 @@
-"""`ClusterBootstrap` and `PoolManager` of each node on in-memory drives, with direct calls instead of RPCs."""
+"""`ClusterBootstrap` and `UnfinalizedPools` of each node on in-memory drives, with direct calls instead of RPCs."""
 
 from __future__ import annotations
 
@@ -14,8 +14,9 @@ from node.cluster.drives.format_file import DriveFormat
 from node.cluster.state.bootstrap import ClusterBootstrap
 from node.cluster.state.lock_server import LOCKS_RECOVERING
 from node.cluster.state.membership import PeerState, PeerStatus
-from node.cluster.state.pools import CAPACITY, FREE, LEVEL, LISTED, REVISION, PoolManager
+from node.cluster.state.pools import CAPACITY, FREE, LEVEL, LISTED, REVISION
 from node.cluster.state.topology import Topology, build_topology
+from node.cluster.state.unfinalized_pools import UnfinalizedPools
 from tests.fakes.virtual_time import SeededRng
 from tests.unit.cluster.state.bootstrap_cluster import BootstrapCluster, RecordingLog, SteppedClock
 
@@ -47,14 +48,13 @@ class PoolNode:
             peer_feature_level=lambda _peer: SCALE,  # too old for a stored layout
             log=RecordingLog(),
         )
-        self.pools = PoolManager(
+        self.pools = UnfinalizedPools(
             settings=self.settings,
             bootstrap=self.forming,
             access=world.drives,
             members=self,
             shake_hands=self.exchange_handshakes,
             topology_lock=self.alone,
-            change_layout=None,
             clock=self.clock,
             rng=SeededRng(world.drives.seed + 1000),
             log=RecordingLog(),

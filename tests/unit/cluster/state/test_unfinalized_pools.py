@@ -1,4 +1,4 @@
-"""Tests of adding, draining and removing pools and of replacing a node."""
+"""Tests of adding, draining and removing pools and of replacing a node, before an upgrade is finalized."""
 
 from __future__ import annotations
 
