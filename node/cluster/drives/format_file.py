@@ -20,6 +20,7 @@ from __future__ import annotations
 import enum
 import functools
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from functools import cached_property
 from typing import Any, TypeVar
 
@@ -35,6 +36,7 @@ from node.cluster.drives.layout_sets import LayoutSet, Slot
 from node.cluster.drives.members import LayoutDrive, LayoutNode, MemberState
 
 MAX_FORMAT_BYTES = 4 * MIB
+_LARGE_LAYOUT_BYTES = MIB // 32
 T = TypeVar("T")
 
 VERSION = 4
@@ -493,12 +495,34 @@ class _VersionField(msgspec.Struct):
     version: int
 
 
-# A node rereads its drives' formats every few seconds, and also receives its peers'.
-@functools.lru_cache(maxsize=MAX_NODE_DRIVES + 32)
+class _OwnFields(msgspec.Struct):
+    """The fields in which the drives' copies of a stored layout differ."""
+
+    drive_id: str = "00" * ID_BYTES
+    node: str = ""
+    drive: int = 0
+
+
 def decode_format(data: bytes) -> DriveFormat:
     """Decodes and validates a format.json. Raises FormatError."""
     if len(data) > MAX_FORMAT_BYTES:
         raise FormatError("format.json is too large to be a Holdfast format file")
+    if len(data) > _LARGE_LAYOUT_BYTES and b'"members"' in data:
+        with suppress(msgspec.MsgspecError, UnicodeDecodeError, KeyError, FormatError):
+            return _decode_large_layout(data)
+    return _decode_cached(data)
+
+
+def _decode_large_layout(data: bytes) -> DriveFormat:
+    """Lets all copies of a revision share their memory. Cached separately, they would take hundreds of megabytes."""
+    fields = msgspec.json.decode(data, type=dict[str, msgspec.Raw])
+    blank = msgspec.structs.asdict(_OwnFields())
+    own = {name: msgspec.json.decode(fields[name]) for name in blank}
+    _require(_is_valid_id(msgspec.convert(own, _OwnFields).drive_id), "invalid id")
+    return msgspec.structs.replace(_decode_shared(msgspec.json.encode(fields | blank)), **own)
+
+
+def _decode(data: bytes) -> DriveFormat:
     try:
         version = msgspec.json.decode(data, type=_VersionField).version
         if not 1 <= version <= VERSION:
@@ -520,6 +544,11 @@ def decode_format(data: bytes) -> DriveFormat:
             "parity, run `holdfast drive rebuild`"
         ) from error
     return value
+
+
+# A node rereads its drives' formats every few seconds, and also receives its peers'.
+_decode_cached = functools.lru_cache(maxsize=MAX_NODE_DRIVES + 32)(_decode)
+_decode_shared = functools.lru_cache(maxsize=3)(_decode)
 
 
 def upgrade_format(fields: Json) -> Json:

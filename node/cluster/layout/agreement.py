@@ -31,6 +31,7 @@ from node.cluster.layout.acceptor import (
     open_revision,
 )
 from node.cluster.layout.responses import collect
+from node.cluster.layout.size_limit import check_layout_size
 from node.cluster.layout.vote_files import VoteFiles
 from node.cluster.layout.voting_rules import Ballot, Votes
 from node.runtime.interfaces import Clock, Rng
@@ -306,7 +307,9 @@ class LayoutAgreement:
 def _encode_successor(base: DriveFormat, proposal: DriveFormat, change_id: str) -> bytes:
     revision = base.revision + 1
     history = (*base.history, (revision, change_id))[-HISTORY_LENGTH:]
-    value = encode_format(replace(proposal, revision=revision, history=history))
+    successor = replace(proposal, revision=revision, history=history)
+    check_layout_size(base, successor)
+    value = encode_format(successor)
     decode_format(value)  # an invalid value, once accepted, would block every later change
     return value
 

@@ -121,6 +121,7 @@ class ClusterHandshake:
         self._rollback_check = rollback_check  # set once the cluster is known
         self.on_peer_format: Callable[[DriveFormat], None] = bootstrap.merge_peer_format
         self._differences: dict[str, tuple[str, ...]] = {}
+        self._own: tuple[DriveFormat, HandshakeMessage] | None = None  # costly to encode
         # The last pair compared, by peer: (own, peer's).
         self._met: dict[str, tuple[DriveFormat, HandshakeMessage]] = {}
 
@@ -179,7 +180,10 @@ class ClusterHandshake:
         cluster = self._bootstrap.cluster
         if cluster is None:
             return HandshakeMessage(None)
-        return HandshakeMessage(build_fingerprint(cluster, self._me), encode_format(cluster))
+        if self._own is None or self._own[0] is not cluster:
+            hello = HandshakeMessage(build_fingerprint(cluster, self._me), encode_format(cluster))
+            self._own = cluster, hello
+        return self._own[1]
 
     def _process_peer_handshake(self, peer: str, hello: HandshakeMessage) -> None:
         cluster = self._bootstrap.cluster
