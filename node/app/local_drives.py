@@ -48,7 +48,9 @@ class LocalDrives:
 
     def _warn_of_ignored_parity(self) -> None:
         cluster, parity = self._bootstrap.cluster, self._core.settings.parity
-        if cluster and parity is not None and all(pool.parity != parity for pool in cluster.pools):
+        if not cluster or not cluster.has_layout or parity is None:
+            return
+        if all(each.parity != parity for each in cluster.final_plan):
             remedy = "unset it, and change the code with `holdfast layout set`"
             self._core.log.warning("HOLDFAST_PARITY ignored", parity=parity, remedy=remedy)
 
@@ -137,7 +139,7 @@ class LocalDrives:
         return f"{path} is a former drive of this cluster: its data is moved to quarantine/, and deleted later"
 
     async def add(self, path: str, *, deadline: float) -> None:
-        """Makes the folder a spare. Raises ClientError, or Unavailable, after which it may still become one."""
+        """Adds the folder as a new drive. Raises ClientError, or Unavailable, after which it may still be added."""
         try:
             async with asyncio.timeout(deadline - self._core.clock.monotonic()), self._adding:
                 await self._enroll(await self.inspect(path))

@@ -116,6 +116,6 @@ def test_two_of_three_nodes_replace_a_drive_that_died_in_a_power_cut() -> None:
         world.drive(1, 1).wipe()
         world.power_on(1)
         bootstrap = formation(world, 2).bootstrap
-        await world.until(lambda: bootstrap.cluster.replacement_count_at("node1:9002", 0) == 1, 30)
+        await world.until(lambda: bootstrap.cluster.sets[0].view == 1, 30)
 
     assert simulate(scenario, seed=1, nodes=3, drives=3).anomalies == []

@@ -152,6 +152,7 @@ class DriveDispatcher:
     def check_health_now(self, drive_id: bytes) -> None:
         """Checks a drive immediately, because it may have become ready."""
         if (drive := self._by_id.get(drive_id)) is not None:
+            drive.is_check_outdated = True
             self._health.check_now(drive)
 
     def check_all_drives_soon(self) -> None:

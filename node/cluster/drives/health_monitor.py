@@ -173,7 +173,7 @@ class DriveHealthMonitor:
 
         def begin() -> asyncio.Future[bytes]:
             sent = drive.process.submit(frame)
-            drive.check, drive.check_sent_at = sent, began
+            drive.check, drive.check_sent_at, drive.is_check_outdated = sent, began, False
             outer: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
 
             def on_reply(future: asyncio.Future[bytes]) -> None:
@@ -257,6 +257,8 @@ class DriveHealthMonitor:
         drive.needs_verification = False
         drive.restart_pause_s = DRIVE_STATE_CHECK_S
         self._set_state(drive, *_state_after_good_check(drive, usage))
+        if drive.is_check_outdated and usage.slots:
+            self.check_soon(drive)
 
     def check_now(self, drive: MonitoredDrive) -> None:
         """Sends an extra check, unless one is outstanding or the breaker would reject it."""

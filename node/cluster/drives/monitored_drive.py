@@ -117,6 +117,7 @@ class MonitoredDrive:
         self.started_at = 0.0
         self.changes = 0  # process starts and exits; a check result applies to one process
         self.check: asyncio.Future[bytes] | None = None  # outstanding at the drive
+        self.is_check_outdated = False  # the drive has changed since `check` was sent
         self.check_sent_at = 0.0
         self.due_at = float("-inf")  # next check, unless the drive is unresponsive
         self.restart_at = 0.0

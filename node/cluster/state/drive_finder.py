@@ -190,5 +190,5 @@ def _has_left_in_order(probe: DriveClassification, layout: DriveFormat) -> bool:
         return False
     if stored.drive_id in layout.drives_by_id:
         return False
-    was_drained = any(stored.drive_id in ids for pool in layout.pools for ids in pool.sets)
-    return was_drained or stored.drive_id not in stored.slots_by_drive
+    slots = (slot for each in stored.sets_with_keys for slot in (*each.slots, *each.superseded))
+    return stored.has_layout and all(slot.drive != stored.drive_id for slot in slots)

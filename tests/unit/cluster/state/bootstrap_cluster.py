@@ -14,6 +14,7 @@ from node.base.config.settings import Settings
 from node.base.config.volumes import node_names, parse_volumes
 from node.base.errors import DriveFailed, HoldfastError
 from node.cluster.drives.format_file import DriveFormat, LayoutEdit, decode_format
+from node.cluster.drives.layout_edits import derive_layout
 from node.cluster.state.bootstrap import ClusterBootstrap
 from tests.fakes.virtual_time import SeededRng
 
@@ -165,3 +166,8 @@ class BootstrapCluster:
         clusters = await asyncio.gather(*(bootstrap.run() for bootstrap in bootstraps))
         assert all(cluster.pools == clusters[0].pools for cluster in clusters)
         return clusters[0]
+
+
+def count_replacements(cluster: DriveFormat) -> int:
+    layout = cluster if cluster.has_layout else derive_layout(cluster, ())
+    return sum(each.view for each in layout.sets)

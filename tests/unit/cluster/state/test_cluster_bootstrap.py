@@ -11,7 +11,12 @@ from node.base.errors import ClientError, DriveFailed, HoldfastError
 from node.cluster.drives.format_file import BootstrapState, FormatError
 from node.cluster.drives.startup_classification import DriveStartupState, find_node_replacements
 from node.cluster.state.topology import build_topology
-from tests.unit.cluster.state.bootstrap_cluster import WITHOUT_LAYOUT, BootstrapCluster, PowerOff
+from tests.unit.cluster.state.bootstrap_cluster import (
+    WITHOUT_LAYOUT,
+    BootstrapCluster,
+    PowerOff,
+    count_replacements,
+)
 
 DRIVES = [(f"node{node}:9002", drive) for node in range(1, 5) for drive in range(4)]
 
@@ -79,7 +84,7 @@ async def test_bootstrap_resumes_after_a_power_off_at_every_write(writes: int) -
     assert before.items() <= after.items()
     assert all(world.format(*drive).cluster_id == cluster.cluster_id for drive in DRIVES)
     assert all(world.format(*drive).state is BootstrapState.FORMED for drive in DRIVES)
-    assert all(cluster.replacement_count_at(*drive) == 0 for drive in DRIVES)
+    assert count_replacements(cluster) == 0
 
 
 async def test_partial_bootstrap_is_not_taken_as_complete() -> None:
@@ -185,7 +190,7 @@ async def test_an_empty_drive_that_is_a_mount_gets_a_new_id() -> None:
     cluster = await bootstrap.run()
     fresh = world.format("node2:9002", 1)
     assert fresh.drive_id != old.drive_id_at("node2:9002", 1)
-    assert cluster.replacement_count_at("node2:9002", 1) == 1
+    assert count_replacements(cluster) == 1
     assert bootstrap.local[1].kind is DriveStartupState.OURS
     # The node's other drives record the new id, and peers learn it.
     assert world.format("node2:9002", 0).drive_id_at("node2:9002", 1) == fresh.drive_id
@@ -208,12 +213,10 @@ async def test_drive_replacements_learned_during_a_write_are_kept() -> None:
     second = first.replace_drive("node3:9002", 2, "0b" * 16)
     bootstrap.merge_peer_format(first)
     seen = []
-    bootstrap.add_format_listener(
-        lambda found, _: seen.append(found.replacement_count_at("node3:9002", 2))
-    )
+    bootstrap.add_format_listener(lambda found, _: seen.append(count_replacements(found)))
     world.on_write = lambda: bootstrap.merge_peer_format(second)
     await bootstrap.recheck_drives()
-    assert seen == [0, 1]
+    assert seen == [1, 2]
     assert bootstrap.cluster is not None
     assert bootstrap.cluster.drive_id_at("node3:9002", 2) == "0b" * 16
 

@@ -74,7 +74,7 @@ async def test_interrupted_enrollment_replaces_each_drive_once(writes: int) -> N
     world.writes_left = None
     assert len(list_serving(await start(world))) == 4
     layout = world.format(ME, 0)
-    assert layout.revision == 1 and sum(layout.pools[0].generations[0]) == 2
+    assert layout.revision == 1 and layout.sets[0].view == 2
 
 
 async def test_replaced_drive_is_not_taken_for_a_candidate() -> None:
@@ -122,6 +122,7 @@ async def test_removed_spare_is_closed_and_not_enrolled_again() -> None:
     bootstrap = await start(world, joining)  # its candidate resumes without the seed
     layout = world.format(joining, 0)
     assert [drive.id for drive in layout.spares] == [layout.drive_id]
+    assert layout.spares[0].is_new
     bootstrap.merge_peer_format(replace(drop_drives(layout, [layout.drive_id]), revision=9))
     await bootstrap.recheck_drives()
     for each in (bootstrap, await start(world, joining, seed_format=encode_format(seed))):

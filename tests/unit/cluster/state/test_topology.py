@@ -27,7 +27,11 @@ from node.cluster.state.topology import (
     describe_fingerprint_mismatches,
     topology_hash,
 )
-from tests.unit.cluster.state.bootstrap_cluster import WITHOUT_LAYOUT, BootstrapCluster
+from tests.unit.cluster.state.bootstrap_cluster import (
+    WITHOUT_LAYOUT,
+    BootstrapCluster,
+    count_replacements,
+)
 
 
 async def test_four_nodes_make_one_set_in_node_order() -> None:
@@ -177,7 +181,7 @@ async def test_handshake_propagates_replaced_drives(level: int) -> None:
     assert found == ()
     learnt = mesh.bootstraps["node1:9002"].cluster
     assert learnt is not None
-    assert learnt.replacement_count_at("node2:9002", 0) == 1
+    assert count_replacements(learnt) == 1
 
 
 async def test_handshake_with_another_cluster_is_reported_on_both_sides() -> None:
