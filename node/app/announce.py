@@ -15,6 +15,7 @@ from node.app.launch.banner import describe_tolerance, format_banner
 from node.app.launch.folders import list_bucket_folders
 from node.app.launch.local_credentials import serve_credential_location
 from node.app.launch.prepare import Launch
+from node.app.status.sets import list_serving_views
 from node.app.storage_node import Node
 from node.base.config.options import build_local_url
 from node.base.errors import BucketAlreadyExists, HoldfastError
@@ -55,16 +56,18 @@ async def _announce_single_node(launch: Launch, node: Node, s3_url: str, console
     await _wait_until_ready(node)
     if launch.is_minio_start:
         await _create_buckets_from_folders(node)
-    parity, paths = _find_weakest_pool(node)
+    views = list_serving_views(node.require_engine().cluster)
+    codes = {view.geometry for view in views}
+    paths = sorted({slot.path for view in views for slot in view.slots})  # spares add no tolerance
     disks = await node.core.machine.files.run(group_by_disk, paths)
     if is_text_format(settings.log_format, sys.stderr):
-        _print(format_banner(launch, version("holdfast"), parity, disks))
+        _print(format_banner(launch, version("holdfast"), codes, disks))
         return
     node.core.log.info(
         "node ready",
         s3=s3_url,
         console=console_url,
-        tolerates=describe_tolerance(parity, disks),
+        tolerates=describe_tolerance(codes, disks),
         compatibility="minio" if settings.minio_compatible else "aws",
     )
     if launch.is_first_start and launch.credentials_file:
@@ -77,15 +80,6 @@ async def _announce_single_node(launch: Launch, node: Node, s3_url: str, console
             "file": launch.credentials_file,
         }
         _print(json.dumps(line) + "\n")
-
-
-def _find_weakest_pool(node: Node) -> tuple[int, tuple[str, ...]]:
-    """Returns its parity and the paths of its drives. Spares add no tolerance."""
-    layout = node.formation.bootstrap.cluster
-    if layout is None or not layout.has_layout:
-        return node.require_engine().topology.parity, node.core.settings.local_drive_paths
-    parity = min(each.parity for each in layout.sets_with_keys)
-    return parity, tuple(drive.path for drive in layout.drives if drive.id in layout.slots_by_drive)
 
 
 def _write_url_file(path: Path, text: str) -> None:

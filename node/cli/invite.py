@@ -39,6 +39,8 @@ def invite_node(
     lines += [
         f"That machine must reach this node at {found['address']}.",
         f"The token works once, within {minutes} min. Keep it secret: it yields the root credentials.",
+        "After the join, objects move to its drives if that adds capacity or tolerance with the present code.",
+        "Otherwise they stay spares. `holdfast layout --wait` shows the progress, and suggests a better code.",
     ]
     for line in lines:
         print_line(line)

@@ -39,7 +39,8 @@ def print_status(answer: dict[str, Any], console: Console) -> None:
         )
     if layout := answer.get("layout"):
         # The problems of lost members are printed above, as their remedy.
-        for line in layout["pending"] + ([] if layout["lost"] else layout["problems"]):
+        problems = [] if layout["lost"] else layout["problems"]
+        for line in (*layout["pending"], *problems, *layout["notes"], *layout["advice"]):
             console.print(f"layout: {line}")
     _print_lifecycle_progress(answer.get("lifecycle") or {}, console)
     if (upgrade := answer.get("upgrade")) and upgrade["finalized"] is not None:
@@ -154,7 +155,8 @@ def _format_node_name(node: dict[str, Any]) -> str:
 
 
 def _format_drive_use(drive: dict[str, Any]) -> str:
-    parts = (drive.get("set"), drive.get("role"))
+    sets = drive.get("sets", ())
+    parts = (f"{len(sets)} sets" if sets[1:] else drive.get("set"), drive.get("role"))
     return ", ".join(str(part) for part in parts if part not in (None, "active", "lost"))
 
 

@@ -7,6 +7,11 @@ import json
 from dataclasses import replace
 from typing import Any
 
+import pytest
+
+from node.api.admin.models import ClusterStatus
+from node.api.console.health_summary import summarize_health
+from node.services.objects.capacity import read_capacity
 from tests.sim.world import SimulatedCluster, simulate
 
 BODY = b"x" * 5000
@@ -48,13 +53,21 @@ class Operator:
             "drives/add", drives=[f"node{n}:{self.world.add_drive(n)}" for n in nodes]
         )
 
-    async def wait(self) -> Any:
-        for _ in range(200):
+    async def wait(self, *, stays_healthy: bool = False) -> Any:
+        for _ in range(800):
+            if stays_healthy:
+                await self.check_health()
             if not (layout := await self.call("layout"))["pending"]:
                 assert (await self.world.client.request(1, "GET", "/bucket/key")).body == BODY
                 return layout
-            await asyncio.sleep(1)
+            await asyncio.sleep(0.4)
         raise AssertionError(layout["pending"])
+
+    async def check_health(self) -> ClusterStatus:
+        status = ClusterStatus.model_validate(await self.call("cluster"))
+        assert status.actions == summarize_health(status).problems == ()
+        assert all(each.read_tolerance == each.n - each.k for each in status.sets)
+        return status
 
 
 def run(scenario: Any, nodes: int, drives: int) -> None:
@@ -73,33 +86,42 @@ def test_drive_becomes_a_mirror_as_planned() -> None:
         await operator.start()
         await asyncio.sleep(10)  # until the drive has reported its usage
         before = await operator.call("cluster")
-        assert "spare" in await operator.refusal("code", code="1+1")
+        assert "needs 2 usable drives" in await operator.refusal("code", code="1+1")
         for code in ("", "4", "0+1", "99+99", "-1+2", "2+0"):
             await operator.refusal("code", code=code)
         await operator.refusal("drives/remove", drive="/node1/disk1", lost=True, force=True)
-        added = await operator.add_drives(1, 1)
-        assert "layout set 1+1" in added["advice"][0]
-        status = await operator.call("cluster")
-        assert list_roles(status) == ["active", "spare", "spare"]
-        assert not (status["actions"] or status["repair"]["fills"] or status["layout"]["pending"])
-        assert len({s["placement"]["pools"][0]["total_bytes"] for s in (before, status)}) == 1
+        added = await operator.call("layout/drives/add", {"drives": [operator.world.add_drive(1)]})
+        assert "no parity" in added["steps"][1] and "layout set 1+1" in added["advice"][0]
+        await operator.apply("drives/add", drives=["/node1/disk2"])
+        assert list_roles(await operator.wait(stays_healthy=True)) == ["active", "spare"]
         assert not (await operator.call("layout/drives/add", {"drives": ["/node1/disk2"]}))["steps"]
 
         outdated = await operator.call("layout/code", {"code": "1+1"})
         await operator.add_drives(1)
         await operator.call("layout/code", {"code": "1+1", "confirm": outdated["id"]}, 409)
-        await operator.apply("drives/remove", drive="node1:9002/node1/disk4")
+        await operator.apply("drives/remove", drive="node1:9002/node1/disk3")
         plan = await operator.apply("code", code="1+1")
-        layout = await operator.wait()
-        assert plan["bytes_to_move"] >= len(BODY)
+        assert plan["bytes_to_move"] >= len(BODY) and plan["share_to_move"] == 1
+        await operator.wait(stays_healthy=True)
+
+        plan = await operator.add_drives(1)
+        layout = await operator.wait(stays_healthy=True)
         for field in ("codes", "tolerance", "spare_drives"):
             assert layout["summary"][field] == plan["after"][field]
-        assert list_roles(layout) == ["spare", "active", "active"]
+        shares = [drive["share"] for drive in layout["nodes"][0]["drives"]]
+        assert shares == pytest.approx([1 / 3] * 3, rel=0.05)
+        # Each drive is in two sets, and its space counts once.
+        expected = pytest.approx(1.5 * before["capacity"]["free_bytes"], rel=0.05)
+        assert (await operator.call("cluster"))["capacity"]["free_bytes"] == expected
+        assert plan["after"]["capacity_bytes"] == expected
+        assert read_capacity(operator.world.maintenance(1).engine.cluster)[1] == expected
         info = await operator.world.client.request(1, "GET", "/minio/admin/v3/info")
         drives = json.loads(info.body)["servers"][0]["drives"]
-        assert [d["disk_index"] for d in drives if d["pool_index"] == 0] == [0, 1]
+        assert [drive["disk_index"] for drive in drives] == [0, 1, 0]
+        alerts = operator.world.boxes[1].node.alerts
+        assert alerts.active == alerts.pending == ()
 
-        # A working drive is given up only with consent, even though a spare restores the tolerance.
+        # A working drive is given up only with consent, even though a rebuild restores the tolerance.
         for route, body in (
             ("code", {"code": "1+0"}),
             ("drives/remove", {"drive": "/node1/disk2", "lost": True}),
@@ -147,15 +169,21 @@ def test_cancellation_takeover_notice_and_data_guards() -> None:
         world = operator.world
         await operator.start()
         await world.join(world.add_machine(drives=1))
-        await operator.add_drives(2, 3)
         await operator.wait()
-        await operator.apply("code", code="2+1")
-        assert not (await operator.apply("cancel"))["weaker"]
-        assert list_roles(await operator.wait()).count("spare") == 3
+        await operator.call("jobs/rebalance", {"paused": True})
+        await operator.apply("code", code="2+2")
+        plan = await operator.call("layout/cancel", {})
+        await world.until(lambda: world.boxes[1].node.formation.bootstrap.cluster.former_ranges, 60)
+        layout = await operator.call("layout")
+        assert layout["progress"] == {"share_left": 1, "done": 0}
+        assert any("jobs resume rebalance" in line for line in layout["pending"])
+        await operator.call("layout/cancel", {"confirm": plan["id"]})
+        await operator.call("jobs/rebalance", {"paused": False})
+        assert (await operator.wait(stays_healthy=True))["summary"]["codes"] == ["2+1"]
         world.power_off(3)
         await asyncio.sleep(6)
         (problem,) = (await operator.call("cluster"))["layout"]["problems"]
-        assert "node3:9002/node3/disk1 in 24 h" in problem
+        assert "node3:9002 is rebuilt on other drives in 24 h" in problem
 
         world.power_off(2)
         await asyncio.sleep(6)
@@ -165,6 +193,26 @@ def test_cancellation_takeover_notice_and_data_guards() -> None:
         ):
             assert "only copy" in await operator.refusal(route, lost=True, **body)
             await operator.apply(route, 503, lost=True, force=True, **body)  # no majority
+
+    run(scenario, nodes=3, drives=1)
+
+
+def test_status_is_healthy_once_a_dead_node_is_rebuilt_elsewhere() -> None:
+    async def scenario(operator: Operator) -> None:
+        world, settings = operator.world, operator.world.settings
+        world.settings = lambda box: replace(settings(box), node_failure_delay_s=5)
+        await operator.start()
+        world.power_off(3)
+        await asyncio.sleep(12)
+        status = await operator.call("cluster")
+        assert status["actions"] and "node invite" in status["layout"]["problems"][0]
+        await world.join(world.add_machine(drives=1))
+        assert list_roles(await operator.wait()) == ["active", "active", "evicted", "active"]
+        await asyncio.sleep(5)
+        (note,) = (await operator.check_health()).layout.notes
+        assert "`holdfast node remove node3:9002 --lost`" in note
+        await operator.apply("nodes/remove", nodes=["node3:9002"], lost=True)
+        assert list_roles(await operator.wait()) == ["active"] * 3
 
     run(scenario, nodes=3, drives=1)
 

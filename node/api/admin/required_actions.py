@@ -14,7 +14,7 @@ from node.services.repair.unreadable import MAX_COUNTED
 STUCK_AFTER_S = 60.0
 FREE_SPACE = (
     "delete objects, old versions or incomplete uploads (`holdfast bucket uploads`), or add space "
-    "(`holdfast drive add`, then `holdfast layout set`)"
+    "(`holdfast drive add`; `holdfast layout` shows where)"
 )
 _CHECK_DISK = "check the disk, its cable and its mount, and that the node's user owns the directory"
 _MOUNT_CORRECT_DISK = (
@@ -87,7 +87,8 @@ def _list_hardware_actions(status: ClusterStatus) -> Iterator[RequiredAction]:
             problem += ", and writes fail"
         remedy = "; ".join(layout.problems) or "see `holdfast layout`"
         yield RequiredAction(kind="drive", problem=problem, remedy=remedy)
-    for node in status.nodes:
+    evicted = layout.evicted if layout else ()  # no object depends on them
+    for node in (each for each in status.nodes if each.name not in evicted):
         if node.state in ("dead", "unknown"):
             remedy = "start it, check its network, or replace it (`holdfast node replace`)"
             if layout:
@@ -97,10 +98,10 @@ def _list_hardware_actions(status: ClusterStatus) -> Iterator[RequiredAction]:
                 )
             yield RequiredAction(kind="node", problem=f"{node.name} is offline", remedy=remedy)
             continue
-        for drive in node.drives:
+        for drive in (d for d in node.drives if f"{node.name}{d.path}" not in evicted):
             name = f"{node.name}:{drive.path}"
             if drive.role == "lost" and drive.set is not None:
-                continue  # it is named above, or a spare is taking over
+                continue  # it is named above, or its objects are moving
             if _has_failed(drive):
                 yield _describe_failed_drive(name, drive)
             elif drive.full and drive.role in ("active", "leaving"):
@@ -111,7 +112,7 @@ def _list_hardware_actions(status: ClusterStatus) -> Iterator[RequiredAction]:
 
 
 def _describe_failed_drive(name: str, drive: Drive) -> RequiredAction:
-    if drive.role in ("lost", "spare", "released"):
+    if drive.role in ("lost", "spare"):
         remove = f"remove it with `holdfast drive remove {drive.drive_id[:8]}`"
         return RequiredAction(
             kind="drive",

@@ -65,6 +65,8 @@ def summarize_health(status: ClusterStatus) -> HealthSummary:
         level, headline = Severity.BAD, "Damaged: some objects cannot be read"
     elif problems:
         level, headline = Severity.DEGRADED, "Degraded: reads and writes are available"
+    elif _list_evicted(status):
+        level, headline = Severity.GOOD, "Healthy: redundancy is restored"
     else:
         level, headline = Severity.GOOD, "Healthy: all nodes and drives are online"
     return HealthSummary(
@@ -90,9 +92,14 @@ def _list_layout_problems(status: ClusterStatus) -> list[str]:
 
 
 def _list_layout_notes(status: ClusterStatus) -> list[str]:
-    if status.layout is None or not status.layout.pending:
+    if (layout := status.layout) is None:
         return []
-    return [f"The layout is changing: {'; '.join(status.layout.pending)}.".replace("`", "")]
+    change = [f"The layout is changing: {'; '.join(layout.pending)}"] if layout.pending else []
+    return [f"{line}.".replace("`", "") for line in (*change, *layout.notes, *layout.advice)]
+
+
+def _list_evicted(status: ClusterStatus) -> tuple[str, ...]:
+    return status.layout.evicted if status.layout else ()
 
 
 def _list_disk_notes(status: ClusterStatus) -> list[str]:
@@ -142,28 +149,27 @@ def _describe_cluster_fault_tolerance(sets: tuple[ErasureSet, ...]) -> str:
         return "erasure set status is not available yet"
     if any(each.k == each.n == each.online for each in sets):
         return "there is no parity, so a failed drive loses data"
-    reads = min(sets, key=lambda found: found.read_tolerance)
-    writes = min(sets, key=lambda found: found.write_tolerance)
-    return (
-        f"reads {_format_tolerated_failures(reads.read_tolerance, reads.drives_per_node)}; "
-        f"writes {_format_tolerated_failures(writes.write_tolerance, writes.drives_per_node)}"
-    )
+    reads = _format_tolerated_failures([(s.read_tolerance, s.drives_per_node) for s in sets])
+    writes = _format_tolerated_failures([(s.write_tolerance, s.drives_per_node) for s in sets])
+    return f"reads {reads}; writes {writes}"
 
 
-def _format_tolerated_failures(drives: int, per_node: int) -> str:
+def _format_tolerated_failures(sets: list[tuple[int, int]]) -> str:
+    """Takes each set's tolerance, and the most drives that it has on one node."""
+    drives = min(tolerance for tolerance, _ in sets)
     if drives < 0:
         return f"need {format_count(-drives, 'more drive')}"
     if drives == 0:
         return "tolerate no further failure"
-    nodes = drives // max(per_node, 1)
-    if nodes == 0 or per_node == 1:
+    nodes = min(tolerance // max(per_node, 1) for tolerance, per_node in sets)
+    if nodes in (0, drives):
         return f"tolerate {format_count(drives, 'drive failure')}"
     return f"tolerate {format_count(nodes, 'node failure')} ({format_count(drives, 'drive')})"
 
 
 def _list_node_problems(status: ClusterStatus) -> list[str]:
     lines = []
-    for node in status.nodes:
+    for node in (each for each in status.nodes if each.name not in _list_evicted(status)):
         if node.state == "dead":
             lines.append(_describe_node_state(node, "offline"))
         elif node.state == "suspect":
@@ -195,6 +201,8 @@ def _find_failed_drives(status: ClusterStatus) -> dict[str, str]:
         if node.state in ("up", "suspect")
         for drive in node.drives
         if drive.state not in ("online", "unknown")
+        and (drive.state != "starting" or drive.role != "spare")
+        and f"{node.name}{drive.path}" not in _list_evicted(status)
     }
 
 
@@ -222,6 +230,8 @@ def _list_repair_problems(status: ClusterStatus) -> list[str]:
         lines.append(line)
     # Heartbeats report a replaced drive before its node reports the progress.
     if not repair.fills and (rebuilding := sum(each.rebuilding for each in status.sets)):
+        if status.layout and status.layout.rebuilding:  # a drive may be in several sets
+            rebuilding = len(status.layout.rebuilding)
         lines.append(f"{format_count(rebuilding, 'drive')} being rebuilt")
     scan = repair.census
     if scan is not None and scan.finished_s and not scan.whole and not repair.queue:

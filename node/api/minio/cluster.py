@@ -31,12 +31,20 @@ class _Quota(msgspec.Struct):
 # ---- nodes and drives -------------------------------------------------------------------------------
 def _render_drives(status: models.ClusterStatus, node: models.Node) -> list[dict[str, Any]]:
     # mc adds up the first k drives of each set, so it needs their positions there, not their numbers on the node.
+    # Sets may share drives, which MinIO cannot express. Counting all drives in turn then gives a similar sum.
+    is_shared = any(drive.sets[1:] for each in status.nodes for drive in each.drives)
+
+    def find_group(drive: models.Drive) -> int | None:
+        return 0 if is_shared and drive.sets else drive.set
+
     earlier = takewhile(lambda other: other.name != node.name, status.nodes)
-    positions = Counter(drive.set for other in earlier for drive in other.drives)
+    positions = Counter(find_group(drive) for other in earlier for drive in other.drives)
     found = []
     for drive in node.drives:
-        found.append(_render_drive(status, node, drive) | {"disk_index": positions[drive.set]})
-        positions[drive.set] += 1
+        position = positions[find_group(drive)]
+        positions[find_group(drive)] += 1
+        index = position % status.sets[0].n if is_shared else position
+        found.append(_render_drive(status, node, drive) | {"disk_index": index})
     return found
 
 
@@ -57,8 +65,8 @@ def _render_drive(
         "healing": filled,
         "scanning": drive.scrubbing,
         "local": node.this,
-        "pool_index": -1 if drive.set is None and drive.role != "active" else 0,
-        "set_index": -1 if drive.set is None else drive.set,
+        "pool_index": -1 if drive.set is None and status.sets else 0,
+        "set_index": next((at for at, s in enumerate(status.sets) if s.index == drive.set), -1),
     }
 
 
@@ -183,6 +191,7 @@ async def get_heal_status(call: MinioAdminRequest) -> Any:
     call.require_cluster_permission("admin:GetRepair")
     status = call.services.view.cluster_status()
     drives = [drive for node in status.nodes for drive in _render_drives(status, node)]
+    sets = {f"{n.name}{d.path}": d.sets or (d.set,) for n in status.nodes for d in n.drives}
     census = status.repair.census
     objects = {each.index: each.objects for each in census.sets} if census else {}
     return {
@@ -193,12 +202,12 @@ async def get_heal_status(call: MinioAdminRequest) -> Any:
             {
                 "id": f"{each.index}",
                 "pool_index": 0,
-                "set_index": each.index,
+                "set_index": position,
                 "heal_status": "Healing" if status.repair.queue else "",
                 "total_objects": objects.get(each.index, 0),
-                "disks": [drive for drive in drives if drive["set_index"] == each.index],
+                "disks": [drive for drive in drives if each.index in sets[drive["endpoint"]]],
             }
-            for each in status.sets
+            for position, each in enumerate(status.sets)
         ],
         "mrf": {status.node: {"bytes_healed": 0, "items_healed": status.repair.repaired}},
         "sc_parity": {"STANDARD": status.parity},

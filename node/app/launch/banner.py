@@ -3,22 +3,24 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from itertools import accumulate
 
-from erasure.geometry import compute_tolerance
+from erasure.geometry import Geometry
 from node.app.launch.prepare import Launch
 from node.base.config.options import LOOPBACK_BY_WILDCARD, Address, build_local_url
 
 
-def format_banner(launch: Launch, version: str, parity: int, disks: Sequence[Sequence[str]]) -> str:
+def format_banner(
+    launch: Launch, version: str, codes: Collection[Geometry], disks: Sequence[Sequence[str]]
+) -> str:
     settings = launch.settings
     s3 = build_local_url(settings.s3_listen, tls=settings.tls is not None)
     console = build_local_url(settings.console_listen, tls=settings.tls is not None)
     rows = [
         ("S3", s3 + _describe_reach(settings.s3_listen)),
         ("Console", console + _describe_reach(settings.console_listen)),
-        ("Tolerates", describe_tolerance(parity, disks)),
+        ("Tolerates", describe_tolerance(codes, disks)),
         *_describe_credentials(launch),
     ]
     if settings.minio_compatible:
@@ -38,15 +40,14 @@ def format_banner(launch: Launch, version: str, parity: int, disks: Sequence[Seq
     return "\n" + "\n".join(lines) + "\n\n"
 
 
-def describe_tolerance(parity: int, disks: Sequence[Sequence[str]]) -> str:
+def describe_tolerance(codes: Collection[Geometry], disks: Sequence[Sequence[str]]) -> str:
     """`disks` has the folders on each disk. The disks with the most are assumed to fail first."""
     lost = list(accumulate(sorted(map(len, disks), reverse=True)))
     drives = lost[-1]
     if drives == 1:
         return "power loss, but no drive failure: one drive has no redundancy"
-    tolerance = compute_tolerance(1, drives, parity)
-    reads = sum(count <= tolerance.max_offline_drives_for_reads for count in lost)
-    writes = sum(count <= tolerance.max_offline_drives_for_writes for count in lost)
+    reads = sum(count <= min(code.m for code in codes) for count in lost)
+    writes = sum(count <= min(code.n - code.write_quorum for code in codes) for count in lost)
     if not reads and lost[0] > 1:
         return f"power loss, but no drive failure: {lost[0]} folders are on one disk or file system"
     return f"power loss, and the failure of {reads} of {len(disks)} drives for reads and {writes} for writes"

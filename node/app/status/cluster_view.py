@@ -34,9 +34,8 @@ from node.app.status.admin_messages import (
 )
 from node.app.status.exchange import StatusExchange
 from node.app.status.interfaces import NodeStatusSource
-from node.app.status.layout.changer import LayoutChanger, require_layout
-from node.app.status.layout.overview import AdviceCache, describe_layout
-from node.app.status.layout.progress import describe_progress
+from node.app.status.layout.changer import LayoutChanger
+from node.app.status.layout.overview import LayoutOverview
 from node.app.status.notices import collect_operator_notices
 from node.app.status.pool_commands import PoolCommands
 from node.app.status.reports import NodeReport
@@ -62,7 +61,7 @@ class ClusterAdminService:
         self.inviter = node.inviter
         self._node, self._core = node, node.core
         self._exchange = exchange
-        self._advice = AdviceCache()
+        self._layout = LayoutOverview(node, exchange)
         self._uploads: IncompleteUploads | None = None
 
     def _require_maintenance(self) -> Maintenance:
@@ -83,7 +82,11 @@ class ClusterAdminService:
     async def refresh_usage(self) -> None:
         if (engine := self._node.engine) is not None:
             uploads = self._require_uploads()
-            await asyncio.gather(engine.usages.refresh_for_status(), uploads.refresh_total())
+            await asyncio.gather(
+                engine.usages.refresh_for_status(),
+                uploads.refresh_total(),
+                self._layout.refresh_notes(),
+            )
 
     async def list_uploads(self, after: str, *, deadline: float) -> models.IncompleteUploads:
         cursor = unreadable.parse_cursor(after)
@@ -112,11 +115,14 @@ class ClusterAdminService:
         durability: Any = (
             topology.durability if topology else node.core.settings.durability or "strict"
         )
+        parity = topology.parity if topology else 0
+        if topology and topology.has_layout:
+            parity = min(each.view.geometry.m for each in sets)
         return models.ClusterStatus(
             cluster_id=topology.cluster_id.hex() if topology else "",
             node=node.core.settings.node,
             version=version("holdfast"),
-            parity=topology.parity if topology else 0,
+            parity=parity,
             durability=durability,
             ready=ready,
             write_ready=self._node.health.check_write_ready()[0] and not is_full,
@@ -131,7 +137,7 @@ class ClusterAdminService:
             capacity=capacity if sets else None,
             unreadable=node.maintenance.unreadable.count if node.maintenance else 0,
             placement=self.list_pools(),
-            layout=self._describe_layout_progress(by_node),
+            layout=self._layout.describe_notes(),
             upgrade=self.upgrade_status(),
             repair=self.repair_status(),
             lifecycle=repair_status.describe_lifecycle(online),
@@ -290,22 +296,13 @@ class ClusterAdminService:
     # ---- the layout -----------------------------------------------------------------------------
     async def get_layout(self, *, deadline: float) -> models.Layout:
         await self._exchange.refresh_stale_reports(deadline)
-        layout, maintenance = require_layout(self._node), self._require_maintenance()
-        return describe_layout(self._node, layout, maintenance, self._exchange, self._advice)
+        return await self._layout.describe_layout(self._require_maintenance())
 
     async def change_layout(
         self, wanted: models.LayoutChange, *, deadline: float
     ) -> models.LayoutPlan:
         await self._exchange.refresh_stale_reports(deadline, max_age_s=0.0)
         return await LayoutChanger(self._node, self._exchange, deadline).run(wanted)
-
-    def _describe_layout_progress(
-        self, reports: Mapping[str, NodeReport]
-    ) -> models.LayoutNotes | None:
-        layout, maintenance = self._node.formation.bootstrap.cluster, self._node.maintenance
-        if layout is None or not layout.has_layout or maintenance is None:
-            return None
-        return describe_progress(layout, maintenance, reports)
 
     # ---- pools ----------------------------------------------------------------------------------
     def list_pools(self) -> models.Pools:

@@ -3,25 +3,37 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping, Sequence
 
-from node.app.status.reports import NodeReport
+from node.app.status.reports import DriveReport, NodeReport
 from node.app.status.sets import measure_room
 from node.cluster.layout.assessment import DriveFacts, SlotFacts
 
 
 def build_drive_facts(reports: Mapping[str, NodeReport]) -> dict[str, DriveFacts]:
-    """Drives on one file system divide its free space, and other programs' files reduce the capacity."""
+    return derive_facts(list_online_drives(reports))
+
+
+def list_online_drives(reports: Mapping[str, NodeReport]) -> list[DriveReport]:
     reported = (drive for report in reports.values() for drive in report.drives)
-    drives = [d for d in reported if d.state == "online" and d.drive_id and d.total_bytes]
-    sharing = Counter(filter(None, (d.location.file_system for d in drives)))
+    return [d for d in reported if d.state == "online" and d.drive_id and d.total_bytes]
+
+
+def derive_facts(
+    drives: Sequence[DriveReport], used: Collection[str] | None = None
+) -> dict[str, DriveFacts]:
+    """The `used` drives (by default, all) on one file system divide its free space."""
+    filling = (drive for drive in drives if used is None or drive.drive_id in used)
+    sharing = Counter(filter(None, (drive.location.file_system for drive in filling)))
     found = {}
     for drive in drives:
         stored_bytes = drive.live_bytes or 0
-        room_bytes = measure_room(drive, sharing[drive.location.file_system] or 1)
+        sharers = sharing[drive.location.file_system] or 1
+        room_bytes = measure_room(drive, sharers)
         found[drive.drive_id] = DriveFacts(
             capacity_bytes=stored_bytes + room_bytes,
             stored_bytes=stored_bytes,
+            reserve_bytes=min(drive.reserve_bytes or 0, drive.free_bytes) // sharers,
             slots={
                 slot.id: SlotFacts(
                     stored_bytes=slot.live_bytes,

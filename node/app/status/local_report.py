@@ -11,6 +11,7 @@ from node.app.status.reports import (
     RedundancyScanReport,
     SlotReport,
 )
+from node.cluster.drives.format_file import DriveFormat
 from node.cluster.drives.monitored_drive import DriveState, LocalDriveStatus
 from node.runtime.system.drive_locations import DriveLocation
 from node.services.repair.scan.scanner import RedundancyScanner
@@ -48,11 +49,8 @@ class LocalReporter:
         if usage is None:
             return DriveReport(*known, problem=problem)
         # The scrubber's own state is newer than the last drive check.
-        scrub = (
-            maintenance.scrubber.states.get(drive.drive_id, usage.scrub)
-            if maintenance
-            else usage.scrub
-        )
+        newer = maintenance.scrubber.get_drive_state(drive.drive_id) if maintenance else None
+        scrub = newer or usage.scrub
         return DriveReport(
             *known,
             usage.total_bytes,
@@ -95,7 +93,9 @@ class LocalReporter:
         depths = [
             d.usage.repair_queue for d in node.core.dispatcher.local_drives() if d.usage is not None
         ]
-        runs = tuple(maintenance.engine.scheduler.build_reports())
+        preparing = _list_preparing_paths(node.formation.bootstrap.cluster, drives)
+        every = maintenance.engine.scheduler.build_reports()
+        runs = tuple(run for run in every if run.job != "rebuild" or run.subject not in preparing)
         rebuilds = tuple(
             (r.subject, r.done, r.total, r.done / r.rate_per_s if r.rate_per_s else 0.0, r.blocked)
             for r in runs
@@ -125,6 +125,14 @@ class LocalReporter:
             fewest_shards=maintenance.repairs.count_fewest_shards(),
             oldest_repairable_s=status.oldest_repairable_s,
         )
+
+
+def _list_preparing_paths(layout: DriveFormat | None, drives: tuple[DriveReport, ...]) -> set[str]:
+    """Returns the drives whose rebuild job at most prepares empty slots for a change, so that no shard is missing."""
+    if layout is None or not layout.plan:
+        return set()
+    serving = {slot.id for each in layout.sets_with_keys for slot in each.slots}
+    return {d.path for d in drives if not any(s.is_rebuilding and s.id in serving for s in d.slots)}
 
 
 def _build_redundancy_scan_report(scanner: RedundancyScanner, now: float) -> RedundancyScanReport:

@@ -7,21 +7,24 @@ its request until the result is there.
 from __future__ import annotations
 
 import asyncio
+from itertools import combinations
+from pathlib import Path
 
 import msgspec
 
 from node.app.status.admin_messages import NewDrivesRequest
 from node.app.status.interfaces import NodeStatusSource
-from node.base.errors import HoldfastError, Shed
+from node.app.status.reports import DriveReport
+from node.base.errors import ClientError, HoldfastError, Shed
 from node.base.limits import LAYOUT_REQUEST_TIMEOUT_S
+from node.runtime.system.folder_inspection import DriveInspection
 
 _RESPONSE_WAIT_S = 0.5
 _MAX_REQUESTS = 16
 
 
 class NewDrive(msgspec.Struct, array_like=True, frozen=True):
-    path: str
-    capacity_bytes: int
+    report: DriveReport  # as it would be once the drive is added
     warnings: tuple[str, ...] = ()
 
 
@@ -50,14 +53,33 @@ class NewDriveHandler:
         deadline = self._node.core.clock.monotonic() + LAYOUT_REQUEST_TIMEOUT_S
         try:
             if not request.add:
-                return [await self._inspect(path) for path in request.paths]
+                return await self._inspect(request.paths)
             for path in request.paths:
                 await self._node.formation.drives.add(path, deadline=deadline)
         except HoldfastError as error:
             return error
         return []
 
-    async def _inspect(self, path: str) -> NewDrive:
-        found = await self._node.formation.drives.inspect(path)
-        reserve_bytes = self._node.core.settings.drive_reserve.reserved_bytes(found.total_bytes)
-        return NewDrive(found.path, max(found.free_bytes - reserve_bytes, 0), found.warnings)
+    async def _inspect(self, paths: tuple[str, ...]) -> list[NewDrive]:
+        found = [await self._node.formation.drives.inspect(path) for path in paths]
+        for pair in combinations(found, 2):
+            outer, inner = sorted(Path(each.real_path or each.path) for each in pair)
+            if inner.is_relative_to(outer):
+                relation = "the same folder" if inner == outer else "nested"
+                raise ClientError(
+                    f"{pair[0].path} and {pair[1].path} are {relation}: name only one"
+                )
+        return list(map(self._describe, found))
+
+    def _describe(self, found: DriveInspection) -> NewDrive:
+        report = DriveReport(
+            index=0,
+            path=found.path,
+            drive_id="",
+            state="online",
+            total_bytes=found.total_bytes,
+            free_bytes=found.free_bytes,
+            reserve_bytes=self._node.core.settings.drive_reserve.reserved_bytes(found.total_bytes),
+            location=found.location,
+        )
+        return NewDrive(report, found.warnings)

@@ -11,10 +11,10 @@ import msgspec
 from node.api.admin import models
 from node.app.status.interfaces import NodeStatusSource
 from node.app.status.reports import DriveReport, NodeReport
-from node.app.status.sets import SetState, measure_room
+from node.app.status.sets import SetState, list_serving_views, measure_room
 from node.base.config.volumes import sites_by_node
 from node.cluster.drives.members import LayoutDrive, LayoutNode, MemberState
-from node.cluster.quorum.cluster import DRIVES_ONLINE
+from node.cluster.quorum.cluster import DRIVES_ONLINE, SetView
 from node.cluster.state.membership import PeerStatus
 from node.cluster.state.node_identity import find_sites
 from node.runtime.guard.breaker import BreakerState
@@ -109,20 +109,20 @@ def describe_drives(
     node: NodeStatusSource, name: str, node_report: NodeReport | None, *, alive: bool
 ) -> tuple[models.Drive, ...]:
     """Returns a node's drives by number. Their reported state is used only if the node is online."""
-    sets = _set_index_by_drive(node, name)
     drives = node_report.drives if node_report else ()
     report = {each.index: _update_drive_state_from_heartbeat(node, name, each) for each in drives}
-    views = node.engine.cluster.views if node.engine is not None else ()
+    views = list_serving_views(node.engine.cluster) if node.engine is not None else []
+    sets = _list_sets_by_drive(views, name)
     without_parity = {view.index for view in views if not view.geometry.m}
     has_others = bool(views) or len(node.core.settings.volumes) > 1
     return tuple(
         _describe_drive(
             drive,
             role,
-            sets.get(drive.number),
+            sets.get(drive.number, ()),
             report.get(drive.number),
             alive=alive,
-            has_parity=has_others and sets.get(drive.number) not in without_parity,
+            has_parity=has_others and without_parity.isdisjoint(sets.get(drive.number, ())),
             now=node.core.clock.now(),
         )
         for drive, role in _list_drives_with_roles(node, name)
@@ -137,9 +137,10 @@ def _list_drives_with_roles(node: NodeStatusSource, name: str) -> list[tuple[Lay
             (LayoutDrive(id="", node=name, number=number, path=path), "active")
             for number, path in enumerate(paths)
         ]
-    spares = set(cluster.spares)
+    unused = (drive for drive in cluster.spares if drive.id not in cluster.planned_drives)
+    roles = {drive: "evicted" if drive.is_evicted else "spare" for drive in unused}
     drives = sorted(cluster.drives_of(name), key=lambda drive: drive.number)
-    return [(drive, "spare" if drive in spares else drive.state.value) for drive in drives]
+    return [(drive, roles.get(drive, drive.state.value)) for drive in drives]
 
 
 def _update_drive_state_from_heartbeat(
@@ -164,7 +165,7 @@ def _suggest_drive_fix_command(report: DriveReport) -> Literal["", "accept", "re
 def _describe_drive(
     drive: LayoutDrive,
     role: models.DriveRole,
-    set_index: int | None,
+    sets: tuple[int, ...],
     report: DriveReport | None,
     *,
     alive: bool,
@@ -177,7 +178,8 @@ def _describe_drive(
             index=drive.number,
             path=drive.path,
             drive_id=drive.id,
-            set=set_index,
+            set=min(sets, default=None),
+            sets=sets,
             role=role,
             state=state,
         )
@@ -186,7 +188,8 @@ def _describe_drive(
         index=drive.number,
         path=drive.path,
         drive_id=drive.id or report.drive_id,
-        set=set_index,
+        set=min(sets, default=None),
+        sets=sets,
         role=role,
         state=report.state if alive else "unknown",
         total_bytes=report.total_bytes,
@@ -205,15 +208,12 @@ def _describe_drive(
     )
 
 
-def _set_index_by_drive(node: NodeStatusSource, name: str) -> dict[int, int]:
-    if node.engine is None:
-        return {}
-    return {
-        slot.drive: each.index
-        for each in node.engine.topology.sets
-        for slot in each.slots
-        if slot.node == name
-    }
+def _list_sets_by_drive(views: list[SetView], name: str) -> dict[int, tuple[int, ...]]:
+    found: dict[int, tuple[int, ...]] = {}
+    for view in views:
+        for slot in (each for each in view.slots if each.node == name):
+            found[slot.drive] = (*found.get(slot.drive, ()), view.index)
+    return found
 
 
 def describe_erasure_set(state: SetState) -> models.ErasureSet:

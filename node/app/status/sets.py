@@ -1,12 +1,13 @@
 """Computes what each erasure set tolerates and can still store, for the status, the health checks and the metrics.
 
 Every drive of a set gets a shard of the same size. Objects therefore get all shards until the fullest drive is full,
-and fewer from then on, until less than a write quorum of drives has space.
+and fewer from then on, until less than a write quorum of drives has space. Sets that share a drive or a file system
+divide its free space by the rate at which they fill it.
 """
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
@@ -14,7 +15,9 @@ from node.app.status.reports import DriveReport, NodeReport
 from node.base.config.drive_reserve import DEFAULT_RESERVE
 from node.base.limits import MIB
 from node.cluster.quorum.cluster import Cluster, SetView
+from node.cluster.state.topology import Topology
 from node.runtime.observe.metrics.quorum import QuorumMetrics
+from node.services.objects.capacity import measure_drive_loads
 from node.services.repair.unreadable import STUCK_AFTER_S, count_drives_to_read
 
 HEADROOM_BYTES = MIB + MIB // 4  # a drive with less would refuse an object of ordinary size
@@ -37,18 +40,23 @@ class SetState:
     shares_disk: bool
 
 
+def list_serving_views(cluster: Cluster) -> list[SetView]:
+    """Omits the sets that a layout change is preparing or has emptied, because no object depends on them."""
+    topology = cluster.topology
+    return [v for v in cluster.views if not topology.has_layout or topology.may_hold_keys(v.index)]
+
+
 def assess_sets(cluster: Cluster, reports: Mapping[str, NodeReport]) -> list[SetState]:
     """Returns the state of each set, from heartbeats and the reports of the online nodes."""
     drives = {(node, d.index): d for node, report in reports.items() for d in report.drives}
-    sharing = Counter(filter(None, (d.location.file_system for d in drives.values())))
-    shares = cluster.topology.shares
+    shares, space = cluster.topology.shares, _Space(cluster.topology, drives)
     found = []
-    for view in cluster.views:
+    for view in list_serving_views(cluster):
         k, quorum = view.geometry.k, view.geometry.write_quorum
         online = cluster.online_slots(view)
         usable = [view.slots[slot] for slot in online - cluster.rebuilding_slots(view)]
         known = [d for s in usable if (d := drives.get((s.node, s.drive))) and d.total_bytes]
-        rooms = [measure_room(d, sharing[d.location.file_system] or 1) for d in known]
+        rooms = [space.measure_room(drive, shares[view.index] / k) for drive in known]
         writable = len(usable) - rooms.count(0)
         # A drive without a report yet is taken to be like the fullest one that has space.
         rooms += [min(filter(None, rooms), default=0)] * (len(usable) - len(known))
@@ -71,6 +79,30 @@ def assess_sets(cluster: Cluster, reports: Mapping[str, NodeReport]) -> list[Set
             )
         )
     return found
+
+
+class _Space:
+    """Divides free space by load: the bytes that are stored per byte of new objects."""
+
+    def __init__(self, topology: Topology, drives: Mapping[tuple[str, int], DriveReport]) -> None:
+        self._loads = defaultdict[str, float](float)
+        self._drives = Counter[str]()
+        for place, load in measure_drive_loads(topology).items():
+            if drive := drives.get(place):
+                self._loads[self._identify(drive)] += load
+                self._drives[self._identify(drive)] += 1
+
+    @staticmethod
+    def _identify(drive: DriveReport) -> str:
+        return drive.location.file_system or drive.drive_id
+
+    def measure_room(self, drive: DriveReport, load: float) -> int:
+        """Returns the room for a slot with this load, which is 0 only if the drive is full."""
+        name = self._identify(drive)
+        room = measure_room(drive, self._drives[name] or 1)
+        if not room or not load:
+            return room
+        return max(round(room * self._drives[name] * load / self._loads[name]), 1)
 
 
 def measure_room(drive: DriveReport, drives_on_file_system: int = 1) -> int:

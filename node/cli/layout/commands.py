@@ -26,7 +26,9 @@ DryRun = Annotated[bool, typer.Option("--dry-run", help="Only print the plan.")]
 Weaker = Annotated[bool, typer.Option("--weaker", help="Accept a lower fault tolerance.")]
 Lost = Annotated[
     bool,
-    typer.Option("--lost", help="It has failed for good: give it up, and rebuild on spare drives."),
+    typer.Option(
+        "--lost", help="It has failed for good: give it up, and rebuild its data elsewhere."
+    ),
 ]
 Force = Annotated[
     bool,
@@ -64,23 +66,27 @@ def _set_code(
     dry_run: DryRun = False,
     as_json: AsJson = False,
 ) -> None:
-    """Make erasure sets from spare drives, and move objects to them online.
+    """Spread the objects over all drives by their size, online and with this erasure code.
 
-    Each new set needs K+M spare drives. Sets with another code or on fewer nodes are emptied, and their drives
-    become spares.
+    It needs at least K+M drives, and tolerates M failed ones. Another code rewrites every object. The present code
+    moves only what puts unused space to use.
     """
     run_change(api, "code", {"code": code}, ChangeOptions(yes, wait, dry_run, as_json, weaker))
 
 
 def _cancel_change(
     api: AdminApi,
+    weaker: Weaker = False,
     yes: Yes = False,
     wait: Wait = False,
     dry_run: DryRun = False,
     as_json: AsJson = False,
 ) -> None:
-    """Cancel a change whose objects have not begun to move."""
-    run_change(api, "cancel", {}, ChangeOptions(yes, wait, dry_run, as_json))
+    """Cancel the running change. Its current step ends first, and then the objects move back.
+
+    Leaving drives and nodes stay, and added drives become spares. --lost cannot be undone.
+    """
+    run_change(api, "cancel", {}, ChangeOptions(yes, wait, dry_run, as_json, weaker))
 
 
 def add_drives(
@@ -97,7 +103,11 @@ def add_drives(
     dry_run: DryRun = False,
     as_json: AsJson = False,
 ) -> None:
-    """Add spare drives. A spare takes over from a failed drive, or joins a new set with `holdfast layout set`."""
+    """Add drives of any size, and move a share of the objects to them.
+
+    The erasure code stays, and the tolerance never falls. A drive that would add nothing stays a spare until more
+    are added, another fails, or `holdfast layout set` uses it.
+    """
     run_change(api, "drives/add", {"drives": drives}, ChangeOptions(yes, wait, dry_run, as_json))
 
 

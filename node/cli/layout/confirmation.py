@@ -1,4 +1,4 @@
-"""Runs a layout change: prints its plan, asks for confirmation, and applies exactly that plan."""
+"""Runs a layout change: prints its plan, asks for confirmation, and applies that plan."""
 
 from __future__ import annotations
 

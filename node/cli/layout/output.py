@@ -12,7 +12,7 @@ Json = dict[str, Any]
 
 def print_layout(layout: Json) -> None:
     nodes = make_table("node", "address", "role", "state")
-    drives = make_table("drive", "role", "state", "set", "free", "total", "id")
+    drives = make_table("drive", "role", "state", "size", "used", "free", "share", "id")
     for node in layout["nodes"]:
         state = "online" if node["online"] else "offline"
         nodes.add_row(node["id"], node["address"], node["membership"], state)
@@ -21,9 +21,10 @@ def print_layout(layout: Json) -> None:
                 f"{node['id']}{drive['path']}",
                 drive["role"],
                 drive["state"],
-                ", ".join(map(str, drive["sets"])),
-                format_bytes(drive["free_bytes"]),
                 format_bytes(drive["total_bytes"]),
+                format_bytes(drive["live_bytes"]),
+                format_bytes(drive["free_bytes"]),
+                f"{drive['share']:.1%}",
                 drive["id"][:8],
             )
     make_plain_console().print(nodes, drives)
@@ -43,8 +44,11 @@ def print_summary(layout: Json) -> None:
 
 def format_progress(layout: Json) -> list[str]:
     lines = list(layout["pending"])
-    if move := layout["move"]:
-        line = f"{move['moved']:,} keys moved ({format_bytes(move['bytes'])})"
+    if progress := layout["progress"]:
+        done = "" if progress["done"] is None else f"{progress['done']:.0%} done; "
+        lines.append(f"{done}about {progress['share_left']:.0%} of all objects have yet to move")
+    if (move := layout["move"]) and (move["moved"] or move["left"] or move["problem"]):
+        line = f"this step: {move['moved']:,} keys moved ({format_bytes(move['bytes'])})"
         if move["problem"]:
             line += f"; blocked: {move['problem']}"
         elif move["left"]:
@@ -66,8 +70,10 @@ def format_plan(plan: Json) -> list[str]:
     for name, value in after.items():
         former = "unchanged" if before[name] == value else f"before: {before[name]}"
         lines.append(f"{name + ':':<14}{value} ({former})")
-    size = plan["bytes_to_move"]
-    lines.append(f"data to move: {f'about {format_bytes(size)}' if size else 'none'}")
+    size, share = plan["bytes_to_move"], plan["share_to_move"]
+    amount = f"about {format_bytes(size)}" if size else "none"
+    objects = f", in {share:.0%} of the objects" if size and share else ""
+    lines.append(f"data to move: {amount}{objects}")
     return lines + _format_remarks(plan["after"], plan["warnings"], plan["advice"])
 
 
@@ -76,7 +82,6 @@ def _describe_summary(summary: Json) -> dict[str, str]:
         "code": ", ".join(summary["codes"]),
         "capacity": format_bytes(summary["capacity_bytes"]),
         "tolerance": summary["tolerance"]["description"],
-        "spare drives": str(summary["spare_drives"]),
     }
 
 

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from node.base.errors import ClientError
+from node.runtime.system.drive_locations import DriveLocation, locate_drives
 from node.runtime.system.file_systems import find_mount, group_by_disk
 from node.storage_engine import layout
 from node.storage_engine.errors import DriveError
@@ -20,6 +21,8 @@ class DriveInspection:
     free_bytes: int
     warnings: tuple[str, ...] = ()
     format: bytes = b""  # its format.json, if it has been a drive
+    real_path: str = ""  # without symbolic links
+    location: DriveLocation = field(default_factory=DriveLocation)
 
 
 def inspect_folder(path: str, drives: Sequence[str]) -> DriveInspection:
@@ -46,6 +49,8 @@ def inspect_folder(path: str, drives: Sequence[str]) -> DriveInspection:
             free_bytes=space.f_bavail * space.f_frsize,
             warnings=_list_warnings(path, drives),
             format=layout.read_format(path),
+            real_path=str(real),
+            location=locate_drives([*drives, path]).get(path, DriveLocation()),
         )
     except DriveError as error:
         raise ClientError(

@@ -8,6 +8,7 @@ import threading
 
 import pytest
 
+from erasure.geometry import Geometry
 from node.app.launch import folders
 from node.app.launch.banner import format_banner
 from node.base.errors import ConfigError
@@ -34,11 +35,11 @@ def test_credentials_are_shown_until_a_start_has_formatted_the_drives():
     first = serve("data")
     password = first.settings.root_password.value
     assert failed.settings.root_password.value == password
-    assert password in format_banner(first, "1", 0, [["data"]])
+    assert password in format_banner(first, "1", [Geometry(k=1, n=1)], [["data"]])
     mark_formatted(first)
     later = serve("data")
     assert later.settings.root_password.value == password
-    assert password not in format_banner(later, "1", 0, [["data"]])
+    assert password not in format_banner(later, "1", [Geometry(k=1, n=1)], [["data"]])
 
 
 def test_a_lost_or_damaged_copy_does_not_lose_the_credentials(tmp_path):
@@ -72,7 +73,9 @@ def test_configured_credentials_are_neither_stored_nor_replaced_when_they_are_mi
 ):
     first = start("data", **OWN)
     assert not any("operator" in file.read_text() for file in (tmp_path / "data").iterdir())
-    assert OWN["HOLDFAST_ROOT_PASSWORD"] not in format_banner(first, "1", 0, [["data"]])
+    assert OWN["HOLDFAST_ROOT_PASSWORD"] not in format_banner(
+        first, "1", [Geometry(k=1, n=1)], [["data"]]
+    )
     mark_formatted(first)
     with pytest.raises(ConfigError, match="HOLDFAST_ROOT_USER is not set"):
         start("data")
@@ -169,7 +172,9 @@ def test_the_volumes_setting_creates_nothing_because_a_drive_may_not_be_mounted_
         ("a bcd", 2, "no drive failure"),
         ("a b cd", 2, "1 of 3 drives for reads and 0 for writes"),
         ("a b c d", 2, "2 of 4 drives for reads and 1 for writes"),
+        ("a b c d e", 2, "2 of 5 drives for reads and 1 for writes"),
     ],
 )
 def test_the_banner_states_the_true_tolerance(disks, parity, tolerance):
-    assert tolerance in format_banner(serve("data"), "1", parity, disks.split())
+    code = Geometry(k=2, n=4) if parity else Geometry(k=1, n=1)
+    assert tolerance in format_banner(serve("data"), "1", [code], disks.split())

@@ -92,6 +92,7 @@ from node.api.admin.models.jobs import Job, JobRun, Jobs, UpdateJobRequest
 from node.api.admin.models.layout import (
     AddDrivesRequest,
     CancelChangeRequest,
+    ChangeProgress,
     Layout,
     LayoutChange,
     LayoutDrive,

@@ -14,7 +14,7 @@ BreakerName = Literal["closed", "half-open", "open"]
 
 NodeState = Literal["up", "suspect", "dead", "unknown"]
 Membership = Literal["active", "leaving", "lost", "removed"]
-DriveRole = Literal["active", "spare", "leaving", "lost", "released"]
+DriveRole = Literal["active", "spare", "leaving", "lost", "drained", "evicted"]
 
 
 class Drive(ApiModel):
@@ -29,13 +29,14 @@ class Drive(ApiModel):
     A `saturated` drive is online and working, but operations queue for it. An online drive that has a delay and is
     not saturated is falling behind the other drives.
 
-    A drive whose `role` is "released" is being emptied to become a spare.
+    `set` is the first of its erasure `sets`. The `role` "evicted" means that it failed and other drives took its data.
     """
 
     index: int
     path: str
     drive_id: str
     set: int | None = None
+    sets: tuple[int, ...] = ()
     role: DriveRole = "active"
     state: str
     total_bytes: int | None = None
@@ -220,13 +221,17 @@ class Upgrade(ApiModel):
 class LayoutNotes(ApiModel):
     """What a layout change still has to do, and what is missing for full redundancy.
 
-    `rebuilding` names drives. `lost` names the lost nodes and drives for which there is no spare.
+    `rebuilding` names drives. `lost` names the lost nodes and drives whose data fits nowhere, and `evicted` the
+    failed ones whose data has been rebuilt. `notes` has the remedies for those.
     """
 
     pending: tuple[str, ...] = ()
     rebuilding: tuple[str, ...] = ()
     lost: tuple[str, ...] = ()
+    evicted: tuple[str, ...] = ()
     problems: tuple[str, ...] = ()
+    notes: tuple[str, ...] = ()
+    advice: tuple[str, ...] = ()
 
 
 class ClusterStatus(ApiModel):

@@ -11,12 +11,14 @@ from node.base.limits import MAX_NODE_DRIVES
 
 
 class Tolerance(ApiModel):
-    """How many nodes, or how many drives of one erasure set, may be offline."""
+    """How many sites, nodes or drives may be offline."""
 
     read_nodes: int
     read_drives: int
     write_nodes: int
     write_drives: int
+    read_sites: int = 0
+    write_sites: int = 0
     description: str
 
 
@@ -31,7 +33,7 @@ class LayoutSummary(ApiModel):
 
 
 class LayoutDrive(ApiModel):
-    """A drive. `state` is as in the cluster's status."""
+    """A drive. `state` is as in the cluster's status. `share` is its fraction of all shards after any change."""
 
     id: str
     path: str
@@ -40,6 +42,8 @@ class LayoutDrive(ApiModel):
     sets: tuple[int, ...] = ()
     total_bytes: int | None = None
     free_bytes: int | None = None
+    live_bytes: int | None = None
+    share: float = 0.0
 
 
 class LayoutNode(ApiModel):
@@ -53,11 +57,21 @@ class LayoutNode(ApiModel):
     drives: tuple[LayoutDrive, ...] = ()
 
 
+class ChangeProgress(ApiModel):
+    """Estimates the fraction of all objects that has yet to move, and the fraction of the change that is `done`.
+
+    The latter is unknown for a recovery or a cancellation.
+    """
+
+    share_left: float
+    done: float | None = None
+
+
 class Layout(ApiModel):
     """The layout as the node `node` knows it.
 
     `pending` lists what is still to be done, and is empty when every change has ended. `problems` lists what is
-    missing for full redundancy.
+    missing for full redundancy. `progress` covers the whole change, and `move` its running step.
     """
 
     cluster_id: str
@@ -68,6 +82,7 @@ class Layout(ApiModel):
     pending: tuple[str, ...] = ()
     cancellable: bool = False
     rebuilds: tuple[DriveRebuild, ...] = ()
+    progress: ChangeProgress | None = None
     move: RebalanceProgress | None = None
     problems: tuple[str, ...] = ()
     advice: tuple[str, ...] = ()
@@ -77,6 +92,7 @@ class LayoutPlan(ApiModel):
     """The effect of a change. It has no `steps` if there is nothing to do.
 
     `weaker` means that it lowers the fault tolerance. Once it is `applied`, `revision` includes it.
+    `share_to_move` is a fraction of the objects. Small objects move whole, so they add to `bytes_to_move`.
     """
 
     id: str
@@ -86,13 +102,14 @@ class LayoutPlan(ApiModel):
     before: LayoutSummary
     after: LayoutSummary
     bytes_to_move: int = 0
+    share_to_move: float = 0.0
     weaker: bool = False
     warnings: tuple[str, ...] = ()
     advice: tuple[str, ...] = ()
 
 
 class LayoutChange(ApiModel):
-    """Without `confirm`, a request only returns its plan. With the plan's `id`, it applies exactly that plan."""
+    """Without `confirm`, a request only returns its plan. With the plan's `id`, it applies that plan."""
 
     model_config = ConfigDict(extra="forbid")
 

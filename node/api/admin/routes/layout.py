@@ -26,10 +26,11 @@ def add_layout_routes(router: APIRouter, services: RouteServices, access: Access
 
     @router.post("/layout/code", dependencies=requires("SetLayout"))
     async def set_code(request: Request, wanted: models.SetCodeRequest) -> models.LayoutPlan:
-        """Makes erasure sets from spare drives, and moves objects to them.
+        """Spreads the objects over all drives, with this erasure code.
 
         Like every layout change, it only returns a plan. Repeat it with the plan's `id` as `confirm` to apply it,
-        and with `weaker` if the plan is. It fails with 409 PlanChanged if the result would now differ.
+        and with `weaker` if the plan is. It fails with 409 PlanChanged if the members, code, tolerance or warnings
+        would now differ, the capacity would be 5 % lower, or much more data would move.
         """
         return await change(request, wanted)
 
@@ -37,12 +38,12 @@ def add_layout_routes(router: APIRouter, services: RouteServices, access: Access
     async def cancel_change(
         request: Request, wanted: models.CancelChangeRequest
     ) -> models.LayoutPlan:
-        """Cancels a change whose objects have not begun to move."""
+        """Cancels the running change, and moves its objects back."""
         return await change(request, wanted)
 
     @router.post("/layout/drives/add", dependencies=requires("AddDrive"))
     async def add_drives(request: Request, wanted: models.AddDrivesRequest) -> models.LayoutPlan:
-        """Formats empty directories as spare drives."""
+        """Adds empty directories as drives. Objects move to them if that adds capacity or tolerance."""
         return await change(request, wanted)
 
     @router.post("/layout/drives/remove", dependencies=requires("RemoveDrive"))

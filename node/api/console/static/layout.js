@@ -12,7 +12,7 @@ const sentence = (text) => text.split("`").map((part, at) => (at % 2 ? h("code",
 const checkbox = (label, attributes) => h("label", { class: "check" }, h("input", { type: "checkbox", ...attributes }), label);
 const textField = (label, hint, attributes) =>
   h("label", {}, label, h("input", { required: true, autocomplete: "off", spellcheck: "false", ...attributes }), h("span", { class: "hint" }, hint));
-const lostField = () => checkbox("It has failed for good: give it up, and rebuild on spare drives", { name: "lost" });
+const lostField = () => checkbox("It has failed for good: give it up, and rebuild its data elsewhere", { name: "lost" });
 
 /** Opens a dialog that passes its FormData to `submit`, and stays open if that fails. */
 function openForm(title, content, action, submit) {
@@ -33,16 +33,16 @@ function openForm(title, content, action, submit) {
   shown.querySelector("input:not([type=checkbox])")?.focus();
 }
 
-function describePlan({ before, after, bytes_to_move, warnings, advice }) {
+function describePlan({ before, after, bytes_to_move, share_to_move, warnings, advice }) {
   const row = (name, value, kind) => [h("dt", {}, name), h("dd", { class: kind }, value)];
   const compare = (name, read) => row(name, [read(after), " ", h("small", {}, read(before) === read(after) ? "(unchanged)" : `(before: ${read(before)})`)]);
+  const objects = share_to_move ? `, in ${Math.round(share_to_move * 100)}% of the objects` : "";
   return h(
     "dl", { class: "facts" },
     compare("Erasure code", (each) => each.codes.join(", ")),
     compare("Capacity", (each) => bytes(each.capacity_bytes)),
     compare("Tolerance", (each) => each.tolerance.description),
-    compare("Spare drives", (each) => each.spare_drives),
-    row("Data to move", bytes_to_move ? `about ${bytes(bytes_to_move)}` : "none"),
+    row("Data to move", bytes_to_move ? `about ${bytes(bytes_to_move)}${objects}` : "none"),
     after.limits.map((line) => row("Limit", sentence(line))),
     warnings.map((line) => row("Warning", sentence(line), "warn")),
     advice.map((line) => row("Advice", sentence(line))),
@@ -53,7 +53,7 @@ async function review(route, body) {
   const plan = await post(route, body);
   if (!plan.steps.length) return toast("There is nothing to change");
   const consent = plan.weaker && checkbox("Accept the lower fault tolerance", { name: "weaker", required: true });
-  openForm("Apply this plan?", [h("ul", { class: "steps" }, plan.steps.map((step) => h("li", {}, step))), describePlan(plan), consent], "Apply", async (form) => {
+  openForm("Apply this plan?", [h("ul", { class: "steps" }, plan.steps.map((step) => h("li", {}, sentence(step)))), describePlan(plan), consent], "Apply", async (form) => {
     await post(route, { ...body, confirm: plan.id, weaker: form.has("weaker") });
     toast("Layout changed");
     document.querySelector("[data-refresh]").dispatchEvent(new Event("refresh"));
@@ -69,7 +69,7 @@ const ACTIONS = {
     askForChange("Add drive", [node, path], "drives/add", (form) => ({ drives: [`${form.get("node")}:${form.get("path")}`] }));
   },
   setCode() {
-    const code = textField("Data and parity shards", "Such as 4+2. Each new erasure set needs a spare drive for every shard.", { name: "code" });
+    const code = textField("Data and parity shards", "Such as 4+2. That needs at least six drives, and tolerates two failed ones.", { name: "code" });
     askForChange("Set erasure code", code, "code", (form) => ({ code: form.get("code") }));
   },
   removeDrive({ id, name }) {
@@ -89,6 +89,7 @@ const ACTIONS = {
       dialog("Run this on the new machine", [
         copyField("Command", command),
         h("p", {}, `It works once, until ${new Date(expires_s * 1000).toLocaleString()}. Keep it secret, because it gives full access to the cluster.`),
+        h("p", {}, "After the join, objects move to its drives if that adds capacity or tolerance with the present code. Otherwise they stay spares."),
         required_settings.length > 0 && h("p", {}, `Also set ${required_settings.join(", ")} there.`),
       ]);
     });

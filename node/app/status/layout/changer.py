@@ -7,25 +7,26 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from functools import partial, reduce
-from itertools import permutations
+from functools import partial
 
 import msgspec
 
 from node.api.admin import models
 from node.app.status import data_guards, node_logs
 from node.app.status.admin_messages import NewDrivesRequest
+from node.app.status.drive_facts import derive_facts, list_online_drives
 from node.app.status.exchange import StatusExchange
 from node.app.status.interfaces import NodeStatusSource
 from node.app.status.layout import names, plans
+from node.app.status.layout.suggestions import suggest_codes
+from node.app.status.layout.summary import omit_lost_drives
 from node.app.status.new_drives import NewDrive
-from node.base.errors import ClientError, Unavailable
+from node.base.errors import ClientError, CodedError, Unavailable
 from node.cluster.drives.format_file import DriveFormat, LayoutEdit
 from node.cluster.drives.layout_edits import find_free_drive_number, put_drive
 from node.cluster.drives.members import LayoutDrive, MemberState
 from node.cluster.layout import changes
-from node.cluster.layout.assessment import DriveFacts, Facts
-from node.cluster.layout.recovery import recover
+from node.cluster.layout.assessment import Facts
 
 _AGREEMENT_TIMEOUT_S = 10.0
 _POLL_S = 0.25
@@ -42,16 +43,33 @@ def require_layout(node: NodeStatusSource) -> DriveFormat:
     return layout
 
 
+class _Superseded(ClientError):
+    """Another revision was chosen while the change was being planned."""
+
+
 class LayoutChanger:
-    """Serves one request, with the layout and the drives' sizes at its start."""
+    """Serves one request."""
 
     def __init__(self, node: NodeStatusSource, exchange: StatusExchange, deadline: float) -> None:
         self._node, self._core, self._exchange = node, node.core, exchange
         self._deadline = deadline - _RESPONSE_TIME_S
-        self._layout = require_layout(node)
-        self._facts = plans.round_capacities(exchange.collect_drive_facts())
+        self._take_snapshot()
+
+    def _take_snapshot(self) -> None:
+        self._layout = require_layout(self._node)
+        self._drives = list_online_drives(self._exchange.reports_of_online_nodes())
+        self._facts: Facts = omit_lost_drives(self._layout, derive_facts(self._drives))
 
     async def run(self, wanted: models.LayoutChange) -> models.LayoutPlan:
+        """Planning is too slow for an edit of the agreement, so it is repeated if the layout changes meanwhile."""
+        while self._core.clock.monotonic() < self._deadline:
+            try:
+                return await self._attempt(wanted)
+            except _Superseded:
+                self._take_snapshot()
+        raise CodedError("PlanChanged", plans.OUTDATED)
+
+    async def _attempt(self, wanted: models.LayoutChange) -> models.LayoutPlan:
         if self._core.settings.node not in self._layout.nodes:
             raise ClientError("this node has left the cluster: send the request to another one")
         match wanted:
@@ -64,42 +82,45 @@ class LayoutChanger:
             case models.SetCodeRequest():
                 k, m = _parse_code(wanted.code)
                 edit = partial(changes.set_code, facts=self._facts, k=k, m=m)
-                return await self._plan_or_apply(wanted, edit)
-        assert isinstance(wanted, models.CancelChangeRequest)
-        return await self._plan_or_apply(wanted, changes.cancel)
+            case _:
+                assert isinstance(wanted, models.CancelChangeRequest)
+                edit = partial(changes.cancel, facts=self._facts)
+        return await self._plan_or_apply(wanted, await self._run_edit(edit))
+
+    async def _run_edit(self, edit: LayoutEdit) -> DriveFormat:
+        return await self._core.cpu.run(edit, self._layout)
+
+    async def _build_plan(
+        self, wanted: models.LayoutChange, planned: DriveFormat, warnings: Sequence[str]
+    ) -> models.LayoutPlan:
+        """Raises ClientError if the request confirms another plan."""
+        run = self._core.cpu.run
+        plan = await run(plans.build_plan, self._layout, planned, self._drives, warnings)
+        if wanted.confirm:
+            plans.require_confirmation(plan, wanted)
+            return plan
+        advice = await run(suggest_codes, planned, self._drives)
+        return plan.model_copy(update={"advice": advice})
 
     async def _plan_or_apply(
         self,
         wanted: models.LayoutChange,
-        edit: LayoutEdit,
+        planned: DriveFormat,
         warnings: Sequence[str] = (),
         lost: Sequence[str] = (),
     ) -> models.LayoutPlan:
-        planned = edit(self._layout)
-        warnings = (*warnings, *self._list_shared_disks(planned))
-        plan = plans.build_plan(self._layout, planned, self._facts, warnings)
+        plan = await self._build_plan(wanted, planned, warnings)
         if not wanted.confirm:
             return plan
-        plans.require_confirmation(plan, wanted)
-        deadline = min(self._deadline, self._core.clock.monotonic() + _AGREEMENT_TIMEOUT_S)
-        result = await self._node.formation.agreement.change(
-            plans.restrict_edit(edit, self._layout, planned), deadline=deadline, lost=lost
-        )
-        return self._record_applied(plan, result.revision)
 
-    def _list_shared_disks(self, planned: DriveFormat) -> list[str]:
-        """Warns of the sets with new drives whose tolerance is less than their code suggests."""
-        reports = self._exchange.reports_of_online_nodes().values()
-        disks = {d.drive_id: d.location.disk for report in reports for d in report.drives}
-        groups: dict[tuple[int, int, str], list[str]] = {}
-        for drive_id, (pool, row, _) in planned.slots_by_drive.items():
-            if disk := disks.get(drive_id):
-                groups.setdefault((pool, row, disk), []).append(drive_id)
-        return [
-            f"{', '.join(sorted(str(planned.drives_by_id[d]) for d in ids))} are on one disk, and fail together"
-            for ids in groups.values()
-            if len(ids) > 1 and set(ids) - self._layout.slots_by_drive.keys()
-        ]
+        def adopt(newest: DriveFormat) -> DriveFormat:
+            if newest.revision != planned.revision:
+                raise _Superseded(plans.OUTDATED)
+            return planned
+
+        deadline = min(self._deadline, self._core.clock.monotonic() + _AGREEMENT_TIMEOUT_S)
+        result = await self._node.formation.agreement.change(adopt, deadline=deadline, lost=lost)
+        return self._record_applied(plan, result.revision)
 
     def _record_applied(self, plan: models.LayoutPlan, revision: int) -> models.LayoutPlan:
         self._core.log.info("layout changed by operator", revision=revision, steps=plan.steps)
@@ -109,37 +130,31 @@ class LayoutChanger:
     async def _remove_drive(self, wanted: models.RemoveDriveRequest) -> models.LayoutPlan:
         drive = names.find_drive(self._layout, wanted.drive)
         edit = partial(changes.remove_drive, facts=self._facts, drive_id=drive.id, lost=wanted.lost)
-        warnings = await self._check_data_loss(wanted, edit, drive.path)
+        planned = await self._run_edit(edit)
+        warnings = await self._check_data_loss(wanted, planned, drive.path)
         warnings.append(
             f"if the command line or HOLDFAST_VOLUMES of {drive.node} names {drive.path}, make sure "
             "before you unmount it that it also names a drive that stays, or the next start finds no store"
         )
-        return await self._plan_or_apply(wanted, edit, warnings)
+        return await self._plan_or_apply(wanted, planned, warnings)
 
     async def _remove_nodes(self, wanted: models.RemoveNodesRequest) -> models.LayoutPlan:
         nodes = sorted({names.find_node(self._layout, name) for name in wanted.nodes})
         lost = nodes if wanted.lost else []
         if online := [node for node in lost if self._is_online(node)]:
             raise ClientError(f"{online[0]} is online: stop it first, or remove it without --lost")
-        # The data of one node must not move to another that leaves too.
-        leaving = {drive.id for drive in self._layout.spares if drive.node in nodes}
-        facts = {d: each for d, each in self._facts.items() if d not in leaving}
-
-        def remove(layout: DriveFormat, node: str) -> DriveFormat:
-            return changes.remove_node(layout, facts, node, lost=wanted.lost)
-
-        def edit(layout: DriveFormat) -> DriveFormat:
-            return reduce(remove, nodes, layout)
-
-        warnings = await self._check_data_loss(wanted, edit)
+        planned = await self._run_edit(
+            lambda layout: changes.remove_nodes(layout, self._facts, *nodes, lost=wanted.lost)
+        )
+        warnings = await self._check_data_loss(wanted, planned)
         if lost:
             warnings.append("make sure that a lost node is switched off, and not just unreachable")
-        return await self._plan_or_apply(wanted, edit, warnings, lost)
+        return await self._plan_or_apply(wanted, planned, warnings, lost)
 
     async def _check_data_loss(
         self,
         wanted: models.RemoveDriveRequest | models.RemoveNodesRequest,
-        edit: LayoutEdit,
+        planned: DriveFormat,
         path: str | None = None,
     ) -> list[str]:
         """Refuses to give up what may be the only copy of some data. With `force`, returns a warning instead."""
@@ -147,11 +162,14 @@ class LayoutChanger:
             raise ClientError("--force applies only to --lost")
         if wanted.force:
             return ["--force: data that the other drives cannot restore is lost"]
-        given_up = plans.find_drives_given_up(self._layout, edit(self._layout))
+        given_up = plans.find_drives_given_up(self._layout, planned)
         for node in sorted({self._layout.drives_by_id[d].node for d in given_up}):
             if not await data_guards.wait_for_data_elsewhere(self._node, node, path):
                 cluster = self._node.require_engine(explain=True).cluster
                 await data_guards.require_data_elsewhere(cluster, node, path)
+        superseded = {slot.drive for each in self._layout.sets for slot in each.superseded}
+        if superseded - planned.drives_by_id.keys():
+            return ["its data is not rebuilt yet: keep it until `holdfast heal --scan` succeeds"]
         return []
 
     def _is_online(self, node: str) -> bool:
@@ -159,24 +177,29 @@ class LayoutChanger:
 
     # ---- new drives ------------------------------------------------------------------------------
     async def _add_drives(self, wanted: models.AddDrivesRequest) -> models.LayoutPlan:
-        """Inspects every drive before it adds the first."""
+        """Inspects every drive before it adds the first. The plan predicts what the controller then does."""
         paths = self._group_new_paths(wanted.drives)
-        planned, facts, warnings = self._layout, dict(self._facts), []
+        planned, warnings = self._layout, []
         for node in paths:
             for new in await self._call_drive_node(node, paths[node], add=False):
-                number = find_free_drive_number(planned, node)
-                # Its node chooses the real id.
                 drive = LayoutDrive(
-                    id=f"{len(planned.drives):032x}", node=node, number=number, path=new.path
+                    id=f"{len(planned.drives):032x}",  # its node chooses the real one
+                    node=node,
+                    number=find_free_drive_number(planned, node),
+                    path=new.report.path,
+                    is_new=True,
                 )
                 planned = put_drive(planned, drive)
-                facts[drive.id] = DriveFacts(capacity_bytes=new.capacity_bytes)
+                self._drives.append(msgspec.structs.replace(new.report, drive_id=drive.id))
                 warnings += [f"{node}: {warning}" for warning in new.warnings]
-        rounded: Facts = plans.round_capacities(facts)
-        plan = plans.build_plan(self._layout, recover(planned, rounded), rounded, warnings)
+        if paths:
+            self._facts = omit_lost_drives(planned, derive_facts(self._drives))
+            planned = await self._core.cpu.run(
+                changes.use_new_drives, planned, self._facts, self._list_overdue_drives()
+            )
+        plan = await self._build_plan(wanted, planned, warnings)
         if not wanted.confirm:
             return plan
-        plans.require_confirmation(plan, wanted)
         for node in paths:
             try:
                 await self._call_drive_node(node, paths[node], add=True)
@@ -185,6 +208,14 @@ class LayoutChanger:
                     f"{error}. Drives that were added before stay, and are skipped when you repeat the command"
                 ) from error
         return self._record_applied(plan, await self._wait_for_drives(paths))
+
+    def _list_overdue_drives(self) -> list[str]:
+        """Returns the failed drives whose recovery only waits for room."""
+        maintenance = self._node.maintenance
+        if maintenance is None or maintenance.layout.takeover_problems:
+            return []
+        watch = maintenance.layout.watch
+        return [d.id for d in self._layout.drives if watch.seconds_until_recovery(d.id) == 0]
 
     def _group_new_paths(self, drives: Sequence[str]) -> dict[str, list[str]]:
         """Skips the drives that were added already, so that an interrupted command can be repeated."""
@@ -201,9 +232,6 @@ class LayoutChanger:
                 raise ClientError(f"{node} is offline: start it first")
             if (node, path) not in present:
                 found.setdefault(node, []).append(path)
-        for outer, inner in (pair for paths in found.values() for pair in permutations(paths, 2)):
-            if inner.startswith(f"{outer}/"):
-                raise ClientError(f"{inner} is inside {outer}")
         return found
 
     async def _call_drive_node(self, node: str, paths: list[str], *, add: bool) -> list[NewDrive]:

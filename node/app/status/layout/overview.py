@@ -1,93 +1,116 @@
-"""Builds the admin API's description of the layout."""
+"""Builds the admin API's description of the layout, and its part of the cluster's status."""
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any
 
+from erasure.planning.capacity import measure_loads
 from node.api.admin import models
 from node.app.maintenance import Maintenance
+from node.app.status.drive_facts import list_online_drives
 from node.app.status.exchange import StatusExchange
 from node.app.status.interfaces import NodeStatusSource
 from node.app.status.job_progress import describe_rebuild
-from node.app.status.layout import plans
-from node.app.status.layout.progress import describe_progress
+from node.app.status.layout.advisor import LayoutAdvisor
+from node.app.status.layout.changer import require_layout
+from node.app.status.layout.progress import describe_progress, measure_progress
+from node.app.status.layout.summary import summarize
 from node.app.status.nodes import describe_drives
 from node.app.status.pools import describe_rebalance_progress
 from node.app.status.reports import NodeReport
 from node.cluster.drives.format_file import DriveFormat
 from node.cluster.drives.members import LayoutNode, MemberState
-from node.cluster.layout.assessment import Facts
 
-_ADVICE_AGE_S = 60.0
-
-
-class AdviceCache:
-    """Advice tries every code, which takes 0.1 s for 400 drives, and the console polls the layout."""
-
-    def __init__(self) -> None:
-        self._key: object = None
-        self._advice: tuple[str, ...] = ()
-
-    def get(self, layout: DriveFormat, facts: Facts, now: float) -> tuple[str, ...]:
-        key = (layout.revision, frozenset(facts), now // _ADVICE_AGE_S)
-        if key != self._key:
-            self._key, self._advice = key, plans.list_advice(layout, facts)
-        return self._advice
+# Advice that takes longer appears in a later response.
+_STATUS_WAIT_S, _LAYOUT_WAIT_S = 0.5, 3.0
 
 
-def describe_layout(
-    node: NodeStatusSource,
-    layout: DriveFormat,
-    maintenance: Maintenance,
-    exchange: StatusExchange,
-    advice: AdviceCache,
-) -> models.Layout:
-    reports = exchange.reports_of_online_nodes()
-    facts = plans.round_capacities(exchange.collect_drive_facts())
-    notes = describe_progress(layout, maintenance, reports)
-    is_paused = maintenance.engine.scheduler.is_paused("rebuild")
-    rebuild = "waits for `holdfast jobs resume rebuild`" if is_paused else "is being rebuilt"
-    members = (each for each in layout.members if each.state is not MemberState.REMOVED)
-    return models.Layout(
-        cluster_id=layout.cluster_id,
-        node=node.core.settings.node,
-        revision=layout.revision,
-        summary=plans.summarize(layout, facts),
-        nodes=tuple(_describe_node(node, each, reports.get(each.id)) for each in members),
-        pending=(*notes.pending, *(f"{drive} {rebuild}" for drive in notes.rebuilding)),
-        cancellable=layout.coming_weights is not None,
-        move=describe_rebalance_progress(reports) if layout.former_weights else None,
-        rebuilds=tuple(
-            describe_rebuild(name, run)
-            for name, r in reports.items()
-            for run in r.list_runs("rebuild")
-        ),
-        problems=notes.problems,
-        advice=advice.get(layout, facts, node.core.clock.monotonic()),
-    )
+class LayoutOverview:
+    def __init__(self, node: NodeStatusSource, exchange: StatusExchange) -> None:
+        self._node, self._core, self._exchange = node, node.core, exchange
+        self._advisor = LayoutAdvisor(node.core.cpu, node.core.clock)
 
+    def describe_notes(self) -> models.LayoutNotes | None:
+        layout, maintenance = self._node.formation.bootstrap.cluster, self._node.maintenance
+        if layout is None or not layout.has_layout or maintenance is None:
+            return None
+        reports = self._exchange.reports_of_online_nodes()
+        outlook = self._advisor.get_outlook(
+            layout, list_online_drives(reports), maintenance.layout.watch
+        )
+        return describe_progress(layout, maintenance, reports, outlook)
 
-def _describe_node(
-    node: NodeStatusSource, member: LayoutNode, report: NodeReport | None
-) -> models.LayoutNode:
-    host = member.address.rpartition(":")[0]
-    membership: Any = member.state.value
-    return models.LayoutNode(
-        id=member.id,
-        address=member.address,
-        membership=membership,
-        online=report is not None,
-        console=f"{host}:{report.console_port}" if report and report.console_port else "",
-        drives=tuple(
-            models.LayoutDrive(
-                id=drive.drive_id,
-                path=drive.path,
-                role=drive.role,
-                state=drive.state,
-                sets=() if drive.set is None else (drive.set,),
-                total_bytes=drive.total_bytes,
-                free_bytes=drive.free_bytes,
-            )
-            for drive in describe_drives(node, member.id, report, alive=report is not None)
-        ),
-    )
+    async def refresh_notes(self, timeout_s: float = _STATUS_WAIT_S) -> None:
+        if self.describe_notes():
+            await self._advisor.wait(timeout_s)
+
+    def _get_advice(self) -> tuple[str, ...]:
+        drives = list_online_drives(self._exchange.reports_of_online_nodes())
+        return self._advisor.get_advice(require_layout(self._node), drives)
+
+    async def describe_layout(self, maintenance: Maintenance) -> models.Layout:
+        self._get_advice()
+        await self.refresh_notes(_LAYOUT_WAIT_S)
+        layout, reports = require_layout(self._node), self._exchange.reports_of_online_nodes()
+        notes, advice = self.describe_notes() or models.LayoutNotes(), self._get_advice()
+        is_paused = maintenance.engine.scheduler.is_paused("rebuild")
+        rebuild = "waits for `holdfast jobs resume rebuild`" if is_paused else "is being rebuilt"
+        members = (each for each in layout.members if each.state is not MemberState.REMOVED)
+        move = describe_rebalance_progress(reports) if layout.former_ranges else None
+        loads = measure_loads(layout.final_plan)
+        return models.Layout(
+            cluster_id=layout.cluster_id,
+            node=self._core.settings.node,
+            revision=layout.revision,
+            summary=summarize(layout, list_online_drives(reports)),
+            nodes=tuple(self._describe_node(each, reports.get(each.id), loads) for each in members),
+            pending=(*notes.pending, *(f"{drive} {rebuild}" for drive in notes.rebuilding)),
+            cancellable=bool(layout.undo_plan) or any(drive.is_new for drive in layout.spares),
+            progress=await self._measure_progress(layout, move.moved if move else 0),
+            move=move,
+            rebuilds=tuple(
+                describe_rebuild(name, run)
+                for name, report in reports.items()
+                for run in report.list_runs("rebuild")
+            ),
+            problems=notes.problems,
+            advice=(*notes.notes, *advice),
+        )
+
+    async def _measure_progress(
+        self, layout: DriveFormat, moved: int
+    ) -> models.ChangeProgress | None:
+        if not layout.is_placement_changing:
+            return None
+        usages = self._node.require_engine().usages
+        await usages.refresh_for_status()
+        keys = usages.total.objects + usages.total.older_versions if usages.total else 0
+        return await self._core.cpu.run(measure_progress, layout, moved / keys if keys else 0.0)
+
+    def _describe_node(
+        self, member: LayoutNode, report: NodeReport | None, loads: Mapping[str, float]
+    ) -> models.LayoutNode:
+        host, total_load = member.address.rpartition(":")[0], sum(loads.values())
+        membership: Any = member.state.value
+        return models.LayoutNode(
+            id=member.id,
+            address=member.address,
+            membership=membership,
+            online=report is not None,
+            console=f"{host}:{report.console_port}" if report and report.console_port else "",
+            drives=tuple(
+                models.LayoutDrive(
+                    id=drive.drive_id,
+                    path=drive.path,
+                    role=drive.role,
+                    state=drive.state,
+                    sets=drive.sets,
+                    total_bytes=drive.total_bytes,
+                    free_bytes=drive.free_bytes,
+                    live_bytes=drive.live_bytes,
+                    share=loads.get(drive.drive_id, 0) / total_load,
+                )
+                for drive in describe_drives(self._node, member.id, report, alive=bool(report))
+            ),
+        )

@@ -1,26 +1,47 @@
-"""Describes the difference between two layouts as a plan that an operator can confirm."""
+"""Describes the difference between two layouts as a plan that an operator can confirm.
+
+A plan is made again when it is confirmed, because free space varies and a running change takes steps. Its id therefore
+has three parts: a hash of what must stay the same, the capacity, and a limit on the data to move.
+"""
 
 from __future__ import annotations
 
+import re
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from dataclasses import asdict, replace
 from hashlib import blake2b
 
 import msgspec
+from msgspec.structs import replace
 
-from erasure.survival import ClusterTolerance
+from erasure.planning.transfers import measure_movement
 from node.api.admin import models
 from node.api.console.health_summary import format_count
-from node.base.config.sizes import format_size
+from node.app.status.drive_facts import derive_facts
+from node.app.status.layout.summary import (
+    explain_spare,
+    is_weaker,
+    name_drives,
+    omit_lost_drives,
+    summarize,
+)
+from node.app.status.reports import DriveReport
 from node.base.errors import ClientError, CodedError
-from node.cluster.drives.format_file import DriveFormat, LayoutEdit
-from node.cluster.drives.layout_edits import set_drive_states
+from node.cluster.drives.format_file import DriveFormat
 from node.cluster.drives.members import MemberState
-from node.cluster.layout.advice import list_missing_room, suggest_code
-from node.cluster.layout.assessment import Facts, assess, estimate_bytes_to_move, format_code
+from node.cluster.layout.advice import list_missing_room
+from node.cluster.layout.assessment import (
+    Facts,
+    estimate_bytes_to_move,
+    format_code,
+    measure_moving_share,
+)
+from node.cluster.layout.recovery import list_lost_drives
 
-_CAPACITY_BITS = 10
-_OUTDATED = "the layout has changed since the plan was made, so it was not applied: plan it again"
+OUTDATED = "the layout has changed since the plan was made, so it was not applied: plan it again"
+_MIN_CAPACITY_SHARE = 0.95
+_MOVEMENT_FACTOR, _MOVEMENT_MARGIN_PERCENT = 1.5, 10
+_ID = re.compile(r"([0-9a-f]+)-([0-9]{1,24})-([0-9]{1,9})")
 _STATE_STEPS = {
     MemberState.ACTIVE: "keep {}",
     MemberState.LEAVING: "remove {} once it holds no data",
@@ -30,149 +51,97 @@ _STATE_STEPS = {
 }
 
 
-def round_capacities(facts: Facts) -> Facts:
-    """Free space varies slightly, which must not change the spares that a plan chooses before it is confirmed."""
-
-    def round_down(size: int) -> int:
-        shift = max(size.bit_length() - _CAPACITY_BITS, 0)
-        return size >> shift << shift
-
-    return {d: replace(f, capacity_bytes=round_down(f.capacity_bytes)) for d, f in facts.items()}
-
-
-def summarize(layout: DriveFormat, facts: Facts) -> models.LayoutSummary:
-    found, limits = assess(layout, facts), []
-    if drive := found.limiting_drive:
-        size = format_size(facts[drive.id].capacity_bytes)
-        limits.append(f"{drive} has room for {size} of shards, and fills first")
-    slots, weights = layout.slots_by_drive, layout.final_weights
-    freed = {n for n, pool in enumerate(layout.pools) if pool.is_retiring and not weights[n]}
-    spares = sum(
-        d.state in (MemberState.ACTIVE, MemberState.DRAINED)
-        and (d.id not in slots or slots[d.id][0] in freed)
-        for d in layout.drives
-    )
-    if spares:
-        limits.append("spare drives add no capacity; `holdfast layout set K+M` needs K+M of them")
-    return models.LayoutSummary(
-        codes=found.codes,
-        capacity_bytes=found.usable_bytes,
-        tolerance=models.Tolerance(
-            **asdict(found.tolerance), description=_describe_tolerance(found.tolerance)
-        ),
-        spare_drives=spares,
-        limits=tuple(limits),
-    )
-
-
-def list_advice(layout: DriveFormat, facts: Facts) -> tuple[str, ...]:
-    if (best := suggest_code(layout, facts)) is None:
-        return ()
-    size = format_size(best.usable_bytes)
-    tolerance = _describe_tolerance(best.tolerance)
-    return (f"`holdfast layout set {best.codes[0]}` gives {size}, and tolerates {tolerance}",)
-
-
-def _describe_tolerance(tolerance: ClusterTolerance) -> str:
-    def describe(nodes: int, drives: int) -> str:
-        text = format_count(drives, "failed drive") if drives else "no failure"
-        return f"{text} or {format_count(nodes, 'node')}" if nodes else text
-
-    reads = describe(tolerance.read_nodes, tolerance.read_drives)
-    writes = describe(tolerance.write_nodes, tolerance.write_drives)
-    return reads if reads == writes else f"{reads} for reads, {writes} for writes"
-
-
 def build_plan(
-    before: DriveFormat, after: DriveFormat, facts: Facts, warnings: Sequence[str] = ()
+    before: DriveFormat,
+    after: DriveFormat,
+    drives: Sequence[DriveReport],
+    warnings: Sequence[str] = (),
 ) -> models.LayoutPlan:
-    """The plan's id covers both layouts, the `warnings` and whether it is weaker."""
-    given_up = find_drives_given_up(before, after)
-    # Vacant slots can be filled again, and must not hide that new sets are weaker for good.
-    now, then = (
-        assess(set_drive_states(each, each.drives_by_id, MemberState.ACTIVE), facts).tolerance
-        for each in (before, after)
-    )
-    is_cancelled = before.coming_weights is not None and after.coming_weights is None
+    """This may plan a recovery, so keep it off the event loop."""
+    facts, given_up = derive_facts(drives), find_drives_given_up(before, after)
     online = [
         f"{before.drives_by_id[d]} is online, and objects lack its shards until they are rebuilt"
         for d in sorted(given_up & facts.keys())
     ]
-    weaker = bool(online) or (then.is_less_than(now) and not is_cancelled)
-    content = (_extract_structure(before), _extract_structure(after), warnings, weaker)
+    weaker = is_weaker(after, before)
+    if _is_cancelled(before, after):  # the goal's tolerance was never reached
+        weaker = weaker and is_weaker(after, replace(before, plan=before.undo_plan))
+    weaker = weaker or bool(online)
+    warnings = (*warnings, *online, *_list_write_outages(before, given_up, facts))
+    awaited = after.drives_by_id.keys() - list_lost_drives(after)
+    missing = list_missing_room(after, omit_lost_drives(after, facts), awaited)
+    members, result = list(_list_member_steps(before, after, given_up)), summarize(after, drives)
+    steps = (*members, *_list_data_steps(before, after))
+    shared = _list_shared_disks(before, after, drives)
+    active = [str(drive) for drive in after.drives if drive.state is MemberState.ACTIVE]
+    risks = warnings, weaker, len(missing), bool(shared)
+    content = members, bool(steps), active, result.codes, result.tolerance.description, risks
+    digest = blake2b(msgspec.msgpack.encode(content), digest_size=12).hexdigest()
     return models.LayoutPlan(
-        id=blake2b(msgspec.msgpack.encode(content), digest_size=12).hexdigest(),
+        id=f"{digest}-{result.capacity_bytes}-{_measure_most_movement_percent(before, after)}",
         revision=before.revision,
-        steps=(*_list_member_steps(before, after, given_up), *_list_set_steps(before, after)),
-        before=summarize(before, facts),
-        after=summarize(after, facts),
+        steps=steps,
+        before=summarize(before, drives),
+        after=result,
         bytes_to_move=estimate_bytes_to_move(before, after, facts),
+        share_to_move=measure_moving_share(after.current_plan, after.final_plan),
         weaker=weaker,
-        warnings=(
-            *warnings,
-            *online,
-            *_list_write_outages(before, given_up, facts),
-            *list_missing_room(after, omit_lost_drives(after, facts)),
-        ),
-        advice=list_advice(after, facts),
+        warnings=(*warnings, *shared, *missing),
     )
 
 
-def _list_write_outages(layout: DriveFormat, given_up: set[str], facts: Facts) -> Iterator[str]:
-    remaining = omit_lost_drives(layout, facts).keys() - given_up
-    for number, row in sorted({layout.slots_by_drive[d][:2] for d in given_up}):
-        pool = layout.pools[number]
-        if len(remaining.intersection(pool.sets[row])) < pool.geometry.write_quorum:
-            yield "too few drives remain for writes, which fail until a spare has been rebuilt"
-            return
-
-
 def require_confirmation(plan: models.LayoutPlan, wanted: models.LayoutChange) -> None:
-    if wanted.confirm != plan.id:
-        raise CodedError("PlanChanged", _OUTDATED)
+    seen, new = _ID.fullmatch(wanted.confirm), _ID.fullmatch(plan.id)
+    if not (
+        seen
+        and new
+        and new[1] == seen[1]
+        and int(new[2]) >= int(seen[2]) * _MIN_CAPACITY_SHARE
+        and int(new[3]) <= int(seen[3]) * _MOVEMENT_FACTOR + _MOVEMENT_MARGIN_PERCENT
+    ):
+        raise CodedError("PlanChanged", OUTDATED)
     if plan.weaker and not wanted.weaker:
         raise ClientError("the change lowers the fault tolerance: accept that with --weaker")
 
 
-def restrict_edit(edit: LayoutEdit, before: DriveFormat, after: DriveFormat) -> LayoutEdit:
-    """Returns an edit that has the planned result or none, even if another change is agreed first."""
-    planned = _extract_structure(before), _extract_structure(after)
-
-    def restricted(newest: DriveFormat) -> DriveFormat:
-        if _extract_structure(newest) == planned[1]:
-            return newest
-        changed = edit(newest)
-        old, new = _extract_structure(newest), _extract_structure(changed)
-        if old != new and (old, new) != planned:
-            raise CodedError("PlanChanged", _OUTDATED)
-        return changed
-
-    return restricted
+def _measure_most_movement_percent(before: DriveFormat, after: DriveFormat) -> int:
+    """A running change may reach its goal before the confirmation arrives."""
+    starts = (after.current_plan, before.final_plan)
+    return round(100 * max(measure_movement(start, after.final_plan) for start in starts))
 
 
-def omit_lost_drives(layout: DriveFormat, facts: Facts) -> Facts:
-    usable = (d.id for d in layout.drives if d.state is not MemberState.LOST)
-    return {d: facts[d] for d in usable if d in facts}
-
-
-def _extract_structure(layout: DriveFormat) -> object:
-    """Returns what a confirmation refers to. It omits addresses, voters, exact weights and the order of slots."""
-    pools = zip(layout.pools, layout.final_weights, strict=True)
-    return (
-        [(node.id, node.state) for node in layout.members],
-        [(drive.id, drive.node, drive.path, drive.state) for drive in layout.drives],
-        [(p.parity, sorted(p.drive_ids), p.is_retiring, weight > 0) for p, weight in pools],
-    )
+def _is_cancelled(before: DriveFormat, after: DriveFormat) -> bool:
+    return bool(before.undo_plan) and not after.undo_plan
 
 
 def find_drives_given_up(before: DriveFormat, after: DriveFormat) -> set[str]:
     """Returns the drives that stop serving their slots before their data has moved."""
 
     def find_serving(layout: DriveFormat) -> set[str]:
-        lost = {drive.id for drive in layout.drives if drive.state is MemberState.LOST}
-        return layout.slots_by_drive.keys() - lost
+        return {d for each in layout.sets_with_keys for d in each.drives} - list_lost_drives(layout)
 
     return find_serving(before) - find_serving(after)
+
+
+def _list_write_outages(layout: DriveFormat, given_up: set[str], facts: Facts) -> Iterator[str]:
+    remaining = omit_lost_drives(layout, facts).keys() - given_up
+    affected = (each for each in layout.sets_with_keys if given_up.intersection(each.drives))
+    if any(len(remaining.intersection(s.drives)) < s.geometry.write_quorum for s in affected):
+        yield "too few drives remain for writes, which fail until the lost shards are rebuilt"
+
+
+def _list_shared_disks(
+    before: DriveFormat, after: DriveFormat, drives: Sequence[DriveReport]
+) -> list[str]:
+    """Warns of new sets whose tolerance is less than their code suggests."""
+    disks = {drive.drive_id: drive.location.disk for drive in drives if drive.location.disk}
+    known, groups = {each.shape for each in before.final_plan}, defaultdict[str, set[str]](set)
+    for each in (each for each in after.final_plan if each.shape not in known):
+        used = [disks.get(drive) for drive in each.drives]
+        for drive, disk in zip(each.drives, used, strict=True):
+            if disk and used.count(disk) > 1:
+                groups[disk].add(drive)
+    return [f"{name_drives(after, d)} are on one disk, and fail together" for d in groups.values()]
 
 
 def _list_member_steps(
@@ -187,24 +156,27 @@ def _list_member_steps(
         state = new.state if new else MemberState.REMOVED
         if state is not drive.state and drive.node not in changed:
             yield _STATE_STEPS[MemberState.LOST if drive.id in given_up else state].format(drive)
-    yield from (f"add {d} as a spare" for d in after.drives if d.id not in before.drives_by_id)
+    yield from (f"add {d}" for d in after.drives if d.id not in before.drives_by_id)
 
 
-def _list_set_steps(before: DriveFormat, after: DriveFormat) -> Iterator[str]:
-    index = 0
-    for number, pool in enumerate(after.pools):
-        for row, ids in enumerate(pool.sets):
-            name = f"erasure set {index} ({format_code(pool.geometry)})"
-            index += 1
-            if number >= len(before.pools):
-                drives = ", ".join(sorted(str(after.drives_by_id[d]) for d in ids))
-                yield f"make {name} from {drives}"
-                continue
-            for old, new in zip(before.pools[number].sets[row], ids, strict=True):
-                if old != new:
-                    yield f"rebuild {before.drives_by_id[old]} on {after.drives_by_id[new]}"
-            was_kept, is_kept = before.final_weights[number], after.final_weights[number]
-            if is_kept and not was_kept:
-                yield f"keep {name}"
-            elif was_kept and not is_kept:
-                yield f"empty {name}; its remaining drives become spares"
+def _list_data_steps(before: DriveFormat, after: DriveFormat) -> Iterator[str]:
+    slots = (slot for each in after.sets for slot in each.slots)
+    if targets := {slot.drive for slot in slots if slot.id not in before.places_by_slot}:
+        yield f"rebuild the lost shards on {name_drives(after, targets)}"
+    if _is_cancelled(before, after):
+        yield "cancel the change, and move back the objects that have moved"
+    elif after.plan != before.plan:
+        nodes = {after.drives_by_id[drive].node for drive in after.planned_drives}
+        yield (
+            f"store the objects as {format_code(after.final_plan[0].geometry)} on "
+            f"{format_count(len(after.planned_drives), 'drive')} of {format_count(len(nodes), 'node')}"
+        )
+    spares = defaultdict[str, list[str]](list)
+    for drive in (each for each in after.drives if not each.is_evicted):
+        if drive.state is MemberState.ACTIVE and drive.id not in after.planned_drives:
+            if (old := before.drives_by_id.get(drive.id)) is None:
+                spares[f": {explain_spare(after, drive.node)}"].append(drive.id)
+            elif drive.id in before.planned_drives or (old.is_new and not drive.is_new):
+                spares[""].append(drive.id)
+    for reason, ids in spares.items():
+        yield f"keep {name_drives(after, ids)} as {'spares' if ids[1:] else 'a spare'}{reason}"

@@ -5,61 +5,83 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Mapping
 
+from erasure.key_ranges import POINTS, measure_moves
 from node.api.admin import models
 from node.api.console.health_summary import format_duration
 from node.app.maintenance import Maintenance
-from node.app.status.drive_facts import build_drive_facts
-from node.app.status.layout.plans import omit_lost_drives
+from node.app.status.layout.advisor import Outlook
+from node.app.status.layout.summary import name_drives
 from node.app.status.reports import NodeReport
+from node.app.status.sets import list_serving_views
 from node.cluster.drives.format_file import DriveFormat
 from node.cluster.drives.members import MemberState
-from node.cluster.layout.advice import list_missing_room
-from node.cluster.layout.assessment import Facts
-from node.cluster.layout.controller import LayoutController, is_changing
-from node.cluster.layout.recovery import list_absent_slots, recover
+from node.cluster.layout.assessment import measure_moving_share
+from node.cluster.layout.controller import is_changing
+from node.cluster.layout.drive_watch import DriveWatch
+from node.cluster.layout.recovery import list_lost_drives
 from node.cluster.layout.voters import find_wanted_voters
 
 
 def describe_progress(
-    layout: DriveFormat, maintenance: Maintenance, reports: Mapping[str, NodeReport]
+    layout: DriveFormat,
+    maintenance: Maintenance,
+    reports: Mapping[str, NodeReport],
+    outlook: Outlook,
 ) -> models.LayoutNotes:
     """`reports` are those of the online nodes."""
-    facts = omit_lost_drives(layout, build_drive_facts(reports))
-    vacant = list_absent_slots(layout)
-    unfilled = list_absent_slots(recover(layout, facts)) if vacant else []
-    drives = layout.drives_by_id
-    lost = (str(drives[d]) if drives[d].node in layout.nodes else drives[d].node for d in unfilled)
+    controller = maintenance.layout
+    lost = (layout.drives_by_id[d] for d in list_lost_drives(layout) & layout.planned_drives)
+    evicted = dict(_list_evicted(layout, controller.watch, reports))
     return models.LayoutNotes(
         pending=(
             *_list_change_steps(layout, maintenance),
-            *(f"a spare is taking over from {drives[d]}" for d in vacant if d not in unfilled),
             *_list_voter_steps(layout, reports),
-            *_list_drive_steps(layout, reports),
+            *_list_starting_spares(layout, reports),
         ),
-        rebuilding=tuple(_list_rebuilding_drives(maintenance)),
-        lost=tuple(dict.fromkeys(lost)),
-        problems=tuple(_list_problems(layout, maintenance.layout, facts)),
+        rebuilding=tuple(dict.fromkeys(_list_rebuilding_drives(layout, maintenance, reports))),
+        lost=tuple(sorted({str(d) if d.node in layout.nodes else d.node for d in lost})),
+        evicted=tuple(evicted),
+        problems=(
+            *outlook.missing,
+            *controller.takeover_problems,
+            *_list_coming_recoveries(layout, controller.watch, reports, outlook),
+        ),
+        notes=tuple(evicted.values()),
+        advice=outlook.hints,
+    )
+
+
+def measure_progress(layout: DriveFormat, moved_share: float) -> models.ChangeProgress:
+    """Takes the fraction of all objects that the running step has moved. It is slow with many sets."""
+    step = measure_moves(layout.former_ranges or layout.ranges, layout.ranges).total() / POINTS
+    left = measure_moving_share(layout.current_plan, layout.final_plan) + max(step - moved_share, 0)
+    total = measure_moving_share(layout.undo_plan, layout.final_plan) if layout.undo_plan else 0
+    return models.ChangeProgress(
+        share_left=min(left, 1), done=max(1 - left / total, 0) if total else None
     )
 
 
 def _list_change_steps(layout: DriveFormat, maintenance: Maintenance) -> Iterator[str]:
-    if layout.coming_weights is not None:
-        yield "the move of objects is being prepared"
-    elif layout.former_weights is not None:
-        yield "objects are moving to their new erasure sets"
-    elif is_changing(layout):
-        yield "the change is being completed"
-    else:
+    if not is_changing(layout):
         return
-    job = "rebuild" if layout.coming_weights else "rebalance"
-    if layout.is_placement_changing and maintenance.engine.scheduler.is_paused(job):
-        yield f"the {job} job is paused: run `holdfast jobs resume {job}`"
+    new = {d.id for d in layout.drives if d.is_new and d.state is MemberState.ACTIVE}
+    if online := set(filter(maintenance.layout.watch.is_online, new)):
+        yield f"planning with {name_drives(layout, online)}"
+    if new - online:
+        yield f"waiting for {name_drives(layout, new - online)} to come online"
+    if layout.is_placement_changing:
+        yield "objects are moving"
+        job = "rebalance" if layout.former_ranges else "rebuild"
+        if maintenance.engine.scheduler.is_paused(job):
+            yield f"the {job} job is paused: run `holdfast jobs resume {job}`"
+    elif not new:
+        yield "the change is being completed"
     leaving = [node.id for node in layout.members if node.state is MemberState.LEAVING]
     yield from (f"{node} is leaving: keep it running" for node in leaving)
     for drive in layout.drives:
         if drive.state is MemberState.LEAVING and drive.node not in leaving:
             yield f"{drive} is leaving: keep it connected"
-    yield from maintenance.layout.awaited
+    yield from (f"waiting: {reason}" for reason in maintenance.layout.awaited)
 
 
 def _list_voter_steps(layout: DriveFormat, reports: Mapping[str, NodeReport]) -> Iterator[str]:
@@ -69,13 +91,10 @@ def _list_voter_steps(layout: DriveFormat, reports: Mapping[str, NodeReport]) ->
         yield "the lock servers are moving to the nodes that hold data"
 
 
-def _list_drive_steps(layout: DriveFormat, reports: Mapping[str, NodeReport]) -> Iterator[str]:
+def _list_starting_spares(layout: DriveFormat, reports: Mapping[str, NodeReport]) -> Iterator[str]:
     """Omits offline nodes and failed spares, which would keep a change from ever ending."""
-    for drive in layout.drives:
-        if drive.state is MemberState.RELEASED and drive.node in reports:
-            yield f"{drive} is being emptied to become a spare"
     known = {(node, d.index): d for node, report in reports.items() for d in report.drives}
-    for drive in (each for each in layout.spares if each.node in reports):
+    for drive in (d for d in layout.spares if d.node in reports and not (d.is_new or d.is_evicted)):
         found = known.get((drive.node, drive.number))
         if (
             found is None
@@ -85,32 +104,52 @@ def _list_drive_steps(layout: DriveFormat, reports: Mapping[str, NodeReport]) ->
             yield f"{drive} is starting"
 
 
-def _list_rebuilding_drives(maintenance: Maintenance) -> Iterator[str]:
+def _list_rebuilding_drives(
+    layout: DriveFormat, maintenance: Maintenance, reports: Mapping[str, NodeReport]
+) -> Iterator[str]:
+    """Includes the slots that a drive has yet to create, so that `--wait` does not end before a rebuild begins."""
     cluster = maintenance.engine.cluster
-    for view in cluster.views:
+    for view in list_serving_views(cluster):
         for slot in sorted(cluster.rebuilding_slots(view) & cluster.online_slots(view)):
             yield f"{view.slots[slot].node}{view.slots[slot].path}"
+    online = {d.drive_id: d for r in reports.values() for d in r.drives if d.state == "online"}
+    complete = {s.id for drive in online.values() for s in drive.slots if not s.is_rebuilding}
+    serving = online.keys() - list_lost_drives(layout)
+    for each in (s for erasure_set in layout.sets_with_keys for s in erasure_set.slots):
+        is_replaced = layout.places_by_slot[each.id][0].view > 0
+        if is_replaced and each.drive in serving and each.id not in complete:
+            yield str(layout.drives_by_id[each.drive])
 
 
-def _list_problems(
-    layout: DriveFormat, controller: LayoutController, facts: Facts
+def _list_coming_recoveries(
+    layout: DriveFormat, watch: DriveWatch, reports: Mapping[str, NodeReport], outlook: Outlook
 ) -> Iterator[str]:
-    # A drive whose report is merely late has not failed.
-    delays_s = {
-        d: delay_s
-        for d in layout.slots_by_drive
-        if d not in facts and (delay_s := controller.watch.seconds_until_recovery(d)) is not None
-    }
-    vacant = list_absent_slots(layout)
-    if not delays_s and not vacant:
-        return
-    # Until its delay has passed, a drive is expected back, and has a remedy of its own.
-    awaited = [d for d in layout.slots_by_drive if delays_s.get(d) != 0 and d not in vacant]
-    yield from list_missing_room(layout, facts, awaited)
-    yield from controller.takeover_problems
-    kept = recover(layout, facts, delays_s).slots_by_drive
-    for drive_id, delay_s in delays_s.items():
-        drive = layout.drives_by_id[drive_id]
-        if drive_id not in kept and delay_s and drive.state is not MemberState.LOST:
-            when = "only" if math.isinf(delay_s) else f"in {format_duration(delay_s)}, or now"
-            yield f"a spare takes over from {drive} {when} with `holdfast drive remove {drive} --lost`"
+    delays_s = {}
+    for drive in layout.drives:
+        is_coming = drive.id in outlook.recoverable and drive.state is not MemberState.LOST
+        if is_coming and (delay_s := watch.seconds_until_recovery(drive.id)):
+            member = ("drive", str(drive)) if drive.node in reports else ("node", drive.node)
+            delays_s[member] = delay_s
+    for (kind, name), delay_s in delays_s.items():
+        when = "only" if math.isinf(delay_s) else f"in {format_duration(delay_s)}, or now"
+        yield f"{name} is rebuilt on other drives {when} with `holdfast {kind} remove {name} --lost`"
+
+
+def _list_evicted(
+    layout: DriveFormat, watch: DriveWatch, reports: Mapping[str, NodeReport]
+) -> Iterator[tuple[str, str]]:
+    """Yields the name and the remedy of each failed node and drive that no object depends on any more."""
+    needed = {slot.drive for each in layout.sets for slot in (*each.slots, *each.superseded)}
+    rebuilt = "its data has been rebuilt on other drives"
+    for drive in layout.spares:
+        node = drive.node
+        if not drive.is_evicted or drive.id in needed:
+            continue
+        if watch.is_online(drive.id):
+            yield str(drive), f"{drive} works again, and gets data once it has stayed online"
+        elif node in reports:
+            remedy = f"mount a new drive there, or run `holdfast drive remove {drive} --lost`"
+            yield str(drive), f"{drive} has failed, and {rebuilt}: {remedy}"
+        elif needed.isdisjoint(each.id for each in layout.drives_of(node)):
+            remedy = f"start it, or run `holdfast node remove {node} --lost`"
+            yield node, f"{node} is offline, and {rebuilt}: {remedy}"

@@ -1,23 +1,33 @@
-"""A name selects one node or drive, and a confirmed plan has exactly its result or none."""
+"""A name selects one node or drive, and a confirmed plan has its result or none."""
 
 from __future__ import annotations
 
+import asyncio
 import random
 from contextlib import suppress
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
 
-from node.app.status.layout import names, plans
-from node.app.status.pools import describe_pools
+from erasure.key_ranges import POINTS
+from erasure.planning.model import PlannedSet
+from node.api.admin import models
+from node.app.status.drive_facts import derive_facts
+from node.app.status.layout import names, plans, suggestions
+from node.app.status.layout.advisor import CachedResult
+from node.app.status.layout.progress import measure_progress
+from node.app.status.reports import DriveReport
 from node.base.config.volumes import Volume
 from node.base.errors import ClientError
 from node.cluster.drives.format_file import DriveFormat, new_format, new_pool
 from node.cluster.drives.layout_edits import derive_layout, put_drive, put_node
 from node.cluster.drives.members import LayoutDrive, LayoutNode
+from node.cluster.drives.set_edits import add_sets, begin_step, set_plan
 from node.cluster.layout import changes
-from node.cluster.layout.assessment import DriveFacts
+from node.runtime.system.drive_locations import DriveLocation
+from tests.fakes.in_process_cluster import InlineCpu
 
 
 def make_layout() -> DriveFormat:
@@ -34,8 +44,32 @@ def make_layout() -> DriveFormat:
     return layout
 
 
+TB = 10**12
 LAYOUT = make_layout()
-FACTS = {drive.id: DriveFacts(capacity_bytes=1 << 40) for drive in LAYOUT.drives}
+A, B, B0, B1, C0, C1 = LAYOUT.drives_by_id
+
+
+def report(drive: str, size: int = TB, **fields) -> DriveReport:
+    return DriveReport(0, "", drive, "online", size, size, reserve_bytes=0, **fields)
+
+
+DRIVES = [report(drive) for drive in LAYOUT.drives_by_id]
+FACTS = derive_facts(DRIVES)
+
+
+def make_plan(edit, layout=LAYOUT, drives=DRIVES) -> models.LayoutPlan:
+    return plans.build_plan(layout, edit(layout, derive_facts(drives)), drives)
+
+
+def is_confirmed(plan: models.LayoutPlan, seen: str) -> bool:
+    with suppress(ClientError):
+        plans.require_confirmation(plan, models.LayoutChange(confirm=seen, weaker=True))
+        return True
+    return False
+
+
+def plan_mirror(layout: DriveFormat, *drives: str) -> DriveFormat:
+    return set_plan(layout, (PlannedSet(drives=drives, parity=1, share=POINTS),))
 
 
 def test_names_select_one_drive() -> None:
@@ -48,49 +82,70 @@ def test_names_select_one_drive() -> None:
             names.find_drive(LAYOUT, text)
 
 
-def test_concurrent_change_never_alters_a_confirmed_plan() -> None:
-    edits = [partial(changes.set_code, facts=FACTS, k=k, m=m) for k, m in ((1, 1), (2, 2), (1, 0))]
-    for lost in (False, True):
-        edits += [partial(changes.remove_drive, facts=FACTS, drive_id=d, lost=lost) for d in FACTS]
-        edits += [
-            partial(changes.remove_node, facts=FACTS, node=n, lost=lost) for n in LAYOUT.nodes
-        ]
-    results = {}
-    for edit in edits:
-        with suppress(ClientError):
-            results[edit] = edit(LAYOUT)
-    assert len(results) > 15
-    for edit, planned in results.items():
-        assert plans.build_plan(LAYOUT, planned, FACTS).steps
-        confirmed = plans.restrict_edit(edit, LAYOUT, planned)
-        assert confirmed(LAYOUT) == planned == confirmed(planned)
-        assert confirmed(replace(LAYOUT, voters_revision=5)) == replace(planned, voters_revision=5)
-        for other in results.values():
-            with suppress(ClientError):
-                assert confirmed(other) == other
+def test_confirmation_applies_to_its_own_change_despite_jitter() -> None:
+    edits = [partial(changes.set_code, k=k, m=m) for k, m in ((1, 1), (2, 2), (1, 0))]
+    edits += [partial(changes.remove_drive, drive_id=drive, lost=True) for drive in FACTS]
+    edits += [lambda *both, node=node: changes.remove_nodes(*both, node) for node in LAYOUT.nodes]
+    rng, seen = random.Random(1), {edit: make_plan(edit).id for edit in edits}
+    for edit in edits * 3:
+        plan = make_plan(edit, drives=[report(d, TB - rng.randrange(10**9)) for d in FACTS])
+        assert 0 < len(plan.steps) <= 3
+        assert [each for each in edits if is_confirmed(plan, seen[each])] == [edit]
+
+
+def test_confirmation_does_not_cover_less_capacity_or_more_movement() -> None:
+    edit = partial(changes.set_code, k=2, m=2)
+    smaller = make_plan(edit, drives=[report(drive, TB * 9 // 10) for drive in FACTS])
+    for seen in (make_plan(edit).id, "yes", smaller.id + "9" * 5000):
+        assert not is_confirmed(smaller, seen)
+    one, both = (plans.build_plan(LAYOUT, plan_mirror(LAYOUT, d, C0), DRIVES) for d in (A, B0))
+    assert is_confirmed(one, both.id) and not is_confirmed(both, one.id)
 
 
 def test_vacant_slot_does_not_hide_a_weaker_set() -> None:
-    wide = changes.set_code(LAYOUT, FACTS, 2, 2)
-    wide = replace(wide, weights=wide.final_weights, coming_weights=None)
-    lost = changes.remove_drive(wide, FACTS, wide.pools[1].drive_ids[0], lost=True)
-    for n in range(1, 5):
-        lost = put_drive(lost, LayoutDrive(id=f"{n:02}" * 16, node="a:1", number=n, path=f"/s{n}"))
-    facts = {drive.id: DriveFacts(capacity_bytes=1 << 40) for drive in lost.drives}
-    plan = plans.build_plan(lost, changes.set_code(lost, facts, 2, 2), facts)
-    assert plan.weaker and plan.before.tolerance == plan.after.tolerance
+    lost = changes.remove_drive(LAYOUT, {A: FACTS[A]}, B, lost=True)
+    plan = plans.build_plan(lost, plan_mirror(lost, C0, C1), DRIVES)
+    assert plan.weaker and plan.before.tolerance.read_nodes == plan.after.tolerance.read_nodes
 
 
-def test_plan_survives_small_changes_of_free_space() -> None:
-    rng, found = random.Random(1), set()
-    for _ in range(10):
-        sizes = {d: DriveFacts(capacity_bytes=10**12 + rng.randrange(10**6)) for d in FACTS}
-        facts = plans.round_capacities(sizes)
-        found.add(plans.build_plan(LAYOUT, changes.set_code(LAYOUT, facts, 1, 1), facts).id)
-    assert len(found) == 1
+def test_giving_up_the_second_site_is_weaker() -> None:
+    layout = put_node(LAYOUT, replace(LAYOUT.nodes_by_id["b:1"], site="far"))
+    plan = plans.build_plan(layout, plan_mirror(layout, A, C0), DRIVES)
+    assert plan.weaker and "1 site" in plan.before.tolerance.description
+    assert not plans.build_plan(layout, plan_mirror(layout, B, C0), DRIVES).weaker
 
 
-def test_drained_pool_is_empty_only_once_its_nodes_do_not_vote() -> None:
-    drained = replace(changes.set_code(LAYOUT, FACTS, 2, 2), weights=(0, 1), coming_weights=None)
-    for voters, state in ((("a:1", "c:1"), "draining"), (("b:2", "c:1"), "empty")):
-        assert describe_pools(replace(drained, voters=voters), (), {})[0].state == state
+def test_only_the_used_folders_divide_a_file_system() -> None:
+    drives = [report(d, location=DriveLocation("one", "one")) for d in FACTS]
+    plan = make_plan(partial(changes.set_code, k=1, m=1), drives=drives)
+    sizes = plan.before.capacity_bytes, plan.after.capacity_bytes
+    assert sizes == pytest.approx((TB / 2, TB / 2), rel=0.05) and len(plan.warnings) == 1
+    assert not suggestions.suggest_spreading(LAYOUT, drives)
+
+
+def test_progress_covers_all_steps() -> None:
+    layout, found = add_sets(goal := plan_mirror(LAYOUT, A, C0), goal.plan), []
+    for _ in range(2):
+        layout = begin_step(replace(layout, former_ranges=None), {(0, 1): POINTS // 2})
+        found += [measure_progress(layout, moved).done for moved in (0, 0.25, 0.6)]
+    assert found == [0, 0.25, 0.5, 0.5, 0.75, 1]
+
+
+def test_advice_names_what_adds_capacity() -> None:
+    assert "layout set 1+1" in suggestions.suggest_spreading(LAYOUT, DRIVES)[0]
+    assert not suggestions.suggest_spreading(changes.set_code(LAYOUT, FACTS, 1, 1), DRIVES)
+    for size, place in ((TB, "on every node"), (3 * TB, "on a:1 adds")):
+        (line,) = suggestions.suggest_addition(LAYOUT, derive_facts([report(A), report(B, size)]))
+        assert place in line
+
+
+def test_polling_plans_once_for_each_state() -> None:
+    async def poll() -> list[str]:
+        cache = CachedResult(InlineCpu(), SimpleNamespace(monotonic=lambda: 0.0), "")
+        results, found = iter("abc"), []
+        for key in (1, 1, 1, 2, 2):
+            found.append(cache.get(key, results.__next__))
+            await cache.wait(10)
+        return found
+
+    assert asyncio.run(poll()) == ["", "a", "a", "", "b"]

@@ -1,0 +1,105 @@
+"""Caches the parts of the status that need planning, which can take seconds and runs in a thread."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Generic, TypeVar
+
+from node.app.status.drive_facts import derive_facts
+from node.app.status.layout import suggestions
+from node.app.status.layout.summary import omit_lost_drives
+from node.app.status.reports import DriveReport
+from node.cluster.drives.format_file import DriveFormat
+from node.cluster.layout.advice import list_missing_room
+from node.cluster.layout.drive_watch import DriveWatch
+from node.cluster.layout.recovery import list_lost_drives, recover
+from node.runtime.interfaces import Clock, CpuExecutor
+
+T = TypeVar("T")
+
+_MAX_AGE_S = 60.0  # free space changes a result too
+_COST_FACTOR = 100  # an open console spends at most this fraction of a core on repetitions
+
+
+class CachedResult(Generic[T]):
+    """Runs one computation at a time, and keeps the result for as long as its key stays the same."""
+
+    def __init__(self, cpu: CpuExecutor, clock: Clock, default: T) -> None:
+        self._cpu, self._clock = cpu, clock
+        self._default = self._value = default
+        self._key: object = None
+        self._expires_at = 0.0
+        self._task: asyncio.Task[None] | None = None
+
+    def get(self, key: object, compute: Callable[[], T]) -> T:
+        """Returns the default until the result is known."""
+        is_due = key != self._key or self._clock.monotonic() >= self._expires_at
+        if is_due and self._task is None:
+            self._task = asyncio.ensure_future(self._update(key, compute))
+        return self._value if key == self._key else self._default
+
+    async def wait(self, timeout_s: float) -> None:
+        if self._task is not None:
+            await asyncio.wait([self._task], timeout=timeout_s)
+
+    async def _update(self, key: object, compute: Callable[[], T]) -> None:
+        began, value = self._clock.monotonic(), self._default
+        try:
+            value = await self._cpu.run(compute)
+        finally:
+            age_s = max(_MAX_AGE_S, (self._clock.monotonic() - began) * _COST_FACTOR)
+            self._key, self._value, self._expires_at, self._task = key, value, began + age_s, None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Outlook:
+    recoverable: frozenset[str] = frozenset()  # the failed drives whose data fits on the others
+    missing: tuple[str, ...] = ()  # for the drives that are no longer expected back
+    hints: tuple[str, ...] = ()
+
+
+class LayoutAdvisor:
+    def __init__(self, cpu: CpuExecutor, clock: Clock) -> None:
+        self._outlook = CachedResult(cpu, clock, Outlook())
+        self._advice = CachedResult[tuple[str, ...]](cpu, clock, ())
+
+    def get_outlook(
+        self, layout: DriveFormat, drives: Sequence[DriveReport], watch: DriveWatch
+    ) -> Outlook:
+        # A drive whose report is merely late has not failed.
+        failed = watch.failed.intersection(layout.drives_by_id) - {d.drive_id for d in drives}
+        due = {d for d in failed if watch.seconds_until_recovery(d) == 0} | list_lost_drives(layout)
+        key = _build_key(layout, drives), failed, due
+        return self._outlook.get(key, partial(_compute_outlook, layout, drives, failed, due))
+
+    def get_advice(self, layout: DriveFormat, drives: Sequence[DriveReport]) -> tuple[str, ...]:
+        compute = partial(suggestions.list_advice, layout, drives)
+        return self._advice.get(_build_key(layout, drives), compute)
+
+    async def wait(self, timeout_s: float) -> None:
+        """Waits for the results that were last requested."""
+        await asyncio.gather(self._outlook.wait(timeout_s), self._advice.wait(timeout_s))
+
+
+def _build_key(layout: DriveFormat, drives: Sequence[DriveReport]) -> object:
+    """The steps of a change leave it as it is."""
+    online = {drive.drive_id for drive in drives}
+    return layout.final_plan, bool(layout.plan), layout.members, layout.drives, online
+
+
+def _compute_outlook(
+    layout: DriveFormat, drives: Sequence[DriveReport], failed: frozenset[str], due: Collection[str]
+) -> Outlook:
+    if not failed and not due:
+        is_settled = not layout.plan and not any(drive.is_new for drive in layout.drives)
+        return Outlook(hints=suggestions.suggest_spreading(layout, drives) if is_settled else ())
+    facts = omit_lost_drives(layout, derive_facts(drives))
+    # Until its delay has passed, a drive is expected back, and has a remedy of its own.
+    awaited = layout.drives_by_id.keys() - due
+    return Outlook(
+        recoverable=failed - recover(layout, facts, failed).planned_drives,
+        missing=tuple(list_missing_room(layout, facts, awaited)) if due else (),
+    )

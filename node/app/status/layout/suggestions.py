@@ -1,0 +1,91 @@
+"""Suggests commands and hardware that would improve a layout. This plans, so keep it off the event loop."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+
+from erasure.planning.capacity import compute_capacity_bound
+from erasure.planning.model import Drive
+from erasure.planning.spread import list_options
+from node.app.status.drive_facts import derive_facts
+from node.app.status.layout.summary import describe_tolerance, is_weaker, join_names, summarize
+from node.app.status.reports import DriveReport
+from node.base.config.sizes import format_size
+from node.base.errors import ClientError
+from node.cluster.drives.format_file import DriveFormat
+from node.cluster.layout import planning
+from node.cluster.layout.advice import suggest_code
+from node.cluster.layout.assessment import Facts, assess, measure_intended_spread
+
+_MUCH_MORE = 1.2
+_MIN_USED_SHARE = 0.25  # of the space of an addition that helps
+_NEARLY_BEST = 0.95
+
+
+def list_advice(layout: DriveFormat, drives: Sequence[DriveReport]) -> tuple[str, ...]:
+    return *suggest_codes(layout, drives), *suggest_addition(layout, derive_facts(drives))
+
+
+def suggest_codes(layout: DriveFormat, drives: Sequence[DriveReport]) -> tuple[str, ...]:
+    facts = derive_facts(drives)
+    if (best := suggest_code(layout, facts)) is None:
+        return suggest_spreading(layout, drives)
+    size, tolerance = format_size(best.usable_bytes), describe_tolerance(best)
+    line = f"`holdfast layout set {best.codes[0]}` gives {size}, and tolerates {tolerance}"
+    is_same = best.codes == assess(layout, facts).codes
+    return (line,) if is_same else (*suggest_spreading(layout, drives), line)
+
+
+def suggest_spreading(layout: DriveFormat, drives: Sequence[DriveReport]) -> tuple[str, ...]:
+    """Notes if the present code could hold much more, as in a new cluster on unequal drives."""
+    facts, now = derive_facts(drives), summarize(layout, drives)
+    wanted_bytes = now.capacity_bytes * _MUCH_MORE
+    if not layout.planned_drives <= facts.keys():
+        return ()
+    with suppress(ClientError):
+        code = planning.require_one_code(layout)
+        if planning.choose_for_code(layout, facts, code)[1].bound_bytes > wanted_bytes:
+            planned = planning.plan_code(layout, facts, code)
+            size_bytes = assess(planned, facts).usable_bytes
+            if size_bytes > wanted_bytes and not is_weaker(planned, layout):
+                return (
+                    f"`holdfast layout set {now.codes[0]}` uses the drives by their size, and raises the "
+                    f"capacity from {format_size(now.capacity_bytes)} to {format_size(size_bytes)}",
+                )
+    return ()
+
+
+def suggest_addition(layout: DriveFormat, facts: Facts) -> Iterator[str]:
+    """Names the smallest addition of drives like the largest one that adds capacity at the same tolerance."""
+    code, *others = {each.geometry for each in layout.final_plan}
+    spread, drives = measure_intended_spread(layout), planning.list_usable_drives(layout, facts)
+    if not code.m and len(drives) == 1:
+        yield "a second drive (`holdfast drive add`) allows a mirror (`holdfast layout set 1+1`)"
+    if not spread.read_nodes:
+        used = {layout.drives_by_id[drive].node for drive in layout.planned_drives}
+        drives = [drive for drive in drives if drive.node in used]
+    options = [each for each in list_options(drives, code) if each.spread.covers(spread)]
+    if others or not code.m or not options:
+        return
+    now = max(options, key=lambda each: each.bound_bytes)
+    size_bytes = max(drive.capacity_bytes for drive in drives)
+
+    def measure_gain(*added: Drive) -> int:
+        return compute_capacity_bound([*drives, *added], code, now.limits) - now.bound_bytes
+
+    new = {d.node: dataclasses.replace(d, id="", capacity_bytes=size_bytes) for d in drives}
+    gains = {node: measure_gain(drive) for node, drive in new.items()}
+    gain_bytes, helpful_bytes = max(gains.values()), size_bytes * code.k / code.n * _MIN_USED_SHARE
+    best = [node for node, gain in gains.items() if gain >= gain_bytes * _NEARLY_BEST]
+    place = f"one of {join_names(best)}" if best[1:] else best[0]
+    if gain_bytes < helpful_bytes:
+        place, gain_bytes = "every node", measure_gain(*new.values())
+    elif best[1:] and len(best) == len(new):
+        place = "any node"
+    line = f"another drive of {format_size(size_bytes)} on {place} adds up to {format_size(gain_bytes)}"
+    if place == "every node" and not spread.read_sites:
+        gain_bytes = measure_gain(dataclasses.replace(new[best[0]], node=""))
+        line += f"; a new node with one such drive adds up to {format_size(gain_bytes)}"
+    yield line

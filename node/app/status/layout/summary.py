@@ -1,0 +1,109 @@
+"""Describes what a layout provides, and what limits its capacity."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import asdict
+
+from erasure.planning.capacity import measure_loads
+from node.api.admin import models
+from node.api.console.health_summary import format_count
+from node.app.status.drive_facts import derive_facts
+from node.app.status.reports import DriveReport
+from node.base.config.sizes import format_size
+from node.cluster.drives.format_file import DriveFormat
+from node.cluster.drives.layout_edits import set_drive_states
+from node.cluster.drives.members import MemberState
+from node.cluster.layout.assessment import Assessment, Facts, assess
+
+_MAX_NAMES = 4
+_WELL_USED = 0.85
+
+
+def summarize(layout: DriveFormat, drives: Sequence[DriveReport]) -> models.LayoutSummary:
+    facts = derive_facts(drives, layout.planned_drives)
+    found = assess(layout, facts)
+    active = (d.id for d in layout.drives if d.state is MemberState.ACTIVE and not d.is_evicted)
+    return models.LayoutSummary(
+        codes=found.codes,
+        capacity_bytes=found.usable_bytes,
+        tolerance=models.Tolerance(
+            **asdict(found.tolerance),
+            read_sites=found.spread.read_sites,
+            write_sites=found.spread.write_sites,
+            description=describe_tolerance(found),
+        ),
+        spare_drives=len(set(active) - layout.planned_drives),
+        limits=tuple(_list_limits(layout, facts, found)),
+    )
+
+
+def _list_limits(layout: DriveFormat, facts: Facts, found: Assessment) -> Iterator[str]:
+    if found.limiting_drive is None:
+        return
+    unused = {
+        drive: facts[drive].capacity_bytes - round(load * found.usable_bytes)
+        for drive, load in measure_loads(layout.final_plan).items()
+        if drive in facts and load * found.usable_bytes < facts[drive].capacity_bytes * _WELL_USED
+    }
+    if not unused:
+        yield "the size of the drives, which fill evenly"
+        return
+    yield (
+        f"{found.limiting_drive} fills first, and leaves {format_size(sum(unused.values()))} "
+        f"unused on {name_drives(layout, unused)}"
+    )
+
+
+def explain_spare(layout: DriveFormat, node: str) -> str:
+    """Returns why a new drive of `node` gets no data."""
+    found = assess(layout, {})
+    code = found.codes[0]
+    nodes = [Counter(layout.drives_by_id[d].node for d in p.drives) for p in layout.final_plan]
+    if found.codes[1:]:
+        return "the erasure sets have several codes; choose one with `holdfast layout set K+M`"
+    if not layout.final_plan[0].parity:
+        return f"{code} has no parity, so each further drive would add to the risk"
+    if found.spread.read_nodes:
+        shards = format_count(max(max(each.values()) for each in nodes), "shard")
+        return f"at {code} a node holds at most {shards} of an object, so other nodes limit the capacity"
+    if not any(node in each for each in nodes):
+        return f"at {code} requests would then depend on one more node"
+    return f"at {code} the capacity would hardly grow"
+
+
+def describe_tolerance(found: Assessment) -> str:
+    def describe(drives: int, nodes: int, sites: int) -> str:
+        counts = {"failed drive": drives, "node": nodes, "site": sites}
+        return " or ".join(format_count(n, what) for what, n in counts.items() if n) or "no failure"
+
+    tolerance, spread = found.tolerance, found.spread
+    reads = describe(tolerance.read_drives, spread.read_nodes, spread.read_sites)
+    writes = describe(tolerance.write_drives, spread.write_nodes, spread.write_sites)
+    return reads if reads == writes else f"{reads} for reads, {writes} for writes"
+
+
+def is_weaker(after: DriveFormat, before: DriveFormat) -> bool:
+    """Ignores vacant slots: they can be filled again, and must not hide that new sets are weaker for good."""
+    now, then = (
+        assess(set_drive_states(each, each.drives_by_id, MemberState.ACTIVE), {})
+        for each in (before, after)
+    )
+    return then.tolerance.is_less_than(now.tolerance) or not then.spread.covers(now.spread)
+
+
+def omit_lost_drives(layout: DriveFormat, facts: Facts) -> Facts:
+    usable = (d.id for d in layout.drives if d.state is not MemberState.LOST)
+    return {d: facts[d] for d in usable if d in facts}
+
+
+def name_drives(layout: DriveFormat, ids: Iterable[str]) -> str:
+    return join_names(str(layout.drives_by_id[drive]) for drive in ids)
+
+
+def join_names(names: Iterable[str]) -> str:
+    listed = sorted(set(names))
+    if len(listed) <= _MAX_NAMES:
+        return ", ".join(listed)
+    return f"{', '.join(listed[: _MAX_NAMES - 1])} and {len(listed) - _MAX_NAMES + 1} more"
