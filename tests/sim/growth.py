@@ -8,6 +8,7 @@ from random import Random
 from node.base.errors import ClientError, Unavailable
 from node.cluster.drives.members import MemberState
 from node.cluster.layout.controller import is_changing
+from tests.sim.drive_loss import fail_drive
 from tests.sim.scenario import BUCKET, Plan, Workload
 from tests.sim.world import SimulatedCluster
 
@@ -47,6 +48,7 @@ class Operator:
         self.clients = Clients(world)
         self.rng = Random(f"{world.seed}/operator")
         self.running = list(world.boxes)
+        self.failed_paths: set[str] = set()
         self._layout = None
 
     @property
@@ -64,19 +66,23 @@ class Operator:
     def find_drive(self, path: str) -> str:
         return next(drive.id for drive in self.layout.drives if drive.path == path)
 
-    async def add_drive(self, number: int) -> None:
+    async def add_drive(self, number: int, **options) -> None:
         world = self.world
-        path, drives = world.add_drive(number), world.boxes[number].node.formation.drives
+        path, drives = world.add_drive(number, **options), world.boxes[number].node.formation.drives
         await world.on(number, drives.add(path, deadline=world.now + 30))
 
-    async def add_node(self, drives: int = 1) -> None:
+    async def add_node(self, drives: int = 1, **options) -> None:
         world = self.world
-        world.add_machine(drives=drives)
+        world.add_machine(drives=drives, **options)
         number = max(world.boxes)
         await world.join(number, via=self.running[0])
         self.running.append(number)
         await world.until(lambda: self._is_ready(number), 120)
         self.clients.nodes.append(number)
+
+    def fail_drive(self, number: int, disk: int) -> None:
+        self.failed_paths.add(f"/node{number}/disk{disk}")
+        fail_drive(self.world.drive(number, disk), hangs=False)
 
     def switch_off(self, number: int) -> None:
         self.world.power_off(number)
@@ -155,12 +161,13 @@ class Operator:
             return f"changing: {[(m.layout.awaited, m.rebalancer.status.problem) for m in every]}"
         running = {world.boxes[number].name for number in self.running}
         for drive in (each for each in layout.drives if each.node in running):
-            if drive.state is MemberState.RELEASED:
-                return f"{drive} is not emptied"
-            if drive.state is MemberState.ACTIVE and drive.id in layout.slots_by_drive:
-                process = world.room.drives[drive.path].process
-                if not process or not process.catalog or process.catalog.rebuilding:
+            if drive.state is MemberState.ACTIVE and drive.path not in self.failed_paths:
+                catalogs = world.room.drives[drive.path].catalogs.items()
+                complete = {slot.hex() for slot, catalog in catalogs if not catalog.rebuilding}
+                if not complete >= {slot.id for slot in layout.slots_by_drive.get(drive.id, ())}:
                     return f"{drive} is not rebuilt"
+        if any(each.superseded for each in layout.sets):
+            return "superseded slots are kept"
         holders = {layout.drives_by_id[d].node for d in layout.slots_by_drive} & running
         return "" if set(layout.voters) & running == holders else f"{layout.voters} are the voters"
 

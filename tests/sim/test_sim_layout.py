@@ -5,17 +5,23 @@ from dataclasses import replace
 
 import pytest
 
-from node.cluster.layout.changes import remove_drive, remove_node, set_code
+from node.base.limits import GIB, MIB
+from node.cluster.layout import steps
+from node.cluster.layout.changes import cancel, remove_drive, remove_nodes, set_code
 from tests.sim.drive_loss import fail_drive
 from tests.sim.growth import Operator
+from tests.sim.load import BUCKET
 from tests.sim.world import SimulatedCluster, simulate
 
 pytestmark = pytest.mark.system
 DRIVE_DELAY_S, NODE_DELAY_S = 20.0, 45.0
+SMALL_DRIVE_BYTES = 32 * MIB
 
 
-def operate(story, *, seed=1, has_faults=False, **cluster):
+def operate(story, *, seed=1, has_faults=False, capacity_bytes=8 * GIB, **cluster):
     async def scenario(world):
+        for drive in world.room.drives.values():
+            drive.disk.limit(capacity_bytes)
         await world.start()
         operator = Operator(world, has_faults=has_faults)
         await operator.clients.prepare()
@@ -27,27 +33,27 @@ def operate(story, *, seed=1, has_faults=False, **cluster):
 
 
 async def grow_and_shrink(operator):
-    for _ in range(2):
-        await operator.add_drive(1)
+    await operator.add_drive(1, capacity_bytes=8 * GIB)
     await operator.change(set_code, 1, 1)
-    assert operator.slot_paths == ["/node1/disk2", "/node1/disk3"]
-    for _ in range(2):
-        await operator.add_node()
+    await operator.add_drive(1, capacity_bytes=12 * GIB)
+    await operator.wait_for_end()
+    assert len(operator.slot_paths) == 3
+    for _ in range(3):
+        await operator.add_node(capacity_bytes=16 * GIB)
     await operator.change(set_code, 2, 1)
-    assert operator.slot_paths == ["/node1/disk1", "/node2/disk1", "/node3/disk1"]
-    await operator.add_node()
+    assert len(operator.layout.voters) == 4
     assert operator.has_faults or operator.clients.failures == []
 
     operator.switch_off(2)
-    await operator.change(remove_node, "node2:9002", lost=True)
-    assert operator.slot_paths == ["/node1/disk1", "/node3/disk1", "/node4/disk1"]
+    await operator.change(remove_nodes, "node2:9002", lost=True)
+    assert "/node2/disk1" not in operator.slot_paths
 
     lost_at = len(operator.clients.failures)
-    await operator.change(set_code, 1, 1)
     operator.clients.nodes = [1]
+    await operator.change(remove_nodes, "node3:9002", "node4:9002")
     for number in (3, 4):
-        await operator.change(remove_node, f"node{number}:9002")
         operator.switch_off(number)
+    await operator.begin(set_code, 1, 1)
     await operator.change(remove_drive, operator.find_drive("/node1/disk1"))
     assert sorted(drive.path for drive in operator.layout.drives) == operator.slot_paths
     assert operator.layout.nodes == operator.layout.voters == ("node1:9002",)
@@ -55,14 +61,34 @@ async def grow_and_shrink(operator):
     assert operator.has_faults or [each for each in later if " at 2:" not in each] == []
 
 
-async def add_sets_and_empty_one(operator):
-    """Some keys stay in their set, and others move twice."""
-    for number in (1, 2, 3, 1, 2, 3):
-        await operator.add_drive(number)
-    await operator.change(set_code, 2, 1)
-    assert len(operator.slot_paths) == 9
-    await operator.change(remove_drive, operator.find_drive("/node2/disk2"))
-    assert len(operator.slot_paths) == 6 and len(operator.layout.spares) == 2
+async def cancel_a_fourth_node(operator):
+    """Some keys stay in their set, and others return to it."""
+    before = operator.slot_paths
+    await operator.add_node(capacity_bytes=8 * GIB)
+    await operator.world.until(lambda: operator.layout.former_ranges, 60)
+    await operator.change(cancel)
+    assert operator.slot_paths == before and len(operator.layout.sets) == 1
+
+
+async def grow_when_full(operator):
+    world, rng, stored = operator.world, operator.rng, {}
+    for number in range(1000):
+        path, body = f"/{BUCKET}-full/{number}", rng.randbytes(rng.choice((90_000, 700_000)))
+        if not number:
+            await world.client.request(1, "PUT", f"/{BUCKET}-full")
+        if (response := await world.client.request(1, "PUT", path, body=body)).status != 200:
+            break
+        stored[path] = body
+    assert response.status == 507 and len(stored) > 20
+    await operator.add_node(capacity_bytes=SMALL_DRIVE_BYTES)
+    await operator.wait_for_end()
+    assert len(operator.slot_paths) == 4
+    for name, content in stored.items():
+        assert (await world.client.request(4, "GET", name)).body == content
+    until = world.now + 300
+    while (await world.client.request(1, "PUT", path, body=body)).status != 200:
+        assert world.now < until, "the old drives have not freed any space"
+        await asyncio.sleep(5)
 
 
 def test_planned_changes_fail_no_request():
@@ -72,10 +98,15 @@ def test_planned_changes_fail_no_request():
 @pytest.mark.parametrize(
     "seed", [1, *(pytest.param(seed, marks=pytest.mark.full) for seed in range(2, 21))]
 )
-@pytest.mark.parametrize(("story", "nodes"), [(grow_and_shrink, 1), (add_sets_and_empty_one, 3)])
-def test_nodes_freeze_and_lose_power_at_each_revision(story, nodes, seed):
-    workers = 2 if seed % 4 == 3 else 1
-    operate(story, seed=seed, has_faults=True, nodes=nodes, drives=1, workers=workers)
+@pytest.mark.parametrize("story", [grow_and_shrink, cancel_a_fourth_node, grow_when_full])
+def test_nodes_freeze_and_lose_power_at_each_revision(story, seed, monkeypatch):
+    options = {"nodes": 1 if story is grow_and_shrink else 3, "workers": 2 if seed % 4 == 3 else 1}
+    if story is grow_when_full:
+        options["capacity_bytes"] = SMALL_DRIVE_BYTES
+    if story is cancel_a_fourth_node:
+        monkeypatch.setattr(steps, "MIN_STEP_BYTES", 1)
+        monkeypatch.setattr(steps, "STEPS_FOR_ALL_KEYS", 2)
+    operate(story, seed=seed, has_faults=True, drives=1, **options)
 
 
 @pytest.fixture
@@ -85,42 +116,45 @@ def short_delays(monkeypatch):
     monkeypatch.setattr(SimulatedCluster, "settings", lambda *a: replace(build(*a), **delays))
 
 
-async def expect_takeover(operator, delay_s, path):
+async def expect_recovery(operator, delay_s, path):
     await asyncio.sleep(delay_s - 1)
-    assert path not in operator.slot_paths
-    await operator.world.until(lambda: path in operator.slot_paths, 20)
+    assert path in operator.slot_paths
+    await operator.world.until(lambda: path not in operator.slot_paths, 30)
     await operator.wait_for_end()
 
 
 @pytest.mark.usefixtures("short_delays")
-def test_a_spare_completes_a_mirror():
+def test_the_other_drives_complete_a_mirror():
     async def story(operator):
-        await operator.add_drive(1)
-        fail_drive(operator.world.drive(1, 1), hangs=False)
-        await expect_takeover(operator, DRIVE_DELAY_S, "/node1/disk3")
+        await operator.add_drive(1, capacity_bytes=8 * GIB)
+        await operator.wait_for_end()
+        operator.fail_drive(1, 1)
+        await expect_recovery(operator, DRIVE_DELAY_S, "/node1/disk1")
 
     operate(story, nodes=1, drives=2)
 
 
 @pytest.mark.usefixtures("short_delays")
-def test_a_spare_node_takes_over_and_the_failed_leader_returns():
+def test_the_leader_fails_during_a_step_and_gets_data_again_when_it_returns():
     async def story(operator):
-        await operator.add_node(drives=2)
+        await operator.add_node(capacity_bytes=8 * GIB)
+        await operator.world.until(lambda: operator.layout.former_ranges, 60)
         operator.switch_off(1)
-        await expect_takeover(operator, NODE_DELAY_S, "/node4/disk2")
+        await expect_recovery(operator, NODE_DELAY_S, "/node1/disk1")
         operator.world.power_on(1)
+        operator.running.append(1)
         operator.clients.nodes.append(1)
-        await asyncio.sleep(15)
-        operator.clients.nodes.remove(1)
-        await operator.change(remove_node, "node1:9002")
+        await operator.world.until(lambda: "/node1/disk1" in operator.slot_paths, 90)
+        await operator.wait_for_end()
 
-    operate(story, nodes=3, drives=2)
+    operate(story, nodes=3, drives=1)
 
 
 @pytest.mark.usefixtures("short_delays")
 def test_no_drive_is_given_up_while_its_set_has_no_write_quorum():
     async def story(operator):
-        await operator.add_drive(1)
+        await operator.add_drive(1, capacity_bytes=8 * GIB)
+        await operator.change(cancel)
         world, before = operator.world, operator.slot_paths
         for disk in (1, 2):
             fail_drive(world.drive(1, disk), hangs=False)

@@ -114,25 +114,6 @@ def replace_drive(layout: DriveFormat, old: str, new: str, path: str) -> DriveFo
     return put_drive(drop_drives(layout, [old]), successor)
 
 
-def start_move(cluster: DriveFormat, weights: tuple[int, ...]) -> DriveFormat:
-    """Without a stored layout, places keys by `weights`, and keeps the old weights until they have moved."""
-    return replace(
-        cluster,
-        placement=cluster.placement + 1,
-        weights=weights,
-        former_weights=cluster.weights,
-        coming_weights=None,
-    )
-
-
-def drop_pool(cluster: DriveFormat, number: int) -> DriveFormat:
-    """Removes a pool that holds no keys from a format without a stored layout."""
-    assert not cluster.may_hold_keys(number) and not cluster.final_weights[number]
-    pools = list(cluster.pools)
-    pools[number] = replace(pools[number], removed=True)
-    return replace(cluster, pools=tuple(pools))
-
-
 def drop_departed_members(layout: DriveFormat) -> DriveFormat:
     """Removes the leaving and lost drives without a slot, and such nodes without a slot or a vote.
 

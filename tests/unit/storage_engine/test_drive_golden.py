@@ -263,8 +263,9 @@ def test_format_json_version_4_lists_nodes_and_drives_by_id() -> None:
     value = decode_format(text)
     assert encode_format(value) == text and value.voters == ("node1:9002", "node2:9002")
     assert value.nodes_by_id["node2:9002"].address == "10.0.0.2:9002"
-    assert (value.former_ranges, value.ranges) == (((0, 0),), ((0, 0), (3 << 38, 1)))
-    assert "/spare" in {value.drives_by_id[drive].path for drive in value.sets[1].drives}
+    assert value.former_ranges == ((0, 0), (733007751850, 1))
+    assert value.ranges == ((0, 0), (458129844906, 2), (733007751850, 1))
+    assert "/spare" in {value.drives_by_id[drive].path for drive in value.sets[-1].drives}
     layout.check_format_version(text)
 
 
