@@ -12,12 +12,22 @@ from erasure.planning.model import Drive, Limits, Plan
 
 def measure_loads(plan: Plan) -> dict[str, float]:
     """Returns the bytes that each drive stores per byte of object data."""
-    loads: dict[str, float] = defaultdict(float)
+    # Shares are added as integers, so that splitting a set does not change a load by a rounding error.
+    shares: dict[tuple[str, int], int] = defaultdict(int)
     for each in plan:
-        load = each.share / POINTS / each.geometry.k
+        k = each.geometry.k
         for drive in each.drives:
-            loads[drive] += load
+            shares[drive, k] += each.share
+    loads: dict[str, float] = defaultdict(float)
+    for (drive, k), share in shares.items():
+        loads[drive] += share / POINTS / k
     return dict(loads)
+
+
+def measure_capacity(drives: Sequence[Drive], plan: Plan) -> int:
+    """Returns the object data at which the first drive is full."""
+    loads = measure_loads(plan)
+    return int(min(d.capacity_bytes / loads[d.id] for d in drives if d.id in loads))
 
 
 def compute_capacity_bound(drives: Sequence[Drive], geometry: Geometry, limits: Limits) -> int:
