@@ -19,7 +19,7 @@ import threading
 from node.base.config.drive_reserve import DriveReserve
 from node.base.limits import DRIVE_CACHE_BYTES
 from node.runtime.system.queued_stderr import drain_stderr, queue_stderr
-from node.storage_engine.ack_record import BYTES, AckRecord
+from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.drive_opening import DriveOptions
 from node.storage_engine.message_reader import FramingError
 from node.storage_engine.multi_worker_server import MultiWorkerServer
@@ -49,7 +49,8 @@ def main(arguments: list[str]) -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     connection = socket.socket(fileno=int(given["socket"]))
     arena = _map_shared_memory(int(given["arena"]), int(given["arena_bytes"]))
-    ack_record = AckRecord(_map_shared_memory(int(given["witness"]), BYTES))
+    # 0 maps all of it. An older node passes only one page.
+    ack_record = AckRecord(_map_shared_memory(int(given["witness"]), 0))
     gc.freeze()
     gc.set_threshold(50_000, 20, 100)  # avoids several collections per listing page
     status = 0

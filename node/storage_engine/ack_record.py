@@ -11,32 +11,55 @@ import mmap
 import struct
 import threading
 import time
+from collections.abc import Container, Iterator
 
-BYTES = 4096
+_PAGE_BYTES = 4096
+BYTES = 256 * _PAGE_BYTES  # a page for each slot; unused ones take no memory
+_UNUSED, _RELEASED = bytes(16), b"\xff" * 16  # in place of a slot's id
 
 _DRIVE = struct.Struct("=16s")
 _NUMBER = struct.Struct("=Q")
 _TIME = struct.Struct("=d")
 _FILE = struct.Struct("=16sd")
 _DURABLE_AT, _DOUBTED_AT, _COUNT_AT, _CHECKED_AT, _FILES_AT = 16, 24, 32, 40, 64
-_FILES = (BYTES - _FILES_AT) // _FILE.size
+_FILES = (_PAGE_BYTES - _FILES_AT) // _FILE.size
 
 
 class AckRecord:
-    """The acknowledgement record of one drive. Used by one process at a time, from any thread."""
+    """The acknowledgement record of one slot. Used by one process at a time, from any thread."""
 
-    def __init__(self, memory: mmap.mmap | None = None) -> None:
-        """`memory` is BYTES of memory shared with this drive's other processes; private memory by default."""
-        self._memory = memory if memory is not None else mmap.mmap(-1, BYTES)
+    def __init__(self, memory: mmap.mmap | memoryview | None = None) -> None:
+        """`memory` is shared with this drive's other processes. The top slot's has the other slots' pages too."""
+        self._memory = memoryview(memory if memory is not None else mmap.mmap(-1, BYTES))
         self.acknowledged = 0  # sequence number of the last write that this process acknowledged
         self._lock = threading.Lock()
 
     def bind_to_drive(self, drive_id: bytes, *, empty: bool) -> None:
         """Clears the record if it belongs to another drive, or if this drive is legitimately `empty`."""
         if empty or _DRIVE.unpack_from(self._memory)[0] != drive_id:
-            self._memory[:] = bytes(BYTES)
+            self._memory[_DRIVE.size : _PAGE_BYTES] = bytes(_PAGE_BYTES - _DRIVE.size)
             self.acknowledged = 0
             _DRIVE.pack_into(self._memory, 0, drive_id)
+
+    def for_slot(self, slot_id: bytes) -> AckRecord:
+        """Returns another slot's record. If no page is free, the slot repeats its rollback check in each process."""
+        pages = dict(self._list_pages())
+        record = AckRecord(pages.get(slot_id) or pages.get(_RELEASED) or pages.get(_UNUSED))
+        record.bind_to_drive(slot_id, empty=False)
+        return record
+
+    def keep_slots(self, slot_ids: Container[bytes]) -> None:
+        """Releases the pages of all others."""
+        for owner, page in self._list_pages():
+            if owner != _UNUSED and owner not in slot_ids:
+                _DRIVE.pack_into(page, 0, _RELEASED)
+
+    def _list_pages(self) -> Iterator[tuple[bytes, memoryview]]:
+        for at in range(_PAGE_BYTES, len(self._memory), _PAGE_BYTES):
+            owner = _DRIVE.unpack_from(self._memory, at)[0]
+            yield owner, self._memory[at : at + _PAGE_BYTES]
+            if owner == _UNUSED:
+                return
 
     @property
     def synced_sequence_number(self) -> int:
@@ -76,6 +99,8 @@ class AckRecord:
     def record_sync_failure(self) -> None:
         if not self.has_sync_failure:
             _TIME.pack_into(self._memory, _DOUBTED_AT, time.monotonic())
+        for _, page in self._list_pages():  # they share the device
+            AckRecord(page).record_sync_failure()
 
     def clear_sync_failure(self) -> None:
         _TIME.pack_into(self._memory, _DOUBTED_AT, 0.0)

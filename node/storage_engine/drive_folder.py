@@ -13,10 +13,11 @@ from node.storage_engine import layout
 
 
 class DriveFolder:
-    """The folder that is at `path` now."""
+    """The folder of a drive or a slot that is at `path` now."""
 
     def __init__(self, path: str) -> None:
         self._path = path
+        self._format = os.path.join(layout.find_drive_path(path), layout.FORMAT_NAME)
         self._opened = self._identify()
 
     def require_in_place(self) -> None:
@@ -26,7 +27,7 @@ class DriveFolder:
 
     def _identify(self) -> tuple[int, int] | None:
         try:
-            os.stat(os.path.join(self._path, layout.FORMAT_NAME))
+            os.stat(self._format)
             status = os.stat(self._path)
         except OSError:
             return None

@@ -6,7 +6,7 @@ import contextlib
 import fcntl
 import os
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
 
@@ -16,7 +16,6 @@ from node.base.protocol.drive_ops import DriveFault
 from node.storage_engine import layout, sync_failure_recovery
 from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog import row_format
-from node.storage_engine.catalog.ballast import BallastFile
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.integrity import verify_catalog
 from node.storage_engine.catalog.reclaimer import choose_sizes_for_full_drive
@@ -24,7 +23,8 @@ from node.storage_engine.catalog.rocksdb import CatalogLockedError, RocksDatabas
 from node.storage_engine.catalog.segment_store import choose_segment_size
 from node.storage_engine.catalog.synced_sequence import read_synced_sequence
 from node.storage_engine.catalog.watermarks import mark_rolled_back, rolled_back_error
-from node.storage_engine.errors import DriveError
+from node.storage_engine.drive_resources import DriveResources
+from node.storage_engine.errors import DriveError, from_os_error
 from node.storage_engine.salvage.journaled_database import prepare_journaled_database
 from node.storage_engine.segment_files import SegmentDirectory
 from node.storage_engine.segments.recovery import recover_segments
@@ -35,7 +35,7 @@ RECHECK_WINDOW_S = 3.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DriveOptions:
-    """The command-line options of a drive process."""
+    """The command-line options of a drive process. A store gets a copy with its slot's path and parity."""
 
     path: str
     relaxed: bool = False
@@ -44,6 +44,7 @@ class DriveOptions:
     unlink_after_s: float = limits.DRIVE_UNLINK_AFTER_S
     cache_bytes: int = limits.DRIVE_CACHE_BYTES
     no_parity: bool = False  # from format.json: no other drive has this drive's data
+    starts_with_segments: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -52,8 +53,6 @@ class OpenedDrive:
 
     directory: int  # a descriptor, which holds the lock
     catalog: Catalog
-    space: layout.FreeSpace
-    ballast: BallastFile
     is_new: bool  # the catalog was just created
     found_sequence_number: int  # before this process wrote anything
 
@@ -61,6 +60,7 @@ class OpenedDrive:
 def open_drive(
     options: DriveOptions,
     drive_id: bytes,
+    shared: DriveResources,
     ack_record: AckRecord,
     log: Callable[[str], None],
     *,
@@ -79,8 +79,7 @@ def open_drive(
             # A new catalog under the same drive id would have lost every promise.
             raise DriveError(DriveFault.CORRUPT, "its catalog is missing")
         ack_record.bind_to_drive(drive_id, empty=is_new)
-        space = layout.FreeSpace(path, options.reserve)
-        ballast = BallastFile(catalog_path, space)
+        space, ballast = shared.space, shared.ballast
         ballast.adjust_size()
         open_database = (
             prepare_journaled_database(path, drive_id, space, log, relaxed=options.relaxed)
@@ -88,16 +87,16 @@ def open_drive(
             else RocksDatabase
         )
         layout.create_shard_directories(path)
-        if not options.relaxed:
+        if path == shared.path and not options.relaxed:
             layout.run_health_check(path)
         if ack_record.has_sync_failure:
             sync_failure_recovery.evict_page_cache(catalog_path)
         if not is_new:
             synced = read_synced_sequence(catalog_path)
             ballast.shrink_until_catalog_opens(lambda: verify_catalog(catalog_path, synced))
-        sizes = choose_sizes_for_full_drive(space)
+        sizes = choose_sizes_for_full_drive(space).divide(shared.slot_count)
         engine = ballast.shrink_until_catalog_opens(
-            lambda: open_database(catalog_path, options.cache_bytes, sizes)
+            lambda: open_database(catalog_path, shared.cache, sizes)
         )
         if is_new:  # a default ACL overrides the umask
             layout.make_drive_private(path)
@@ -122,8 +121,11 @@ def open_drive(
             if ack_record.has_sync_failure:
                 failed = _verify_recent_files(path, catalog, ack_record)
                 log(f"verified after a failed sync; {failed} shard files quarantined")
+            if options.starts_with_segments:
+                _start_with_segments(path, catalog)
         except DriveError:
-            engine.close()  # otherwise the next attempt would find it locked
+            with contextlib.suppress(Exception):  # RocksDB repeats the error of a failed write
+                engine.close()  # otherwise the next attempt would find it locked
             raise
     except DriveError:
         os.close(directory)
@@ -131,11 +133,21 @@ def open_drive(
     return OpenedDrive(
         directory=directory,
         catalog=catalog,
-        space=space,
-        ballast=ballast,
         is_new=is_new,
         found_sequence_number=found,
     )
+
+
+def _start_with_segments(path: str, catalog: Catalog) -> None:
+    catalog.enable_segments()
+    catalog.is_converting = False
+    catalog.delete(row_format.ROW_CONVERSION)
+    catalog.write_pending_batch()
+    catalog.engine.sync_wal()
+    try:
+        layout.sync_directory(path)  # RocksDB does not sync the entry of its own folder
+    except OSError as error:
+        raise from_os_error(error, "creating the catalog", writing=True) from error
 
 
 def _verify_recent_files(path: str, catalog: Catalog, ack_record: AckRecord) -> int:
@@ -157,6 +169,15 @@ def _raise_if_acked_writes_lost(engine: RocksDatabase, ack_record: AckRecord) ->
     with contextlib.suppress(DriveError):  # if it can be written, the flag survives a node restart
         mark_rolled_back(engine)
     raise rolled_back_error()
+
+
+@contextlib.contextmanager
+def hold_directory_lock(path: str) -> Iterator[None]:
+    directory = _lock_directory(path)
+    try:
+        yield
+    finally:
+        os.close(directory)
 
 
 def _lock_directory(path: str) -> int:

@@ -1,7 +1,7 @@
-"""Empties a drive that has left its erasure set, so that it can serve again under a new id.
+"""Removes a dropped slot, and empties a drive that has left the cluster so that it can serve again under a new id.
 
-The data is first renamed, which is quick, and then deleted in the background. format.json is replaced last and is never
-missing, so the node keeps its identity on its only drive, and an interrupted reset is repeated.
+The data is first renamed, which is quick, and then deleted in the background. A reset replaces format.json last, so the
+node keeps its identity on its only drive, and an interrupted reset is repeated.
 """
 
 from __future__ import annotations
@@ -10,20 +10,18 @@ import contextlib
 import os
 import shutil
 import threading
+from collections.abc import Iterable
 
 import msgspec
 
 from node.base.protocol.drive_ops import DriveFault
 from node.storage_engine import layout
+from node.storage_engine.catalog import ballast
 from node.storage_engine.errors import DriveError, from_os_error
+from node.storage_engine.slot_list import parse_slot_list
 
 # The catalog goes first: without it, the rest is never served. RETIRED may hold an only copy, and has its own expiry.
 _DATA = (layout.CATALOG, layout.JOURNAL, layout.SHARDS, layout.SEGMENTS)
-
-
-class _Pool(msgspec.Struct):
-    sets: tuple[tuple[str, ...], ...] = ()
-    removed: bool = False
 
 
 class _Format(msgspec.Struct):
@@ -31,7 +29,6 @@ class _Format(msgspec.Struct):
     cluster_id: str = ""
     revision: int = 0
     replaces: str | None = None
-    pools: tuple[_Pool, ...] = ()
 
 
 def is_candidate(data: bytes) -> bool:
@@ -41,40 +38,83 @@ def is_candidate(data: bytes) -> bool:
     return False
 
 
-def check_reset(there: bytes, old_id: bytes, wanted: bytes) -> bool:
-    """Raises DriveError unless the layout in `wanted` has no use for the drive. Returns whether it was released."""
+def check_reset(there: bytes, old_id: bytes, wanted: bytes) -> None:
+    """Raises DriveError unless the layout in `wanted` has no use for the drive."""
     if not there or layout.parse_drive_id(there) != old_id:
         raise DriveError(DriveFault.WRONG_DRIVE, "the drive is no longer at its path")
     old, new = (msgspec.json.decode(data, type=_Format) for data in (there, wanted))
     if new.replaces is None or new.cluster_id != old.cluster_id or new.revision < old.revision:
         raise DriveError(DriveFault.BAD_REQUEST, "the new format does not succeed the drive's")
-    if any(old.drive_id in ids for pool in new.pools if not pool.removed for ids in pool.sets):
+    listed = parse_slot_list(wanted, old.drive_id)
+    if listed is None or listed.serving:
         raise DriveError(DriveFault.BAD_REQUEST, "the drive still belongs to an erasure set")
-    return new.replaces == old.drive_id
 
 
-def move_data_away(path: str, old_id: bytes, *, is_released: bool) -> None:
-    """Only a released drive's data is known to be elsewhere. Other data is quarantined."""
-    parent = os.path.join(path, layout.DISCARDED if is_released else layout.QUARANTINE)
-    # An interrupted attempt may have left a folder, which is being deleted.
-    folder = os.path.join(parent, f"drive-{old_id.hex()}-{os.urandom(4).hex()}")
+def quarantine_contents(path: str, old_id: bytes) -> None:
+    """Keeps the data of all slots for a while, because it is not known to be elsewhere."""
     try:
-        os.makedirs(folder, exist_ok=True)
-        layout.sync_directory(parent)
-        for name in _DATA:
-            if name in os.listdir(path):
-                os.rename(os.path.join(path, name), os.path.join(folder, name))
-                layout.sync_directory(folder)
-                layout.sync_directory(path)
+        _move(path, (*_DATA, layout.SLOTS), path, layout.QUARANTINE, f"drive-{old_id.hex()}")
     except OSError as error:
         raise from_os_error(error, "moving the old contents aside", writing=True) from error
+
+
+def discard_slot(path: str, drive_id: bytes, slot_id: bytes) -> None:
+    """Durably removes a closed slot's data, if there is any. Raises DriveError."""
+    if slot_id != drive_id and slot_id not in layout.list_slot_folders(path):
+        return
+    source, label = layout.slot_path(path, drive_id, slot_id), f"slot-{slot_id.hex()}"
+    try:
+        if kept := _list_only_copies(source, is_top=slot_id == drive_id):
+            _move(source, kept, path, layout.SALVAGED, label)
+        if slot_id == drive_id:
+            folder = _move(path, _DATA, path, layout.DISCARDED, label)
+            _take_back_ballast(folder, path)
+        else:
+            folder = _move(os.path.dirname(source), [slot_id.hex()], path, layout.DISCARDED, label)
+    except OSError as error:
+        raise from_os_error(error, "discarding a slot", writing=True) from error
+    _start_deleting(folder)
+
+
+def _list_only_copies(source: str, *, is_top: bool) -> list[str]:
+    """Returns the folders of a slot whose files have not moved with its keys, and that only the operator deletes."""
+    there = os.listdir(source)
+    names = [] if is_top else [layout.SALVAGED]
+    if layout.JOURNAL in there:
+        names.append(layout.QUARANTINE)
+    return [name for name in names if name in there and os.listdir(os.path.join(source, name))]
+
+
+def _take_back_ballast(folder: str, path: str) -> None:
+    """A full drive would not allocate a new one."""
+    old, new = (os.path.join(each, layout.CATALOG, ballast.NAME) for each in (folder, path))
+    if os.path.exists(old):
+        os.makedirs(os.path.dirname(new), exist_ok=True)
+        os.rename(old, new)
+
+
+def _move(source: str, names: Iterable[str], path: str, parent: str, label: str) -> str:
+    """Moves entries of `source` to a new folder in the drive's `parent`, and returns that."""
+    # An interrupted attempt may have left a folder, which is being deleted.
+    folder = os.path.join(path, parent, f"{label}-{os.urandom(4).hex()}")
+    os.makedirs(folder, exist_ok=True)
+    layout.sync_directory(os.path.dirname(folder))
+    layout.sync_directory(path)
+    for name in names:
+        if name in os.listdir(source):
+            os.rename(os.path.join(source, name), os.path.join(folder, name))
+            layout.sync_directory(folder)
+            layout.sync_directory(source)
+    return folder
 
 
 def start_deleting_discarded_data(path: str) -> None:
     parent = os.path.join(path, layout.DISCARDED)
     with contextlib.suppress(OSError):  # usually there is none
         for name in os.listdir(parent):
-            arguments = (os.path.join(parent, name), True)  # the next start retries after errors
-            threading.Thread(
-                target=shutil.rmtree, args=arguments, name="discard", daemon=True
-            ).start()
+            _start_deleting(os.path.join(parent, name))
+
+
+def _start_deleting(folder: str) -> None:
+    """Ignores errors, because the next start tries again."""
+    threading.Thread(target=shutil.rmtree, args=(folder, True), name="discard", daemon=True).start()

@@ -39,7 +39,10 @@ SPENT = "spent"  # marker in RETIRED: the rebuild has finished
 CATALOG, SHARDS, SEGMENTS, QUARANTINE = "catalog", "shards", "segments", "quarantine"
 # The drive's contents from before a rebuild. Intact shard files are salvaged from it.
 RETIRED = "retired"
-DISCARDED = "discarded"  # what the drive held in a former erasure set, while it is being deleted
+DISCARDED = "discarded"  # dropped slots, while they are being deleted
+SLOTS = "slots"  # a folder for each slot but the top one
+SLOT_RECORD_NAME = "slots.created"  # node.storage_engine.slot_record
+_SLOT_FOLDER_NAME = re.compile(r"[0-9a-f]{32}")
 # Without parity: a second copy of the catalog's rows, and the originals that a salvage has replaced.
 JOURNAL, SALVAGED = "journal", "salvaged"
 # Equals node.cluster.drives.format_file.VERSION, which drive processes do not import.
@@ -53,10 +56,10 @@ CREDENTIAL_FILES = frozenset(
     {SECRETS_NAME, SPARE_SECRETS_NAME, JOIN_NAME, DEFAULT_CREDENTIALS, CONFIGURED_CREDENTIALS}
 )
 _OWN_FILES = CREDENTIAL_FILES | {FORMAT_TEMPORARY, CHECK_NAME, RETIRED, f"{SECRETS_NAME}.new"}
-_OWN_FILES |= {VOTES_NAME, f"{VOTES_NAME}.new"}
+_OWN_FILES |= {VOTES_NAME, f"{VOTES_NAME}.new", SLOT_RECORD_NAME, f"{SLOT_RECORD_NAME}.new"}
 _FILE_NAMES = frozenset({FORMAT_NAME, IDENTITY_NAME})  # a folder of this name would be in the way
 OWN_NAMES = _OWN_FILES | _FILE_NAMES | {CATALOG, SHARDS, SEGMENTS, QUARANTINE, IDENTITY_LOG}
-OWN_NAMES |= {JOURNAL, SALVAGED, DISCARDED}
+OWN_NAMES |= {JOURNAL, SALVAGED, DISCARDED, SLOTS}
 # File systems, NAS software, version control and file managers leave these in an otherwise empty folder.
 _HARMLESS_NAMES = frozenset(
     {"lost+found", ".gitkeep", ".gitignore", ".keep", ".DS_Store"}
@@ -101,11 +104,11 @@ class _Topology(msgspec.Struct):
     pools: tuple[_Pool, ...] = ()
 
 
-def parse_slot(data: bytes) -> int | None:
-    """Returns the drive's position in its erasure set, or None if format.json does not list the drive."""
+def parse_slot(data: bytes, slot_id: bytes = b"") -> int | None:
+    """Returns the position of a slot, by default the top one, in its erasure set. Returns None if it has none."""
     if slots := parse_slot_list(data):
-        top = slots.serving.get(parse_drive_id(data))
-        return top.position if top else None
+        slot = slots.serving.get(slot_id or parse_drive_id(data))
+        return slot.position if slot else None
     with contextlib.suppress(msgspec.MsgspecError):
         found = msgspec.json.decode(data, type=_Topology)
         for pool in found.pools:
@@ -116,16 +119,17 @@ def parse_slot(data: bytes) -> int | None:
 
 
 def has_several_sets(data: bytes) -> bool:
+    if slots := parse_slot_list(data):
+        return slots.set_count > 1
     with contextlib.suppress(msgspec.MsgspecError):
         return sum(len(pool.sets) for pool in msgspec.json.decode(data, type=_Topology).pools) > 1
     return False
 
 
-def has_no_parity(data: bytes) -> bool:
-    """Returns whether format.json lists the drive in an erasure set without parity."""
+def has_no_parity(data: bytes, slot_id: bytes = b"") -> bool:
+    """Returns whether this slot, or by default any of the drive, is in an erasure set without parity."""
     if slots := parse_slot_list(data):
-        top = slots.serving.get(parse_drive_id(data))
-        return top is not None and top.no_parity
+        return any(slot.no_parity for each, slot in slots.serving.items() if slot_id in (b"", each))
     with contextlib.suppress(msgspec.MsgspecError):
         found = msgspec.json.decode(data, type=_Topology)
         return any(
@@ -164,6 +168,7 @@ def move_drive_data_aside(path: str) -> None:
             JOURNAL,
             SHARDS,
             SEGMENTS,
+            SLOTS,
             QUARANTINE,
             DISCARDED,
             IDENTITY_LOG,
@@ -223,7 +228,7 @@ def read_format(path: str) -> bytes:
             if name := find_foreign_entry(path):
                 raise DriveError(DriveFault.FOREIGN, f"found {name} but no {FORMAT_NAME}") from None
             return b""
-        if not data and not {CATALOG, SHARDS, SEGMENTS}.isdisjoint(os.listdir(path)):
+        if not data and not {CATALOG, SHARDS, SEGMENTS, SLOTS}.isdisjoint(os.listdir(path)):
             return b"\n"  # fails to parse like any truncated file; b"" would get the drive a new id
         return data
     except OSError as error:
@@ -257,14 +262,15 @@ def write_format(path: str, data: bytes) -> None:
     write_atomically(path, FORMAT_NAME, data)
 
 
-def read_votes(path: str) -> bytes:
+def read_small_file(path: str, name: str) -> bytes:
+    """Returns b"" if it is missing."""
     try:
-        with open(os.path.join(path, VOTES_NAME), "rb") as file:
+        with open(os.path.join(path, name), "rb") as file:
             return file.read(DRIVE_MESSAGE_BYTES * 3 // 4)
     except FileNotFoundError:
         return b""
     except OSError as error:
-        raise from_os_error(error, f"reading {VOTES_NAME}", writing=False) from error
+        raise from_os_error(error, f"reading {name}", writing=False) from error
 
 
 def write_atomically(path: str, name: str, data: bytes) -> None:
@@ -303,13 +309,7 @@ class IamDataFile:
         return self._read_file(os.path.join(IDENTITY_LOG, _check_log_segment_name(name)))
 
     def _read_file(self, name: str) -> drive_ops.FileContents:
-        try:
-            with open(os.path.join(self._path, name), "rb") as file:
-                return drive_ops.FileContents(file.read(DRIVE_MESSAGE_BYTES * 3 // 4))
-        except FileNotFoundError:
-            return drive_ops.FileContents(b"")
-        except OSError as error:
-            raise from_os_error(error, f"reading {name}", writing=False) from error
+        return drive_ops.FileContents(read_small_file(self._path, name))
 
     def list_segments(self) -> drive_ops.FileNames:
         try:
@@ -353,6 +353,52 @@ class IamDataFile:
                 write_atomically(self._path, IDENTITY_NAME, op.data)
                 self._version = op.version
         return drive_ops.Done()
+
+
+def slot_path(path: str, drive_id: bytes, slot_id: bytes) -> str:
+    return path if slot_id == drive_id else os.path.join(path, SLOTS, slot_id.hex())
+
+
+def find_drive_path(slot_folder: str) -> str:
+    """The inverse of `slot_path`."""
+    parent, name = os.path.split(slot_folder)
+    is_nested = os.path.basename(parent) == SLOTS and _SLOT_FOLDER_NAME.fullmatch(name)
+    if is_nested and not os.path.exists(os.path.join(slot_folder, FORMAT_NAME)):
+        return os.path.dirname(parent)
+    return slot_folder
+
+
+def list_slot_folders(path: str) -> list[bytes]:
+    try:
+        names = os.listdir(os.path.join(path, SLOTS))
+    except FileNotFoundError:
+        return []
+    except OSError as error:
+        raise from_os_error(error, f"listing {SLOTS}", writing=False) from error
+    return [bytes.fromhex(name) for name in sorted(names) if _SLOT_FOLDER_NAME.fullmatch(name)]
+
+
+def create_slot_folder(path: str, slot_id: bytes) -> None:
+    parent = os.path.join(path, SLOTS)
+    try:
+        os.makedirs(os.path.join(parent, slot_id.hex()), exist_ok=True)
+        make_private(parent)
+        sync_directory(parent)
+        sync_directory(path)
+    except OSError as error:
+        raise from_os_error(error, "creating a slot", writing=True) from error
+
+
+def find_predecessor(old_path: str, data: bytes, slot_id: bytes) -> str | None:
+    """Returns the folder in which another drive held this slot's place. Its other slots hold different shards."""
+    with contextlib.suppress(DriveError):
+        former = read_small_file(old_path, FORMAT_NAME)
+        old, new = parse_slot_list(former), parse_slot_list(data)
+        if old and new and (wanted := new.serving.get(slot_id)):
+            for old_id, slot in old.serving.items():
+                if (slot.set_index, slot.position) == (wanted.set_index, wanted.position):
+                    return slot_path(old_path, parse_drive_id(former), old_id)
+    return None
 
 
 def shard_file_path(path: str, data_id: bytes) -> str:

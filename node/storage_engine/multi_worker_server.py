@@ -66,11 +66,11 @@ class MultiWorkerServer(DriveServer):
         self._handoff = handoff
         self._node = _ClientConnection(0, connection)
         self._callers = {0: self._node}
-        self._arenas: dict[int, memoryview] = {}
         # Calls waiting for a check, by drive id. Only the first was executed.
         self._checks: dict[bytes, list[int]] = {}
         self._checking = threading.Lock()
-        self._unfinished = defaultdict[int, set[bytes]](set)  # open shard files, by caller
+        # The slot and data ids of open shard files, by caller.
+        self._unfinished = defaultdict[int, set[tuple[bytes, bytes]]](set)
 
     def run(self) -> None:
         self.try_open_drive()
@@ -95,7 +95,7 @@ class MultiWorkerServer(DriveServer):
         # Without a send timeout, a full socket would block forever.
         timeout = struct.pack("ll", 0, int(_SEND_TIMEOUT_S * 1e6))
         caller.connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, timeout)
-        self._arenas[number] = memoryview(mmap.mmap(descriptors[1], arena_bytes))
+        self.arenas[number] = memoryview(mmap.mmap(descriptors[1], arena_bytes))
         os.close(descriptors[1])
         self._callers[number] = caller
         selector.register(caller.connection, selectors.EVENT_READ, caller)
@@ -118,12 +118,12 @@ class MultiWorkerServer(DriveServer):
 
     def _disconnect(self, caller: _ClientConnection) -> None:
         del self._callers[caller.number]
-        self._arenas.pop(caller.number, None)
+        self.arenas.pop(caller.number, None)
         with caller.sending:
             caller.connection.close()
-        for data_id in self._unfinished.pop(caller.number, ()):
-            if self.store is not None:
-                self.store.files.discard_staged(data_id, lambda _: None)
+        for slot_id, data_id in self._unfinished.pop(caller.number, ()):
+            if (store := self.stores.get(slot_id)) is not None:
+                store.files.discard_staged(data_id, lambda _: None)
 
     # ---- multiplexing callers ----
     def _tag_frames_with_caller(self, caller: int, frames: list[Message]) -> Iterator[Message]:
@@ -138,19 +138,20 @@ class MultiWorkerServer(DriveServer):
                     if len(selector) > 1:
                         continue
             elif caller and tag in _STAGES:
-                self._track_staged_file(caller, frame[DRIVE_ID_BYTES:])
+                self._track_staged_file(caller, frame)
             yield call_id, frame
 
-    def _track_staged_file(self, caller: int, payload: memoryview) -> None:
+    def _track_staged_file(self, caller: int, frame: memoryview) -> None:
         """Tracks a worker's open shard files, so that they can be dropped if it exits during an upload."""
         try:
-            op = drive_ops.decode_op(payload)
+            op = drive_ops.decode_op(frame[DRIVE_ID_BYTES:])
         except msgspec.MsgspecError:
             return  # `handle_batch` reports the error
+        slot_id = frame[:DRIVE_ID_BYTES].tobytes()
         if isinstance(op, drive_ops.StageOpen):
-            self._unfinished[caller].add(op.data_id)
+            self._unfinished[caller].add((slot_id, op.data_id))
         elif isinstance(op, drive_ops.StageSync | drive_ops.StageDrop):
-            self._unfinished[caller].discard(op.data_id)
+            self._unfinished[caller].discard((slot_id, op.data_id))
 
     def _fan_out_health_check_replies(self, replies: Sequence[EncodedReply]) -> list[EncodedReply]:
         found: list[EncodedReply] = []
@@ -182,8 +183,3 @@ class MultiWorkerServer(DriveServer):
                     # The serving thread then disconnects it.
                     caller.connection.shutdown(socket.SHUT_RDWR)
                     raise
-
-    def try_open_drive(self, *, fresh: bool = False) -> None:
-        super().try_open_drive(fresh=fresh)
-        if self.store is not None:
-            self.store.files.arenas = self._arenas

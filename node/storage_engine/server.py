@@ -1,9 +1,9 @@
-"""The request loop of a drive process, which handles all frames from one socket read as one write batch.
+"""The request loop of a drive process, which handles all frames from one socket read as one write batch per slot.
 
-    frame := length (u32, big endian, of what follows) call (u32) drive id (16 bytes) operation
+    frame := length (u32, big endian, of what follows) call (u32) slot id (16 bytes) operation
     reply := length (u32, big endian, of what follows) call (u32) encoded reply
 
-The drive id ensures that a frame meant for a replaced drive is rejected. FormatRead, FormatWrite and HealthCheck accept
+The top slot has the drive's id. A frame for any unknown id is rejected. FormatRead, FormatWrite and HealthCheck accept
 the zero id, because the caller may not know the id yet. The process exits when its socket closes.
 """
 
@@ -28,25 +28,26 @@ from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog.rocksdb import CatalogLockedError, RocksDatabase
 from node.storage_engine.catalog.wal_flusher import EncodedReply
 from node.storage_engine.catalog.watermarks import accept_lost_writes
+from node.storage_engine.drive_health import check_drive
 from node.storage_engine.drive_opening import DriveOptions
+from node.storage_engine.drive_resources import DriveResources
 from node.storage_engine.errors import CATALOG_DAMAGE, DriveError, add_remedy
 from node.storage_engine.message_reader import HEAD, Message, MessageReader
+from node.storage_engine.slot_list import parse_slot_list
+from node.storage_engine.slot_stores import SlotStores
 from node.storage_engine.store import DriveStore, ReplyChannel
 
 DRIVE_ID_BYTES = 16
 NO_DRIVE = bytes(DRIVE_ID_BYTES)
-_DIRECTORY_OPS = frozenset(
+_CHANGING_OPS = frozenset(
     {
-        drive_ops.FormatRead,
         drive_ops.FormatWrite,
-        drive_ops.VotesRead,
-        drive_ops.VotesWrite,
         drive_ops.RetireContents,
         drive_ops.ResetContents,
         drive_ops.AcceptRollback,
     }
 )
-_CLOSE_S = 2.0
+_DIRECTORY_OPS = _CHANGING_OPS | {drive_ops.FormatRead, drive_ops.VotesRead, drive_ops.VotesWrite}
 
 
 class DriveServer:
@@ -65,12 +66,24 @@ class DriveServer:
         self._ack_record = ack_record or AckRecord()
         self._sending = threading.Lock()
         self._serving = threading.Lock()
+        self._writing_check_file = threading.Lock()
         self._replies = ReplyChannel(self._send_replies, self._mark_drive_failed, self._serving)
-        self.store: DriveStore | None = None
+        self.arenas: dict[int, memoryview] = {}  # the workers', by number
+        self._drive: SlotStores | None = None
+        self.stores: dict[bytes, DriveStore] = {}  # by slot id
+        self._batch: dict[DriveStore, list[EncodedReply]] = {}  # the replies that wait for a sync
+        self._is_reconciling = False
+        self._deferred: list[Message] = []  # until that ends; callers limit their calls
+        self._failed_slot = b""
         self._closed: DriveError = DriveError(DriveFault.UNFORMATTED)  # why the store is not open
         self.condemned: DriveError | None = None
         self._is_locked_out = False  # another process serves the drive
         self._swept_id = b""
+
+    @property
+    def store(self) -> DriveStore | None:
+        """The top store, if the drive is open."""
+        return None if self._drive is None else self._drive.top
 
     def run(self) -> None:
         """Serves until the node closes the socket."""
@@ -86,8 +99,9 @@ class DriveServer:
 
     def close(self) -> None:
         with self._serving:
-            if self.store is not None and self.condemned is None:
-                self.store.close(_CLOSE_S)
+            if self._drive is not None and self.condemned is None:
+                self._deferred.clear()
+                self._drive.close()
 
     # ---- frames ------------------------------------------------------------------------------------
     def handle_batch(self, frames: Iterable[Message]) -> None:
@@ -100,17 +114,23 @@ class DriveServer:
     def _run_batch(self, frames: Iterable[Message]) -> list[EncodedReply]:
         """Runs the operations, and returns the replies that need not wait."""
         now: list[EncodedReply] = []
-        waiting: list[EncodedReply] = []
+        batch = self._batch = {}
         for call, frame in frames:
-            waits, store = False, self.store
+            replies = now
             try:
                 op = drive_ops.decode_op(frame[DRIVE_ID_BYTES:])
                 drive_id = frame[:DRIVE_ID_BYTES].tobytes()
                 result = None
-                if store is not None and drive_id == store.drive_id and self.condemned is None:
-                    result = store.run_catalog_op(op)
+                if (store := self.stores.get(drive_id)) is not None and self.condemned is None:
+                    if store not in batch:
+                        batch[store] = []
+                    if (result := store.run_catalog_op(op)) is not None and result[1]:
+                        replies = batch[store]
                 if result is not None:
-                    reply, waits = result
+                    reply = result[0]
+                elif self._is_reconciling and self._must_wait(drive_id, op):
+                    self._deferred.append((call, memoryview(frame.tobytes())))
+                    continue
                 elif (other := self._handle_non_catalog_op(call, drive_id, op)) is not None:
                     reply = other
                 else:
@@ -121,22 +141,26 @@ class DriveServer:
                 reply = error.to_reply()
             except msgspec.MsgspecError as error:
                 reply = drive_ops.Failed(DriveFault.BAD_REQUEST, str(error))
-            if store is not self.store:  # the next store's sync does not cover these writes
-                failed = drive_ops.encode(drive_ops.Failed(DriveFault.IO, "the drive was reopened"))
-                now += [(earlier, failed) for earlier, _ in waiting]
-                waiting.clear()
-            (waiting if waits else now).append((call, drive_ops.encode(reply)))
-        if self.store is not None and self.condemned is None:
-            try:
-                self.store.write_batch_and_route_replies(waiting, now)
-            except DriveError as error:
-                self._mark_drive_failed(error)
+            replies.append((call, drive_ops.encode(reply)))
+        if len(self.stores) > 1:
+            for store in self.stores.values():
+                store.note_busy_drive()
+        for store, waiting in batch.items():
+            if self.condemned is None and self.stores.get(store.drive_id) is store:
+                try:
+                    store.write_batch_and_route_replies(waiting, now, is_alone=len(batch) == 1)
+                    continue
+                except DriveError as error:
+                    self._mark_drive_failed(error)
+            # No later sync covers these writes.
+            failed = drive_ops.encode(drive_ops.Failed(DriveFault.IO, "the drive was reopened"))
+            now += [(call, failed) for call, _ in waiting]
         if self.condemned is not None:
             # Acknowledge nothing from a batch that may not have been written.
             failed = drive_ops.encode(
                 drive_ops.Failed(self._fault_to_report(), self.condemned.detail)
             )
-            now = [(call, failed) for call, _ in (*now, *waiting)]
+            now = [(call, failed) for call, _ in now]
         return now
 
     def _handle_non_catalog_op(
@@ -152,17 +176,71 @@ class DriveServer:
                 self.try_open_drive()
             else:
                 self._restore_format()
-        store = self.store
-        if store is None or type(op) in _DIRECTORY_OPS:
+        if isinstance(op, drive_ops.FormatWrite):
+            return self._write_format(call, drive_id, op.data)
+        if (drive := self._drive) is None or type(op) in _DIRECTORY_OPS:
             return self._handle_format_or_recovery_op(drive_id, op)
-        if drive_id != store.drive_id and not (
-            drive_id == NO_DRIVE and isinstance(op, drive_ops.HealthCheck)
-        ):
-            raise DriveError(
-                DriveFault.WRONG_DRIVE, f"this is {store.drive_id.hex()}, not {drive_id.hex()}"
-            )
-        store.start_file_op(call, op)
+        store = self.stores.get(drive_id)
+        if isinstance(op, drive_ops.HealthCheck) and (store is not None or drive_id == NO_DRIVE):
+            self._start_health_check(call, drive)
+        elif store is not None:
+            store.start_file_op(call, op)
+        else:
+            detail = f"drive {drive.drive_id.hex()} does not serve {drive_id.hex()}"
+            raise DriveError(DriveFault.WRONG_DRIVE, detail)
         return None
+
+    def _start_health_check(self, call: int, drive: SlotStores) -> None:
+        stores = list(self.stores.values())
+        for store in stores:
+            self._batch.setdefault(store, [])
+        drive.run_upkeep()
+        if (damage := drive.find_corruption()) is not None:
+            raise self._add_remedy(damage)
+        if drive.lacks_space and not self._is_reconciling:
+            self._start_reconciling(drive, [])
+
+        def check() -> None:
+            reply: drive_ops.Reply
+            try:
+                with self._writing_check_file:
+                    if drive is not self._drive:
+                        raise _reopening_error()
+                    reply = check_drive(drive.drive_id, drive.shared, stores)
+            except DriveError as error:
+                if error.condemns:
+                    self._mark_drive_failed(error)
+                reply = error.to_reply()
+            self._send_replies([(call, drive_ops.encode(reply))])
+
+        threading.Thread(target=check, name="check", daemon=True).start()
+
+    def _start_reconciling(self, drive: SlotStores, calls: list[int]) -> None:
+        """Creates and drops slots while the others serve, and then replies to `calls`."""
+
+        def reconcile() -> None:
+            reply: drive_ops.Reply = drive_ops.Done()
+            try:
+                drive.reconcile(self._serving)
+            except DriveError as error:
+                self._mark_drive_failed(error)
+                reply = error.to_reply()
+            with self._serving:
+                self._is_reconciling = False
+                frames, self._deferred = self._deferred, []
+                replies = self._run_batch(frames)
+            self._send_replies([(call, drive_ops.encode(reply)) for call in calls] + replies)
+
+        self._is_reconciling = True
+        threading.Thread(target=reconcile, name="slots", daemon=True).start()
+
+    def _must_wait(self, drive_id: bytes, op: drive_ops.DriveOp) -> bool:
+        """Returns whether an operation conflicts with the reconciliation, or needs a store that it is creating."""
+        drive = self._drive
+        assert drive is not None and drive.listed is not None
+        slot_id = drive.drive_id if drive_id == NO_DRIVE else drive_id
+        is_expected = slot_id == drive.drive_id or slot_id in drive.listed.serving
+        return type(op) in _CHANGING_OPS or (is_expected and slot_id not in self.stores)
 
     def _send_replies(self, replies: Sequence[EncodedReply]) -> None:
         parts: list[bytes] = []
@@ -191,12 +269,11 @@ class DriveServer:
     def _close_if_damaged(self) -> None:
         """Closes a store whose catalog is damaged, so that the drive can be rebuilt."""
         damage = self.condemned if self._fault_to_report() in CATALOG_DAMAGE else None
-        if self.store is None or (damage := damage or self.store.corruption_error) is None:
+        if self._drive is None or (damage := damage or self._drive.find_corruption()) is None:
             return
-        store, self.store = self.store, None
-        self._closed, self.condemned = damage, None
-        with contextlib.suppress(DriveError):  # expected with a damaged catalog
-            store.close(_CLOSE_S)
+        self._close_for_reopening()
+        self._closed = damage if damage is self.condemned else self._add_remedy(damage)
+        self.condemned = None
 
     # ---- operations without an open store ----
     def try_open_drive(self, *, fresh: bool = False) -> None:
@@ -216,23 +293,21 @@ class DriveServer:
         if self._swept_id != drive_id:  # before the catalog opens, which may need the space
             self._swept_id = drive_id
             drive_reset.start_deleting_discarded_data(self._options.path)
+        options = self._options
+        shared = DriveResources(
+            options.path, options.reserve, options.cache_bytes, self._arena, self.arenas
+        )
+        drive = SlotStores(options, data, shared, self._replies, self._ack_record)
+        fresh = fresh or drive_reset.is_candidate(data) or not layout.is_cluster_bootstrapped(data)
         try:
-            self.store = DriveStore(
-                self._options,
-                drive_id,
-                self._arena,
-                self._replies,
-                self._ack_record,
-                slot=layout.parse_slot(data),
-                new_cluster=not layout.is_cluster_bootstrapped(data),
-                fresh=fresh
-                or drive_reset.is_candidate(data)
-                or not layout.is_cluster_bootstrapped(data),
-            )
+            drive.open(fresh=fresh, first=self._failed_slot)
         except DriveError as error:
+            drive.close_for_reopening()
+            self._failed_slot = drive.last_opened
             self._is_locked_out = isinstance(error, CatalogLockedError)
             self._closed = self._add_remedy(error)
         else:
+            self._drive, self.stores = drive, drive.by_id
             format_copy.save_format_copy(self._options.path, data)
 
     def _restore_format(self) -> None:
@@ -248,10 +323,8 @@ class DriveServer:
                 return drive_ops.FileContents(self._read_format())
             case drive_ops.ResetContents():
                 return self._reset_contents(op)
-            case drive_ops.FormatWrite():
-                return self._write_format(drive_id, op.data)
-            case drive_ops.VotesRead() | drive_ops.VotesWrite() if self.store is not None:
-                return self._access_votes(self.store, op)
+            case drive_ops.VotesRead() | drive_ops.VotesWrite() if self._drive is not None:
+                return self._access_votes(self._drive.shared, op)
             case drive_ops.RetireContents() | drive_ops.AcceptRollback() if self._options.no_parity:
                 raise DriveError(DriveFault.BAD_REQUEST, "no other drive has this drive's data")
             case drive_ops.RetireContents():
@@ -274,7 +347,7 @@ class DriveServer:
         raise self._closed
 
     def _access_votes(
-        self, store: DriveStore, op: drive_ops.VotesRead | drive_ops.VotesWrite
+        self, shared: DriveResources, op: drive_ops.VotesRead | drive_ops.VotesWrite
     ) -> drive_ops.Reply:
         """Runs in the request loop, so that a write that timed out cannot overtake a later one."""
         path = self._options.path
@@ -282,8 +355,8 @@ class DriveServer:
         if not there or layout.parse_drive_id(there).hex() != op.drive_id:
             raise DriveError(DriveFault.WRONG_DRIVE, "the drive is no longer at its path")
         if isinstance(op, drive_ops.VotesRead):
-            return drive_ops.FileContents(layout.read_votes(path))
-        store.write_using_ballast(layout.VOTES_NAME, op.data)
+            return drive_ops.FileContents(layout.read_small_file(path, layout.VOTES_NAME))
+        shared.write_using_ballast(layout.VOTES_NAME, op.data)
         return drive_ops.Done()
 
     def _accept_lost_writes(self, op: drive_ops.AcceptRollback) -> drive_ops.Reply:
@@ -291,11 +364,15 @@ class DriveServer:
         is_open = self.store is not None
         if is_open or self._closed.fault is not DriveFault.ROLLED_BACK:
             raise DriveError(DriveFault.BAD_REQUEST, "this drive has not lost acknowledged writes")
-        engine = RocksDatabase(os.path.join(self._options.path, layout.CATALOG))
-        try:
-            accept_lost_writes(engine, op.watermarks)
-        finally:
-            engine.close()
+        path = self._options.path
+        data = layout.read_format(path)
+        drive_id, listed = layout.parse_drive_id(data), parse_slot_list(data)
+        for slot_id in sorted({drive_id, *(listed.serving if listed else ())}):
+            catalog = os.path.join(layout.slot_path(path, drive_id, slot_id), layout.CATALOG)
+            if RocksDatabase.exists(catalog):
+                with contextlib.closing(RocksDatabase(catalog)) as engine:
+                    accept_lost_writes(engine, (m for m in op.watermarks if m.drive == slot_id))
+        self._ack_record.keep_slots(())
         self._ack_record.bind_to_drive(NO_DRIVE, empty=True)  # clear the acknowledgement record too
         self._closed = DriveError(DriveFault.UNFORMATTED)
         self.try_open_drive()
@@ -324,25 +401,26 @@ class DriveServer:
             raise self._closed
 
     def _close_for_reopening(self) -> None:
-        store, self.store = self.store, None
-        if store is not None:
-            self._closed = DriveError(DriveFault.REBUILDING, "the drive is being reopened")
-            store.close_for_reopening(_CLOSE_S)
+        with self._writing_check_file:
+            drive, self._drive, self.stores = self._drive, None, {}
+        if drive is not None:
+            self._closed = _reopening_error()
+            drive.close_for_reopening()
 
     def _reset_contents(self, op: drive_ops.ResetContents) -> drive_ops.Reply:
         path = self._options.path
         self._require_sole_access()
-        is_released = drive_reset.check_reset(self._read_format(), op.old_id, op.data)
-        with contextlib.suppress(DriveError):  # the catalog is no longer needed
-            self._close_for_reopening()
-        drive_reset.move_data_away(path, op.old_id, is_released=is_released)
+        drive_reset.check_reset(self._read_format(), op.old_id, op.data)
+        self._close_for_reopening()
+        drive_reset.quarantine_contents(path, op.old_id)
         layout.write_format(path, op.data)
         self.try_open_drive()
         if self.store is None:
             raise self._closed
         return drive_ops.Done()
 
-    def _write_format(self, drive_id: bytes, data: bytes) -> drive_ops.Reply:
+    def _write_format(self, call: int, drive_id: bytes, data: bytes) -> drive_ops.Reply | None:
+        """Returns None if the reply follows once the slots match the layout."""
         path = self._options.path
         wanted = layout.parse_drive_id(data)
         if drive_id not in (NO_DRIVE, wanted):
@@ -357,22 +435,30 @@ class DriveServer:
         if not there and self.store is not None and self.store.drive_id == wanted:
             raise DriveError(DriveFault.WRONG_DRIVE, "the drive is no longer at its path")
         if self.store is not None and self.store.drive_id != wanted:
-            # The directory was emptied while the store was open. Errors from closing it concern deleted files.
-            gone, self.store = self.store, None
-            with contextlib.suppress(Exception):
-                gone.close(_CLOSE_S)
+            self._close_for_reopening()  # the directory was emptied while it was open
+        drive = self._drive
         if there != data:
             format_copy.remove_format_copy(path)
-            if self.store is None:
+            if drive is None:
                 layout.write_format(path, data)
             else:  # a full drive must be able to store the layout that adds space
-                self.store.write_using_ballast(layout.FORMAT_NAME, data)
+                drive.shared.write_using_ballast(layout.FORMAT_NAME, data)
                 format_copy.save_format_copy(path, data)
-                self.store.catalog.slot = layout.parse_slot(data)
-        if self.store is not None and layout.has_no_parity(data) != self._options.no_parity:
-            self._close_for_reopening()  # to start the journal
+        if drive is not None:
+            self._options = replace(self._options, no_parity=layout.has_no_parity(data))
+            drive.set_format(data)
+            drive.top.catalog.slot = layout.parse_slot(data)
+            if layout.has_no_parity(data, wanted) and not drive.top.catalog.no_parity:
+                self._close_for_reopening()  # to start the journal
+            elif drive.listed is not None:
+                self._start_reconciling(drive, [call])
+                return None
         if self.store is None:
             self.try_open_drive(fresh=not there)
         if self.store is None:
             raise self._closed
         return drive_ops.Done()
+
+
+def _reopening_error() -> DriveError:
+    return DriveError(DriveFault.REBUILDING, "the drive is being reopened")

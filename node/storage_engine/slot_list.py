@@ -9,6 +9,7 @@ import msgspec
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ListedSlot:
+    set_index: int
     position: int
     since: int
     no_parity: bool
@@ -19,6 +20,7 @@ class SlotList:
     """The slots of one drive, by id. The one with the drive's own id is at the top of its folder."""
 
     revision: int
+    set_count: int
     serving: dict[bytes, ListedSlot]
     superseded: frozenset[bytes]
     is_member: bool  # a lost or removed drive keeps its contents for a salvage
@@ -36,6 +38,7 @@ class _Slot(msgspec.Struct):
 
 
 class _Set(msgspec.Struct):
+    index: int
     parity: int
     slots: tuple[_Slot, ...]
     superseded: tuple[_Slot, ...]
@@ -53,16 +56,20 @@ class _Layout(msgspec.Struct):
     drives: tuple[_Drive, ...] = ()
 
 
-def parse_slot_list(data: bytes) -> SlotList | None:
-    """Returns None without a readable stored layout."""
+def parse_slot_list(data: bytes, drive_id: str = "") -> SlotList | None:
+    """Returns None without a readable stored layout. The drive is by default the one that the file belongs to."""
     try:
         layout = msgspec.json.decode(data, type=_Layout)
-        me = layout.drive_id
+        me = drive_id or layout.drive_id
         found = SlotList(
             revision=layout.revision,
+            set_count=len(layout.sets),
             serving={
                 bytes.fromhex(slot.id): ListedSlot(
-                    position=position, since=slot.since, no_parity=not each.parity
+                    set_index=each.index,
+                    position=position,
+                    since=slot.since,
+                    no_parity=not each.parity,
                 )
                 for each in layout.sets
                 for position, slot in enumerate(each.slots)

@@ -1,20 +1,22 @@
-"""An open drive, which routes each drive operation to its metadata catalog or its shard files."""
+"""An open slot of a drive, which routes each drive operation to its metadata catalog or its shard files."""
 
 from __future__ import annotations
 
 import contextlib
-import mmap
+import math
 import os
 import sys
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 
+from msgspec.structs import replace
+
 from node.base import limits
 from node.base.protocol import drive_ops
-from node.base.protocol.drive_ops import DriveFault
+from node.base.protocol.drive_ops import DriveFault, DriveHealthReport
 from node.storage_engine import layout
 from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog import row_format
@@ -24,9 +26,9 @@ from node.storage_engine.catalog.placement_gate import PlacementGate
 from node.storage_engine.catalog.reclaimer import CatalogReclaimer
 from node.storage_engine.catalog.wal_flusher import EncodedReply, WalFlusher
 from node.storage_engine.catalog.watermarks import WatermarkStore
-from node.storage_engine.drive_folder import DriveFolder
 from node.storage_engine.drive_opening import DriveOptions, open_drive
-from node.storage_engine.errors import DriveError, add_remedy
+from node.storage_engine.drive_resources import DriveResources
+from node.storage_engine.errors import DriveError
 from node.storage_engine.salvage.journaled_database import get_journal_problem
 from node.storage_engine.segments.maintenance import DriveHooks, SegmentMaintenance
 from node.storage_engine.shards import direct_io, orphan_sweep
@@ -54,6 +56,11 @@ _ALLOWED_BEFORE_ROLLBACK_CHECK = (
     drive_ops.IdentityLogWrite,
     drive_ops.IdentityLogDelete,
 )
+_ALLOWED_WITHOUT_SET = (
+    drive_ops.EnableSegments,
+    drive_ops.ScanCheckpoint,
+    drive_ops.AcceptRollback,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,13 +76,14 @@ class ReplyChannel:
 
 
 class DriveStore:
-    """The open drive at `options.path`. Construction raises DriveError if it cannot be opened."""
+    """The open slot at `options.path`. Construction raises DriveError if it cannot be opened."""
 
     def __init__(
         self,
         options: DriveOptions,
         drive_id: bytes,
-        arena: mmap.mmap,
+        shared: DriveResources,
+        siblings: Mapping[bytes, DriveStore],
         replies: ReplyChannel,
         ack_record: AckRecord,
         *,
@@ -83,39 +91,47 @@ class DriveStore:
         new_cluster: bool = True,
         fresh: bool = True,
     ) -> None:
-        """See Catalog for `slot`, `new_cluster` and `fresh`."""
+        """`drive_id` is the slot's id. See Catalog for `slot`, `new_cluster` and `fresh`."""
         self.drive_id = drive_id
+        self.siblings = siblings  # the drive's open stores, by id; needs the serving lock
+        self.serves_keys = True
+        self._shared = shared
+        self._is_detached = False
+        self._detaching = threading.Lock()
         self._options = options
         self._replies = replies
         self._ack_record = ack_record
         opened = open_drive(
             options,
             drive_id,
+            shared,
             ack_record,
-            self._log,
+            self.log,
             slot=slot,
             new_cluster=new_cluster,
             fresh=fresh,
         )
         self.catalog = opened.catalog
         self._directory = opened.directory
-        self._space = opened.space
-        self._ballast = opened.ballast
+        self._space = shared.space
         is_direct = options.direct_io and not options.relaxed
         self.files = ShardFiles(
             options.path,
-            arena,
+            shared.arena,
             self._space,
             relaxed=options.relaxed,
             direct_block_bytes=direct_io.direct_io_block_size(options.path) if is_direct else 0,
+            threads=shared.threads,
         )
+        self.files.arenas = shared.worker_arenas
         self._flusher = WalFlusher(self.catalog, replies.send, self._on_sync_failure, ack_record)
-        if opened.is_new or options.relaxed:  # no acknowledged write can be missing
+        # A new drive has acknowledged nothing. A new slot may have, if the drive was restored from a backup.
+        if (opened.is_new and options.path == shared.path) or options.relaxed:
             ack_record.mark_rollback_check_passed()
         self._watermarks = WatermarkStore(
             self.catalog, drive_id, ack_record, opened.found_sequence_number
         )
-        self._rollback_checked = False
+        self._accepts_all_ops = False
         self._gate = PlacementGate(self.catalog)
         handlers = build_catalog_handlers(self.catalog, self._space, time.monotonic)
         self._handlers: dict[type, Callable[..., OpResult]] = handlers | {
@@ -126,19 +142,19 @@ class DriveStore:
             drive_ops.ShardPin: self._postpone_shard_deletion,
             drive_ops.StoreWatermarks: self._watermarks.store_watermarks,
         }
-        self._identity = layout.IamDataFile(
-            options.path, DriveFolder(options.path).require_in_place
-        )
+        self._identity = shared.identity
         self._file_reclaimer = FileReclaimer(
             options.path, self.catalog, self.files, self._space, options.unlink_after_s
         )
-        self._reclaimer = CatalogReclaimer(self.catalog, self._space, self._log)
-        self._throttle = WriteThrottle(self.catalog, self._space, self._ballast, self._compact)
+        self._reclaimer = CatalogReclaimer(
+            self.catalog, self._space, self.log, time.monotonic, lambda: shared.slot_count
+        )
+        self._throttle = WriteThrottle(self.catalog, self._space, shared.ballast, self._compact)
         self._maintenance = self._start_maintenance()
         self._sweeping = False
         self._next_housekeeping = 0.0
         self._checking = threading.Lock()
-        self._is_abandoned = False
+        self._written_at_upkeep = 0
         if not self.catalog.was_clean:
             self._start_orphan_sweep()
 
@@ -150,8 +166,8 @@ class DriveStore:
             may_run=lambda: record.has_passed_rollback_check and not record.has_sync_failure,
             reply_after_flush=self._flusher.reply_after_flush,
             schedule_flush=self._flusher.schedule_flush,
-            condemn=self._replies.condemn,
-            log=self._log,
+            condemn=self._condemn,
+            log=self.log,
         )
         return SegmentMaintenance(self.catalog, self._space, hooks)
 
@@ -161,22 +177,23 @@ class DriveStore:
         if type(op) is drive_ops.Batch:
             return run_batched_ops(self.run_catalog_op, op)
         function = self._handlers.get(type(op))
-        if not self._rollback_checked and not isinstance(op, _ALLOWED_BEFORE_ROLLBACK_CHECK):
-            self._rollback_checked = self._ack_record.has_passed_rollback_check
-            if not self._rollback_checked:
+        if not self._accepts_all_ops and not isinstance(op, _ALLOWED_BEFORE_ROLLBACK_CHECK):
+            if not self.serves_keys and not isinstance(op, _ALLOWED_WITHOUT_SET):
+                raise DriveError(DriveFault.WRONG_DRIVE, "the slot is in no erasure set")
+            if not self._ack_record.has_passed_rollback_check:
                 raise DriveError(DriveFault.REBUILDING, "the rollback check has not finished")
+            self._accepts_all_ops = self.serves_keys
         if self.catalog.placement:
             self._gate.check(op)
         return None if function is None else function(op)
 
-    def write_using_ballast(self, name: str, data: bytes) -> None:
-        """Replaces a small file that is needed to add capacity, and so must fit on a full drive."""
-        while True:
-            try:
-                return layout.write_atomically(self._options.path, name, data)
-            except DriveError as error:
-                if error.fault is not DriveFault.NO_SPACE or not self._ballast.shrink():
-                    raise
+    def set_serving(self, serves_keys: bool) -> None:
+        """The top store stays open when it is in no erasure set."""
+        self.serves_keys = self._watermarks.checks_own = serves_keys
+        self._accepts_all_ops = False
+
+    def note_busy_drive(self) -> None:
+        self._maintenance.has_clients = True
 
     def start_file_op(self, call: int, op: drive_ops.DriveOp) -> None:
         """Starts a file operation, which sends its own reply."""
@@ -224,24 +241,18 @@ class DriveStore:
                 self.files.submit_io(partial(self._identity.write_segment, op, self._space), finish)
             case drive_ops.IdentityLogDelete():
                 self.files.submit_io(partial(self._identity.delete_segments, op.names), finish)
-            case drive_ops.HealthCheck():
-                if may_delete := self._is_catalog_trusted():
-                    self._reclaim_space()
-                threading.Thread(
-                    target=self._run_health_check, args=(finish,), name="check", daemon=True
-                ).start()
-                if may_delete:
-                    self._run_housekeeping()
-                self._maintenance.wake()
             case _:
                 raise DriveError(
                     DriveFault.BAD_REQUEST, f"unknown drive operation {type(op).__name__}"
                 )
 
     def write_batch_and_route_replies(
-        self, waiting: list[EncodedReply], now: list[EncodedReply]
+        self, waiting: list[EncodedReply], now: list[EncodedReply], *, is_alone: bool = True
     ) -> None:
-        """Writes the pending batch. The caller then sends `now`; replies left in `waiting` follow the flush."""
+        """Writes the pending batch. The caller then sends `now`; replies left in `waiting` follow the flush.
+
+        Unless the slot `is_alone` in the batch, its sync must not delay the others.
+        """
         self.files.new_batch = self._maintenance.has_clients = True
         if self._space.free_bytes < WATCH_BELOW_BYTES:
             self._throttle.wait_for_space()
@@ -260,7 +271,7 @@ class DriveStore:
             if flushed is not None:
                 flushed()
             return
-        here = bool(waiting) and self._flusher.is_quick
+        here = is_alone and bool(waiting) and self._flusher.is_quick
         if here:
             self._flusher.flush(answers=True)
             now.extend(waiting)
@@ -277,8 +288,11 @@ class DriveStore:
     def _finish_rebuild(self, finish: Callable[..., OpResult], op: drive_ops.DriveOp) -> OpResult:
         answer = finish(op)
         # Otherwise the retired files may be the only copy of what the rebuild did not find.
-        if self.catalog.get(row_format.ROW_INCOMPLETE) is None:
-            layout.mark_old_data_obsolete(self._options.path)
+        slots = [each for each in self.siblings.values() if each.serves_keys]
+        if len(slots) >= self._shared.slot_count and not any(
+            each.catalog.rebuilding or each.catalog.lacks_data for each in slots
+        ):
+            layout.mark_old_data_obsolete(self._shared.path)
         return answer
 
     def _postpone_shard_deletion(self, op: drive_ops.ShardPin) -> tuple[drive_ops.Reply, bool]:
@@ -293,13 +307,21 @@ class DriveStore:
         if self._is_catalog_trusted():
             self._reclaimer.start_if_idle()
 
-    def _reclaim_space(self) -> None:
+    def run_upkeep(self, *, has_turn: bool) -> None:
         """Continues to free deleted data. Every health check calls this, so it needs no other traffic."""
-        self._file_reclaimer.unlink_due_files()
-        if self._space.is_low():
-            self._file_reclaimer.start_quarantine_purge()
-        self.catalog.file_space.count_next_page(self.catalog.usage.counted_s)
-        self._reclaimer.start_if_idle()
+        is_due = has_turn or self._written_at_upkeep != self.catalog.written
+        self._written_at_upkeep = self.catalog.written
+        if self._is_catalog_trusted():
+            self._file_reclaimer.unlink_due_files()
+            if self._space.is_low():
+                is_due = True
+                self._file_reclaimer.start_quarantine_purge()
+            self.catalog.file_space.count_next_page(self.catalog.usage.counted_s)
+            if is_due:
+                self._reclaimer.start_if_idle()
+            self._run_housekeeping()
+        if is_due:
+            self._maintenance.wake()
 
     def _measure_space(self) -> tuple[int, int]:
         """Returns the drive's (live, reclaimable) bytes, from counters."""
@@ -335,12 +357,18 @@ class DriveStore:
                 self._drop_staged_file(data_id, lambda _: None)
         self._file_reclaimer.start_quarantine_purge()
 
-    def close_for_reopening(self, timeout_s: float) -> None:
-        """Closes the store in a process that continues, so its threads must end too."""
-        with self._checking:
-            self._is_abandoned = True
-        self.files.stop_threads()
-        self.close(timeout_s)
+    def detach(self) -> None:
+        """Takes the store out of service without waiting. Operations in progress fail, but do not condemn the drive."""
+        with self._detaching:
+            self._is_detached = True
+        self._maintenance.stop(0)
+        for data_id in self.files.list_idle_open_files(-math.inf):
+            self.files.discard_staged(data_id, lambda _: None)
+
+    def close_detached(self, timeout_s: float) -> None:
+        """Needs no serving lock. Errors are left to the next opening, if there is one."""
+        with self._checking, contextlib.suppress(Exception):  # rocksdict raises plain exceptions
+            self.close(timeout_s)
 
     def close(self, timeout_s: float) -> None:
         """Closes cleanly if that is possible within the timeout. Otherwise the next start runs a sweep."""
@@ -375,13 +403,21 @@ class DriveStore:
         answer = (call, self._encode_result(result))
         if isinstance(result, DriveError) or self._options.relaxed:
             self._replies.send([answer])
-        else:
-            self._flusher.reply_after_flush([answer])
+            return
+        with self._detaching:
+            if not self._is_detached:
+                self._flusher.reply_after_flush([answer])
+                return
+        self._send_reply(call, DriveError(DriveFault.WRONG_DRIVE, "the slot was closed"))
+
+    def _condemn(self, error: DriveError) -> None:
+        if not self._is_detached:
+            self._replies.condemn(error)
 
     def _encode_result(self, result: drive_ops.Reply | DriveError) -> bytes:
         if isinstance(result, DriveError):
             if result.condemns:
-                self._replies.condemn(result)
+                self._condemn(result)
             return drive_ops.encode(result.to_reply())
         return drive_ops.encode(result)
 
@@ -394,61 +430,46 @@ class DriveStore:
         self.catalog.add_staged_file(data_id, size)
         self._ack_record.record_file_sync(data_id)
 
-    def _run_health_check(self, finish: ResultCallback) -> None:
-        try:
-            with self._checking:
-                if self._is_abandoned:
-                    raise DriveError(DriveFault.REBUILDING, "the drive is being reopened")
-                report = self._check_health_and_usage()
-            finish(report)
-        except DriveError as error:
-            finish(error)
-
     @property
     def corruption_error(self) -> DriveError | None:
         """Returns an error if part of the catalog is unreadable. The rest is still served."""
         damage = self.catalog.engine.damage
         if not damage:
             return None
-        error = DriveError(DriveFault.CORRUPT, f"part of the catalog is unreadable ({damage})")
-        return add_remedy(error, self._options.path, no_parity=self._options.no_parity)
+        return DriveError(DriveFault.CORRUPT, f"part of the catalog is unreadable ({damage})")
 
-    def _check_health_and_usage(self) -> drive_ops.DriveHealthReport:
-        if (damage := self.corruption_error) is not None:
-            raise damage
-        path = self._options.path
+    def require_in_place(self) -> None:
         try:
-            opened, there = os.fstat(self._directory), os.stat(path)
+            opened, there = os.fstat(self._directory), os.stat(self._options.path)
+            if (opened.st_dev, opened.st_ino) == (there.st_dev, there.st_ino):
+                return
+            fault, detail = DriveFault.WRONG_DRIVE, "the path now refers to another directory"
         except OSError as error:
-            raise DriveError(DriveFault.IO, str(error), condemns=True) from error
-        if (opened.st_dev, opened.st_ino) != (there.st_dev, there.st_ino):
-            raise DriveError(
-                DriveFault.WRONG_DRIVE, "the path now refers to another directory", condemns=True
-            )
-        data = layout.read_format(path)
-        if not data or layout.parse_drive_id(data) != self.drive_id:
-            raise DriveError(
-                DriveFault.WRONG_DRIVE, "format.json was replaced or removed", condemns=True
-            )
-        took_s = layout.run_health_check(path)
+            fault, detail = DriveFault.IO, str(error)
+        if not self._is_detached:
+            raise DriveError(fault, detail, condemns=True)
+
+    def check_health(self, drive: DriveHealthReport) -> DriveHealthReport | None:
+        """Adds this slot's figures to the drive's. Returns None if it was detached. Raises DriveError."""
+        if self._is_detached:  # without waiting until it is closed
+            return None
+        with self._checking:
+            return None if self._is_detached else self._check_files_and_report(drive)
+
+    def _check_files_and_report(self, drive: DriveHealthReport) -> DriveHealthReport:
         self._check_open_files()
-        self._ballast.adjust_size()
-        total, free = self._space.refresh()
         catalog = self.catalog
         live_bytes, reclaimable_bytes = self._measure_space()
-        return drive_ops.DriveHealthReport(
-            total,
-            free,
-            catalog.engine.estimate_key_count(),
-            len(catalog.in_doubt),
-            catalog.queue_depth,
-            took_s,
-            catalog.rebuilding,
-            catalog.scrub,
-            self._space.reserve_bytes,
-            self._space.is_full,
-            catalog.usage.counted_s,
-            self._ack_record.has_passed_rollback_check,
+        return replace(
+            drive,
+            keys_estimate=catalog.engine.estimate_key_count(),
+            undecided=len(catalog.in_doubt),
+            repair_queue=catalog.queue_depth,
+            rebuilding=catalog.rebuilding,
+            scrub=catalog.scrub,
+            counted_s=catalog.usage.counted_s,
+            rollback_checked=self._ack_record.has_passed_rollback_check,
+            lacks_data=catalog.lacks_data,
             live_bytes=live_bytes,
             reclaimable_bytes=reclaimable_bytes,
             needs_recount=catalog.usage.needs_checksums,
@@ -460,9 +481,9 @@ class DriveStore:
     def _check_open_files(self) -> None:
         for owner in (self.catalog.segments, self.catalog.engine):
             for message in owner.check_open_files():
-                self._log(f"{message}. Keep other programs out of the drive's folder")
+                self.log(f"{message}. Keep other programs out of the drive's folder")
 
-    def _log(self, message: str) -> None:
+    def log(self, message: str) -> None:
         print(f"drive {self._options.path}: {message}", file=sys.stderr, flush=True)
 
     def _start_orphan_sweep(self) -> None:
@@ -489,18 +510,18 @@ class DriveStore:
                     self._options.path, owned, seen.__contains__
                 )
             except (OSError, DriveError) as error:
-                self._log(f"sweep: {error}")
+                self.log(f"sweep: {error}")
                 return
             finally:
                 self.files.seen = None
             self._sweeping = False
             if moved and self._options.no_parity:
-                self._log(
+                self.log(
                     f"{moved} orphaned shard files quarantined; complete ones stay in "
                     f"{layout.QUARANTINE}/ until you delete them"
                 )
             elif moved:
-                self._log(f"{moved} orphaned shard files quarantined")
+                self.log(f"{moved} orphaned shard files quarantined")
 
         threading.Thread(target=run, name="sweep", daemon=True).start()
 

@@ -97,6 +97,7 @@ class Catalog:
         self.was_clean = self._validate_or_init(drive_id, new_cluster, fresh=fresh)
         self.is_converting = self.get(row_format.ROW_CONVERSION) is not None
         self.rebuilding = self.get(row_format.ROW_REBUILDING) is not None
+        self.lacks_data = self.get(row_format.ROW_INCOMPLETE) is not None
         self._load_indexes()
 
     # ---- opening and closing ---------------------------------------------------------------------

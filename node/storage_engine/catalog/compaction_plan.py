@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import bisect
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import groupby
 
 from node.base.limits import KIB, MIB
@@ -28,6 +28,16 @@ class CatalogSizes:
     wal_bytes: int = 32 * MIB
     # Rewritten blobs are sorted. With many files to a step, deletes in key order empty whole files.
     blob_file_bytes: int = 64 * MIB
+    catalogs: int = 1  # on the drive
+
+    def divide(self, catalogs: int) -> CatalogSizes:
+        """Returns one catalog's share. The process runs one compaction at a time, so their size stays."""
+        return replace(
+            self,
+            memtable_bytes=max(128 * KIB, self.memtable_bytes // catalogs),
+            base_level_bytes=max(512 * KIB, self.base_level_bytes // catalogs),
+            catalogs=catalogs,
+        )
 
     @classmethod
     def fit_into(cls, reserve_bytes: int) -> CatalogSizes:

@@ -260,6 +260,7 @@ class KeyOps:
             self._clean_up_corrupt_key(key)
         if op.bare and catalog.rebuilding:
             catalog.put_with_checksum(row_format.ROW_INCOMPLETE, b"")
+            catalog.lacks_data = True
         catalog.usage.record_change(key, usage_of_key_state(register), usage_of_key_state(after))
         self._delete_dropped_version_rows(key, dropped_entries, after, keep=record.epoch)
         catalog.store_key_state(key, after)

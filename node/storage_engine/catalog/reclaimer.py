@@ -56,6 +56,7 @@ class CatalogReclaimer:
         space: FreeSpace,
         log: Callable[[str], None],
         monotonic: Callable[[], float] = time.monotonic,
+        count_catalogs: Callable[[], int] = lambda: 1,
     ) -> None:
         self._engine = engine = catalog.engine
         self._rows, self._shards = engine.row_files, engine.shard_files
@@ -64,7 +65,9 @@ class CatalogReclaimer:
         self._space = space
         self._log = log
         self._monotonic = monotonic
-        self._tight_sizes = self._sizes = choose_sizes_for_full_drive(space)
+        self._count_catalogs = count_catalogs
+        self._tight_sizes = choose_sizes_for_full_drive(space)
+        self._sizes = self._tight_sizes.divide(count_catalogs())
         self._thread: threading.Thread | None = None
         self._stopping = False
         self._not_before = 0.0
@@ -148,20 +151,21 @@ class CatalogReclaimer:
 
     def _adapt_sizes(self, free_bytes: int) -> None:
         """Uses the default sizes for the top levels, which write less, while a small drive has space for them."""
-        usual = CatalogSizes()
+        usual, catalogs = CatalogSizes(), self._count_catalogs()
         roomy = replace(
             self._tight_sizes,
             memtable_bytes=usual.memtable_bytes,
             new_files=usual.new_files,
             base_level_bytes=usual.base_level_bytes,
-        )
+        ).divide(catalogs)
         needed_bytes = (
             self._space.reserve_bytes
             + 2 * usual.new_files * usual.memtable_bytes
             + min(self._rows.size_bytes(), 2 * usual.base_level_bytes)
         )
         margin_bytes = 0 if self._sizes == roomy else 16 * MIB  # prevents flapping
-        wanted = roomy if free_bytes > needed_bytes + margin_bytes else self._tight_sizes
+        tight = self._tight_sizes.divide(catalogs)
+        wanted = roomy if free_bytes > needed_bytes + margin_bytes else tight
         if wanted != self._sizes and free_bytes > MIB:  # RocksDB stores its options in a file
             self._sizes = wanted
             self._engine.resize(wanted)

@@ -50,14 +50,14 @@ class RocksDatabase:
     def __init__(
         self,
         path: str,
-        cache_bytes: int = limits.DRIVE_CACHE_BYTES,
+        cache: rocksdict.Cache | None = None,
         sizes: CatalogSizes = DEFAULT_SIZES,
     ) -> None:
         """Opens or creates the database. Raises DriveError (CORRUPT or IO) or CatalogLockedError."""
         self.damage = ""  # set when part of the database is unreadable and unknown rows are lost
         self.deleted_shards = 0  # since it was opened
         self._is_cancelled = False
-        cache = rocksdict.Cache(cache_bytes)
+        cache = cache or rocksdict.Cache(limits.DRIVE_CACHE_BYTES)
         try:
             self._db = rocksdict.Rdict(
                 path,
@@ -401,10 +401,11 @@ def _classify_open_error(error: DriveError) -> DriveError:
     return DriveError(DriveFault.CORRUPT, error.detail) if gone else error
 
 
-def _compute_open_file_budget() -> int:
+def _compute_open_file_budget(catalogs: int) -> int:
     """Returns how many files the catalog keeps open. Segments and connections need the rest of the limit."""
     limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    return MAX_OPEN_FILES if limit == resource.RLIM_INFINITY else min(MAX_OPEN_FILES, limit // 4)
+    share = limit // (4 * catalogs)
+    return MAX_OPEN_FILES if limit == resource.RLIM_INFINITY else min(MAX_OPEN_FILES, share)
 
 
 def _memtable_bytes(sizes: CatalogSizes, *, blobs: bool) -> int:
@@ -437,7 +438,8 @@ def rocksdb_options(
     options.set_level_zero_file_num_compaction_trigger(sizes.new_files)
     options.set_level_zero_slowdown_writes_trigger(4 * sizes.new_files)
     options.set_level_zero_stop_writes_trigger(6 * sizes.new_files)
-    options.set_max_open_files(_compute_open_file_budget())
+    options.set_max_open_files(_compute_open_file_budget(sizes.catalogs))
+    options.set_manifest_preallocation_size(64 * limits.KIB)  # instead of 4 MiB for each slot
     # With the default of 64 shards, a few busy files in one shard would evict each other on every read.
     options.set_table_cache_num_shard_bits(0)
     options.set_keep_log_file_num(2)

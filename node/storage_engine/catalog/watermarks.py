@@ -47,6 +47,7 @@ class WatermarkStore:
         self._catalog = catalog
         self._drive_id = drive_id
         self._ack_record = ack_record
+        self.checks_own = True  # an emptied top slot keeps its id, but not its incarnations
         self._known = Watermarks(self._load_watermarks())
         self._was_salvaged = catalog.get(ROW_SALVAGED) is not None
         before = _decode_incarnation_history(catalog.get(ROW_INCARNATIONS))
@@ -77,7 +78,7 @@ class WatermarkStore:
         """Handles StoreWatermarks. Raises DriveError(ROLLED_BACK) if a watermark is ahead of this drive."""
         others = [mark for mark in op.watermarks if mark.drive != self._drive_id]
         for mark in op.watermarks:
-            if mark.drive == self._drive_id:
+            if mark.drive == self._drive_id and self.checks_own:
                 self._check_own_watermark(mark)
         if self._known.add_all(others):
             self._catalog.put_with_checksum(ROW_WATERMARKS, _encoder.encode(tuple(self._known)))

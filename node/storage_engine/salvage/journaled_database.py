@@ -32,7 +32,7 @@ def prepare_journaled_database(
     log: Callable[[str], None],
     *,
     relaxed: bool = False,
-) -> Callable[[str, int, CatalogSizes], RocksDatabase]:
+) -> Callable[[str, rocksdict.Cache, CatalogSizes], RocksDatabase]:
     """Returns the database's constructor. Call it before a health check erases the trace of an older release."""
     directory = JournalDirectory(drive_path, drive_id, relaxed=relaxed)
     try:
@@ -53,7 +53,7 @@ class JournaledDatabase(RocksDatabase):
     def __init__(
         self,
         path: str,
-        cache_bytes: int,
+        cache: rocksdict.Cache,
         sizes: CatalogSizes,
         *,
         directory: JournalDirectory,
@@ -65,7 +65,7 @@ class JournaledDatabase(RocksDatabase):
             found = directory.find_last_frame()
             if found is not None and found[1].sequence > read_synced_sequence(path):
                 verify_catalog(path, found[1].sequence)
-        super().__init__(path, cache_bytes, sizes)
+        super().__init__(path, cache, sizes)
         file_bytes = min(MAX_FILE_BYTES, max(PAGE_BYTES, space.reserve_bytes // 32))
         self.journal = Journal(self, directory, file_bytes, log)
         self.upkeep = JournalUpkeep(self.journal, self, directory, space, log)

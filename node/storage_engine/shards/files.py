@@ -139,8 +139,24 @@ def _run_and_finish(work: Callable[[], drive_ops.Reply], finish: ResultCallback)
     finish(result)
 
 
+class FileThreads:
+    """The I/O threads of a drive. Downloads have their own, so that they never queue behind syncs."""
+
+    def __init__(self) -> None:
+        self.jobs: queue.SimpleQueue[Operation] = queue.SimpleQueue()
+        self.read_jobs: queue.SimpleQueue[Operation] = queue.SimpleQueue()
+        for number, jobs in enumerate((self.jobs, self.read_jobs) * limits.DRIVE_FILE_THREADS):
+            threading.Thread(
+                target=_run_jobs, args=(jobs,), name=f"files-{number}", daemon=True
+            ).start()
+
+    def stop(self) -> None:
+        for jobs in (self.jobs, self.read_jobs) * limits.DRIVE_FILE_THREADS:
+            jobs.put(_last_job)
+
+
 class ShardFiles:
-    """The shard files of one drive. Operations report their result to `finish`, on any thread."""
+    """The shard files of one slot. Operations report their result to `finish`, on any thread."""
 
     def __init__(
         self,
@@ -150,6 +166,7 @@ class ShardFiles:
         *,
         relaxed: bool,
         direct_block_bytes: int = 0,
+        threads: FileThreads | None = None,
     ) -> None:
         """`direct_block_bytes` is the block size for direct I/O, or 0 to disable it."""
         self._path = path
@@ -165,17 +182,10 @@ class ShardFiles:
         self.new_batch = True  # no inline I/O has run in this batch yet
         self._reads, self._writes = _LatencyAverage(), _LatencyAverage()
         self._pending_unlinks: set[bytes] = set()
-        self._jobs: queue.SimpleQueue[Operation] = queue.SimpleQueue()
-        # Downloads have their own threads, so that they never queue behind syncs.
-        self._read_jobs: queue.SimpleQueue[Operation] = queue.SimpleQueue()
-        for number, jobs in enumerate((self._jobs, self._read_jobs) * limits.DRIVE_FILE_THREADS):
-            threading.Thread(
-                target=_run_jobs, args=(jobs,), name=f"files-{number}", daemon=True
-            ).start()
-
-    def stop_threads(self) -> None:
-        for jobs in (self._jobs, self._read_jobs) * limits.DRIVE_FILE_THREADS:
-            jobs.put(_last_job)
+        threads = threads or FileThreads()
+        self._jobs, self._read_jobs = threads.jobs, threads.read_jobs
+        # This slot's folder from before a rebuild.
+        self.retired_path: str | None = os.path.join(path, layout.RETIRED)
 
     # ---- staging ---------------------------------------------------------------------------------
     def open(
@@ -450,11 +460,13 @@ class ShardFiles:
         self, op: drive_ops.ShardCheck, on_durable: Callable[[], None]
     ) -> drive_ops.Reply:
         target = self.file_path(op.data_id)
-        retired = layout.shard_file_path(os.path.join(self._path, layout.RETIRED), op.data_id)
+        detail = f"{op.data_id.hex()} is not stored here"
+        if self.retired_path is None:
+            raise DriveError(DriveFault.NOT_FOUND, detail)
+        retired = layout.shard_file_path(self.retired_path, op.data_id)
         try:
             descriptor = os.open(retired, os.O_RDONLY | os.O_CLOEXEC)
         except OSError as error:
-            detail = f"{op.data_id.hex()} is not stored here"
             raise DriveError(DriveFault.NOT_FOUND, detail) from error
         try:
             if not self._relaxed:  # it may never have been synced

@@ -1,4 +1,4 @@
-"""Tests a real drive process whose drive gets a slot, is released and is emptied."""
+"""Tests a real drive process whose drive gets a slot, loses it and is emptied."""
 
 from __future__ import annotations
 
@@ -21,17 +21,18 @@ from tests.contract.drive_harness import (
     object_record,
     running_drive,
 )
+from tests.contract.storage_engine.slotted_drive import TOP, build_layout
 from tests.fakes.waiting import until
 
 NEXT, KEY = b"n" * 16, b"bucket\0key"
 
 
-def build_format(drive: bytes, *, in_set: bytes = b"", replaces: bytes | None = None) -> bytes:
-    pools = [{"sets": [[in_set.hex()]], "parity": 0}]
-    mark = None if replaces is None else replaces.hex()
-    return json.dumps(
-        {"drive_id": drive.hex(), "state": "formed", "pools": pools, "replaces": mark}
-    ).encode()
+def build_format(
+    drive: bytes, revision: int = 0, *, in_set: bytes = b"", replaces: bytes | None = None
+) -> bytes:
+    data = build_layout(revision, [TOP] if in_set else [], no_parity=[TOP], drive=in_set or drive)
+    candidate = {} if replaces is None else {"replaces": replaces.hex(), "drives": []}
+    return json.dumps(json.loads(data) | {"drive_id": drive.hex()} | candidate).encode()
 
 
 async def reset(world: DriveHarness, old: bytes, data: bytes) -> drive_ops.Reply:
@@ -51,14 +52,15 @@ async def test_drive_is_reused_many_times_and_frees_its_space(tmp_path: Path) ->
         for file in kept:
             file.write_text("kept")
         old = DRIVE
-        for new in (bytes([number]) * 16 for number in range(1, 4)):
-            assert await reset(world, old, build_format(new, replaces=old)) == drive_ops.Done()
-            await until(lambda: not holds_deleted_files(world))
-            assert fault_code(await world.ask(drive_ops.Read(KEY), new)) == DriveFault.REBUILDING
+        for revision in (3, 6, 9):
+            new = bytes([revision]) * 16
+            candidate = build_format(new, revision, replaces=b"")
+            assert await reset(world, old, candidate) == drive_ops.Done()
+            assert fault_code(await world.ask(drive_ops.Read(KEY), new)) == DriveFault.WRONG_DRIVE
             assert not (tmp_path / "journal").exists()
             for op in (
                 drive_ops.EnableSegments(),
-                drive_ops.FormatWrite(build_format(new, in_set=new)),
+                drive_ops.FormatWrite(build_format(new, revision + 1, in_set=new)),
                 drive_ops.FinishRebuild(ZERO),
             ):
                 assert await world.ask(op, new) == drive_ops.Done()
@@ -68,11 +70,13 @@ async def test_drive_is_reused_many_times_and_frees_its_space(tmp_path: Path) ->
             await until(lambda: set(os.listdir(tmp_path / "journal")) > {"format.copy"})
             report = await world.ask(drive_ops.HealthCheck(), new)
             assert isinstance(report, drive_ops.DriveHealthReport) and not report.journal_problem
+            await world.ask(drive_ops.FormatWrite(build_format(new, revision + 2)), new)
+            await until(lambda: not holds_deleted_files(world))
             old = new
         assert world.drive.starts == 1 and all(file.read_text() == "kept" for file in kept)
 
 
-async def test_only_a_released_drive_loses_its_data(tmp_path: Path) -> None:
+async def test_reset_quarantines_the_data_of_a_drive_without_slots(tmp_path: Path) -> None:
     async with running_drive(tmp_path) as world:
         await world.stage(b"d" * 16, b"data")
         with_slot = build_format(NEXT, in_set=DRIVE, replaces=DRIVE)

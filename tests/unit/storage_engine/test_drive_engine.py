@@ -48,7 +48,7 @@ def test_a_read_costs_the_same_with_ten_times_as_many_files(tmp_path: Path) -> N
     """Reading from a file that is not open would fetch its footer, properties, index and filter again."""
     costs = []
     for files in (20, 200):
-        engine = RocksDatabase(str(tmp_path / f"catalog{files}"), cache_bytes=64 * MIB)
+        engine = RocksDatabase(str(tmp_path / f"catalog{files}"), rocksdict.Cache(64 * MIB))
         for number in range(files):
             engine.write({row(number): b"value"}, {})
             engine.row_files.compact(row(number), row(number))

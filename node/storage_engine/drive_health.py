@@ -1,0 +1,70 @@
+"""The health check of an open drive, with one test write for all its slots."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from node.base.protocol.drive_ops import DriveFault, DriveHealthReport, ScrubState
+from node.storage_engine import layout
+from node.storage_engine.drive_resources import DriveResources
+from node.storage_engine.errors import DriveError
+from node.storage_engine.store import DriveStore
+
+
+def check_drive(
+    drive_id: bytes, shared: DriveResources, stores: Sequence[DriveStore]
+) -> DriveHealthReport:
+    """Runs on its own thread, so stores may be closed meanwhile. Raises DriveError if any open one has a fault."""
+    for store in stores:
+        store.require_in_place()
+    data = layout.read_format(shared.path)
+    if not data or layout.parse_drive_id(data) != drive_id:
+        raise DriveError(
+            DriveFault.WRONG_DRIVE, "format.json was replaced or removed", condemns=True
+        )
+    took_s = layout.run_health_check(shared.path)
+    shared.ballast.adjust_size()
+    space = shared.space
+    total, free = space.refresh()
+    top = drive = DriveHealthReport(
+        total, free, 0, 0, 0, took_s, reserve_bytes=space.reserve_bytes, full=space.is_full
+    )
+    slots = {}
+    for store in stores:
+        if (report := store.check_health(drive)) is None:
+            continue
+        if store.drive_id == drive_id:
+            top = report
+        if store.serves_keys:
+            slots[store.drive_id] = report
+    return top if slots.keys() <= {drive_id} else _add_up(top, slots)
+
+
+def _add_up(top: DriveHealthReport, slots: dict[bytes, DriveHealthReport]) -> DriveHealthReport:
+    reports = slots.values()
+    scrubs = [each.scrub for each in reports]
+    return replace(
+        top,
+        keys_estimate=sum(each.keys_estimate for each in reports),
+        undecided=sum(each.undecided for each in reports),
+        repair_queue=sum(each.repair_queue for each in reports),
+        rebuilding=any(each.rebuilding for each in reports),
+        scrub=ScrubState(
+            started_s=min((each.started_s for each in scrubs if each.started_s), default=0.0),
+            finished_s=min(each.finished_s for each in scrubs),
+            keys=sum(each.keys for each in scrubs),
+            size_bytes=sum(each.size_bytes for each in scrubs),
+            faults=sum(each.faults for each in scrubs),
+        ),
+        counted_s=min(each.counted_s for each in reports),
+        live_bytes=sum(each.live_bytes for each in reports),
+        reclaimable_bytes=sum(each.reclaimable_bytes for each in reports),
+        uses_segments=all(each.uses_segments for each in reports),
+        unconverted_bytes=sum(each.unconverted_bytes for each in reports),
+        needs_recount=any(each.needs_recount for each in reports),
+        journal_problem=max(each.journal_problem for each in reports),
+        lacks_data=any(each.lacks_data for each in reports),
+        slots=tuple(slots.items()),
+    )

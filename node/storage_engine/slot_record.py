@@ -1,0 +1,58 @@
+"""The durable record of the slots that a drive has created, which tells a lost slot from one that is yet to be made."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import msgspec
+from xxhash import xxh3_64_digest
+
+from node.storage_engine import layout
+from node.storage_engine.slot_list import SlotList
+
+_CHECKSUM_BYTES = 8
+
+
+class SlotRecord(msgspec.Struct, frozen=True, kw_only=True):
+    drive_id: bytes
+    revision: int = -1  # of the newest layout that was applied
+    slots: dict[bytes, int]  # those that may hold data, with their `since`
+    disposable: frozenset[bytes] = frozenset()  # dropped, or not yet completely created
+
+    def encode(self) -> bytes:
+        data = msgspec.msgpack.encode(self)
+        return xxh3_64_digest(data) + data
+
+    def list_missing(self, listed: SlotList) -> list[bytes]:
+        """Returns the slots to create. An older layout may list some that were dropped since."""
+        is_current = listed.revision >= self.revision
+        return [each for each in listed.serving if is_current and each not in self.slots]
+
+    def apply(self, listed: SlotList, folders: Iterable[bytes]) -> SlotRecord:
+        """Returns the record that must be durable before any folder is created or deleted."""
+        # A folder is unknown only if the record was lost.
+        found = {each: listed.revision for each in folders if each not in self.disposable}
+        slots = found | self.slots
+        # format.json has no checksum, so a slot that vanishes from a known revision shows damage.
+        dropped = {
+            slot_id
+            for slot_id, since in slots.items()
+            if listed.revision > self.revision and listed.is_dropped(slot_id, since)
+        }
+        return SlotRecord(
+            drive_id=self.drive_id,
+            revision=max(self.revision, listed.revision),
+            slots={each: since for each, since in slots.items() if each not in dropped},
+            disposable=self.disposable | dropped | (set(self.list_missing(listed)) - set(slots)),
+        )
+
+
+def read_slot_record(path: str, drive_id: bytes) -> SlotRecord:
+    """Without an intact record, only the top slot is known. Raises DriveError."""
+    stored = layout.read_small_file(path, layout.SLOT_RECORD_NAME)
+    checksum, data = stored[:_CHECKSUM_BYTES], stored[_CHECKSUM_BYTES:]
+    if checksum == xxh3_64_digest(data):
+        record = msgspec.msgpack.decode(data, type=SlotRecord)
+        if record.drive_id == drive_id:
+            return record
+    return SlotRecord(drive_id=drive_id, slots={drive_id: 0})

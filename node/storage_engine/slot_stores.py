@@ -1,0 +1,223 @@
+"""Opens, creates and drops the stores of a drive's slots, as its format.json demands (decision 0057).
+
+A change has three steps, and is repeated after a crash. The slot record names the dropped and the new slots as
+disposable. Their folders are discarded, and the new ones created. They serve once the record lists them.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+from collections.abc import Iterable
+from functools import partial
+
+from msgspec.structs import replace
+
+from node.base.protocol.drive_ops import DriveFault
+from node.storage_engine import drive_reset, format_copy, layout
+from node.storage_engine.ack_record import AckRecord
+from node.storage_engine.catalog.ballast import NO_SPACE
+from node.storage_engine.drive_opening import DriveOptions, hold_directory_lock
+from node.storage_engine.drive_resources import DriveResources
+from node.storage_engine.errors import CATALOG_DAMAGE, DriveError
+from node.storage_engine.slot_list import SlotList, parse_slot_list
+from node.storage_engine.slot_record import SlotRecord, read_slot_record
+from node.storage_engine.store import DriveStore, ReplyChannel
+
+CLOSE_S = 2.0
+Lock = contextlib.AbstractContextManager[object]
+
+
+class SlotStores:
+    """The stores of an open drive. `by_id` changes only under the serving lock, and lacks `top` while it is emptied."""
+
+    top: DriveStore
+
+    def __init__(
+        self,
+        options: DriveOptions,
+        data: bytes,
+        shared: DriveResources,
+        replies: ReplyChannel,
+        ack_record: AckRecord,
+    ) -> None:
+        self.drive_id = layout.parse_drive_id(data)
+        self.shared = shared
+        self.by_id: dict[bytes, DriveStore] = {}
+        self.last_opened = b""
+        self.lacks_space = False  # the last reconciliation must be repeated
+        self._options = options
+        self._path = options.path
+        self._replies = replies
+        self._ack_record = ack_record
+        self._checks = 0
+        self.set_format(data)
+
+    def set_format(self, data: bytes) -> None:
+        """Call `reconcile` next if there is a `listed`."""
+        self._format = data
+        self.listed = parse_slot_list(data)
+        self.shared.slot_count = max(1, len(self.listed.serving)) if self.listed else 1
+
+    def open(self, *, fresh: bool, first: bytes) -> None:
+        """Raises DriveError. `first` failed last time, so a retry does not begin new incarnations of the others."""
+        wanted, is_top_dropped = [self.drive_id], False
+        if self.listed is not None:
+            _, record = self._plan(self.listed)
+            wanted += [each for each in self.listed.serving if each in record.slots]
+            is_top_dropped = self.drive_id not in record.slots
+        for slot_id in sorted(dict.fromkeys(wanted), key=lambda each: each != first):
+            self.last_opened, is_top = slot_id, slot_id == self.drive_id
+            try:
+                store = self._open_store(slot_id, fresh=fresh and is_top)
+            except DriveError as error:
+                if not (is_top and is_top_dropped and error.fault in CATALOG_DAMAGE):
+                    raise
+                store = self._create_store(slot_id)
+            self.by_id[slot_id] = store
+        self.top = self.by_id[self.drive_id]
+        self.reconcile(contextlib.nullcontext())
+
+    def close(self) -> None:
+        with contextlib.ExitStack() as stack:
+            for store in self.by_id.values():
+                stack.callback(store.close, CLOSE_S)
+
+    def close_for_reopening(self) -> None:
+        """Closes the drive in a process that continues, so its threads must end too."""
+        self._remove(list(self.by_id), contextlib.nullcontext())
+        self.shared.threads.stop()
+
+    def run_upkeep(self) -> None:
+        """Every health check calls this. Idle slots take turns, so that more of them wake no more threads."""
+        self._checks += 1
+        for number, store in enumerate(self.by_id.values()):
+            store.run_upkeep(has_turn=number == self._checks % len(self.by_id))
+
+    def find_corruption(self) -> DriveError | None:
+        return next(filter(None, (each.corruption_error for each in self.by_id.values())), None)
+
+    # ---- following the layout ----
+    def reconcile(self, serving_lock: Lock) -> None:
+        """Does no I/O under the lock. A DriveError must fail the drive."""
+        if (listed := self.listed) is None:
+            return
+        stored, record = self._plan(listed)
+        serving = [each for each in listed.serving if each in record.slots]
+        with serving_lock:
+            self.top.set_serving(self.drive_id in serving)
+        self._remove(sorted(self.by_id.keys() - {self.drive_id, *serving}), serving_lock)
+        self._ack_record.keep_slots(record.slots)
+        for slot_id in serving:
+            if slot_id not in self.by_id:  # an older format.json did not list it
+                self._add(self._open_store(slot_id, fresh=False), serving_lock)
+        try:
+            if record != stored:
+                self._save(record)
+            self._replace_disposable_slots(record, listed, serving_lock)
+        except DriveError as error:
+            is_full = error.fault is DriveFault.NO_SPACE or NO_SPACE in error.detail
+            if not is_full or self.drive_id not in self.by_id:
+                raise
+            if not self.lacks_space:
+                self.top.log(f"slot changes postponed until there is space: {error.detail}")
+            self.lacks_space = True
+        else:
+            self.lacks_space = False
+
+    def _plan(self, listed: SlotList) -> tuple[SlotRecord, SlotRecord]:
+        stored = read_slot_record(self._path, self.drive_id)
+        return stored, stored.apply(listed, layout.list_slot_folders(self._path))
+
+    def _replace_disposable_slots(self, record: SlotRecord, listed: SlotList, lock: Lock) -> None:
+        missing = record.list_missing(listed)
+        if dropped := record.disposable - {self.drive_id, *missing}:
+            for slot_id in sorted(dropped):
+                self._discard(slot_id)
+            self._save(record := replace(record, disposable=record.disposable - dropped))
+        # The top comes last, because health checks wait from then on.
+        for slot_id in sorted(record.disposable, key=lambda each: (each == self.drive_id, each)):
+            created = {slot_id: listed.serving[slot_id].since} if slot_id in missing else {}
+            record = replace(
+                record, slots=record.slots | created, disposable=record.disposable - {slot_id}
+            )
+            self._remove(self.by_id.keys() & {slot_id}, lock)
+            store = self._create_store(slot_id)
+            store.set_serving(bool(created))
+            try:
+                self._save(record)
+            except DriveError:
+                store.detach()
+                store.close_detached(CLOSE_S)
+                raise
+            self._add(store, lock)
+
+    def _add(self, store: DriveStore, lock: Lock) -> None:
+        with lock:
+            self.by_id[store.drive_id] = store
+            self.top = self.by_id[self.drive_id]
+
+    def _remove(self, slot_ids: Iterable[bytes], lock: Lock) -> None:
+        with lock:
+            stores = [self.by_id.pop(each) for each in slot_ids]
+            for store in stores:
+                store.detach()
+        for store in stores:
+            store.close_detached(CLOSE_S)
+
+    def _require_in_place(self) -> None:
+        try:
+            self.shared.folder.require_in_place()
+        except OSError as error:
+            raise DriveError(DriveFault.WRONG_DRIVE, str(error), condemns=True) from error
+
+    def _save(self, record: SlotRecord) -> None:
+        self._require_in_place()
+        self.shared.write_using_ballast(layout.SLOT_RECORD_NAME, record.encode())
+
+    def _discard(self, slot_id: bytes) -> None:
+        self._require_in_place()
+        discard = partial(drive_reset.discard_slot, self._path, self.drive_id, slot_id)
+        self.shared.ballast.shrink_until_catalog_opens(discard)
+
+    def _create_store(self, slot_id: bytes) -> DriveStore:
+        if slot_id != self.drive_id:
+            self._discard(slot_id)
+            layout.create_slot_folder(self._path, slot_id)
+            return self._open_store(slot_id, fresh=True, is_new_slot=True)
+        with hold_directory_lock(self._path):
+            self._discard(slot_id)
+        store = self._open_store(slot_id, fresh=True, is_new_slot=True)
+        format_copy.save_format_copy(self._path, self._format)
+        return store
+
+    def _open_store(self, slot_id: bytes, *, fresh: bool, is_new_slot: bool = False) -> DriveStore:
+        is_top, data = slot_id == self.drive_id, self._format
+        if not is_top and slot_id not in layout.list_slot_folders(self._path):
+            raise DriveError(DriveFault.CORRUPT, f"{layout.SLOTS}/{slot_id.hex()} is missing")
+        options = dataclasses.replace(
+            self._options,
+            path=layout.slot_path(self._path, self.drive_id, slot_id),
+            no_parity=layout.has_no_parity(data, slot_id),
+            starts_with_segments=is_new_slot,
+        )
+        try:
+            store = DriveStore(
+                options,
+                slot_id,
+                self.shared,
+                self.by_id,
+                self._replies,
+                self._ack_record if is_top else self._ack_record.for_slot(slot_id),
+                slot=layout.parse_slot(data, slot_id),
+                new_cluster=not (is_new_slot or layout.is_cluster_bootstrapped(data)),
+                fresh=fresh,
+            )
+        except DriveError as error:
+            if not is_top:
+                error.detail = f"{layout.SLOTS}/{slot_id.hex()}: {error.detail}"
+            raise
+        if not is_top:
+            retired = f"{self._path}/{layout.RETIRED}"
+            store.files.retired_path = layout.find_predecessor(retired, data, slot_id)
+        return store

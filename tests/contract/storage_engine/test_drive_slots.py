@@ -1,0 +1,224 @@
+"""A drive serves exactly the slots that its format.json lists, and deletes only those that were dropped."""
+
+from __future__ import annotations
+
+import random
+import shutil
+import threading
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from node.base.config.drive_reserve import DriveReserve
+from node.base.protocol import drive_ops
+from node.base.protocol import epoch as ep
+from node.base.protocol.drive_ops import DriveFault
+from node.cluster.drives.members import MemberState
+from node.storage_engine import layout
+from node.storage_engine.errors import DriveError
+from tests.contract.drive_harness import LONG_S, new_epoch, object_record
+from tests.contract.storage_engine.damaged_drive import IN_FILE, build_shard_file
+from tests.contract.storage_engine.slotted_drive import (
+    PASS,
+    TOP,
+    SlottedDrive,
+    build_layout,
+    slot_id,
+)
+
+READ = drive_ops.Read(b"bucket\0key")
+DONE = drive_ops.Done()
+
+
+def prepare(path: Path, serving: list[int], **more: Any) -> SlottedDrive:
+    """Returns a drive with data, ready to be opened again."""
+    path.mkdir(exist_ok=True)
+    with SlottedDrive(path) as drive:
+        drive.apply(1, serving, **more)
+        drive.fill(serving)
+    return SlottedDrive(path, drive.written)
+
+
+class Pause:
+    """Blocks the calls of a function until the end of a `with` block."""
+
+    def __init__(self, owner: object, name: str) -> None:
+        self.reached, self._resumed = threading.Event(), threading.Event()
+        self._patch, self._function = pytest.MonkeyPatch(), getattr(owner, name)
+        self._patch.setattr(owner, name, self)
+
+    def __call__(self, *arguments: object) -> object:
+        self.reached.set()
+        assert self._resumed.wait(2 * LONG_S)
+        return self._function(*arguments)
+
+    def __enter__(self) -> threading.Event:
+        return self.reached
+
+    def __exit__(self, *_: object) -> None:
+        self._patch.undo()
+        self._resumed.set()
+
+
+@pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(n, marks=pytest.mark.full) for n in range(1, 9))]
+)
+def test_slots_follow_random_layouts(tmp_path: Path, seed: int) -> None:
+    rng, serving, superseded = random.Random(seed), {TOP}, set()
+    drive = prepare(tmp_path, [TOP])
+    for revisions in (range(2, 6), range(6, 10)):
+        with SlottedDrive(tmp_path, drive.written) as drive:
+            for revision in revisions:
+                leaving = {each for each in serving if rng.random() < 0.3}
+                superseded = {each for each in superseded | leaving if rng.random() < 0.6}
+                serving = serving - leaving | {revision}
+                drive.apply(revision, serving, superseded=superseded)
+                drive.fill([revision])
+                drive.verify(serving)
+                assert set(dict(drive.check().slots)) == set(map(slot_id, serving))
+                for index in set(range(10)) - serving:
+                    assert drive.at(index).ask(READ).fault == DriveFault.WRONG_DRIVE
+                    assert any(drive.folder(index).glob("shards/*/*")) == (index in superseded)
+
+
+def test_new_slot_waits_for_its_rollback_check_and_rebuild_on_a_full_drive(tmp_path: Path) -> None:
+    everything = DriveReserve(fraction=1.0, size_bytes=0, max_fraction=1.0)
+    with SlottedDrive(tmp_path, reserve=everything) as drive:
+        drive.apply(1, [TOP])
+        assert not drive.check().slots
+        drive.apply(2, [TOP, 1])
+        new = dict((report := drive.check()).slots)[slot_id(1)]
+        assert report.rollback_checked and not new.rollback_checked
+        assert new.rebuilding and new.uses_segments and not new.unconverted_bytes
+        assert drive.at(1).ask(drive_ops.FinishRebuild()).fault == DriveFault.REBUILDING
+
+
+def test_creation_without_space_is_repeated(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refuse(_: str) -> None:
+        raise DriveError(DriveFault.NO_SPACE)
+
+    with prepare(tmp_path, [TOP]) as drive:
+        with monkeypatch.context() as patch:
+            patch.setattr(layout, "create_shard_directories", refuse)
+            drive.apply(2, [TOP, 1])
+            drive.verify([TOP])
+            assert drive.at(1).ask(READ).fault == DriveFault.WRONG_DRIVE
+        drive.check()
+        drive.fill([1])
+
+
+def test_dropped_top_slot_keeps_the_files_of_the_drive(tmp_path: Path) -> None:
+    with prepare(tmp_path, [TOP, 1], no_parity=[TOP]) as drive:
+        (tmp_path / "quarantine" / "orphan").write_bytes(b"only copy")
+        drive.ask(drive_ops.IdentityWrite(1, b"users"))
+        drive.ask(drive_ops.VotesWrite(drive.drive_id.hex(), b"votes"))
+        mark = drive.ask(PASS).mine
+        drive.apply(2, [1])
+    shutil.rmtree(tmp_path / "catalog")  # it holds nothing, so this is no fault
+    with SlottedDrive(tmp_path, drive.written) as drive:
+        assert drive.ask(drive_ops.StoreWatermarks((mark,), True)).rollback_checked
+        assert drive.ask(drive_ops.IdentityRead()).data == b"users"
+        assert drive.ask(drive_ops.VotesRead(drive.drive_id.hex())).data == b"votes"
+        assert not drive.check().rebuilding
+        drive.verify([1])
+    assert any(tmp_path.glob("salvaged/*/quarantine/orphan"))
+
+
+def test_only_a_newer_layout_of_a_member_deletes_a_slot(tmp_path: Path) -> None:
+    with prepare(tmp_path, [TOP, 1]) as drive:
+        drive.apply(5, [TOP, 2])
+        drive.fill([2])
+        drive.apply(4, [1])
+        assert not drive.folder(1).exists()
+        drive.apply(5, [])
+        drive.apply(6, [], state=MemberState.LOST)
+        (tmp_path / layout.SLOT_RECORD_NAME).write_bytes(b"damaged")
+        drive.apply(7, [TOP, 2])
+        drive.verify([TOP, 2])
+
+
+@pytest.mark.parametrize("lost", ["catalog", ".", ".."])
+def test_lost_slot_fails_the_drive_until_it_is_handed_over(tmp_path: Path, lost: str) -> None:
+    drive = prepare(tmp_path, [TOP, 1])
+    shutil.rmtree((drive.folder(1) / lost).resolve())
+    with drive:
+        assert drive.check().fault == drive.ask(READ).fault == DriveFault.CORRUPT
+        assert slot_id(1).hex() in drive.check().detail
+        drive.apply(2, [TOP], superseded=[1])
+        drive.verify([TOP])
+
+
+def test_slot_that_a_backup_lacks_is_rolled_back_until_accepted(tmp_path: Path) -> None:
+    drive = prepare(tmp_path / "drive", [1])
+    shutil.copytree(drive.path, tmp_path / "backup")
+    with drive:
+        drive.apply(2, [1, 2])
+        drive.fill([2])
+        check = drive_ops.StoreWatermarks((drive.ask(PASS).mine,), True)
+    with SlottedDrive(tmp_path / "backup", drive.written) as drive:
+        drive.apply(2, [1, 2])
+        assert drive.at(2).ask(check).fault == drive.at(1).ask(READ).fault == DriveFault.ROLLED_BACK
+        assert drive.at(TOP).ask(drive_ops.AcceptRollback(check.watermarks)) == DONE
+        assert drive.at(2).ask(check).rollback_checked
+        drive.verify([1])
+
+
+@pytest.mark.parametrize("serving", [[TOP, 1, 2], [1]], ids=["creation", "emptying the top"])
+def test_change_delays_only_its_own_slot(tmp_path: Path, serving: list[int]) -> None:
+    write = TOP, drive_ops.FormatWrite(build_layout(2, serving))
+    with prepare(tmp_path, [TOP, 1]) as drive:
+        with Pause(layout, "create_shard_directories") as reached:
+            calls = drive.send(write)
+            assert reached.wait(LONG_S)
+            calls += drive.send(write, (TOP, drive_ops.HealthCheck()), (serving[-1], PASS))
+            drive.fill([1])
+        assert not any(isinstance(drive.receive(call), drive_ops.Failed) for call in calls)
+
+
+def test_syncs_of_slots_do_not_wait_for_each_other(tmp_path: Path) -> None:
+    commit = drive_ops.Commit(READ.key, object_record(new_epoch(1), ep.ZERO, size=1), b"x")
+    with SlottedDrive(tmp_path) as drive:
+        drive.apply(1, [TOP, 1])
+        drive.fill([TOP, 1])
+        with Pause(drive.server.store.catalog.engine, "sync_wal"):
+            slow, quick = drive.send((TOP, commit), (1, commit))
+            assert drive.receive(quick).accepted
+        assert drive.receive(slow).accepted
+
+
+def test_upload_to_a_dropped_slot_fails_alone(tmp_path: Path) -> None:
+    with prepare(tmp_path, [TOP, 1]) as drive:
+        drive.verify([1])
+        drive.ask(drive_ops.StageOpen(bytes(16), b"data"))
+        with Pause(drive.server.stores[slot_id(1)].catalog, "add_staged_file") as reached:
+            (call,) = drive.send((1, drive_ops.StageSync(bytes(16), 4)))
+            assert reached.wait(LONG_S)
+            drive.apply(2, [TOP])
+        assert isinstance(drive.receive(call), drive_ops.Failed)
+        drive.fill([TOP])
+
+
+def test_rebuild_reuses_only_the_retired_files_of_the_same_set(tmp_path: Path) -> None:
+    drive, data_id = prepare(tmp_path, [TOP, 1, 2]), bytes(16)
+    shards = {index: build_shard_file(data_id, bytes([index]) * IN_FILE) for index in (TOP, 2)}
+
+    def file_of(index: int) -> Path:
+        return Path(layout.shard_file_path(str(drive.folder(index)), data_id))
+
+    for index, shard in shards.items():
+        file_of(index).write_bytes(shard)
+    shutil.rmtree(drive.folder(1) / "catalog")
+    with drive:
+        assert drive.ask(drive_ops.RetireContents()) == DONE
+        drive.drive_id = b"n" * 16
+        drive.apply(2, [TOP, 1, 2])
+        for index in (1, 2, TOP):
+            assert not (tmp_path / layout.RETIRED / layout.SPENT).exists()
+            drive.at(index).ask(PASS)
+            drive.ask(drive_ops.ShardCheck(data_id, len(shards[TOP]), deep=True))
+            drive.ask(drive_ops.FinishRebuild())
+        assert {n: file_of(n).read_bytes() for n in range(3) if file_of(n).exists()} == shards
+        assert (tmp_path / layout.RETIRED / layout.SPENT).exists()
