@@ -397,7 +397,7 @@ class SimDrive:
         server = self.process.server if self.process else None
         if server is None or server.store is None or server.condemned is not None:
             return {}
-        return {server.store.drive_id: server.store.catalog}
+        return {slot_id: each.catalog for slot_id, each in server.stores.items()}
 
     def sync_s(self) -> float:
         return self.rng.uniform(0.0003, 0.003) * self.slowness
@@ -554,7 +554,7 @@ class SimDriveProcess(SimDriveService):
 
     @property
     def catalog(self) -> Catalog | None:
-        """The catalog, or None if the drive is not open."""
+        """The top slot's catalog, or None if the drive is not open."""
         server = self.server
         if server is None or server.store is None or server.condemned is not None:
             return None
@@ -584,9 +584,7 @@ class SimDriveProcess(SimDriveService):
         if self.server is None or not self._inbox:
             return
         frames, self._inbox = self._inbox, []
-        if self.shared and self.server.store is not None:
-            arenas = {number: each.arena for number, each in self.shared.items()}
-            self.server.store.files.arenas = arenas
+        self.server.arenas.update((number, each.arena) for number, each in self.shared.items())
         self.server.handle_batch(frames)
 
     def _from_process(self, proc: SimProcess, data: bytes) -> None:
