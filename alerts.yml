@@ -369,7 +369,7 @@ groups:
             {{- with printf "holdfast_drive_reclaimable_bytes{instance=%q,drive=%q} > 0" $labels.instance $labels.drive
             | query }}; {{ . | first | value | humanize1024 }}B will be freed{{ end }}
           description: "The drive is {{ $value | humanizePercentage }} full (threshold 85 %)."
-          remediation: Delete unneeded data or plan a new pool. All drives of an erasure set fill at the same rate.
+          remediation: Delete unneeded data or add a drive. holdfast layout shows where one helps.
           runbook: docs/ALERTS.md#drivefull
 
       # Fault: a drive is filled to 97 %.

@@ -35,28 +35,42 @@ def apply(plan: Locator) -> None:
     expect(plan).to_have_count(0)
 
 
+def run_job_command(world: DevCluster, command: str) -> None:
+    assert world.holdfast("jobs", command, "rebalance").returncode == 0
+
+
 def test_layout_is_changed_on_a_phone(visit: Visit, world: DevCluster) -> None:
     page = visit("/layout", width=360)
     show_plan(page, "Set erasure code", "1+1")
-    expect(page.get_by_role("alert")).to_contain_text("2 spare drives")
+    expect(page.get_by_role("alert")).to_contain_text("needs 2 usable drives")
     page.keyboard.press("Escape")
-    for folder in (world.dir / "<b>second", world.dir / "third"):
-        folder.mkdir()
-        plan = show_plan(page, "Add drive", str(folder))
-        expect(plan).to_contain_text(f"{folder} as a spare")
-        assert not any(folder.iterdir())
-        apply(plan)
-        expect(page.get_by_role("row").filter(has_text=folder.name)).to_contain_text("spare")
+    second, third = world.dir / "<b>second", world.dir / "third"
+    second.mkdir()
+    third.mkdir()
+    plan = show_plan(page, "Add drive", str(second))
+    expect(plan).to_contain_text(f"{second} as a spare")
+    assert not any(second.iterdir())
+    apply(plan)
+    expect(page.get_by_role("row").filter(has_text=second.name)).to_contain_text("spare")
     plan = show_plan(page, "Set erasure code", "1+1")
     expect(plan).to_contain_text("1+1 (before: 1+0)")
     check_access(page)
+    run_job_command(world, "pause")
     apply(plan)
+    expect(page.get_by_role("progressbar")).to_be_visible()
+    check_access(page)
+    page.get_by_role("button", name="Cancel change").click()
+    expect(plan).to_contain_text("1+0 (before: 1+1)")
+    page.keyboard.press("Escape")
+    run_job_command(world, "resume")
     first = page.get_by_role("row").filter(has_text="disk1")
-    expect(first).to_contain_text("spare")
+    expect(first).to_contain_text("50.0%")
+    expect(show_plan(page, "Add drive", str(third))).to_contain_text("1+1 on 3 drives")
+    apply(plan)
     expect(show_plan(page, "Set erasure code", "1+0").get_by_role("checkbox")).to_be_visible()
     page.keyboard.press("Escape")
     apply(show_plan(page, "disk1"))
-    expect(first).to_have_count(0)
+    expect(first).to_have_count(0, timeout=120_000)
 
     page.get_by_role("button", name="Invite node").click()
     page.get_by_role("textbox").fill(world.name(1))

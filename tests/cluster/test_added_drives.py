@@ -53,6 +53,9 @@ def test_node_moves_off_its_only_listed_drive(servers: Servers) -> None:
     for name, reason in refused.items():
         assert reason in node.command("drive", "add", servers.dir / name, "--yes", code=1)
     assert os.listdir(photos) == ["holiday.jpg"]
+    (alias := servers.dir / "alias").symlink_to(second)
+    assert "same folder" in node.command("drive", "add", second, alias, "--yes", code=1)
+    assert not os.listdir(second)
 
     assert "same disk" in node.command("drive", "add", second, "--yes")
     servers.wait(node.name, node.process, (second / "identity").exists)

@@ -43,7 +43,10 @@ def test_only_voters_count_towards_the_majority_of_an_identity_change():
 def test_capacity_counts_each_pool_of_a_node_and_no_spare():
     world = InProcessCluster(nodes=2, drives=2, pools=(1, 1), clock=SimpleNamespace())
     apart = world.topology(me := world.names[0])
-    sets = [replace(s, slots=tuple(replace(d, node=me) for d in s.slots)) for s in apart.sets]
+    sets = [
+        replace(s, slots=tuple(replace(d, node=me, drive=2 * s.index + d.drive) for d in s.slots))
+        for s in apart.sets
+    ]
     topology = replace(apart, sets=tuple(sets), weights=(1, 4), has_layout=True)
     ids = [*(disk.drive_id for disk in world.all_disks()), b"spare"]
     drives = {

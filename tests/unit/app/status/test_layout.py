@@ -18,7 +18,7 @@ from node.app.status.drive_facts import derive_facts
 from node.app.status.layout import names, plans, suggestions
 from node.app.status.layout.advisor import CachedResult
 from node.app.status.layout.progress import measure_progress
-from node.app.status.reports import DriveReport
+from node.app.status.reports import DriveReport, SlotReport
 from node.base.config.volumes import Volume
 from node.base.errors import ClientError
 from node.cluster.drives.format_file import DriveFormat, new_format, new_pool
@@ -50,7 +50,9 @@ A, B, B0, B1, C0, C1 = LAYOUT.drives_by_id
 
 
 def report(drive: str, size: int = TB, **fields) -> DriveReport:
-    return DriveReport(0, "", drive, "online", size, size, reserve_bytes=0, **fields)
+    return DriveReport(
+        0, "", drive, "online", size, size, reserve_bytes=0, slots=(SlotReport(drive),), **fields
+    )
 
 
 DRIVES = [report(drive) for drive in LAYOUT.drives_by_id]
