@@ -35,10 +35,6 @@ def apply(plan: Locator) -> None:
     expect(plan).to_have_count(0)
 
 
-def run_job_command(world: DevCluster, command: str) -> None:
-    assert world.holdfast("jobs", command, "rebalance").returncode == 0
-
-
 def test_layout_is_changed_on_a_phone(visit: Visit, world: DevCluster) -> None:
     page = visit("/layout", width=360)
     show_plan(page, "Set erasure code", "1+1")
@@ -55,14 +51,14 @@ def test_layout_is_changed_on_a_phone(visit: Visit, world: DevCluster) -> None:
     plan = show_plan(page, "Set erasure code", "1+1")
     expect(plan).to_contain_text("1+1 (before: 1+0)")
     check_access(page)
-    run_job_command(world, "pause")
+    world.command("jobs", "pause", "rebalance")
     apply(plan)
     expect(page.get_by_role("progressbar")).to_be_visible()
     check_access(page)
     page.get_by_role("button", name="Cancel change").click()
     expect(plan).to_contain_text("1+0 (before: 1+1)")
     page.keyboard.press("Escape")
-    run_job_command(world, "resume")
+    world.command("jobs", "resume", "rebalance")
     first = page.get_by_role("row").filter(has_text="disk1")
     expect(first).to_contain_text("50.0%")
     expect(show_plan(page, "Add drive", str(third))).to_contain_text("1+1 on 3 drives")
