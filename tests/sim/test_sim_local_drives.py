@@ -1,4 +1,4 @@
-"""Tests drives that are added, replaced, moved, emptied and removed under a stored layout."""
+"""Tests drives that are added, replaced, moved and removed under a stored layout."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
+from unittest import mock
 
 import pytest
 
@@ -15,6 +16,9 @@ from node.cluster.drives import layout_edits
 from node.cluster.drives.dispatcher import peek_operation_name
 from node.cluster.drives.format_file import DriveFormat, decode_format
 from node.cluster.drives.members import MemberState
+from node.cluster.drives.set_edits import hand_over_slot
+from node.cluster.layout import changes
+from node.cluster.layout.controller import is_changing
 from tests.sim.drive import SimDrive
 from tests.sim.object_requests import get, put
 from tests.sim.world import SimulatedCluster, simulate
@@ -64,6 +68,7 @@ def stored(drive: SimDrive) -> DriveFormat:
 async def settle(world: SimulatedCluster) -> None:
     await asyncio.sleep(7)  # virtual time, in which every node reviews its drives
     await world.wait_healthy(90)
+    await world.until(lambda: not is_changing(layout(world)), 180)
 
 
 async def add(world: SimulatedCluster, path: str) -> str:
@@ -77,17 +82,22 @@ async def restart(world: SimulatedCluster) -> None:
     await settle(world)
 
 
-async def release(world: SimulatedCluster, drive_id: str) -> None:
-    state = MemberState.RELEASED
-    await world.change_layout(partial(layout_edits.set_drive_states, ids=[drive_id], state=state))
+async def add_spare(world: SimulatedCluster, path: str) -> str:
+    """Adds a drive, and keeps the controller from planning with it."""
+    with mock.patch.object(world.maintenance(1).layout.watch, "list_drives_to_use", lambda _: []):
+        added = await add(world, path)
+        assert layout(world).drives_by_id[added].is_new
+        await world.change_layout(partial(changes.cancel, facts={}))
+    return added
 
 
 async def hand_over(world: SimulatedCluster, old: str, new: str) -> None:
-    await world.change_layout(
-        lambda now: (
-            layout_edits.hand_over_slots(now, {old: new}) if old in now.slots_by_drive else now
-        )
-    )
+    def edit(now: DriveFormat) -> DriveFormat:
+        for slot in now.slots_by_drive.get(old, ()):
+            now = hand_over_slot(now, slot.id, new)
+        return layout_edits.set_drive_states(now, [old], MemberState.LOST)
+
+    await world.change_layout(edit)
 
 
 def swap(world: SimulatedCluster, one: SimDrive, two: SimDrive) -> None:
@@ -101,7 +111,7 @@ def swap(world: SimulatedCluster, one: SimDrive, two: SimDrive) -> None:
 def test_added_drive_takes_over_and_the_lost_one_returns_as_a_spare(workers: int) -> None:
     async def scenario(world: SimulatedCluster) -> None:
         old, before = world.drive(1, 1), stored(world.drive(1, 1)).drive_id
-        spare = await add(world, world.add_drive(1))
+        spare = await add_spare(world, world.add_drive(1))
         await settle(world)
         dispatcher = node(world).core.dispatcher
         assert dispatcher.online_drives_bitmask() == 0b111
@@ -118,7 +128,7 @@ def test_added_drive_takes_over_and_the_lost_one_returns_as_a_spare(workers: int
             assert old.process is not None and not old.process.is_running
             assert node(world).core.dispatcher.online_drives_bitmask() == 0b110
             assert stored(old) == last
-        again = await add(world, old.path)
+        again = await add_spare(world, old.path)
         assert [drive.id for drive in layout(world).spares] == [again] != [before]
         await hand_over(world, spare, again)
 
@@ -140,30 +150,26 @@ def test_enrollment_waits_for_a_majority() -> None:
         world.power_on(2)
         world.power_on(3)
         await world.until(lambda: candidate.drive_id in layout(world).slots_by_drive, 30)
-        assert len(layout(world).spares) == 1
+        assert len(layout(world).drives) == 7
 
     run(scenario, nodes=3, drives=2)
 
 
-@pytest.mark.parametrize("event", ["replace", "release"])
 @pytest.mark.parametrize(
     "step", [pytest.param(n, marks=() if n in (2, 8) else pytest.mark.full) for n in range(1, 13)]
 )
-def test_power_cut_during_enrollment(event: str, step: int) -> None:
+def test_power_cut_during_enrollment(step: int) -> None:
     async def scenario(world: SimulatedCluster) -> None:
-        spare = await add(world, world.add_drive(1))
-        old = spare if event == "release" else stored(world.drive(1, 1)).drive_id
-        if event == "release":
-            await release(world, spare)
-        else:
-            world.power_off(1)
-            world.drive(1, 1).wipe()
-            world.power_on(1)
+        await add_spare(world, world.add_drive(1))
+        old = stored(world.drive(1, 1)).drive_id
+        world.power_off(1)
+        world.drive(1, 1).wipe()
+        world.power_on(1)
         writes = 0
 
         def cut(_number: int, _drive: SimDrive, frame: bytes) -> None:
             nonlocal writes
-            if peek_operation_name(frame[16:]) in ("FormatWrite", "VotesWrite", "ResetContents"):
+            if peek_operation_name(frame[16:]) in ("FormatWrite", "VotesWrite"):
                 writes += 1
                 if writes == step:
                     world.power_off(1)
@@ -197,21 +203,15 @@ def test_drives_are_found_by_id(change: str) -> None:
         await settle(world)
         paths = {drive.id: drive.path for drive in layout(world).drives}
         assert paths == {stored(drive).drive_id: drive.path for drive in box.drives}
-        assert sum(layout(world).pools[0].generations[0]) == (change == "swap and replace")
+        assert layout(world).sets[0].view == (change == "swap and replace")
 
     run(scenario, nodes=1, drives=3)
 
 
-def test_joined_node_empties_and_outlives_its_only_listed_drive() -> None:
+def test_joined_node_outlives_its_only_listed_drive() -> None:
     async def scenario(world: SimulatedCluster) -> None:
         await world.join(world.add_machine(drives=1))
-        listed, seen = world.drive(2, 1), set()
-        for _ in range(2):
-            await settle(world)
-            (spare,) = layout(world).spares
-            assert spare.id not in seen
-            seen.add(spare.id)
-            await release(world, spare.id)
+        listed = world.drive(2, 1)
         for _ in range(2):
             await settle(world)
             (spare,) = layout(world).spares
@@ -224,5 +224,21 @@ def test_joined_node_empties_and_outlives_its_only_listed_drive() -> None:
         world.power_on(2)
         await settle(world)
         assert node(world, 2).core.drive_paths == (path,)
+
+    run(scenario, nodes=1, drives=1)
+
+
+def test_removed_drive_keeps_naming_its_successor_and_can_be_added_again() -> None:
+    async def scenario(world: SimulatedCluster) -> None:
+        listed, path = world.drive(1, 1), world.add_drive(1)
+        old, new = stored(listed).drive_id, await add_spare(world, path)
+        await settle(world)
+        facts = node(world).status_exchange.collect_drive_facts()
+        await world.change_layout(partial(changes.remove_drive, facts=facts, drive_id=old))
+        await settle(world)
+        await restart(world)
+        assert node(world).core.drive_paths == (path,)
+        assert list(stored(listed).drives_by_id) == [new]
+        assert await add_spare(world, listed.path) != old
 
     run(scenario, nodes=1, drives=1)

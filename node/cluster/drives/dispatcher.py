@@ -374,9 +374,10 @@ class DriveDispatcher:
     ) -> drive_ops.Reply:
         """Addresses a drive by index, before its id is known: FormatRead, FormatWrite, HealthCheck."""
         drive = self._drives[index]
-        return _decode_or_raise(
-            await self._submit_with_timeout(drive, NO_DRIVE, op, None, deadline, ())
-        )
+        reply = await self._submit_with_timeout(drive, NO_DRIVE, op, None, deadline, ())
+        if isinstance(op, drive_ops.FormatWrite) and drive.has_starting_slot:
+            self.check_health_now(drive.drive_id)
+        return _decode_or_raise(reply)
 
     def _submit_with_timeout(
         self,

@@ -257,7 +257,7 @@ class DriveHealthMonitor:
         drive.needs_verification = False
         drive.restart_pause_s = DRIVE_STATE_CHECK_S
         self._set_state(drive, *_state_after_good_check(drive, usage))
-        if drive.is_check_outdated and usage.slots:
+        if drive.is_check_outdated and (usage.slots or drive.has_starting_slot):
             self.check_soon(drive)
 
     def check_now(self, drive: MonitoredDrive) -> None:

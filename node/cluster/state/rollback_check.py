@@ -24,7 +24,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from node.base.errors import DriveFailed, HoldfastError
+from node.base.errors import HoldfastError
 from node.base.limits import (
     BACKGROUND_TICK_S,
     OFFLINE_AFTER_S,
@@ -32,7 +32,7 @@ from node.base.limits import (
     WATERMARK_PEER_TIMEOUT_S,
 )
 from node.base.protocol import drive_ops, watermarks
-from node.base.protocol.drive_ops import DriveFault, Watermark
+from node.base.protocol.drive_ops import Watermark
 from node.cluster.drives.dispatcher import DriveDispatcher
 from node.cluster.drives.monitored_drive import DriveState
 from node.cluster.rpc.client import PeerClient
@@ -43,7 +43,6 @@ from node.runtime.interfaces import Clock
 from node.runtime.system.scheduling import align_delay_to_tick
 
 WATERMARK_TIMEOUT_S = 1.0
-_NEW_SLOT_S = 5.0  # how long a drive is asked often whether it has opened a new slot
 
 Marks = watermarks.Watermarks
 
@@ -82,8 +81,6 @@ class RollbackCheck:
         self._slots: frozenset[bytes] = frozenset()  # of all nodes
         self._has_shared_drives = False
         self._sets: dict[bytes, ErasureSet] = {}  # by local slot
-        self._unopened: set[bytes] = set()  # local slots that their drives do not have yet
-        self._new_slots_at = float("-inf")
         self._kept: dict[bytes, Marks] = {}  # by local slot: what it has stored
         self._sent: dict[tuple[str, int], Marks] = {}  # by (peer, incarnation): what it knows
         self._waiting: set[bytes] = set()  # local slots that have not passed the check
@@ -107,7 +104,6 @@ class RollbackCheck:
             self._sent.clear()
         if self._sets.keys() - before:
             self._responded.clear()
-            self._next_at = self._new_slots_at = self._clock.monotonic()
 
     def drive_watermarks(self, drive: bytes) -> tuple[Watermark, ...]:
         """Returns the watermarks of all slots of a local drive."""
@@ -116,9 +112,7 @@ class RollbackCheck:
 
     def is_due(self) -> bool:
         """Returns True while slots are waiting for the check, and otherwise every WATERMARK_INTERVAL_S."""
-        now = self._clock.monotonic()
-        is_opening = bool(self._unopened) and now < self._new_slots_at + _NEW_SLOT_S
-        return bool(self._waiting) or is_opening or now >= self._next_at
+        return bool(self._waiting) or self._clock.monotonic() >= self._next_at
 
     async def run_once(self) -> None:
         """Exchanges watermarks with local drives and peers, and runs the check on waiting drives when allowed."""
@@ -127,13 +121,15 @@ class RollbackCheck:
         self._next_at = now + align_delay_to_tick(now, WATERMARK_INTERVAL_S) - BACKGROUND_TICK_S / 2
         drives = self._list_local_stores()
         self._kept = {drive: self._kept[drive] for drive in drives if drive in self._kept}
-        self._unopened.intersection_update(drives)
         await asyncio.gather(*(self._exchange_watermarks_with_drive(drive) for drive in drives))
         set_peers = self._set_peers
         self._discard_responses_if_peer_lost(set_peers)
         peers = self._peers_to_contact(set_peers)
         await asyncio.gather(*(self._exchange_watermarks_with_peer(peer) for peer in peers))
         self._waiting.intersection_update(drives)
+        is_starting = self._clock.monotonic() - self._began < WATERMARK_PEER_TIMEOUT_S
+        if is_starting and self._has_shared_drives and not self._has_read_local_watermarks():
+            return  # only another local drive may know that one has rolled back
         if admitted := [d for d in drives if d in self._waiting and self._has_enough_responses(d)]:
             await asyncio.gather(
                 *(
@@ -144,12 +140,16 @@ class RollbackCheck:
 
     # ---- this node's drives ------------------------------------------------------------------------
     def _list_local_stores(self) -> list[bytes]:
-        """Returns the slots of the working drives, including each top slot that is in no set."""
-        found = [(each.drive_id, each.state) for each in self._dispatcher.local_drives()]
-        if self._has_shared_drives:
-            found += [(each.slot_id, each.state) for each in self._dispatcher.local_slots()]
-        working = (DriveState.ONLINE, DriveState.STARTING)
-        return [store for store, state in dict(found).items() if store and state in working]
+        """Returns the slots of the working drives, including each top slot that is in no set.
+
+        A slot that is being created is left out: its requests would time out, which counts against the whole drive.
+        """
+        stores = []
+        for drive in self._dispatcher.local_drives():
+            if drive.drive_id and drive.state in (DriveState.ONLINE, DriveState.STARTING):
+                opened = dict(drive.usage.slots) if drive.usage else {}
+                stores += [drive.drive_id, *(slot for slot in opened if slot in self._sets)]
+        return list(dict.fromkeys(stores))
 
     async def _exchange_watermarks_with_drive(
         self, drive: bytes, *, pass_rollback_check: bool = False
@@ -164,15 +164,11 @@ class RollbackCheck:
         deadline = self._clock.monotonic() + WATERMARK_TIMEOUT_S
         try:
             reply = await self._dispatcher.request_decoded_reply(drive, op, deadline=deadline)
-        except HoldfastError as error:
+        except HoldfastError:
             self._waiting.discard(drive)  # it is not serving; the dispatcher has the reason
             self._kept.pop(drive, None)  # its process may be restarted
-            if isinstance(error, DriveFailed) and error.fault == DriveFault.WRONG_DRIVE:
-                self._unopened.add(drive)
-            else:
-                self._dispatcher.check_health_now(drive)
+            self._dispatcher.check_health_now(drive)
             return
-        self._unopened.discard(drive)
         assert isinstance(reply, drive_ops.RollbackStatus)
         kept.add_all(unsent)
         self._kept[drive] = kept
@@ -251,11 +247,14 @@ class RollbackCheck:
 
     def _has_read_local_watermarks(self) -> bool:
         """Returns whether every starting local slot has reported the watermarks that it stores."""
-        unread = self._sets.keys() - self._kept.keys() - self._unopened
-        slots = self._dispatcher.local_slots() if unread else ()
-        return self._topology is not None and not any(
-            slot.slot_id in unread and slot.state is DriveState.STARTING for slot in slots
-        )
+        unread = self._sets.keys() - self._kept.keys()
+        stores = set(self._list_local_stores() if unread else ())
+        for slot in self._dispatcher.local_slots() if unread else ():
+            # Only a drive's first health check shows which of its slots exist.
+            may_exist = slot.slot_id in stores or not slot.checked_at
+            if may_exist and slot.slot_id in unread and slot.state is DriveState.STARTING:
+                return False
+        return self._topology is not None
 
     def _merge_watermarks(self, received: Iterable[Watermark], sender: str) -> None:
         for mark in self._known.select_higher(received):

@@ -92,7 +92,11 @@ class Nodes:
 
         def local_drives() -> tuple[Any, ...]:
             state = DriveState.ONLINE if drive.rollback_checked else DriveState.STARTING
-            return (SimpleNamespace(drive_id=drive.drive_id, slot_id=drive.drive_id, state=state),)
+            return (
+                SimpleNamespace(
+                    drive_id=drive.drive_id, slot_id=drive.drive_id, state=state, usage=None
+                ),
+            )
 
         def state(peer: str) -> Any:
             return SimpleNamespace(
