@@ -25,7 +25,6 @@ from node.cluster.layout.move_steps import MoveSteps
 from node.cluster.quorum.cluster import (
     DRIVES_AVOIDED,
     DRIVES_FULL,
-    SetView,
 )
 from node.cluster.state.rollback_check import RollbackCheck
 from node.cluster.state.unfinalized_pools import UnfinalizedPools
@@ -34,7 +33,7 @@ from node.services.events import event_outbox
 from node.services.events.event_delivery import DeliveryJob
 from node.services.identity.kms.token_renewer import TokenRenewer
 from node.services.jobs.job import JobHandle
-from node.services.object_jobs.rebalance import Rebalancer
+from node.services.object_jobs.rebalance import SET_FIELDS, Rebalancer
 from node.services.objects.upload_cleanup import UploadCleanupJob
 from node.services.repair.completion_check import RepairCompletionCheck
 from node.services.repair.in_doubt_resolver import InDoubtResolver
@@ -145,8 +144,9 @@ class Maintenance:
         metrics, publish = self._core.metrics, self._core.membership.set_heartbeat_value
         cluster = self.engine.cluster
         self._core.membership.replace_heartbeat_values(SLOT_FIELDS, cluster.build_slot_fields())
-        for name, revision in self.rebalancer.heartbeat_fields().items():
-            publish(name, revision)
+        self._core.membership.replace_heartbeat_values(
+            SET_FIELDS, self.rebalancer.heartbeat_fields()
+        )
         publish(DRIVES_AVOIDED, cluster.own_avoided())
         if cluster.topology.has_layout:
             publish(DRIVES_FULL, cluster.own_full())
@@ -160,18 +160,8 @@ class Maintenance:
 def _build_rebalancer(
     core: ProcessCore, steps: MoveSteps, path: DataPath, job: JobHandle
 ) -> Rebalancer:
-    def expected_keys(view: SetView) -> int:
-        drives = (d for d in core.dispatcher.local_drives() if d.drive_id in view.slot_ids)
-        return max((d.usage.keys_estimate for d in drives if d.usage is not None), default=0)
-
-    return Rebalancer(
-        path.cluster,
-        path.documents,
-        job,
-        get_logger("holdfast.rebalance"),
-        expected_keys,
-        steps,
-    )
+    log = get_logger("holdfast.rebalance")
+    return Rebalancer(path.cluster, core.dispatcher, path.documents, path.lister, job, log, steps)
 
 
 def _build_pool_manager(

@@ -15,7 +15,7 @@ from collections.abc import Callable
 
 import msgspec
 
-from node.base.config.drive_reserve import DriveReserve
+from node.base.config.drive_reserve import KEPT_FROM_MOVES, DriveReserve
 from node.base.config.file_modes import make_private
 from node.base.limits import DRIVE_MESSAGE_BYTES, MIB
 from node.base.protocol import drive_ops
@@ -521,11 +521,14 @@ class FreeSpace:
             raise DriveError(DriveFault.NO_SPACE, f"{free} bytes free, the reserve is used up")
         self._free -= count
 
-    def reserve_space(self, count: int) -> None:
-        """Accounts for `count` more bytes. Raises DriveError(NO_SPACE) if they would use the reserve."""
+    def reserve_space(self, count: int, is_move: bool = False) -> None:
+        """Accounts for `count` more bytes. Raises DriveError(NO_SPACE) if they would use the reserve.
+
+        A move may use a part of it, so that full drives can be relieved.
+        """
         if time.monotonic() >= self._next:
             self.refresh()
-        if self._free - count < self.reserve_bytes:
+        if self._free - count < self.reserve_bytes * (KEPT_FROM_MOVES if is_move else 1):
             self._full_until = time.monotonic() + DRIVE_FULL_S
             self._refused_bytes = count
             raise DriveError(

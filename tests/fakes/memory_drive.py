@@ -150,14 +150,15 @@ class MemoryDisk:
         self.identity = b""
         self.identity_log: dict[str, bytes] = {}
         self.full = False
+        self.reserve_bytes = 0  # if it is set, a full disk still accepts moves
         self.hung = False
         self.delay_s = DELAY_S
         self.refuse: Callable[[drive_ops.DriveOp], DriveFault | None] = lambda op: None
         self.seen: Callable[[drive_ops.DriveOp], None] = lambda op: None
 
     # The catalog's free space check.
-    def reserve_space(self, count: int) -> None:
-        if self.full:
+    def reserve_space(self, count: int, is_move: bool = False) -> None:
+        if self.full and not (is_move and self.reserve_bytes):
             raise DriveError(DriveFault.NO_SPACE, "full, for the test")
 
     def use_reserve(self, count: int) -> None:
@@ -187,6 +188,7 @@ class MemoryDrive:
         time = asyncio.get_running_loop().time
         self._handlers = build_catalog_handlers(self.catalog, disk, time)  # type: ignore[arg-type]
         self._handlers[drive_ops.ShardPin] = self._keep
+        self._moved: set[bytes] = set()
         self._gate = PlacementGate(self.catalog)
         self.stages: dict[bytes, bytearray] = {}
         self._identity_version = 0
@@ -346,11 +348,13 @@ class MemoryDrive:
         files, catalog = self.disk.files, self.catalog
         match op:
             case drive_ops.StageOpen():
-                self.disk.reserve_space(len(op.header))
+                self.disk.reserve_space(len(op.header), op.is_move)
+                if op.is_move:
+                    self._moved.add(op.data_id)
                 self.stages[op.data_id] = bytearray(op.header)
                 self._touched[op.data_id] = self._wall()
             case drive_ops.StageWrite():
-                self.disk.reserve_space(op.length)
+                self.disk.reserve_space(op.length, op.data_id in self._moved)
                 stage = self._stage(op.data_id)
                 self._touched[op.data_id] = self._wall()
                 end = op.offset + op.length
@@ -405,6 +409,7 @@ class MemoryDrive:
                     0.001,
                     rebuilding=catalog.rebuilding,
                     scrub=catalog.scrub,
+                    reserve_bytes=self.disk.reserve_bytes,
                     full=self.disk.full,
                     counted_s=catalog.usage.counted_s,
                     needs_recount=catalog.usage.needs_checksums,

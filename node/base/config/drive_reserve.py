@@ -11,6 +11,8 @@ from node.base.limits import GIB
 DRIVE_RESERVE_FRACTION = 0.01
 DRIVE_RESERVE_BYTES = 1 * GIB
 MAX_DRIVE_RESERVE_FRACTION = 0.05  # caps DRIVE_RESERVE_BYTES on small drives
+KEPT_FROM_MOVES = 3 / 8  # of the reserve; the catalog's largest compaction needs it
+MOVES_WAIT_BELOW = 7 / 16  # of the reserve, so that few copies are refused halfway
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

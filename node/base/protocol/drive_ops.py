@@ -348,11 +348,12 @@ class EnqueueRepair(msgspec.Struct, array_like=True, frozen=True, tag=14):
 
 
 # ---- shard files -----------------------------------------------------------------------------------
-class StageOpen(msgspec.Struct, array_like=True, frozen=True, tag=20):
+class StageOpen(msgspec.Struct, array_like=True, frozen=True, tag=20, omit_defaults=True):
     """Creates the shard file for `data_id` and writes its header (erasure.frame). Returns Done."""
 
     data_id: bytes
     header: bytes
+    is_move: bool = False  # the file may use a part of the reserve
 
 
 class StageWrite(msgspec.Struct, array_like=True, frozen=True, tag=21):
@@ -591,6 +592,11 @@ class Placed(msgspec.Struct, array_like=True, frozen=True, tag=90):
     placement: int
     sealed: int
     op: Shard
+    is_move: bool = False  # it may use a part of the reserve
+
+    @classmethod
+    def wrap(cls, stamp: tuple[int, ...], op: Shard) -> Placed:
+        return cls(stamp[0], stamp[1], op, len(stamp) > 2)
 
 
 # These span keys, so the fence of a key that has moved cannot stop them.

@@ -14,6 +14,7 @@ from typing import TypeVar
 
 import msgspec
 
+from node.base.config.drive_reserve import MOVES_WAIT_BELOW
 from node.base.errors import DriveFailed, HoldfastError, Shed, TargetDown
 from node.base.limits import DRIVE_BULK_GROUPS, LATE_DRIVE_S
 from node.base.protocol import drive_ops
@@ -239,7 +240,11 @@ class DriveDispatcher:
 
     def full_drives_bitmask(self) -> int:
         usages = [(d.number, d.usage) for d in self._listed if d.usage]
-        return sum([1 << i for i, u in usages if u.full or u.free_bytes < u.reserve_bytes])
+        return sum(
+            1 << number
+            for number, u in usages
+            if (u.free_bytes < u.reserve_bytes * MOVES_WAIT_BELOW if u.reserve_bytes else u.full)
+        )
 
     def drive_state(self, drive_id: bytes) -> DriveState:
         """Returns the drive's state, or OFFLINE if it is not a local drive."""

@@ -39,7 +39,7 @@ SYSTEM_BUCKET = records.SYSTEM_BUCKET
 DRIVES_ONLINE = "drives_online"  # heartbeat field: bit mask of the node's drives
 DRIVES_REBUILDING = "drives_filling"  # heartbeat field: mask of drives being rebuilt
 DRIVES_AVOIDED = "drives_avoided"  # heartbeat field: mask of drives that reads avoid
-DRIVES_FULL = "drives_full"  # heartbeat field: mask of drives that refuse new data
+DRIVES_FULL = "drives_full"  # heartbeat field: mask of drives without space for moves
 VIEW = "view"  # heartbeat field: see Cluster.replacements_known_to_process
 _REVISION_BASE = 1 << 20  # above any number of replacements without a stored layout
 CLIENTS = "clients"  # heartbeat field: client requests in the last half second
@@ -80,7 +80,10 @@ class SetView:
     sets of keys. Cluster.oldest_placement_revision_in_use uses the live views to detect requests in flight.
     """
 
-    def __init__(self, erasure_set: ErasureSet, topology: Topology) -> None:
+    def __init__(
+        self, erasure_set: ErasureSet, topology: Topology, *, is_move: bool = False
+    ) -> None:
+        self.is_move = is_move
         self._topology = topology
         self.revision = topology.revision
         self.stamp = topology.stamp
@@ -106,7 +109,7 @@ class SetView:
                 tuple(i for i in self.occupied if self.node_of[i] == name),
                 tuple(self.slot_ids[i] for i in self.occupied if self.node_of[i] == name),
                 erasure_set.index,
-                topology.stamp,
+                (*self.stamp, 1) if self.stamp and is_move else self.stamp,
             )
             for name in names
         )
@@ -117,7 +120,7 @@ class SetView:
         # Indexed by a record's rotation, then by slot: the shard number.
         self.shards = get_shard_maps(self.stride, self.n)
         self.read_quorum = self.n - self.n // 2
-        self.is_rebalancing = topology.is_rebalancing  # keys may be in a previous set
+        self.is_rebalancing = self.index in topology.sources or self.index in topology.targets
         self.reach: tuple[int, Topology, Reachability] | None = None  # cached by Cluster
         sites = [topology.sites.get(node, "") for node in self.node_of]
         self.slots_by_site = tuple(
@@ -136,20 +139,30 @@ class SetView:
         previous._owner = self  # so a download from the previous set counts as a request in flight
         return previous
 
+    @property
+    def for_moves(self) -> SetView:
+        """The same set, for writes that may use a part of the drives' reserve."""
+        if not self.stamp:
+            return self
+        view = SetView(self._topology.sets_by_index[self.index], self._topology, is_move=True)
+        view._owner = self
+        return view
+
     @cached_property
     def move_rank(self) -> int:
         """Keys move only to sets of a higher rank."""
         return int(bool(self.stamp) and self.index in self._topology.targets)
 
     def is_stray_write(self, key: bytes, epoch: bytes) -> bool:
-        """Returns whether a write is from a sealed placement, and its key now belongs to another set."""
+        """Returns whether a write is from a sealed placement, and its key has belonged to another set since."""
         topology, (bucket, name) = self._topology, records.split_catalog_key(key)
-        return (
-            epoch < ep.first_epoch_of_revision(topology.sealed)
-            and not (self.is_rebalancing and topology.sealed < self.revision)
-            and not (bucket == SYSTEM_BUCKET and name.startswith(_PLACED_WITH_OBJECT))
-            and topology.set_for_key(bucket, name).index != self.index
-        )
+        if epoch >= ep.first_epoch_of_revision(min(topology.sealed, self.revision)) or (
+            bucket == SYSTEM_BUCKET and name.startswith(_PLACED_WITH_OBJECT)
+        ):
+            return False
+        if previous := topology.previous_set_for_key(bucket, name):
+            return previous.index != self.index or topology.sealed >= self.revision
+        return topology.set_for_key(bucket, name).index != self.index
 
     def geometry_for(self, bucket: str) -> Geometry:
         return self.system_geometry if bucket == SYSTEM_BUCKET else self.geometry
@@ -426,7 +439,7 @@ class Cluster:
         return unknown
 
     def full_slots(self, view: SetView) -> frozenset[int]:
-        """Returns the slots whose drive refuses new data, according to heartbeats."""
+        """Returns the slots whose drive has no space for moves, according to heartbeats."""
         return self._slots_from_heartbeat_mask(view, DRIVES_FULL, self.own_full)
 
     def voting_slots(self, view: SetView) -> frozenset[int]:

@@ -73,7 +73,7 @@ class LocalSetMember:
                 return _completed_response(messages.PrepareResponse(lock_reply))
         read = drive_ops.encode(drive_ops.Read(request.key))
         if request.stamp:
-            read = drive_ops.encode(drive_ops.Placed(*request.stamp, read))
+            read = drive_ops.encode(drive_ops.Placed.wrap(request.stamp, read))
         return self._drives.submit_to_drives(
             [(drive, read) for drive in request.drives],
             lambda states: messages.encode(messages.PrepareResponse(lock_reply, states)),
@@ -258,7 +258,7 @@ def _add_stamp(
 ) -> Sequence[tuple[bytes, bytes]]:
     if not stamp or name not in _PLACED:
         return calls
-    return [(drive, drive_ops.encode(drive_ops.Placed(*stamp, op))) for drive, op in calls]
+    return [(drive, drive_ops.encode(drive_ops.Placed.wrap(stamp, op))) for drive, op in calls]
 
 
 def _completed_response(

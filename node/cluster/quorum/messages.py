@@ -88,6 +88,7 @@ class ShardWriteHeader(msgspec.Struct, array_like=True, frozen=True):
     stripe_bytes: int
     rows: tuple[tuple[bytes, bytes], ...]
     bulk: bool = False  # a hint to use large writes
+    is_move: bool = False  # see drive_ops.StageOpen
 
 
 class ShardReadHeader(msgspec.Struct, array_like=True, frozen=True):

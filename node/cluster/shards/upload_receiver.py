@@ -73,11 +73,12 @@ class ShardReceiver:
         self._stripe = 0  # the first stripe that has no slab yet
         self._filling: tuple[_StripeBatch, Slab] | None = None
         self._gaps: deque[memoryview] = deque()  # unfilled parts of that slab, in arrival order
+        self._is_move = header.is_move
 
     async def open(self) -> None:
         heads = enumerate(head for _, head in self._rows)
         await self._send_to_drives(
-            {row: drive_ops.StageOpen(self._data_id, head) for row, head in heads}
+            {row: drive_ops.StageOpen(self._data_id, head, self._is_move) for row, head in heads}
         )
 
     async def send(self, data: bytes | memoryview) -> None:

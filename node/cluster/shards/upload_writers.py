@@ -460,5 +460,11 @@ def _build_upload_header(
         header = ShardHeader.from_layout(layout, data_id=data_id, shard=row.shard, n=view.n)
         files.append((view.slot_ids[row.slot], header.encode()))
     return messages.ShardWriteHeader(
-        data_id, layout.size_bytes, layout.k, layout.stripe_data_bytes, tuple(files), bulk
+        data_id,
+        layout.size_bytes,
+        layout.k,
+        layout.stripe_data_bytes,
+        tuple(files),
+        bulk,
+        view.is_move,
     )

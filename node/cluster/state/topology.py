@@ -24,7 +24,8 @@ from node.cluster.state.node_identity import find_sites
 # Incremented for every change that nodes of different versions would misinterpret.
 PROTOCOL_VERSION = 1
 
-Stamp = tuple[int, int] | None  # the placement revision and seal that drive requests carry
+# The placement and seal that drive requests carry. A third element marks the writes of a move.
+Stamp = tuple[int, ...] | None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -118,9 +119,14 @@ class Topology:
         pools = dict.fromkeys(s.pool for s in self.sets)
         return {pool: tuple(s for s in self.sets if s.pool == pool) for pool in pools}
 
+    @property
+    def placement(self) -> int:
+        """Exceeds `revision`, which epochs use, in a step that has lost a target (node.cluster.layout.move_steps)."""
+        return max(self.revision, self.sealed)
+
     @cached_property
     def stamp(self) -> Stamp:
-        return (self.revision, self.sealed) if self.has_layout and self.revision else None
+        return (self.placement, self.sealed) if self.has_layout and self.revision else None
 
     @cached_property
     def sets_by_index(self) -> dict[int, ErasureSet]:

@@ -354,7 +354,7 @@ def _collect_proven_prefixes(
     During a move, the key that proves a prefix may be deleted in its new set. The proof stands if the sets that it
     could move to, which show their tombstones, have nothing under that prefix.
     """
-    if not scan.delimiter or not views[0].is_rebalancing:
+    if not scan.delimiter or not any(view.is_rebalancing for view in views):
         return set().union(*(one.proven for one in listings))
     touched = [
         {common_prefix(key, scan.prefix, scan.delimiter) for key, _ in one.newest}

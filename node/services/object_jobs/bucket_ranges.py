@@ -61,14 +61,16 @@ async def list_buckets_with_setting(objects: ObjectStore, setting: str) -> list[
 async def plan_bucket_range(cluster: Cluster, start: BucketRange) -> BucketRange:
     """Gives `start` an end, unless few keys follow. It reads only keys with the range's prefix.
 
-    Keys are spread evenly over the sets of a pool, so one drive of each pool is asked. A drive that missed writes
+    Each set has an even sample of the keys, so one drive of the largest is asked. A drive that missed writes
     only makes the ranges uneven.
     """
     scan = drive_ops.Scan(
         start.bucket, start.prefix.encode(), start.after.encode(), b"", RANGE_KEYS
     )
-    first_sets = {one.pool: one.index for one in reversed(cluster.topology.sets)}.values()
-    views = [view for view in cluster.views if view.index in first_sets]
+    # The sources of a move may still hold most keys.
+    shares, sources = cluster.topology.shares, cluster.topology.sources
+    asked = {max(shares, key=shares.__getitem__), min(sources, default=None)}
+    views = [view for view in cluster.views if view.index in asked]
     pages = await asyncio.gather(*(_scan_one_drive(cluster, view, scan) for view in views))
     ends = [page.entries[-1].key.decode() for page in pages if page.more and page.entries]
     return msgspec.structs.replace(start, until=min(ends, default=""))

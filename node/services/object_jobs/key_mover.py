@@ -10,6 +10,7 @@ import asyncio
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
+from functools import cache, partial
 from itertools import compress
 
 import msgspec
@@ -59,8 +60,12 @@ class MisplacedKey(msgspec.Struct, array_like=True, frozen=True):
     key: bytes
     placed_by: Name
 
+    @property
+    def is_document(self) -> bool:
+        return self.placed_by[0] == SYSTEM_BUCKET
 
-class MoveRequest(msgspec.Struct, frozen=True, tag="move"):
+
+class MoveRequest(msgspec.Struct, frozen=True, tag="move", omit_defaults=True):
     """Copies the misplaced keys among up to `limit` keys after `after`, up to `until`. Returns MoveResult."""
 
     revision: int
@@ -70,6 +75,7 @@ class MoveRequest(msgspec.Struct, frozen=True, tag="move"):
     until: bytes | None
     limit: int
     sealed: int = 0  # the seal that the scan must carry to the drives
+    max_bytes: int = 0  # if set, no further copy begins after this many
 
 
 class MoveResult(msgspec.Struct):
@@ -81,6 +87,8 @@ class MoveResult(msgspec.Struct):
     moved_bytes: int = 0
     failed: str = ""
     rest_after: bytes | None = None
+    is_cut_short: bool = False  # by `max_bytes`
+    lacks_space: bool = False
 
 
 class DeleteRequest(msgspec.Struct, frozen=True, tag="delete"):
@@ -94,6 +102,13 @@ class DeleteRequest(msgspec.Struct, frozen=True, tag="delete"):
 encode = msgspec.msgpack.Encoder().encode
 decode_request = msgspec.msgpack.Decoder(MoveRequest | DeleteRequest).decode
 decode_move_result = msgspec.msgpack.Decoder(MoveResult).decode
+
+
+def get_source_view(cluster: Cluster, placement: int, index: int) -> SetView:
+    """Raises QuorumLost if this process has another placement."""
+    if cluster.topology.placement != placement or not cluster.is_rebalancing:
+        raise QuorumLost("the placement has changed")
+    return next(view for view in cluster.views if view.index == index)
 
 
 class KeyMover:
@@ -134,13 +149,10 @@ class KeyMover:
             return (await self._delete_old_copies(request)).encode()
 
     def _get_view(self, request: MoveRequest | DeleteRequest) -> SetView:
-        """Raises QuorumLost if this process has another placement than the request."""
-        cluster = self._cluster
-        if cluster.topology.revision != request.revision or not cluster.is_rebalancing:
-            raise QuorumLost("the placement has changed")
-        if isinstance(request, MoveRequest) and cluster.topology.sealed < request.sealed:
+        view = get_source_view(self._cluster, request.revision, request.set_index)
+        if isinstance(request, MoveRequest) and self._cluster.topology.sealed < request.sealed:
             raise QuorumLost("this node has not learned of the seal yet")
-        return next(view for view in cluster.views if view.index == request.set_index)
+        return view
 
     # ---- copying ----
     async def _move_keys(self, request: MoveRequest) -> MoveResult:
@@ -154,7 +166,8 @@ class KeyMover:
         view = self._get_view(request)
         result = MoveResult(seen=len(entries), rest_after=rest_after)
         todo: dict[bytes, MisplacedKey] = {}
-        full = {each.index: self._describe_full_drive(each) for each in self._cluster.views}
+        refusing: set[int] = set()  # targets that are fuller than heartbeats show
+        describe_full_drive = cache(partial(self._describe_full_drive, view))
         for entry in entries_left:
             placed_by = _find_placing_name(records.split_catalog_key(entry.key), uploads)
             target = self._cluster.set_for_key(*placed_by) if placed_by else view
@@ -163,19 +176,26 @@ class KeyMover:
             result.misplaced += 1
             if entry.kind == RecordKind.TOMBSTONE:
                 continue
-            if full[target.index]:  # a copy would be short, or use up the drive's reserve
-                result.failed = f"{_format_key(entry.key)}: {full[target.index]}"
+            has_files = bool(entry.data) and not entry.key.startswith(parts)
+            if full := describe_full_drive(target, has_files):  # a copy would be short
+                result.failed, result.lacks_space = f"{_format_key(entry.key)}: {full}", True
             else:
                 todo[entry.key] = MisplacedKey(entry.key, placed_by)
 
+        def must_stop() -> bool:
+            result.is_cut_short = 0 < request.max_bytes <= result.moved_bytes
+            return result.is_cut_short
+
         async def move_page(page: dict[bytes, Name]) -> None:
+            if must_stop():
+                return
             copied = await self._pages.copy_page(*self._get_sets(request, page), page)
             result.moved += map(todo.pop, copied)
             result.moved_bytes += sum(copied.values())
 
         async def move(one: MisplacedKey) -> None:
-            view, owning_set = self._get_view(request), self._cluster.set_for_key(*one.placed_by)
-            if full[owning_set.index]:
+            view, owning_set = self._get_sets(request, {one.key: one.placed_by})
+            if owning_set.index in refusing or must_stop():
                 return
             name = records.split_catalog_key(one.key)
             try:
@@ -184,15 +204,16 @@ class KeyMover:
                 )
             except HoldfastError as error:  # one key must not hold up the others
                 result.failed = self._describe_failure(one, view, owning_set, error)
-                if isinstance(error, Unavailable) and error.drives_full:  # heartbeats show it later
-                    full[owning_set.index] = result.failed
+                if isinstance(error, Unavailable) and error.drives_full:
+                    refusing.add(owning_set.index)
+                    result.lacks_space = True
             else:
                 result.moved.append(one)
                 result.moved_bytes += copied
 
         small = (todo[e.key] for e in entries_left if e.key in todo and not e.data)
         await self._job.run_all(self._split_into_pages(small), move_page, concurrency=1)
-        singles = list(todo.values())
+        singles = [] if result.is_cut_short else list(todo.values())
         done = await self._job.run_all(singles, move, concurrency=MOVE_CONCURRENCY)
         if len(done) < len(singles):  # paused
             result.seen = 0
@@ -217,10 +238,15 @@ class KeyMover:
         self, request: MoveRequest | DeleteRequest, page: dict[bytes, Name]
     ) -> tuple[SetView, SetView]:
         """Returns the source and the target of a page."""
-        return self._get_view(request), self._cluster.set_for_key(*next(iter(page.values())))
+        target = self._cluster.set_for_key(*next(iter(page.values())))
+        return self._get_view(request), target.for_moves
 
-    def _describe_full_drive(self, view: SetView) -> str:
-        return describe_obstacle(self._cluster, view, self._cluster.full_slots(view))
+    def _describe_full_drive(self, source: SetView, target: SetView, has_files: bool) -> str:
+        full = self._cluster.full_slots(target)
+        if has_files and source.geometry == target.geometry:  # a shared drive links its file
+            shared = {slot.drive_id for slot in source.slots}
+            full = frozenset(at for at in full if target.slots[at].drive_id not in shared)
+        return describe_obstacle(self._cluster, target, full)
 
     def _describe_failure(
         self, one: MisplacedKey, source: SetView, target: SetView, error: HoldfastError

@@ -41,11 +41,11 @@ def describe_obstacle(cluster: Cluster, view: SetView, slots: Collection[int]) -
         slot = view.slots[at]
         drive = f"drive {slot.path} of {slot.node}"
         if slot.is_vacant:
-            return f"{drive} is lost: add the spare that `holdfast status` asks for"
+            return f"{drive} is lost: add the drive that `holdfast status` asks for"
         if at not in online:
             return f"{drive} is offline: bring it back, or replace it"
         if at in full:
-            return f"{drive} is full: free space on it, or replace it with a larger one"
+            return f"{drive} is full: delete objects or foreign files, or enlarge it"
     return ""
 
 
@@ -72,7 +72,7 @@ class MoveChecker:
 
     async def can_delete_old_copy(self, source: SetView, key: bytes, placed_by: Name) -> bool:
         """Returns whether the copy in `source` may be deleted. Raises QuorumLost if the new copy stays short."""
-        new = await self._find(self._cluster.set_for_key(*placed_by), key)
+        new = await self._find(self._cluster.set_for_key(*placed_by).for_moves, key)
         if not new.supersedes_previous_set:
             try:
                 bucket, _ = records.split_catalog_key(key)

@@ -282,7 +282,7 @@ class Scrubber:
         """Returns whether the version still exists. Its file may have been deleted with it during the check."""
         read: drive_ops.DriveOp = drive_ops.Read(key)
         if stamp := self._cluster.topology.stamp:
-            read = drive_ops.Placed(*stamp, drive_ops.encode(read))
+            read = drive_ops.Placed.wrap(stamp, drive_ops.encode(read))
         state = await self._run_drive_op(scrub, read)
         return isinstance(state, drive_ops.KeyState) and any(
             e.epoch == epoch for e in state.entries

@@ -149,6 +149,7 @@ class Catalog:
             self.floor = row_format.verify_checksum(row_format.ROW_FLOOR, floor)
         self.placement = self._get_number(row_format.ROW_PLACEMENT)
         self.sealed = self._get_number(row_format.ROW_SEALED)
+        self.is_move = False  # of the running operation (drive_ops.Placed)
         self.view = self._get_number(row_format.ROW_VIEW)
         in_doubt = self.scan_rows(row_format.IN_DOUBT)
         for since_s, row in sorted((row_format.decode_timestamp(r, v), r) for r, v in in_doubt):

@@ -186,11 +186,11 @@ class KeyOps:
         if record.inline:
             # A delete in a versioned bucket preserves the previous version. That write may use the reserve, like
             # records without data; otherwise users could not free space on a full drive.
-            if not key.startswith(_NONCURRENT_PREFIX):
+            if catalog.is_move or not key.startswith(_NONCURRENT_PREFIX):
                 try:
-                    self._space.reserve_space(len(shard) + _ROW_BYTES)
+                    self._space.reserve_space(len(shard) + _ROW_BYTES, catalog.is_move)
                 except DriveError:
-                    if not _may_use_reserve(key, record.mtime_ns, register):
+                    if catalog.is_move or not _may_use_reserve(key, record.mtime_ns, register):
                         raise
                     self._space.use_reserve(len(shard) + _ROW_BYTES)
         elif isinstance(record, rec.Record):
@@ -249,7 +249,7 @@ class KeyOps:
             )
             return drive_ops.RepairDone(verdict), waits
         if op.shard:  # a record without data may use the reserve
-            self._space.reserve_space(len(op.shard) + _ROW_BYTES)
+            self._space.reserve_space(len(op.shard) + _ROW_BYTES, catalog.is_move)
         if known is not None:  # its references are recounted with the new record's
             dropped_entries = (*dropped_entries, known)
         plan = catalog.compute_refcount_changes(record, dropped_entries, bare=op.bare)
@@ -283,7 +283,7 @@ class KeyOps:
         )
         if is_refused or key in catalog.in_doubt or catalog.get(row) is not None:
             return False
-        self._space.reserve_space(len(op.shard) + _ROW_BYTES)
+        self._space.reserve_space(len(op.shard) + _ROW_BYTES, catalog.is_move)
         field = row_format.encode_inline_shard_field(op.shard)
         if field == row_format.SHARD_APART:
             field = catalog.store_inline_shard(key, epoch, op.shard)

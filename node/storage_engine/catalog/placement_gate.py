@@ -32,11 +32,11 @@ class PlacementGate:
             catalog.put_number(ROW_PLACEMENT, catalog.placement)
             catalog.put_number(ROW_SEALED, catalog.sealed)
             catalog.mark_unsynced(ROW_PLACEMENT)
-        self._sender = placed.placement
+        self._sender, catalog.is_move = placed.placement, placed.is_move
         try:
             result = run(drive_ops.decode_op(placed.op))
         finally:
-            self._sender = 0
+            self._sender, catalog.is_move = 0, False
         if result is None:
             raise DriveError(DriveFault.BAD_REQUEST, "only catalog operations name a placement")
         return result[0], result[1] or catalog.is_unsynced(ROW_PLACEMENT)

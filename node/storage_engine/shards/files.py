@@ -50,6 +50,7 @@ class StagedFile:
         "descriptor",
         "direct",
         "idle_since",
+        "is_move",
         "operations",
         "path",
         "running",
@@ -61,6 +62,7 @@ class StagedFile:
     def __init__(self, data_id: bytes, target: str, *, rebuild: bool) -> None:
         self.data_id = data_id
         self.target = target
+        self.is_move = False
         self.path = target + REBUILD_SUFFIX if rebuild else target
         self.descriptor = -1
         self.direct: DirectFile | None = None  # set while direct I/O is in use
@@ -199,6 +201,7 @@ class ShardFiles:
                 finish(DriveError(DriveFault.BAD_REQUEST, "too many shard files are being written"))
                 return
             stage = known or StagedFile(op.data_id, target, rebuild=referenced or staged)
+            stage.is_move = op.is_move
             self._stages[op.data_id] = stage
             if self.seen is not None:
                 self.seen.add(op.data_id)
@@ -341,7 +344,7 @@ class ShardFiles:
 
     # ---- on a file thread ------------------------------------------------------------------------
     def _create_file(self, stage: StagedFile, header: bytes) -> drive_ops.Reply:
-        self._space.reserve_space(len(header))
+        self._space.reserve_space(len(header), stage.is_move)
         with self._lock:  # re-register if a preceding drop has just removed it
             self._stages.setdefault(stage.data_id, stage)
         try:
@@ -376,7 +379,7 @@ class ShardFiles:
         if stage.broken is not None or stage.descriptor < 0:
             raise stage.broken or DriveError(DriveFault.NOT_FOUND, "the file was dropped")
         view = self._shared_memory_view(op.arena_offset, op.length)
-        self._space.reserve_space(op.length)
+        self._space.reserve_space(op.length, stage.is_move)
         began = time.monotonic()
         try:
             stage.require_written_bytes()

@@ -8,8 +8,7 @@ import msgspec
 
 from node.base.errors import QuorumLost
 from node.base.protocol import drive_ops
-from node.base.protocol import record as records
-from node.cluster.quorum.cluster import SYSTEM_BUCKET, Cluster, SetView
+from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.slot_requests import run_ops_on_slots
 from node.services.documents.store import DocumentStore
 from node.services.jobs.job import JobHandle
@@ -22,6 +21,7 @@ from node.services.repair.tombstones.ranges import (
 )
 
 CATCH_UP_RANGE = 8 * COLLECT_PAGE  # tombstones per range while clients delete in bulk
+CURSOR_PREFIX = "tombstones/"
 _EMPTY_PAGES = 16  # read for one range, before the cursor moves without finding anything
 
 
@@ -42,7 +42,7 @@ class CursorStore:
     def __init__(self, cluster: Cluster, documents: DocumentStore, set_index: int) -> None:
         self._clock = cluster.clock
         self._documents = documents
-        self._name = f"tombstones/{set_index}"
+        self._name = f"{CURSOR_PREFIX}{set_index}"
         self._is_loaded = False
         self._cursor: PassCursor | None = None
 
@@ -122,18 +122,9 @@ class TombstonePass:
         page = await list_tombstones(self._cluster, view, slot, op)
         self._depth = page.depth
         found = [(key, epoch) for key, epoch, _ in page.entries]
-        if self._cluster.is_rebalancing:
-            found = [each for each in found if not self._may_hide_copy_in_previous_set(each[0])]
+        found = tombstone_ranges.omit_needed_by_move(self._cluster, view, found)
         slots = cursor.slots if page.next_after else cursor.slots[1:]
         return found, PassCursor(slots, cursor.before_s, page.next_after) if slots else None
-
-    def _may_hide_copy_in_previous_set(self, key: bytes) -> bool:
-        bucket, name = records.split_catalog_key(key)
-        # Uploads are placed by their object's name, which is not worth deriving here.
-        return (
-            bucket == SYSTEM_BUCKET
-            or self._cluster.set_for_key(bucket, name).index == self._view.index
-        )
 
 
 async def list_tombstones(

@@ -10,7 +10,9 @@ import msgspec
 
 from node.base.errors import QuorumLost
 from node.base.protocol import drive_ops
+from node.base.protocol import epoch as ep
 from node.base.protocol.drive_ops import TombstoneState
+from node.base.protocol.record import SYSTEM_BUCKET, split_catalog_key
 from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.slot_requests import run_ops_awaiting_slow_drives
 from node.cluster.quorum.vacancies import confirm_vacancies
@@ -42,6 +44,24 @@ decode_range = msgspec.msgpack.Decoder(TombstoneRange).decode
 decode_outcome = msgspec.msgpack.Decoder(RangeOutcome).decode
 
 
+def omit_needed_by_move(
+    cluster: Cluster, view: SetView, tombstones: list[Tombstone]
+) -> list[Tombstone]:
+    """Leaves out the tombstones that may hide a copy in a previous set."""
+    view = cluster.latest_set_view(view)
+    if not view.is_rebalancing:
+        return tombstones
+    if view.stamp:  # lower ones hide nothing (LookupResult.supersedes_previous_set)
+        least = ep.min_epoch_after_relocation(view.revision)
+        return [(key, epoch) for key, epoch in tombstones if epoch < least]
+
+    def has_left(bucket: str, name: str) -> bool:
+        # Uploads are placed by their object's name, which is not worth deriving here.
+        return bucket != SYSTEM_BUCKET and cluster.set_for_key(bucket, name).index != view.index
+
+    return [each for each in tombstones if has_left(*split_catalog_key(each[0]))]
+
+
 class TombstoneRangeHandler:
     """Checks tombstones on all drives of their set, and removes those that satisfy the collection rule."""
 
@@ -56,7 +76,9 @@ class TombstoneRangeHandler:
         if view is None:
             raise QuorumLost(f"this node does not know erasure set {wanted.set_index}")
         async with self._job.step():
-            collectable, lacking = await self._filter_collectable(view, wanted.tombstones)
+            # The range may have been planned by a node that had not learned of a move.
+            tombstones = omit_needed_by_move(self._cluster, view, wanted.tombstones)
+            collectable, lacking = await self._filter_collectable(view, tombstones)
             await confirm_vacancies(self._cluster, view, self._new_deadline())
             purges = [drive_ops.PurgeTombstones(page) for page in _split_into_pages(collectable)]
             await self._run_on_all_drives(view, purges, drive_ops.Done)

@@ -20,7 +20,7 @@ from node.services.object_jobs import (
     inventory_rows,
     key_mover,
     lifecycle_actions,
-    rebalance,
+    source_drain,
 )
 from tests.fakes.in_process_cluster import InProcessCluster, simulate, simulate_with
 from tests.unit.services.buckets.listings import count_rows_read
@@ -48,8 +48,8 @@ def small_ranges(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(bucket_ranges, "RANGE_KEYS", 3)
     monkeypatch.setattr(bucket_ranges, "PAGE_KEYS", 2)
     monkeypatch.setattr(lifecycle_actions, "REQUEST_PAGES", 2)
-    monkeypatch.setattr(rebalance, "REDUNDANCY_SCAN_PAGE", 3)
-    monkeypatch.setattr(rebalance, "DELETE_RANGE_KEYS", 4)
+    monkeypatch.setattr(source_drain, "REDUNDANCY_SCAN_PAGE", 3)
+    monkeypatch.setattr(source_drain, "DELETE_RANGE_KEYS", 4)
     monkeypatch.setattr(ranges, "SAVE_INTERVAL_S", 0.005)
 
 

@@ -19,7 +19,7 @@ from node.base.protocol.record import RecordKind
 from node.cluster.quorum.group_commit import tombstone_factory
 from node.cluster.quorum.slot_requests import run_ops_on_slots
 from node.cluster.shards.upload_bodies import BytesBody
-from node.services.object_jobs import key_mover, rebalance
+from node.services.object_jobs import key_mover, source_drain
 from node.services.objects.upload_records import part_record_name, upload_record_name
 from node.services.objects.version_names import noncurrent_record_name
 from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate
@@ -408,8 +408,8 @@ def test_stuck_key_blocks_no_other_relocation(
 ) -> None:
     async def scenario(world: InProcessCluster) -> None:
         await fill(world)
-        monkeypatch.setattr(rebalance, "MAX_PENDING_MOVE_DELETES", 3)
-        monkeypatch.setattr(rebalance, "REDUNDANCY_SCAN_PAGE", 2)
+        monkeypatch.setattr(source_drain, "MAX_PENDING_MOVE_DELETES", 3)
+        monkeypatch.setattr(source_drain, "REDUNDANCY_SCAN_PAGE", 2)
         for disk in world.disks[world.names[3]]:  # it loses every write of one key
             disk.refuse = lambda op: (
                 drive_ops.DriveFault.BAD_REQUEST
