@@ -191,6 +191,15 @@ class FakeMembership:
             HEARTBEAT_S / 2, lambda: self.propagated.__setitem__(name, version)
         )
 
+    def replace_heartbeat_values(self, prefix: str, values: Mapping[str, int]) -> None:
+        def apply(fields: dict[str, int]) -> None:
+            for name in [name for name in fields if name.startswith(prefix)]:
+                del fields[name]
+            fields.update(values)
+
+        apply(self._published)
+        asyncio.get_running_loop().call_later(HEARTBEAT_S / 2, apply, self.propagated)
+
     def set_status(self, peer: str, status: PeerStatus) -> None:
         before = self._status[peer]
         if before is status:

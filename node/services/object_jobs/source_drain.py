@@ -106,7 +106,7 @@ class SourceDrain:
     def track(self, done: int = 0) -> Progress:
         known = self._cluster.topology.sets_by_index.get(self.index)
         ids = {slot.slot_id for slot in known.slots} if known else set()
-        reports = [each.usage for each in self._drives.local_slots() if each.drive_id in ids]
+        reports = [each.usage for each in self._drives.local_slots() if each.slot_id in ids]
         total = max((report.keys_estimate for report in reports if report), default=0)
         return self._job.track(self.subject, total=total, done=done)
 
