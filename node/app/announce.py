@@ -59,7 +59,7 @@ async def _announce_single_node(launch: Launch, node: Node, s3_url: str, console
     views = list_serving_views(node.require_engine().cluster)
     codes = {view.geometry for view in views}
     paths = sorted({slot.path for view in views for slot in view.slots})  # spares add no tolerance
-    disks = await node.core.machine.files.run(group_by_disk, paths)
+    disks = await node.core.machine.files.run(group_by_disk, tuple(paths))
     if is_text_format(settings.log_format, sys.stderr):
         _print(format_banner(launch, version("holdfast"), codes, disks))
         return
