@@ -25,13 +25,15 @@ _MIN_SHARE = 1 / 50  # of an average drive's load
 # Efficiency is the capacity relative to the bound. The gap between the first two absorbs changes of reported sizes.
 _KEPT_EFFICIENCY = 0.905
 _MIN_EFFICIENCY = 0.912
+_FAIR_EFFICIENCY = 0.95
 _GOOD_EFFICIENCY = 0.97
 _MAX_MOVEMENT = 1.95  # relative to the minimum
 _SIZE_TOLERANCE = 0.0025
 
 _ATTEMPTS = 80
 _MAX_ATTEMPTS = 400  # while the best plan misses a target
-_MAX_WORK = 4_000_000  # see Space.work
+_MAX_WORK = 8_000_000  # see Space.work
+_MAX_WORK_PER_DRIVE = 60_000
 _MAX_ROUNDS = 4
 
 
@@ -107,10 +109,11 @@ class _Search:
             Strategy(efficiency=_GOOD_EFFICIENCY, is_even=True),
         ]
         best, leader, work = _Candidate(float("inf"), False, ()), fixed[0], 0
+        max_work = min(_MAX_WORK, _MAX_WORK_PER_DRIVE * len(self._drives))
         for attempt in range(_MAX_ATTEMPTS):
             if attempt < len(fixed):
                 strategy = fixed[attempt]
-            elif work > _MAX_WORK or (best.meets_targets and attempt >= _ATTEMPTS):
+            elif work > max_work or (best.meets_targets and attempt >= _ATTEMPTS):
                 break
             elif attempt < _ATTEMPTS // 4 or attempt % 2:
                 strategy = Strategy(**_draw_parameters(random))
@@ -143,12 +146,14 @@ class _Search:
         slots = len(shares) * self._geometry.n / len(self._drives)
         few_sets = max(_FEW_SETS, 2 * len(self._drives) / self._geometry.n)
         penalty = 40 * (1 - efficiency) + 100 * max(_GOOD_EFFICIENCY - efficiency, 0)
+        penalty += 150 * max(_FAIR_EFFICIENCY - efficiency, 0)
         if efficiency < _MIN_EFFICIENCY:
             penalty += 100 + 10_000 * (_MIN_EFFICIENCY - efficiency)
         penalty += (3 * len(shares) + 5 * max(len(shares) - few_sets, 0)) / few_sets
         if slots > _AVERAGE_SLOTS:
             penalty += 15 + 2 * (slots - _AVERAGE_SLOTS)
-        return penalty, efficiency >= 0.95 and slots <= _AVERAGE_SLOTS and len(shares) <= few_sets
+        has_few_sets = slots <= _AVERAGE_SLOTS and len(shares) <= few_sets
+        return penalty, efficiency >= _FAIR_EFFICIENCY and has_few_sets
 
     def _rate(self, shares: Shares) -> _Candidate:
         plan = tuple(
