@@ -29,6 +29,7 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "backup restore": ("holdfast backup restore cluster.backup",),
     "plan": (
         "holdfast plan --nodes 4 --drives 4 --drive-size 4TiB",
+        "holdfast plan --node 4TB,8TB --node 2x8TB --node 16TB",
         "holdfast plan --volumes 'node{1...4}:9002/data/disk{1...4}' --parity 4",
     ),
     "version": ("holdfast version",),

@@ -24,6 +24,7 @@ from node.cli.admin_requests import add_commands
 from node.cli.declare.apply import apply_config
 from node.cli.declare.export import export_config
 from node.cli.healthcheck import DEFAULT_PATH, check_health
+from node.cli.mixed_plan import format_count, print_mixed_plan
 from node.cli.status_output import format_bytes
 from node.cli.terminal_output import make_plain_console, make_table, print_line
 
@@ -97,6 +98,7 @@ def show_config(
 
 
 def plan_capacity(
+    context: typer.Context,
     nodes: Annotated[int, typer.Option(min=1, help="Number of nodes.")] = 4,
     drives: Annotated[
         int, typer.Option(min=1, max=MAX_NODE_DRIVES, help="Number of drives per node.")
@@ -112,13 +114,31 @@ def plan_capacity(
         str | None,
         typer.Option(help="Derive nodes, drives and sites from this HOLDFAST_VOLUMES value."),
     ] = None,
+    node: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="[SITE=]SIZES",
+            help="The drives of one node, such as 4TB,2x8TB. Repeat it for each node.",
+        ),
+    ] = None,
+    code: Annotated[
+        str | None,
+        typer.Option(metavar="K+M", help="Show this code only, as `layout set` would arrange it."),
+    ] = None,
 ) -> None:
     """Show the usable capacity and fault tolerance of a topology for each possible parity."""
+    for name in ("nodes", "drives", "drive_size", "sites", "volumes") if node else ():
+        if (source := context.get_parameter_source(name)) and source.name == "COMMANDLINE":
+            raise ConfigError(f"--node describes the drives: omit --{name.replace('_', '-')}")
     try:
         node_sites = assign_sites_evenly(nodes, sites)
         if volumes is not None:
             nodes, drives, node_sites = _parse_topology(volumes)
         size = parse_decimal_or_binary_size(drive_size)
+        if node or code is not None:
+            equal = [f"{site}={drives}x{size}" for site in node_sites or [""] * nodes]
+            print_mixed_plan(node or equal, code, parity)
+            return
         default = compute_tolerance(nodes, drives, default_pool_parity(nodes, drives, node_sites))
         chosen = [parity] if parity is not None else _list_parity_choices(default)
         rows = [compute_tolerance(nodes, drives, m) for m in chosen]
@@ -130,8 +150,8 @@ def plan_capacity(
     if drive.replace(" ", "") != drive_size.replace(" ", ""):
         drive = f"{drive_size} ({drive})"
     print_line(
-        f"{_format_count(nodes, 'node')} with {_format_count(drives, 'drive')} of {drive}: "
-        f"{_format_count(default.sets, 'erasure set')} of {_format_count(n, 'drive')}, {format_bytes(raw)} raw"
+        f"{format_count(nodes, 'node')} with {format_count(drives, 'drive')} of {drive}: "
+        f"{format_count(default.sets, 'erasure set')} of {format_count(n, 'drive')}, {format_bytes(raw)} raw"
     )
     heads = ["stripe", "usable", "reads tolerate", "writes tolerate", ""]
     if node_sites:
@@ -222,7 +242,7 @@ def _describe_site_losses(losses: tuple[SiteLoss, ...]) -> list[str]:
             outcome = "reads and writes fail"
         alike.setdefault((outcome, loss.drives), []).append(loss.site)
     return [
-        f"without {' or '.join(names)} ({_format_count(drives, 'drive')} per erasure set): {outcome}"
+        f"without {' or '.join(names)} ({format_count(drives, 'drive')} per erasure set): {outcome}"
         for (outcome, drives), names in alike.items()
     ]
 
@@ -247,10 +267,6 @@ def _list_parity_choices(default: Tolerance) -> list[int]:
 
 def _format_fault_tolerance(nodes: int, spare: int, drives: int) -> str:
     if not nodes:
-        return f"any {_format_count(drives, 'drive')}"
-    more = f" and {_format_count(spare, 'drive')}" if spare else ""
-    return f"any {_format_count(nodes, 'node')}{more}, or any {_format_count(drives, 'drive')}"
-
-
-def _format_count(count: int, what: str) -> str:
-    return f"{count} {what}" if count == 1 else f"{count} {what}s"
+        return f"any {format_count(drives, 'drive')}"
+    more = f" and {format_count(spare, 'drive')}" if spare else ""
+    return f"any {format_count(nodes, 'node')}{more}, or any {format_count(drives, 'drive')}"
