@@ -20,6 +20,7 @@ from node.app.engine import NodeEngine
 from node.app.formation import ClusterFormation
 from node.app.http_apps import HttpApps
 from node.app.jobs import build_main_process_jobs
+from node.app.joining.applicant import Applicant
 from node.app.joining.inviter import Inviter
 from node.app.joining.protocol import JOIN_STREAM
 from node.app.launch.drive_keeper import DriveKeeper
@@ -110,9 +111,9 @@ class Node:
         self._discovery = PeerDiscovery(core, directory)
         self._own_entry = OwnEntry(core, directory, self.formation)
         self.peer_server = machine.peer_server(self._accept_stream, self._on_heartbeat)
-        self.inviter = Inviter(
-            core, self.formation, launch.values if launch else {}, self.peer_server
-        )
+        values = launch.values if launch else {}
+        self.inviter = Inviter(core, self.formation, values, self.peer_server)
+        self._applicant = Applicant(core, self.formation.bootstrap, directory, values)
         self.certificate_monitor: CertificateMonitor | None = None
         if certificates := machine.certificates:
             self.certificate_monitor = CertificateMonitor(core, certificates, self.peer_server)
@@ -183,6 +184,8 @@ class Node:
         core.membership.start(core.machine.heartbeats(), self._on_heartbeat_response)
         self._own_entry.start()
         core.spawn(self._discovery.run())
+        if core.settings.admitting_nodes:
+            core.spawn(self._applicant.run())
         core.spawn(self.formation.agreement.run())
         core.spawn(self._start_engine())
         core.spawn(run_topology_sync_loop(core, self.formation, self._workers.siblings))
@@ -272,7 +275,7 @@ class Node:
 
     def _accept_stream(self, kind: str, stream: InboundPeerStream) -> Awaitable[None]:
         if kind == JOIN_STREAM:
-            return self.inviter.serve(stream)
+            return (self._applicant if self._applicant.is_applying else self.inviter).serve(stream)
         return self.core.inbound.accept(kind, stream)
 
     def _on_peer_connection_failure(self, peer: str, failure: LinkFailure) -> None:

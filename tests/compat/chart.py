@@ -83,6 +83,21 @@ def filter_by_kind(documents: list[Document], kind: str) -> list[Document]:
     return [each for each in documents if each["kind"] == kind]
 
 
+def pods(documents: list[Document]) -> dict[str, Document]:
+    """Returns each pod's container by pod name."""
+    return {
+        f"{each['metadata']['name']}-{number}": each["spec"]["template"]["spec"]["containers"][0]
+        for each in filter_by_kind(documents, "StatefulSet")
+        for number in range(each["spec"]["replicas"])
+    }
+
+
+def environment(pod: str, container: Document) -> dict[str, str]:
+    """Returns the container's environment as Kubernetes expands it, without values from secrets."""
+    given = {each["name"]: each["value"] for each in container["env"] if "value" in each}
+    return {name: value.replace("$(POD_NAME)", pod) for name, value in given.items()}
+
+
 def is_custom(document: Document) -> bool:
     """Returns whether cert-manager or the Prometheus operator defines the document's kind."""
     return document["apiVersion"].startswith(("cert-manager.io/", "monitoring.coreos.com/"))

@@ -27,30 +27,18 @@ from tests.compat.chart import (
     EVERYTHING,
     LOCAL,
     NAMESPACE,
+    SITES,
     TOPOLOGIES,
     Document,
+    environment,
     filter_by_kind,
+    pods,
     render,
     run_helm,
     validate_custom,
 )
 from tests.unit.project import documents
 from tests.unit.project.documents import ROOT
-
-
-def pods(documents: list[Document]) -> dict[str, Document]:
-    """Returns each pod's container by pod name."""
-    return {
-        f"{each['metadata']['name']}-{number}": each["spec"]["template"]["spec"]["containers"][0]
-        for each in filter_by_kind(documents, "StatefulSet")
-        for number in range(each["spec"]["replicas"])
-    }
-
-
-def environment(pod: str, container: Document) -> dict[str, str]:
-    """Returns the container's environment as Kubernetes expands it, without values from secrets."""
-    given = {each["name"]: each["value"] for each in container["env"] if "value" in each}
-    return {name: value.replace("$(POD_NAME)", pod) for name, value in given.items()}
 
 
 def settings_of(pod: str, container: Document, secrets: Path) -> Settings:
@@ -92,6 +80,32 @@ def test_every_pod_is_a_node(values: Document, tmp_path: Path) -> None:
         assert {f"{each}.{domain}" for each in every} < set(certificate["spec"]["dnsNames"])
 
 
+@pytest.mark.parametrize("has_sites", [False, True])
+def test_added_node_extends_its_pool_and_changes_no_other_pod(
+    has_sites: bool, tmp_path: Path
+) -> None:
+    pool, change = LOCAL, {"addedNodes": 1, "hosts": [*LOCAL["hosts"], "m4"]}
+    if has_sites:
+        bonn, *others = SITES["sites"]
+        pool, change = SITES, {"sites": [{**bonn, "addedNodes": 1}, *others]}
+    before, after = (
+        render({"pools": [{**pool, "name": "first"}, second], **EVERYTHING})
+        for second in (pool, pool | change)
+    )
+    for each in (
+        *filter_by_kind(before, "StatefulSet"),
+        *filter_by_kind(before, "PersistentVolume"),
+    ):
+        assert each["spec"] in [other.get("spec") for other in after]
+    (pod,) = pods(after).keys() - pods(before)
+    settings = settings_of(pod, pods(after)[pod], tmp_path)
+    assert settings.admitting_nodes == settings.pools[1].nodes
+    assert settings.volumes[-1].site == ("bonn" if has_sites else "")
+    assert settings.volumes[-1].host in filter_by_kind(after, "Certificate")[0]["spec"]["dnsNames"]
+    for volume in filter_by_kind(after, "PersistentVolume"):
+        assert ("m4" in str(volume["spec"]["nodeAffinity"])) == (pod in volume["metadata"]["name"])
+
+
 def test_the_chart_has_the_version_of_the_program() -> None:
     chart = yaml.safe_load((CHART / "Chart.yaml").read_text())
     version = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
@@ -103,6 +117,8 @@ def test_invalid_values_are_named() -> None:
         ({"pool": []}, "pool"),
         ({"pools": [{**LOCAL, "hosts": ["m1"]}]}, "as many `hosts`"),
         ({"pools": [{**LOCAL, "paths": ["/a"]}]}, "as many `paths`"),
+        ({"pools": [{**LOCAL, "addedNodes": 1}]}, "as many `hosts`"),
+        ({"pools": [{**SITES, "addedNodes": 1}]}, "in one of its `sites`"),
         ({"antiAffinity": "no"}, "antiAffinity"),
         ({"pools": [LOCAL, LOCAL]}, "share the StatefulSet holdfast-local"),
         ({"removedPools": ["pool0"]}, "both `pools` and `removedPools`"),

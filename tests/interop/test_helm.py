@@ -157,6 +157,40 @@ def test_a_rollback_cannot_remove_an_added_pool(release):
     assert f"holdfast.{release.namespace}" not in release.get("validatingadmissionpolicies")
 
 
+def test_one_node_is_added_without_touching_other_pods_and_removed_only_on_purpose(release):
+    def grow(count, *removed):
+        names = [f"holdfast-pool0-added-{number}" for number in removed]
+        return {"pools": [pool("pool0", addedNodes=count)], "removedNodes": names}
+
+    def list_pods(count):
+        return {each["metadata"]["uid"] for each in release.pods(count).values()}
+
+    release.helm("install", ONE)
+    before, pods = release.sets(), list_pods(4)
+    for count in (1, 2):
+        release.helm("upgrade", grow(count))
+        assert pods < (pods := list_pods(4 + count))
+    grown = release.sets()
+    assert grown["holdfast-pool0"] == before["holdfast-pool0"]
+
+    dry_run = (
+        "annotate",
+        "statefulset/holdfast-pool0",
+        "holdfast/added-nodes-",
+        "--dry-run=server",
+    )
+    until("the policy", lambda: release.kubectl(*dry_run, code=None).returncode)
+    assert "added-0 to `removedNodes`" in release.helm("upgrade", grow(0, 1), code=1).stderr
+    for revision in (2, 1, 1):
+        assert "would delete an added node" in release.rollback(revision, code=1).stderr
+        assert release.sets() == grown
+    release.rollback(3)
+    release.helm("upgrade", grow(1, 1))
+    assert list_pods(5) < pods
+    release.helm("upgrade", grow(0, 0))
+    assert release.sets() == before
+
+
 def test_a_drained_pool_is_removed_and_a_rollback_cannot_swap_it_back_in(release):
     release.helm("install", ONE)
     release.wait_for_policy()

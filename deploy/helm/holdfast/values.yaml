@@ -7,10 +7,11 @@ image:
   pullSecrets: [] # for example [{name: registry}]
 
 # The cluster's storage. A pool's name, nodes and drives cannot change after installation. To expand the cluster,
-# append a pool and run `holdfast pool add`.
+# raise `addedNodes`, or append a pool and run `holdfast pool add`.
 pools:
   - name: pool0
     nodes: 4
+    addedNodes: 0 # further nodes, which join by themselves. With `sites`, set it in a site; with `hosts`, append theirs
     drives: 4 # per node
     size: 100Gi # per drive
     storageClass: "" # default: the Kubernetes cluster's default class
@@ -22,6 +23,7 @@ pools:
     #   - {name: bonn, nodes: 2, nodeSelector: {topology.kubernetes.io/zone: bonn}}
     #   - {name: kiel, nodes: 2, nodeSelector: {topology.kubernetes.io/zone: kiel}}
 removedPools: [] # pools that may be deleted from `pools`, after `holdfast pool drain` and `holdfast pool remove`
+removedNodes: [] # pods that a lower `addedNodes` may delete, after `holdfast node remove`
 # Makes the API server reject a rollback or Argo CD sync that would remove nodes or drives. Requires Kubernetes 1.30 and
 # permission to create a ValidatingAdmissionPolicy. null: enabled, but for an existing release only once its pools change.
 admissionPolicy: null

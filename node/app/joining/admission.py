@@ -18,7 +18,7 @@ NEW_TOKEN = "run `holdfast node invite` for a new one"
 
 
 def admit_node(
-    layout: DriveFormat, invitation: Invitation, request: JoinRequest, now_s: float
+    layout: DriveFormat, invitation: Invitation, request: JoinRequest, now_s: float, pool: int = 0
 ) -> DriveFormat:
     """Raises ClientError. A machine may repeat its request, even after the expiry, until it has drives."""
     node, prefix = find_joining_node(layout, request.claim), f"{invitation.id.hex()}:"
@@ -36,9 +36,11 @@ def admit_node(
                 f"{request.address} is the address of the node {other.id}: choose another with --node "
                 f"HOST:PORT or, if that node is gone for good, run `holdfast node remove {other.id} --lost`"
             )
-    node = node or LayoutNode(id=_choose_unused_id(layout, request.address), address="")
+    node = node or LayoutNode(id=_choose_unused_id(layout, request.address), address="", pool=pool)
     used = node.invitations if users else (*node.invitations, prefix + _hash_claim(request.claim))
-    return put_node(layout, replace(node, address=request.address, invitations=used))
+    return put_node(
+        layout, replace(node, address=request.address, site=request.site, invitations=used)
+    )
 
 
 def find_joining_node(layout: DriveFormat, claim: bytes) -> LayoutNode | None:

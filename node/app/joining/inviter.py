@@ -130,7 +130,10 @@ class Inviter:
     ) -> JoinResponse:
         core, settings, layout = self._core, self._core.settings, self._require_layout()
         deadline = core.clock.monotonic() + protocol.ADMISSION_TIMEOUT_S
-        edit = partial(admit_node, invitation=invitation, request=request, now_s=core.clock.now())
+        pool = layout.nodes_by_id[settings.node].pool
+        edit = partial(
+            admit_node, invitation=invitation, request=request, now_s=core.clock.now(), pool=pool
+        )
         edit(layout)  # a used or expired token must not get to compare secrets, or to send a probe
         problems = shared_settings.list_conflicts(self._values, layout.durability, request.settings)
         if request.feature_level < settings.feature_level:

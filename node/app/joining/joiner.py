@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from node.app.joining import protocol
 from node.app.joining.addresses import choose_peer_address
 from node.app.joining.admission import NEW_TOKEN
-from node.app.joining.protocol import JoinRequest, JoinResponse, JoinToken, Probe, ProbeResponse
+from node.app.joining.protocol import JoinRequest, JoinResponse, JoinToken
 from node.app.joining.shared_settings import hash_settings
 from node.app.launch.drive_files import DriveFiles
 from node.app.launch.folders import (
@@ -33,8 +33,6 @@ from node.cluster.rpc.transport.grpc_transport import GrpcServer, GrpcTransport
 from node.cluster.state.node_identity import choose_peer_listen
 from node.runtime.interfaces import InboundPeerStream
 from node.runtime.network.tls import CertificateStore
-
-_CLAIM_BYTES = 32
 
 
 async def join_cluster(resolved: ResolvedSettings) -> bool:
@@ -86,7 +84,7 @@ async def _redeem(
     except ValueError as error:
         raise ConfigError(f"{error}: use --node HOST:PORT") from error
     request = JoinRequest(
-        claim=earlier.claim if earlier else secrets.token_bytes(_CLAIM_BYTES),
+        claim=earlier.claim if earlier else secrets.token_bytes(protocol.CLAIM_BYTES),
         address=address,
         feature_level=settings.feature_level,
         settings=hash_settings(resolved.values),
@@ -112,9 +110,8 @@ async def _request_admission(
     invitation = token.invitation
 
     async def respond_to_probe(kind: str, stream: InboundPeerStream) -> None:
-        probe = await stream.receive() if kind == protocol.JOIN_STREAM else None
-        if probe and invitation.unseal(Probe, probe) is not None:
-            await stream.send(invitation.seal(ProbeResponse(request.claim), probe))
+        if kind == protocol.JOIN_STREAM:
+            await protocol.respond_to_probe(stream, invitation, request.claim)
 
     def refuse_heartbeat(_beat: bytes) -> bytes:
         raise Unavailable("the node is joining")

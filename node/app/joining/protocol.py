@@ -20,10 +20,11 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from node.base.errors import ConfigError, TargetFailed
 from node.cluster.rpc.methods import Lane
-from node.runtime.interfaces import PeerTransport
+from node.runtime.interfaces import InboundPeerStream, PeerTransport
 
 JOIN_STREAM = "join"
 ID_BYTES = 13
+CLAIM_BYTES = 32
 CLUSTER_PREFIX = 8  # characters of the cluster id
 PROBE_TIMEOUT_S, ADMISSION_TIMEOUT_S, JOIN_TIMEOUT_S = 10.0, 30.0, 40.0
 _EXPIRY_BYTES, _KEY_BYTES, _NONCE_BYTES, _CHECKSUM_BYTES = 5, 32, 12, 4
@@ -36,6 +37,7 @@ class JoinRequest(msgspec.Struct, frozen=True, kw_only=True):
     address: str
     feature_level: int
     settings: dict[str, bytes]  # see shared_settings.hash_settings
+    site: str = ""
 
 
 class JoinResponse(msgspec.Struct, frozen=True, kw_only=True):
@@ -115,6 +117,12 @@ def decode_token(text: str) -> JoinToken:
         raise ConfigError(
             "the join token is incomplete or mistyped: copy all of it from `holdfast node invite`"
         ) from None
+
+
+async def respond_to_probe(stream: InboundPeerStream, invitation: Invitation, claim: bytes) -> None:
+    probe = await stream.receive()
+    if probe and invitation.unseal(Probe, probe) is not None:
+        await stream.send(invitation.seal(ProbeResponse(claim), probe))
 
 
 async def exchange(wire: PeerTransport, address: str, request: bytes, timeout_s: float) -> bytes:

@@ -133,6 +133,12 @@ def _parse_identity_version(text: str) -> int:
     return int(text)
 
 
+def _parse_pool_number(text: str) -> int:
+    if not (text.isascii() and text.isdigit() and int(text)):
+        raise ValueError("use a number from 1")
+    return int(text)
+
+
 def _parse_feature_level(text: str) -> int:
     if not text.isdecimal() or not OLDEST <= int(text) <= NEWEST:
         raise ValueError(f"{text!r} is not a supported feature level; use {OLDEST} to {NEWEST}")
@@ -389,6 +395,9 @@ OPTIONS: tuple[Option, ...] = (
            help="previous cluster secret, during a rotation", secret=True, from_file=True),
     Option(name="join", parse=Secret, secret=True, from_file=True,
            help="token from `holdfast node invite`; ignored once the node has joined"),
+    Option(name="join_pool", parse=_parse_pool_number,
+           help="joins without a token: the pool of `HOLDFAST_VOLUMES`, counted from 1, that this node extends. "
+                "List the node itself last, after a `+`"),
     Option(name="adopted_cluster", parse=_parse_adopted_cluster, secret=True, from_file=True,
            help="ID:SECRET of a node or cluster that this one replaces, whose temporary credentials then stay valid"),
     Option(name="discard_identity_version", parse=_parse_identity_version,

@@ -84,6 +84,7 @@ class Settings:
     listed_volumes: tuple[Volume, ...] = ()  # as configured, if this node is renamed in `volumes`
     launch_format: bytes = field(default=b"", repr=False)  # the layout that gave the node its id
     seed_format: bytes = field(default=b"", repr=False)  # the layout that a joining node received
+    admitting_nodes: tuple[str, ...] = ()  # the addresses of the pool in HOLDFAST_JOIN_POOL
     root_user: str
     root_password: Secret
     cluster_secret: Secret | None = None
@@ -227,6 +228,7 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
     memory_warnings = _resolve_memory_and_workers(drives, resolved, parsed, problems)
     _disable_data_ports_for_grpc(resolved, parsed)
     _check_port_conflicts(parsed, problems)
+    admitting_nodes = _list_admitting_nodes(volumes or (), node, parsed, problems)
     if problems:
         raise InvalidConfig(tuple(problems))
     assert volumes is not None and node is not None
@@ -234,6 +236,7 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
         volumes=volumes,
         node=node,
         address="" if parsed["node"] in (None, node) else parsed["node"],
+        admitting_nodes=admitting_nodes,
         root_user=parsed["root_user"],
         root_password=parsed["root_password"],
         cluster_secret=parsed["cluster_secret"],
@@ -348,6 +351,21 @@ def _resolve_node_name(
     hint = f"; did you mean {near[0]}?" if near else ""
     problems.append(f"HOLDFAST_NODE={node} is not in HOLDFAST_VOLUMES, which has {listed}{hint}")
     return None
+
+
+def _list_admitting_nodes(
+    volumes: tuple[Volume, ...], node: str | None, parsed: dict[str, Any], problems: list[str]
+) -> tuple[str, ...]:
+    if (number := parsed["join_pool"]) is None or node is None:
+        return ()
+    *pools, own = group_into_pools(volumes)
+    if own.nodes != (node,) or number > len(pools) or not parsed["cluster_secret"]:
+        problems.append(
+            f"HOLDFAST_JOIN_POOL={number} needs HOLDFAST_CLUSTER_SECRET, and a HOLDFAST_VOLUMES "
+            "that has this pool and ends with a + and this node's drives"
+        )
+        return ()
+    return pools[number - 1].nodes
 
 
 def _parse_own_address(address: str | None) -> Volume | None:

@@ -155,7 +155,9 @@ class ClusterBootstrap:
                 if cluster is not None:
                     if cluster.has_layout:
                         cluster = await self.finder.probe(cluster, is_listed_known=True)
-                        has_joined = bool(self._settings.seed_format)
+                        has_joined = bool(
+                            self._settings.seed_format or self._settings.admitting_nodes
+                        )
                         self.enrollment.add_first_drives(cluster, has_just_joined=has_joined)
                     await self._enroll_and_update_local_drives(cluster)
                     assert self.cluster is not None
@@ -188,6 +190,10 @@ class ClusterBootstrap:
             return self._return_cluster_if_member(
                 others.cluster
             ) and await self._reprobe_local_drives(others.cluster)
+        if self._settings.admitting_nodes:
+            joining = "this node is joining its cluster, and logs why an attempt fails"
+            self.waiting_for = self._list_drives_blocking_bootstrap(view) or (joining,)
+            return None
         first_node = self._settings.pools[0].nodes[0]
         if self._settings.node != first_node:
             first = (

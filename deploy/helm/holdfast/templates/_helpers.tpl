@@ -35,25 +35,36 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- end }}
 
 {{- /*
-The StatefulSets, in the order of HOLDFAST_VOLUMES: one for each pool, or for each site of a pool. JSON.
+The StatefulSets, in the order of HOLDFAST_VOLUMES: one for each pool, or for each site of a pool. Its `addedNodes`
+have another one, which that list omits, so that no other pod changes. JSON.
 */}}
 {{- define "holdfast.sets" -}}
 {{- $sets := list }}
 {{- $fullname := include "holdfast.fullname" . }}
 {{- range $number, $pool := .Values.pools }}
-{{- $parts := $pool.sites | default (list (dict "nodes" $pool.nodes "hosts" $pool.hosts)) }}
+{{- $parts := $pool.sites | default (list (dict "nodes" $pool.nodes "addedNodes" $pool.addedNodes "hosts" $pool.hosts)) }}
+{{- if and $pool.sites $pool.addedNodes }}
+{{- fail (printf "pool %s: set `addedNodes` in one of its `sites`" $pool.name) }}
+{{- end }}
 {{- range $parts }}
 {{- $name := printf "%s-%s" $fullname $pool.name }}
 {{- if .name }}{{ $name = printf "%s-%s" $name .name }}{{ end }}
-{{- if ne (len (.hosts | default list)) (ternary (int .nodes) 0 (not (empty $pool.paths))) }}
-{{- fail (printf "pool %s: `hosts` and `paths` must be set together, with as many `hosts` as there are nodes" $pool.name) }}
+{{- if ne (len (.hosts | default list)) (ternary (add .nodes (int .addedNodes) | int) 0 (not (empty $pool.paths))) }}
+{{- fail (printf "pool %s: `hosts` and `paths` must be set together, with as many `hosts` as there are nodes, including `addedNodes`" $pool.name) }}
 {{- end }}
 {{- if and $pool.paths (ne (len $pool.paths) (int $pool.drives)) }}
 {{- fail (printf "pool %s: list as many `paths` as there are drives" $pool.name) }}
 {{- end }}
-{{- $sets = append $sets (dict "name" $name "pool" $number "site" (.name | default "") "nodes" (int .nodes)
+{{- $hosts := .hosts | default list }}
+{{- $first := min .nodes (len $hosts) | int }}
+{{- $set := dict "name" $name "pool" $number "site" (.name | default "") "nodes" (int .nodes)
       "drives" (int $pool.drives) "size" $pool.size "storageClass" ($pool.storageClass | default "")
-      "hosts" (.hosts | default list) "paths" ($pool.paths | default list) "nodeSelector" (.nodeSelector | default dict)) }}
+      "hosts" (slice $hosts 0 $first) "paths" ($pool.paths | default list) "nodeSelector" (.nodeSelector | default dict) }}
+{{- $sets = append $sets $set }}
+{{- if .addedNodes }}
+{{- $added := dict "name" (printf "%s-added" $name) "isAdded" true "nodes" (int .addedNodes) "hosts" (slice $hosts $first) }}
+{{- $sets = append $sets (mergeOverwrite (deepCopy $set) $added) }}
+{{- end }}
 {{- end }}
 {{- end }}
 {{- toJson $sets }}
@@ -63,12 +74,23 @@ The StatefulSets, in the order of HOLDFAST_VOLUMES: one for each pool, or for ea
 {{- $domain := include "holdfast.domain" . }}
 {{- $before := 0 }}
 {{- range $number, $set := include "holdfast.sets" . | fromJsonArray }}
+{{- if not .isAdded }}
 {{- if ne (int .pool) $before }} +{{ end }}
 {{- if $number }} {{ end }}
 {{- if .site }}{{ .site }}={{ end }}
 {{- .name }}-{0...{{ sub .nodes 1 }}}.{{ $domain }}:9002/data/disk{1...{{ .drives }}}
 {{- $before = int .pool }}
 {{- end }}
+{{- end }}
+{{- end }}
+
+{{- /* The pods of all `addedNodes`, separated by commas. */}}
+{{- define "holdfast.addedNodes" -}}
+{{- $pods := list }}
+{{- range $set := include "holdfast.sets" . | fromJsonArray }}
+{{- if .isAdded }}{{ range until (int .nodes) }}{{ $pods = append $pods (printf "%s-%d" $set.name .) }}{{ end }}{{ end }}
+{{- end }}
+{{- join "," $pods }}
 {{- end }}
 
 {{- /*
@@ -108,7 +130,8 @@ three nodes and enough parity to cover one node's drives in an erasure set.
 {{- range .env }}{{ if eq .name "HOLDFAST_VOLUMES" }}{{ $volumes = $volumes | default .value }}{{ end }}{{ end }}
 {{- end }}
 {{- $claim := (first .spec.volumeClaimTemplates).spec }}
-{{- $installed = append $installed (dict "name" .metadata.name "volumes" $volumes
+{{- $installed = append $installed (dict "name" .metadata.name "volumes" (regexReplaceAll ` \+ \S*\$\(POD_NAME\)\S*$` $volumes "")
+      "addedNodes" (get (.metadata.annotations | default dict) "holdfast/added-nodes")
       "size" $claim.resources.requests.storage "storageClass" ($claim.storageClassName | default "")
       "hasPolicy" (hasKey (.metadata.annotations | default dict) "holdfast/admission-policy")) }}
 {{- end }}
@@ -126,7 +149,7 @@ default an upgrade adds it to an existing release only when the pools change, wh
 {{- $installed := include "holdfast.installed" . | fromJsonArray }}
 {{- $wanted = empty $installed }}
 {{- range $installed }}
-{{- if or .hasPolicy (ne .volumes (include "holdfast.volumes" $)) }}{{ $wanted = true }}{{ end }}
+{{- if or .hasPolicy (include "holdfast.addedNodes" $) (ne .volumes (include "holdfast.volumes" $)) }}{{ $wanted = true }}{{ end }}
 {{- end }}
 {{- end }}
 {{- if and $wanted (semverCompare ">=1.30-0" .Capabilities.KubeVersion.Version) -}}
@@ -134,9 +157,12 @@ default an upgrade adds it to an existing release only when the pools change, wh
 {{- end }}
 {{- end }}
 
-{{- /* Lists the pools that the admission policy allows an update to drop. */}}
-{{- define "holdfast.removedPools" -}}
+{{- /* Lists the pools and nodes that the admission policy allows an update to drop. */}}
+{{- define "holdfast.removals" -}}
 holdfast/removed-pools: {{ .Values.removedPools | default list | join "," | quote }}
+{{- with .Values.removedNodes }}
+holdfast/removed-nodes: {{ join "," . | quote }}
+{{- end }}
 {{- end }}
 
 {{- /* The defaults are here because `helm upgrade --reuse-values` ignores new defaults in values.yaml. */}}

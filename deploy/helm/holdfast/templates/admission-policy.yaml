@@ -23,6 +23,8 @@ spec:
   variables:
     - name: removed
       expression: object.metadata.?annotations[?'holdfast/removed-pools'].orValue('').split(',')
+    - name: removedNodes
+      expression: object.metadata.?annotations[?'holdfast/removed-nodes'].orValue('').split(',')
     {{- range $name, $object := dict "after" "object" "installed" "oldObject" }}
     - name: {{ $name }}
       expression: >-
@@ -43,8 +45,16 @@ spec:
         `pools`, and use `helm upgrade` to return to an earlier image or settings. To remove a pool, run
         `holdfast pool drain` and `holdfast pool remove`, and then add its name to `removedPools` (docs/deploy/kubernetes.md)
     - expression: >-
+        oldObject == null || oldObject.metadata.?annotations[?'holdfast/added-nodes'].orValue('').split(',').all(pod,
+        pod == '' || pod in variables.removedNodes ||
+        pod in object.metadata.?annotations[?'holdfast/added-nodes'].orValue('').split(','))
+      message: >-
+        this change would delete an added node, which may hold data. Keep `addedNodes`, or run `holdfast node remove`,
+        and then add the pod's name to `removedNodes` (docs/deploy/kubernetes.md)
+    - expression: >-
         request.kind.kind != 'Certificate' || oldObject.spec.dnsNames.all(host, host in object.spec.dnsNames ||
         !host.endsWith('.{{ include "holdfast.domain" $ }}') ||
+        host.split('.')[0] in variables.removedNodes ||
         variables.removed.exists(name, host.startsWith('{{ $fullname }}-' + name + '-')))
       message: this change would remove the name of an installed node from the certificate
 ---

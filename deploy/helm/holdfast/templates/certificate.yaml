@@ -5,7 +5,7 @@ kind: Certificate
 metadata:
   name: {{ $fullname }}
   labels: {{- include "holdfast.labels" . | nindent 4 }}
-  annotations: {{- include "holdfast.removedPools" . | nindent 4 }}
+  annotations: {{- include "holdfast.removals" . | nindent 4 }}
 spec:
   secretName: {{ include "holdfast.certificate" . }}
   issuerRef: {{- toYaml .Values.tls.issuer | nindent 4 }}

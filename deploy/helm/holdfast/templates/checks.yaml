@@ -63,10 +63,26 @@
 {{- if not (or (has $pool $pools) (has $name $removed)) }}
 {{- range $.Values.pools }}
 {{- if eq .name $name }}
-{{- fail (printf "the nodes, drives, sites and cluster domain of pool %s cannot change; it is installed as %s. Restore its values. To resize the cluster, add a new pool and drain this one (docs/deploy/kubernetes.md)" $name $pool) }}
+{{- fail (printf "the nodes, drives, sites and cluster domain of pool %s cannot change; it is installed as %s. Restore its values. To resize the cluster, raise `addedNodes`, or add a new pool and drain this one (docs/deploy/kubernetes.md)" $name $pool) }}
 {{- end }}
 {{- end }}
 {{- fail (printf "pool %s is installed but missing from `pools`, and its objects would become unreadable. Restore it, or run `holdfast pool drain` and `holdfast pool remove`, and then add %s to `removedPools` (docs/deploy/kubernetes.md)" $name $name) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- /* Added nodes, likewise. */}}
+{{- $added := include "holdfast.addedNodes" . | splitList "," }}
+{{- $removedNodes := .Values.removedNodes | default list }}
+{{- range $removedNodes }}
+{{- if has . $added }}
+{{- fail (printf "%s is in `removedNodes`, but `addedNodes` still counts it: change one of them" .) }}
+{{- end }}
+{{- end }}
+{{- range $installed }}
+{{- range splitList "," .addedNodes | compact }}
+{{- if not (or (has . $added) (has . $removedNodes)) }}
+{{- fail (printf "this change would delete the pod %s, which may hold data. Restore `addedNodes`, or run `holdfast node remove %s.%s --wait`, and then add %s to `removedNodes` (docs/deploy/kubernetes.md)" . . (include "holdfast.domain" $) .) }}
 {{- end }}
 {{- end }}
 {{- end }}

@@ -11,7 +11,10 @@ metadata:
   name: {{ .name }}
   labels: {{- include "holdfast.labels" $ | nindent 4 }}
   annotations:
-    {{- include "holdfast.removedPools" $ | nindent 4 }}
+    {{- include "holdfast.removals" $ | nindent 4 }}
+    {{- with include "holdfast.addedNodes" $ }}
+    holdfast/added-nodes: {{ . }}
+    {{- end }}
     {{- with $policy }}
     holdfast/admission-policy: {{ . }}
     {{- end }}
@@ -80,7 +83,13 @@ spec:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: HOLDFAST_VOLUMES
+              {{- if .isAdded }}
+              value: "{{ include "holdfast.volumes" $ }} + {{ with .site }}{{ . }}={{ end }}$(POD_NAME).{{ $domain }}:9002/data/disk{1...{{ .drives }}}"
+            - name: HOLDFAST_JOIN_POOL
+              value: {{ add1 .pool | quote }}
+              {{- else }}
               value: {{ include "holdfast.volumes" $ | quote }}
+              {{- end }}
             - name: HOLDFAST_NODE
               value: $(POD_NAME).{{ $domain }}:9002
             - name: HOLDFAST_ENDPOINT # for the CLI
