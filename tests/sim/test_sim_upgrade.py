@@ -219,7 +219,7 @@ def test_finalizing_survives_a_power_cut_that_destroys_a_drive(nodes: int, write
         await world.wait_healthy(90)
         if not bootstrap(world, 1).cluster.voters:
             assert writes <= nodes and (await upgrade.finalize())[0] == 200
-        assert (await wait_for_one_layout(world)).replacement_count_at("node2:9002", 0) == 1
+        assert (await wait_for_one_layout(world)).sets[0].view == 1
 
     assert simulate(scenario, seed=writes, nodes=nodes, drives=1, console=True).anomalies == []
 
@@ -247,6 +247,6 @@ def test_first_layout_includes_a_drive_replacement_in_progress() -> None:
         await asyncio.wait_for(is_writing.wait(), 60)
         assert (await upgrade.finalize())[0] == 200
         layout = await wait_for_one_layout(world)
-        assert (layout.revision, layout.replacement_count_at("node2:9002", 0)) == (1, 1)
+        assert (layout.revision, layout.sets[0].view) == (1, 1)
 
     run(scenario)

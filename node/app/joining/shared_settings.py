@@ -50,7 +50,7 @@ def list_required_settings(values: Values) -> list[str]:
 
 
 def list_conflicts(values: Values, durability: str, theirs: Mapping[str, bytes]) -> list[str]:
-    expected = {name: values[name].text or "" for name in (*_SECRETS, *_EQUAL)}
+    expected = {name: values[name].text or "" for name in (*_SECRETS, *_EQUAL) if name in theirs}
     missing = [
         f"{BY_NAME[name].env_variable} is set in the cluster and cannot be copied: set it on this machine"
         for name in list_required_settings(values)
