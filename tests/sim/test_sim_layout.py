@@ -10,7 +10,7 @@ from node.cluster.layout import steps
 from node.cluster.layout.changes import cancel, remove_drive, remove_nodes, set_code
 from tests.sim.drive_loss import fail_drive
 from tests.sim.growth import Operator
-from tests.sim.load import BUCKET
+from tests.sim.scenario import BUCKET
 from tests.sim.world import SimulatedCluster, simulate
 
 pytestmark = pytest.mark.system

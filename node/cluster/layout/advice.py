@@ -11,6 +11,7 @@ from erasure.planning.spread import Spread
 from node.base.config.sizes import format_size
 from node.base.errors import ClientError
 from node.cluster.drives.format_file import DriveFormat
+from node.cluster.drives.members import MemberState
 from node.cluster.layout import recovery
 from node.cluster.layout.assessment import (
     Assessment,
@@ -80,4 +81,8 @@ def _describe_missing(layout: DriveFormat, node: str, sizes: Counter[str]) -> st
     if needed_bytes := int(max(sizes.values()) / recovery.MAX_FILL):
         drives += f" with room for {format_size(needed_bytes)}"
     names = ", ".join(sorted(str(layout.drives_by_id[drive]) for drive in sizes))
-    return f"rebuilding {names} needs {drives} {' or '.join(places)}"
+    is_shrinking = any(drive.state is MemberState.LEAVING for drive in layout.drives)
+    cancel = (
+        "; `holdfast layout cancel` would keep the drives that are leaving" if is_shrinking else ""
+    )
+    return f"rebuilding {names} needs {drives} {' or '.join(places)}{cancel}"

@@ -119,6 +119,7 @@ class LayoutController:
         watch, clock = self.watch, self._cluster.clock
         lost = recovery.list_lost_drives(layout) & watch.failed
         due = sorted(d for d in watch.failed - lost if watch.seconds_until_recovery(d) == 0)
+        due = [drive for drive in due if _has_alternative(layout, facts, drive)]
         new = watch.list_drives_to_use(layout)
         if not due:
             self.takeover_problems = ()
@@ -184,6 +185,8 @@ class LayoutController:
         if steps.list_unused_sets(layout):
             return "requests that began before the move are still running", layout
         if not layout.plan:
+            if absent := [d for d in layout.spares if d.is_new and d.id not in facts]:
+                return f"{absent[0]} is not online yet", layout
             leaving = _list_leaving_voters(layout)
             return f"{leaving[0]} still counts as a lock server" if leaving else "", layout
         members = self._cluster.membership
@@ -214,6 +217,12 @@ def _has_work(layout: DriveFormat) -> bool:
         d.is_evicted for d in layout.drives
     )
     return is_recovering or is_changing(layout)
+
+
+def _has_alternative(layout: DriveFormat, facts: Facts, drive: str) -> bool:
+    """Returns whether any online drive is outside one of this drive's present or planned sets."""
+    sets = (*(each.drives for each in layout.sets), *(each.drives for each in layout.plan))
+    return any(drive in drives and facts.keys() - drives for drives in sets)
 
 
 def _is_rebuilt(erasure_set: LayoutSet, facts: Facts) -> bool:
