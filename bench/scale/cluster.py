@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import contextlib
+import sys
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
 from bench import procfs
-from bench.cluster import DRIVES, NODES, BenchCluster, make_scratch_dir
+from bench.cluster import DRIVES, NODES, BenchCluster, find_free_addresses, make_scratch_dir
 from bench.scale.filler import CatalogFiller
 from node.base.config.options import Secret
 from node.cli.client import AdminClient, ClientConfig, default_console_endpoint
@@ -41,6 +42,29 @@ class ScaleCluster(BenchCluster):
             region="us-east-1",
         )
         return AdminClient(config).request(method, path, body=body)
+
+    def join_node(self) -> None:
+        """Invites and starts one more node. It gets no client requests, and `start` does not restart it."""
+        number = self.nodes + len(self.processes)
+        drives = [self.node_folder(number) / f"disk{n + 1}" for n in range(self.drives)]
+        for drive in drives:
+            drive.mkdir(parents=True, exist_ok=True)
+        ((host, port),) = find_free_addresses("127.0.0.1", 1)
+        self.spawn(
+            number,
+            [sys.executable, "-m", "node.cli", "serve", *map(str, drives)],
+            PYTHONPATH=str(self.checkout),
+            HOLDFAST_JOIN=self.call_admin("POST", "/admin/v1/nodes/invite", {})["token"],
+            HOLDFAST_S3_LISTEN=f"{host}:{port}",
+            HOLDFAST_CONSOLE_LISTEN=f"{host}:{port + 1}",
+            HOLDFAST_PEER_LISTEN=f"{host}:{port + 2}",
+            HOLDFAST_WORKERS="1",
+        )
+        self.wait_for_page(host, port + 1, "/")
+
+    def node_pids(self) -> list[list[int]]:
+        joined = [procfs.with_descendants([process.pid]) for process in self.processes[1:]]
+        return super().node_pids() + joined
 
     @contextlib.contextmanager
     def fill(self) -> Iterator[CatalogFiller]:

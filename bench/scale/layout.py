@@ -1,17 +1,20 @@
-"""Measures the costs of growth: moving small keys, clients' latency meanwhile, and listings over more erasure sets."""
+"""Measures what a fifth node costs: moving small keys, clients' latency meanwhile, and listings over more sets."""
 
 from __future__ import annotations
 
+import contextlib
+import os
 import statistics
 import time
 from collections import defaultdict
-from contextlib import AsyncExitStack
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
+from bench.cluster import NODES, list_drives, make_scratch_dir
 from bench.keys import name_key
 from bench.scale.cluster import ScaleCluster, start_cluster
-from bench.scale.filler import generate_keys
-from bench.scale.frame import Case, Figure, Sizes
+from bench.scale.frame import Case, CaseSkipped, Figure, Sizes
 from bench.scale.rebuild import (
     BASELINE_S,
     BUCKET,
@@ -20,17 +23,22 @@ from bench.scale.rebuild import (
     SaturatingLoad,
     build_load_generator,
 )
-from chaos.lab.linux_helpers import wait_until
-from erasure.placement import pool_index_for_key
+from chaos.lab.linux_helpers import run_command, wait_until
+from erasure.key_ranges import POINTS, measure_moves
 from node.cluster.drives.format_file import DriveFormat, decode_format
-from tests.fakes.catalog_rows import write_keys
-from tests.fakes.in_process_cluster import InProcessCluster
-from tests.fakes.virtual_time import run_virtual
 
 TIMEOUT_S = 7200.0
+LOADED_WINDOW_S = 15.0
+MIXED_GIB = (8, 12, 16, 20, 8, 8, 16, 16, 12, 12, 12, 20, 10, 14, 16, 18, 8, 12, 20, 20)
 FOLDERS = 100
-SET_COUNTS = (1, 5, 8)
-LISTING_ROUNDS = 21
+FOLDER_KEYS = 20  # enough that nearly every folder is in every set
+LISTING_ROUNDS = 15
+# The bucket, the delimiter and the expected entries. BUCKET has the tombstones that moved keys leave for a while.
+LISTINGS = {
+    "page": ("folders", "", 1000),
+    "folders": ("folders", "/", FOLDERS),
+    "page of moved keys": (BUCKET, "", 1000),
+}
 
 
 def read_layout(cluster: ScaleCluster) -> DriveFormat:
@@ -38,32 +46,42 @@ def read_layout(cluster: ScaleCluster) -> DriveFormat:
     return decode_format((cluster.node_folder(1) / "disk1" / "format.json").read_bytes())
 
 
-def change_layout(cluster: ScaleCluster, route: str, **body: object) -> None:
-    plan = cluster.call_admin("POST", f"/admin/v1/layout/{route}", body)
-    cluster.call_admin("POST", f"/admin/v1/layout/{route}", body | {"confirm": plan["id"]})
+def is_changing(cluster: ScaleCluster) -> bool:
+    layout = read_layout(cluster)
+    return bool(layout.plan or layout.former_ranges)
 
 
-def add_spares(cluster: ScaleCluster) -> None:
-    """Doubles the drives of each node."""
-    paths = {}
-    for number, node in enumerate(read_layout(cluster).nodes, 1):
-        for drive in range(cluster.drives):
-            path = cluster.node_folder(number) / f"added{drive}"
-            path.mkdir()
-            paths[f"{node}:{path}"] = path
-    change_layout(cluster, "drives/add", drives=list(paths))
-    wait_until(lambda: all((p / "catalog").exists() for p in paths.values()), 120, "the spares")
+@contextlib.contextmanager
+def start_with_sizes(sizes_gib: Sequence[int]) -> Iterator[ScaleCluster]:
+    """Mounts a tmpfs of each size for the drives of five nodes, and starts four. Without sizes, drives are equal."""
+    if sizes_gib and os.geteuid():
+        raise CaseSkipped("mounting drives of different sizes needs root")
+    cluster = ScaleCluster(make_scratch_dir(), {})
+    with contextlib.ExitStack() as cleanup:
+        cleanup.push(cluster)  # removes the folder once the drives are unmounted
+        for path, size in zip(list_drives(cluster.folder, NODES + 1), sizes_gib, strict=False):
+            path.mkdir(parents=True)
+            run_command("mount", "-t", "tmpfs", "-o", f"size={size}g,mode=700", "tmpfs", str(path))
+            cleanup.callback(run_command, "umount", "--lazy", str(path))
+        cleanup.callback(cluster.stop)
+        cluster.start()
+        yield cluster
 
 
-def start_move(cluster: ScaleCluster) -> None:
-    """Makes a second set with the same code from the spares."""
-    pool = read_layout(cluster).first_pool
-    change_layout(cluster, "code", code=f"{len(pool.sets[0]) - pool.parity}+{pool.parity}")
-    wait_until(lambda: any(read_layout(cluster).weights[1:]), 120, "the start of the move", 0.05)
+def prepare_move(cluster: ScaleCluster) -> None:
+    """Adds a node with the move paused, so that the start of its processes is not measured."""
+    cluster.call_admin("POST", "/admin/v1/jobs/rebalance", {"paused": True})
+    cluster.join_node()
+    wait_until(lambda: read_layout(cluster).former_ranges, 120, "the first step", 0.1)
 
 
-def measure_put_s(cluster: ScaleCluster, objects: int, prefix: str = "") -> float:
-    generator = build_load_generator(cluster, "put", prefix, objects)
+def resume_move(cluster: ScaleCluster) -> None:
+    cluster.call_admin("POST", "/admin/v1/jobs/rebalance", {"paused": False})
+
+
+def measure_put_s(cluster: ScaleCluster, objects: int) -> float:
+    cluster.create_bucket(BUCKET)
+    generator = build_load_generator(cluster, "put", "", objects)
     with cluster.measure() as cost:
         counters, _ = generator.run_phase("put", SATURATING_CONNECTIONS, objects)
     if counters.errors:
@@ -71,22 +89,59 @@ def measure_put_s(cluster: ScaleCluster, objects: int, prefix: str = "") -> floa
     return cost.cpu_s / objects
 
 
-def measure_move(objects: int, drives: int) -> dict[str, float]:
-    """Half of the keys move, and they are charged for the scans of all."""
-    with start_cluster(drives=drives) as cluster:
-        cluster.create_bucket(BUCKET)
-        put_s = measure_put_s(cluster, objects)
-        add_spares(cluster)
-        start_move(cluster)
+def put_folders(cluster: ScaleCluster) -> None:
+    def put_folder(folder: int) -> None:
+        with cluster.connect() as s3:
+            for number in range(FOLDER_KEYS):
+                s3.request_expecting_status("PUT", f"/folders/{folder:03}/{number:03}")
+
+    cluster.create_bucket("folders")
+    with ThreadPoolExecutor(SATURATING_CONNECTIONS) as threads:
+        list(threads.map(put_folder, range(FOLDERS)))
+
+
+def measure_listing_s(cluster: ScaleCluster, bucket: str, delimiter: str, expected: int) -> float:
+    """Returns the mean CPU time of one page from each of the first four nodes."""
+    query = [("list-type", "2"), ("delimiter", delimiter)]
+    with contextlib.ExitStack() as stack:
+        clients = [stack.enter_context(cluster.connect(node + 1)) for node in range(NODES)]
+        for s3 in clients:  # opens the connection
+            s3.request_expecting_status("HEAD", f"/{bucket}")
         with cluster.measure() as cost:
-            wait_until(lambda: not read_layout(cluster).former_weights, TIMEOUT_S, "the move", 0.1)
-        layout = read_layout(cluster)
-        # The speed of a shared machine varies, so the PUTs surround the move.
-        put_s = (put_s + measure_put_s(cluster, objects // 4 + 1, "later/")) / 2
-    keys = map(name_key, range(objects))
-    cluster_id = bytes.fromhex(layout.cluster_id)
-    moved = sum(pool_index_for_key(cluster_id, BUCKET, key, layout.weights) for key in keys)
-    return {
+            for s3 in clients:
+                body = s3.request_expecting_status("GET", f"/{bucket}", query).body
+                assert body.count(b"<Contents>") + body.count(b"<CommonPrefixes>") == expected
+    return cost.cpu_s / NODES
+
+
+def compare_listings(unchanged: ScaleCluster, grown: ScaleCluster) -> dict[str, float]:
+    """Alternates between the clusters, because the speed of a shared machine varies."""
+    samples = defaultdict(list)
+    for _ in range(LISTING_ROUNDS):
+        for kind, listing in LISTINGS.items():
+            one_set_s = measure_listing_s(unchanged, *listing)
+            samples[f"{kind}, 1 set"].append(1000 * one_set_s)
+            samples[f"{kind} / 1 set"].append(measure_listing_s(grown, *listing) / one_set_s)
+    return {name: statistics.median(values) for name, values in samples.items()}
+
+
+def measure_growth(objects: int, sizes_gib: Sequence[int]) -> dict[str, float]:
+    """The moved keys are charged for all CPU time during the change. PUTs on one set are measured before and after."""
+    with start_with_sizes(sizes_gib) as cluster:
+        put_s, before = measure_put_s(cluster, objects), read_layout(cluster)
+        prepare_move(cluster)
+        with cluster.measure() as cost:
+            resume_move(cluster)
+            wait_until(lambda: not is_changing(cluster), TIMEOUT_S, "the move", 0.1)
+        after = read_layout(cluster)
+        put_folders(cluster)
+        with start_cluster() as unchanged:
+            put_s = (put_s + measure_put_s(unchanged, objects)) / 2
+            put_folders(unchanged)
+            listings = compare_listings(unchanged, cluster)
+    moved = objects * measure_moves(before.ranges, after.ranges).total() / POINTS
+    return listings | {
+        "sets": len(after.shares),
         "PUT, CPU": 1000 * put_s,
         "move, CPU": 1000 * cost.cpu_s / moved,
         "move / PUT": cost.cpu_s / moved / put_s,
@@ -99,13 +154,13 @@ def measure_latency(objects: int) -> dict[str, float]:
         cluster.create_bucket(BUCKET)
         with cluster.fill() as filler:
             filler.add_objects(BUCKET, map(name_key, range(objects)), size=OBJECT_BYTES)
-        add_spares(cluster)
         with SaturatingLoad(cluster, objects) as load:
             before = time.perf_counter()
             time.sleep(BASELINE_S)
-            start_move(cluster)
+            prepare_move(cluster)
+            resume_move(cluster)
             began = time.perf_counter()
-            while read_layout(cluster).former_weights and time.perf_counter() < began + 30:
+            while is_changing(cluster) and time.perf_counter() < began + LOADED_WINDOW_S:
                 time.sleep(0.1)
             ended = time.perf_counter()
     gets_before, p99_before = load.summarize(before, before + BASELINE_S)
@@ -117,71 +172,37 @@ def measure_latency(objects: int) -> dict[str, float]:
     }
 
 
-async def measure_listings(keys: int) -> dict[str, float]:
-    """Lists in turns, in this process, because 8 sets have 128 drives. That omits RocksDB, sockets and XML."""
-    names = [f"{number % FOLDERS:03}/{key}" for number, key in enumerate(generate_keys(keys))]
-    kinds = {"page": ("", 1000), "folders": ("/", FOLDERS)}
-    times_s: dict[tuple[str, int], list[float]] = defaultdict(list)
-    async with AsyncExitStack() as stack:
-        worlds = {sets: InProcessCluster(drives=4 * sets, has_layout=True) for sets in SET_COUNTS}
-        for world in worlds.values():
-            await stack.enter_async_context(world)
-            await world.bucket()
-            write_keys(world, names)
-        for _ in range(LISTING_ROUNDS):
-            for kind, (delimiter, expected) in kinds.items():
-                for sets, world in worlds.items():
-                    began = time.process_time()
-                    page = await world.on(
-                        1,
-                        lambda o, by, d=delimiter: o.list_objects(
-                            "bucket", delimiter=d, deadline=by
-                        ),
-                    )
-                    times_s[kind, sets].append(time.process_time() - began)
-                    assert len(page.objects) + len(page.common_prefixes) == expected
-    cpu_s = {name: statistics.median(each) for name, each in times_s.items()}
-    ratios = {f"{kind}, {sets} sets / 1": s / cpu_s[kind, 1] for (kind, sets), s in cpu_s.items()}
-    return ratios | {f"{kind}, 1 set": 1000 * cpu_s[kind, 1] for kind in kinds}
-
-
 CASES = [
     *(
         Case(
-            name=f"move-{2 * drives}+{2 * drives}",
+            name=name,
             counts="objects",
-            sizes=Sizes(small=200, default=10_000, full=100_000),
-            measure=partial(measure_move, drives=drives),
+            sizes=Sizes(small=1000, default=8000, full=100_000),
+            measure=partial(measure_growth, sizes_gib=sizes_gib),
             figures=[
+                Figure("sets"),
                 Figure("PUT, CPU", "ms"),
                 Figure("move, CPU", "ms", max_ratio=2),
                 Figure("move / PUT", at_most=1.5),
                 Figure("rate", "keys/s"),
+                Figure("page, 1 set", "ms"),
+                Figure("page / 1 set", at_most=1.5),
+                Figure("page of moved keys / 1 set", at_most=1.5),
+                Figure("folders, 1 set", "ms"),
+                Figure("folders / 1 set", at_most=3),
             ],
         )
-        for drives in (1, 4)
+        for name, sizes_gib in (("equal", ()), ("mixed", MIXED_GIB))
     ),
     Case(
         name="clients",
         counts="objects",
-        sizes=Sizes(small=200, default=10_000, full=100_000),
+        sizes=Sizes(small=200, default=8000, full=100_000),
         measure=measure_latency,
         figures=[
             Figure("p99 before", "ms"),
             Figure("p99 during / before", at_most=2),
             Figure("GETs during / before"),
-        ],
-    ),
-    Case(
-        name="listings",
-        counts="keys",
-        sizes=Sizes(small=1000, default=4000, full=10_000),
-        measure=lambda keys: run_virtual(measure_listings(keys)),
-        figures=[
-            Figure("page, 1 set", "ms"),
-            *(Figure(f"page, {sets} sets / 1", at_most=1.5) for sets in SET_COUNTS[1:]),
-            Figure("folders, 1 set", "ms"),
-            *(Figure(f"folders, {sets} sets / 1", at_most=3) for sets in SET_COUNTS[1:]),
         ],
     ),
 ]
