@@ -119,7 +119,8 @@ def _print_summary(response: dict[str, Any], console: Console) -> None:
         f"cluster {response.get('cluster_id', '?')} as seen by {response.get('node', '?')}: {state}"
         f" (parity {response.get('parity', '?')}, durability {response.get('durability', '?')})"
     )
-    for notice in [*map(format_action, response.get("actions", []))] or response.get("notices", []):
+    actions = response.get("actions")  # None from an older node
+    for notice in response.get("notices", []) if actions is None else map(format_action, actions):
         console.print(f"  ! {notice}")
 
 

@@ -11,7 +11,7 @@ import pytest
 
 from node.api.admin.models import ClusterStatus
 from node.api.console.health_summary import summarize_health
-from node.services.objects.capacity import read_capacity
+from node.services.objects.capacity import FREE_DATA, summarize_drives
 from tests.sim.world import SimulatedCluster, simulate
 
 BODY = b"x" * 5000
@@ -54,13 +54,13 @@ class Operator:
         )
 
     async def wait(self, *, stays_healthy: bool = False) -> Any:
-        for _ in range(800):
+        for _ in range(300):
             if stays_healthy:
                 await self.check_health()
             if not (layout := await self.call("layout"))["pending"]:
                 assert (await self.world.client.request(1, "GET", "/bucket/key")).body == BODY
                 return layout
-            await asyncio.sleep(0.4)
+            await asyncio.sleep(0.7 if stays_healthy else 2)
         raise AssertionError(layout["pending"])
 
     async def check_health(self) -> ClusterStatus:
@@ -114,12 +114,13 @@ def test_drive_becomes_a_mirror_as_planned() -> None:
         expected = pytest.approx(1.5 * before["capacity"]["free_bytes"], rel=0.05)
         assert (await operator.call("cluster"))["capacity"]["free_bytes"] == expected
         assert plan["after"]["capacity_bytes"] == expected
-        assert read_capacity(operator.world.maintenance(1).engine.cluster)[1] == expected
+        node = operator.world.boxes[1].node
+        usages = {drive.drive_id: drive.usage for drive in node.core.dispatcher.local_drives()}
+        assert summarize_drives(node.engine.topology, usages)[FREE_DATA] << 20 == expected
         info = await operator.world.client.request(1, "GET", "/minio/admin/v3/info")
         drives = json.loads(info.body)["servers"][0]["drives"]
         assert [drive["disk_index"] for drive in drives] == [0, 1, 0]
-        alerts = operator.world.boxes[1].node.alerts
-        assert alerts.active == alerts.pending == ()
+        assert node.alerts.active == node.alerts.pending == ()
 
         # A working drive is given up only with consent, even though a rebuild restores the tolerance.
         for route, body in (
@@ -168,18 +169,18 @@ def test_cancellation_takeover_notice_and_data_guards() -> None:
     async def scenario(operator: Operator) -> None:
         world = operator.world
         await operator.start()
-        await world.join(world.add_machine(drives=1))
-        await operator.wait()
         await operator.call("jobs/rebalance", {"paused": True})
-        await operator.apply("code", code="2+2")
+        await world.join(world.add_machine(drives=1))
+        bootstrap = world.boxes[1].node.formation.bootstrap
+        await world.until(lambda: bootstrap.cluster.plan, 60)
         plan = await operator.call("layout/cancel", {})
-        await world.until(lambda: world.boxes[1].node.formation.bootstrap.cluster.former_ranges, 60)
+        await world.until(lambda: bootstrap.cluster.former_ranges, 60)
         layout = await operator.call("layout")
-        assert layout["progress"] == {"share_left": 1, "done": 0}
+        assert layout["progress"] == pytest.approx({"share_left": 0.75, "done": 0}, abs=0.05)
         assert any("jobs resume rebalance" in line for line in layout["pending"])
         await operator.call("layout/cancel", {"confirm": plan["id"]})
         await operator.call("jobs/rebalance", {"paused": False})
-        assert (await operator.wait(stays_healthy=True))["summary"]["codes"] == ["2+1"]
+        assert list_roles(await operator.wait(stays_healthy=True)) == [*["active"] * 3, "spare"]
         world.power_off(3)
         await asyncio.sleep(6)
         (problem,) = (await operator.call("cluster"))["layout"]["problems"]

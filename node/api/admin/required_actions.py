@@ -164,6 +164,8 @@ def _list_job_actions(status: ClusterStatus, *, is_explained: bool) -> Iterator[
             stuck.append("interrupted writes stay in doubt")
         remedy = "run `holdfast heal unreadable --scan`, and see `holdfast logs`"
         yield from (RequiredAction(kind="repair", problem=each, remedy=remedy) for each in stuck)
+    if status.layout and status.layout.stalled_s < STUCK_AFTER_S:
+        move = None  # every step waits briefly, as for older requests
     blocked = {"lifecycle": status.lifecycle.problem, "rebalancing": move.problem if move else ""}
     for job, problem in blocked.items():
         if problem:

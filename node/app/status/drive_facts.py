@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 
+from msgspec.structs import replace
+
 from node.app.status.reports import DriveReport, NodeReport
 from node.app.status.sets import measure_room
 from node.cluster.layout.assessment import DriveFacts, SlotFacts
@@ -29,7 +31,9 @@ def derive_facts(
     for drive in drives:
         stored_bytes = drive.live_bytes or 0
         sharers = sharing[drive.location.file_system] or 1
-        room_bytes = measure_room(drive, sharers)
+        # Deleted data is freed when space is needed, and must not make the drive look smaller.
+        free_bytes = drive.free_bytes + (drive.reclaimable_bytes or 0) * sharers
+        room_bytes = measure_room(replace(drive, free_bytes=free_bytes), sharers)
         found[drive.drive_id] = DriveFacts(
             capacity_bytes=stored_bytes + room_bytes,
             stored_bytes=stored_bytes,

@@ -22,6 +22,7 @@ class LocalReporter:
         self._node, self._core = node, node.core
         self._locations: dict[str, DriveLocation] = {}
         self._located_drives: int | None = None  # the mask of the drives that were online then
+        self._moved, self._progress_at = 0, node.core.clock.monotonic()
 
     def have_drives_changed(self) -> bool:
         return self._core.dispatcher.online_drives_bitmask() != self._located_drives
@@ -103,6 +104,8 @@ class LocalReporter:
         )
         moves = [run for run in runs if run.job == "rebalance"]
         left, rate = sum(run.remaining for run in moves), sum(run.rate_per_s for run in moves)
+        if not moving.problem or moving.moved != self._moved:
+            self._moved, self._progress_at = moving.moved, now
         return NodeReport(
             drives,
             max(depths, default=status.queue),
@@ -113,7 +116,14 @@ class LocalReporter:
             rebuilds,
             _build_redundancy_scan_report(maintenance.redundancy_scanner, now),
             resolver.oldest_s,
-            RebalanceReport(moving.moved, moving.moved_bytes, left, rate, moving.problem),
+            RebalanceReport(
+                moving.moved,
+                moving.moved_bytes,
+                left,
+                rate,
+                moving.problem,
+                now - self._progress_at,
+            ),
             maintenance.engine.lifecycle.status,
             maintenance.replication.status.problem,
             maintenance.engine.inventories.problem,

@@ -83,6 +83,7 @@ class RebalanceReport(msgspec.Struct, array_like=True, frozen=True):
     keys_left: int = 0
     rate: float = 0.0
     problem: str = ""
+    stalled_s: float = 0.0  # since it last had no problem, or moved a key
 
 
 class NodeReport(msgspec.Struct, array_like=True, frozen=True):

@@ -17,7 +17,7 @@ def describe_upgrade(node: NodeStatusSource, reports: Mapping[str, NodeReport]) 
         return models.Upgrade()
     total = sum(len(p.nodes) * p.drives_per_node for p in cluster.pools if not p.removed)
     if cluster.has_layout:
-        total = sum(drive.state is not MemberState.LOST for drive in cluster.drives)
+        total = sum(d.state is not MemberState.LOST and not d.is_evicted for d in cluster.drives)
     layout_blockers = node.formation.upgrade.list_layout_blockers()
     if not node.formation.upgrade.is_finalized:
         return models.Upgrade(
@@ -27,7 +27,11 @@ def describe_upgrade(node: NodeStatusSource, reports: Mapping[str, NodeReport]) 
             layout="off",
             layout_blockers=layout_blockers,
         )
-    known = [drive for name in cluster.nodes if name in reports for drive in reports[name].drives]
+    gone = {d.id for d in cluster.drives if d.state is MemberState.LOST or d.is_evicted}
+    reported = (
+        drive for name in cluster.nodes if name in reports for drive in reports[name].drives
+    )
+    known = [drive for drive in reported if drive.drive_id not in gone]
     return models.Upgrade(
         finalized=True,
         layout="started" if cluster.has_layout else "starting" if cluster.voters else "off",

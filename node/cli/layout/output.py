@@ -50,7 +50,7 @@ def format_progress(layout: Json) -> list[str]:
     if (move := layout["move"]) and (move["moved"] or move["left"] or move["problem"]):
         line = f"this step: {move['moved']:,} keys moved ({format_bytes(move['bytes'])})"
         if move["problem"]:
-            line += f"; blocked: {move['problem']}"
+            line += f"; {move['problem']}"
         elif move["left"]:
             line += f", at most {move['left']:,} left"
             line += f", about {format_duration(move['eta_s'])}" if move["eta_s"] else ""

@@ -222,7 +222,8 @@ class LayoutNotes(ApiModel):
     """What a layout change still has to do, and what is missing for full redundancy.
 
     `rebuilding` names drives. `lost` names the lost nodes and drives whose data fits nowhere, and `evicted` the
-    failed ones whose data has been rebuilt. `notes` has the remedies for those.
+    failed ones whose data has been rebuilt. `notes` has the remedies for those. `stalled_s` is how long the running
+    step has been blocked.
     """
 
     pending: tuple[str, ...] = ()
@@ -232,6 +233,7 @@ class LayoutNotes(ApiModel):
     problems: tuple[str, ...] = ()
     notes: tuple[str, ...] = ()
     advice: tuple[str, ...] = ()
+    stalled_s: float = 0.0
 
 
 class ClusterStatus(ApiModel):

@@ -50,8 +50,9 @@ class LayoutOverview:
         return self._advisor.get_advice(require_layout(self._node), drives)
 
     async def describe_layout(self, maintenance: Maintenance) -> models.Layout:
-        self._get_advice()
-        await self.refresh_notes(_LAYOUT_WAIT_S)
+        for _ in range(2):  # the first result may be for a layout that has just changed
+            self._get_advice()
+            await self.refresh_notes(_LAYOUT_WAIT_S / 2)
         layout, reports = require_layout(self._node), self._exchange.reports_of_online_nodes()
         notes, advice = self.describe_notes() or models.LayoutNotes(), self._get_advice()
         is_paused = maintenance.engine.scheduler.is_paused("rebuild")
@@ -106,8 +107,8 @@ class LayoutOverview:
                     role=drive.role,
                     state=drive.state,
                     sets=drive.sets,
-                    total_bytes=drive.total_bytes,
-                    free_bytes=drive.free_bytes,
+                    total_bytes=None if drive.state == "unformatted" else drive.total_bytes,
+                    free_bytes=None if drive.state == "unformatted" else drive.free_bytes,
                     live_bytes=drive.live_bytes,
                     share=loads.get(drive.drive_id, 0) / total_load,
                 )

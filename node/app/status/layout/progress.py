@@ -48,6 +48,7 @@ def describe_progress(
         ),
         notes=tuple(evicted.values()),
         advice=outlook.hints,
+        stalled_s=max(report.move.stalled_s for report in reports.values()),
     )
 
 

@@ -14,6 +14,7 @@ from node.cli.status_output import print_status
 from tests.fakes.console_server import healthy_status, make_drive, make_node
 
 BLOCKED = models.RepairStatus(queue=5, oldest_s=100, problem="no quorum")
+WAITING = models.Pools(move=models.RebalanceProgress(moved=0, left=9, bytes=0, problem="waiting"))
 REBUILD = models.DriveRebuild(node="node1:9002", path="/data/disk1", keys=1, expected=9)
 
 
@@ -33,6 +34,8 @@ def with_drive(**change: Any) -> dict[str, Any]:
         ({"repair": BLOCKED}, ["repair"]),
         ({"repair": BLOCKED, "unreadable": 5}, ["unreadable"]),
         ({"lifecycle": models.LifecycleStatus(problem="target refuses")}, ["job"]),
+        ({"placement": WAITING, "layout": models.LayoutNotes(stalled_s=5)}, []),
+        ({"placement": WAITING, "layout": models.LayoutNotes(stalled_s=100)}, ["job"]),
         ({"write_ready": False}, ["writes"]),
     ],
 )
