@@ -8,13 +8,16 @@ import os
 import time
 from itertools import islice
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from node.base.errors import ConfigError
 from node.base.limits import MIB
 from node.cli.terminal_output import print_line
+
+if TYPE_CHECKING:
+    from node.storage_engine.salvage.procedure import Summary
 
 _PROGRESS_EVERY_S = 2.0
 _LOSSES_SHOWN = 20
@@ -75,17 +78,37 @@ def salvage_drive(
             print_line(f"Shards restored: {restored:,}. Still missing: {missing:,}.")
             print_line("Start the node, and run `holdfast heal --scan`.")
             raise typer.Exit(1 if missing else 0)
-        result = procedure.salvage_drive(path.absolute(), _ProgressLines(), last_copy=last_copy)
+        slots, results = procedure.list_slots(path.absolute()), []
+        for slot_id in slots:
+            if result := procedure.salvage_drive(
+                path.absolute(), _ProgressLines(), last_copy=last_copy, slot_id=slot_id
+            ):
+                _print_summary(*result)
+                results.append(result)
     except procedure.SalvageError as error:
         raise ConfigError(str(error)) from error
     finally:
         os.umask(umask)
-    if result is None:
+    if not results:
         print_line(f"The catalog of {path} is intact, so there is nothing to salvage.")
-        if earlier := switch.find_latest_folder(path):
+        for earlier in filter(None, map(switch.find_latest_folder, slots.values())):
             print_line(f"The report of the last salvage is in {earlier}.")
         return
-    summary, folder = result
+    start = "Start the node"
+    if procedure.has_parity(path):
+        start += " and accept the drive with `holdfast drive accept NODE:PATH`"
+    folders = " and ".join(str(folder) for _, folder in results)
+    print_line(f"{start}. When you have checked your data, delete the originals in {folders}.")
+    if any(each.losses or not (each.is_exact or each.is_emptied) for each, _ in results):
+        raise typer.Exit(1)
+
+
+def _print_summary(summary: Summary, folder: Path) -> None:
+    from node.storage_engine.salvage import procedure, switch
+
+    if summary.is_emptied:
+        print_line(f"{folder.parents[1]} has parity, and will be rebuilt from the other drives.")
+        return
     print_line(f"Object versions recovered: {summary.versions:,}")
     if summary.is_exact:
         print_line("The new catalog has every acknowledged write and deletion.")
@@ -102,12 +125,6 @@ def salvage_drive(
             f"{folder / switch.UNNAMED} keeps {math.ceil(summary.unnamed_bytes / MIB):,} MiB of "
             "data without a name, from lost or deleted objects."
         )
-    start = "Start the node"
-    if procedure.has_parity(path):
-        start += " and accept the drive with `holdfast drive accept NODE:PATH`"
-    print_line(f"{start}. When you have checked your data, delete the originals in {folder}.")
-    if summary.losses or not summary.is_exact:
-        raise typer.Exit(1)
 
 
 def _print_losses(file: Path, count: int) -> None:

@@ -37,6 +37,7 @@ class DriveResources:
         self.cache = rocksdict.Cache(cache_bytes)
         self.identity = layout.IamDataFile(path, self.folder.require_in_place)
         self.threads = FileThreads()
+        self.copying: dict[object, int] = {}  # see DriveHooks
         self.slot_count = 1  # that the layout lists, whether or not they are open yet
 
     def write_using_ballast(self, name: str, data: bytes) -> None:

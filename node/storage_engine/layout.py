@@ -389,18 +389,6 @@ def create_slot_folder(path: str, slot_id: bytes) -> None:
         raise from_os_error(error, "creating a slot", writing=True) from error
 
 
-def find_predecessor(old_path: str, data: bytes, slot_id: bytes) -> str | None:
-    """Returns the folder in which another drive held this slot's place. Its other slots hold different shards."""
-    with contextlib.suppress(DriveError):
-        former = read_small_file(old_path, FORMAT_NAME)
-        old, new = parse_slot_list(former), parse_slot_list(data)
-        if old and new and (wanted := new.serving.get(slot_id)):
-            for old_id, slot in old.serving.items():
-                if (slot.set_index, slot.position) == (wanted.set_index, wanted.position):
-                    return slot_path(old_path, parse_drive_id(former), old_id)
-    return None
-
-
 def shard_file_path(path: str, data_id: bytes) -> str:
     name = data_id.hex()
     return f"{path}/{SHARDS}/{name[:2]}/{name}"

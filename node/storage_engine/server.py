@@ -181,7 +181,9 @@ class DriveServer:
         if (drive := self._drive) is None or type(op) in _DIRECTORY_OPS:
             return self._handle_format_or_recovery_op(drive_id, op)
         store = self.stores.get(drive_id)
-        if isinstance(op, drive_ops.HealthCheck) and (store is not None or drive_id == NO_DRIVE):
+        if isinstance(op, drive_ops.HealthCheck) and (
+            store or drive_id in (NO_DRIVE, drive.drive_id)
+        ):
             self._start_health_check(call, drive)
         elif store is not None:
             store.start_file_op(call, op)
@@ -238,9 +240,10 @@ class DriveServer:
         """Returns whether an operation conflicts with the reconciliation, or needs a store that it is creating."""
         drive = self._drive
         assert drive is not None and drive.listed is not None
-        slot_id = drive.drive_id if drive_id == NO_DRIVE else drive_id
-        is_expected = slot_id == drive.drive_id or slot_id in drive.listed.serving
-        return type(op) in _CHANGING_OPS or (is_expected and slot_id not in self.stores)
+        if type(op) in _DIRECTORY_OPS or isinstance(op, drive_ops.HealthCheck):
+            return type(op) in _CHANGING_OPS
+        is_expected = drive_id == drive.drive_id or drive_id in drive.listed.serving
+        return is_expected and drive_id not in self.stores
 
     def _send_replies(self, replies: Sequence[EncodedReply]) -> None:
         parts: list[bytes] = []

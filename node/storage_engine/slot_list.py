@@ -25,6 +25,10 @@ class SlotList:
     superseded: frozenset[bytes]
     is_member: bool  # a lost or removed drive keeps its contents for a salvage
 
+    @property
+    def places(self) -> dict[bytes, tuple[int, int]]:
+        return {each: (slot.set_index, slot.position) for each, slot in self.serving.items()}
+
     def is_dropped(self, slot_id: bytes, since: int) -> bool:
         """Returns whether a slot may be deleted. A layout that is older than the slot says nothing about it."""
         is_listed = slot_id in self.serving or slot_id in self.superseded

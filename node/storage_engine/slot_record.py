@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterable
 
 import msgspec
 from xxhash import xxh3_64_digest
 
 from node.storage_engine import layout
-from node.storage_engine.slot_list import SlotList
+from node.storage_engine.errors import DriveError
+from node.storage_engine.slot_list import SlotList, parse_slot_list
 
 _CHECKSUM_BYTES = 8
 
@@ -18,6 +20,7 @@ class SlotRecord(msgspec.Struct, frozen=True, kw_only=True):
     revision: int = -1  # of the newest layout that was applied
     slots: dict[bytes, int]  # those that may hold data, with their `since`
     disposable: frozenset[bytes] = frozenset()  # dropped, or not yet completely created
+    places: dict[bytes, tuple[int, int]] = {}  # the layout omits those of superseded slots
 
     def encode(self) -> bytes:
         data = msgspec.msgpack.encode(self)
@@ -44,6 +47,8 @@ class SlotRecord(msgspec.Struct, frozen=True, kw_only=True):
             revision=max(self.revision, listed.revision),
             slots={each: since for each, since in slots.items() if each not in dropped},
             disposable=self.disposable | dropped | (set(self.list_missing(listed)) - set(slots)),
+            places={each: at for each, at in self.places.items() if each not in dropped}
+            | listed.places,
         )
 
 
@@ -56,3 +61,16 @@ def read_slot_record(path: str, drive_id: bytes) -> SlotRecord:
         if record.drive_id == drive_id:
             return record
     return SlotRecord(drive_id=drive_id, slots={drive_id: 0})
+
+
+def find_predecessor(old_path: str, data: bytes, slot_id: bytes) -> str | None:
+    """Returns the folder in which another drive held this slot's place. Its other slots hold different shards."""
+    with contextlib.suppress(DriveError):
+        former = layout.read_small_file(old_path, layout.FORMAT_NAME)
+        if (old := parse_slot_list(former)) and (new := parse_slot_list(data)):
+            old_drive = layout.parse_drive_id(former)
+            places = read_slot_record(old_path, old_drive).places | old.places
+            for old_id, place in places.items():
+                if place == new.places.get(slot_id):
+                    return layout.slot_path(old_path, old_drive, old_id)
+    return None

@@ -13,6 +13,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from node.base.limits import KIB
 from node.base.protocol.drive_ops import DriveFault
 from node.storage_engine import drive_reset, format_copy, layout
 from node.storage_engine.ack_record import AckRecord
@@ -21,10 +22,11 @@ from node.storage_engine.drive_opening import DriveOptions, hold_directory_lock
 from node.storage_engine.drive_resources import DriveResources
 from node.storage_engine.errors import CATALOG_DAMAGE, DriveError
 from node.storage_engine.slot_list import SlotList, parse_slot_list
-from node.storage_engine.slot_record import SlotRecord, read_slot_record
+from node.storage_engine.slot_record import SlotRecord, find_predecessor, read_slot_record
 from node.storage_engine.store import DriveStore, ReplyChannel
 
 CLOSE_S = 2.0
+_EMPTY_SLOT_BYTES = 1280 * KIB  # mostly the shard folders
 Lock = contextlib.AbstractContextManager[object]
 
 
@@ -135,7 +137,7 @@ class SlotStores:
             for slot_id in sorted(dropped):
                 self._discard(slot_id)
             self._save(record := replace(record, disposable=record.disposable - dropped))
-        # The top comes last, because health checks wait from then on.
+        # The top comes last, because its requests wait from then on.
         for slot_id in sorted(record.disposable, key=lambda each: (each == self.drive_id, each)):
             created = {slot_id: listed.serving[slot_id].since} if slot_id in missing else {}
             record = replace(
@@ -183,6 +185,7 @@ class SlotStores:
     def _create_store(self, slot_id: bytes) -> DriveStore:
         if slot_id != self.drive_id:
             self._discard(slot_id)
+            self.shared.space.use_reserve(_EMPTY_SLOT_BYTES)
             layout.create_slot_folder(self._path, slot_id)
             return self._open_store(slot_id, fresh=True, is_new_slot=True)
         with hold_directory_lock(self._path):
@@ -219,5 +222,5 @@ class SlotStores:
             raise
         if not is_top:
             retired = f"{self._path}/{layout.RETIRED}"
-            store.files.retired_path = layout.find_predecessor(retired, data, slot_id)
+            store.files.retired_path = find_predecessor(retired, data, slot_id)
         return store

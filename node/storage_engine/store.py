@@ -168,6 +168,7 @@ class DriveStore:
             schedule_flush=self._flusher.schedule_flush,
             condemn=self._condemn,
             log=self.log,
+            copying=self._shared.copying,
         )
         return SegmentMaintenance(self.catalog, self._space, hooks)
 
@@ -387,7 +388,10 @@ class DriveStore:
             if tidy:
                 self.catalog.write_pending_batch()
                 self.catalog.engine.sync_wal()
-                self._file_reclaimer.unlink_all_files()
+                if (
+                    not self._is_detached
+                ):  # after a move there are many, and requests may be waiting
+                    self._file_reclaimer.unlink_all_files()
                 written = True
         finally:
             try:

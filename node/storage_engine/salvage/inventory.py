@@ -50,7 +50,8 @@ class Inventory:
         self._engine = engine
         self._drive = drive
         self._report = report
-        self._has_several_sets = layout.has_several_sets(layout.read_format(str(drive)))
+        data = layout.read_format(layout.find_drive_path(str(drive)))
+        self._has_several_sets = layout.has_several_sets(data)
         self._measure_segment = lru_cache(4096)(self._restore_segment)
         self._check_bucket_once = lru_cache(4096)(self._check_bucket)
 

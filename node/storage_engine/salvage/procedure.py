@@ -34,7 +34,9 @@ from node.storage_engine.salvage.recovered_rows import (
     survey_journal,
 )
 from node.storage_engine.salvage.reindex import reindex_catalog
-from node.storage_engine.salvage.retired_shards import restore_retired_shards
+from node.storage_engine.salvage.retired_shards import give_to_owner_of, restore_retired_shards
+from node.storage_engine.slot_list import parse_slot_list
+from node.storage_engine.slot_record import find_predecessor, read_slot_record
 
 LOSSES_NAME = "lost.jsonl"
 _SUMMARY_NAME = "summary.json"
@@ -50,12 +52,27 @@ class Summary(msgspec.Struct, kw_only=True):
     versions: int = 0  # of objects, with their data
     losses: int = 0
     unnamed_bytes: int = 0
+    is_emptied: bool = False  # instead, because the rest of its erasure set can rebuild it
+
+
+def list_slots(drive: Path) -> dict[bytes, Path]:
+    """Returns the folders of the slots that must be intact for the drive to open. Raises SalvageError."""
+    with _explain_errors(drive):
+        drive_id, path = _identify(drive), str(drive)
+        if (listed := parse_slot_list(layout.read_format(path))) is None:
+            return {drive_id: drive}
+        record = read_slot_record(path, drive_id).apply(listed, layout.list_slot_folders(path))
+    ids = (each for each in (drive_id, *listed.serving) if each in record.slots)
+    return {each: Path(layout.slot_path(path, drive_id, each)) for each in ids}
 
 
 def salvage_drive(
-    drive: Path, progress: Progress, *, last_copy: bool = False
+    drive: Path, progress: Progress, *, last_copy: bool = False, slot_id: bytes = b""
 ) -> tuple[Summary, Path] | None:
-    """Returns the result and the folder with the originals, or None if the catalog is intact. Raises SalvageError."""
+    """Salvages one slot, by default the top one. Raises SalvageError.
+
+    Returns the result and the folder with the originals, or None if the catalog is intact.
+    """
     with _explain_errors(drive):
         drive_id = _identify(drive)
         if has_parity(drive) and not last_copy:
@@ -64,34 +81,58 @@ def salvage_drive(
                 "drive from the others with `holdfast drive rebuild`. If too many of them are "
                 "lost for good, add --last-copy"
             )
+        slot_id = slot_id or drive_id
+        slot = Path(layout.slot_path(str(drive), drive_id, slot_id))
+        # While the code changes, a slot without parity keeps the whole drive from being rebuilt.
+        empty = not (last_copy or layout.has_no_parity(layout.read_format(str(drive)), slot_id))
         with _lock(drive):
-            folder = switch.find_interrupted_switch(drive) or _prepare(drive, drive_id, progress)
-            if folder is None:
+            if not slot.exists():
+                if not empty:
+                    raise SalvageError(f"{slot} is missing: restore it from a backup")
+                layout.create_slot_folder(str(drive), slot_id)
+                for each in (slot.parent, slot):
+                    give_to_owner_of(drive / layout.FORMAT_NAME, each)
+            folder = switch.find_interrupted_switch(slot)
+            if (folder := folder or _prepare(slot, slot_id, progress, empty=empty)) is None:
                 return None
-            switch.switch_to_new_catalog(drive, folder)
+            switch.switch_to_new_catalog(slot, folder)
             return msgspec.json.decode((folder / _SUMMARY_NAME).read_bytes(), type=Summary), folder
 
 
 def salvage_from_predecessor(drive: Path, old: Path, progress: Progress) -> tuple[int, int]:
     """Returns how many shards a rebuilt drive got from `old`, and how many it still lacks. Raises SalvageError."""
     with _explain_errors(drive):
-        drive_id = _identify(drive)
-        own, former = (layout.read_format(str(each)) for each in (drive, old))
-        if (
-            not former
-            or layout.parse_drive_id(former) == drive_id
-            or layout.parse_slot(former) != layout.parse_slot(own)
-        ):
+        slots = list_slots(drive)
+        sources = {each: at for each in slots if (at := _find_source(drive, old, each))}
+        if not sources:
             raise SalvageError(f"{old} is not the drive that {drive} replaced")
         with _lock(drive):
-            synced = read_synced_sequence(str(drive / layout.CATALOG))
-            work = switch.create_work_folder(drive)
-            try:
-                if not (has_parity(drive) and _is_intact(drive, drive_id, work, synced, progress)):
-                    raise SalvageError(f"{drive} is not an intact, rebuilt drive: omit --from")
-                return restore_retired_shards(drive, old, work, progress)
-            finally:
-                switch.remove_work_folder(drive)
+            counts = [
+                _restore_slot(slots[each], each, at, progress) for each, at in sources.items()
+            ]
+    return sum(restored for restored, _ in counts), sum(missing for _, missing in counts)
+
+
+def _find_source(drive: Path, old: Path, slot_id: bytes) -> Path | None:
+    own, former = (layout.read_format(str(each)) for each in (drive, old))
+    if not former or layout.parse_drive_id(former) == layout.parse_drive_id(own):
+        return None
+    if parse_slot_list(former) is None:
+        is_top = slot_id == layout.parse_drive_id(own)
+        return old if is_top and layout.parse_slot(former) == layout.parse_slot(own) else None
+    found = find_predecessor(str(old), own, slot_id)
+    return Path(found) if found else None
+
+
+def _restore_slot(slot: Path, slot_id: bytes, old: Path, progress: Progress) -> tuple[int, int]:
+    synced = read_synced_sequence(str(slot / layout.CATALOG))
+    work = switch.create_work_folder(slot)
+    try:
+        if not (has_parity(slot, slot_id) and _is_intact(slot, slot_id, work, synced, progress)):
+            raise SalvageError(f"{slot} is not an intact, rebuilt drive: omit --from")
+        return restore_retired_shards(slot, old, work, progress)
+    finally:
+        switch.remove_work_folder(slot)
 
 
 @contextlib.contextmanager
@@ -105,8 +146,10 @@ def _explain_errors(drive: Path) -> Iterator[None]:
         ) from error
 
 
-def has_parity(drive: Path) -> bool:
-    return not layout.has_no_parity(layout.read_format(str(drive)))
+def has_parity(folder: Path, slot_id: bytes = b"") -> bool:
+    """Returns whether this slot, or by default every slot of the drive, can be rebuilt."""
+    data = layout.read_format(layout.find_drive_path(str(folder)))
+    return not layout.has_no_parity(data, slot_id)
 
 
 def _identify(drive: Path) -> bytes:
@@ -150,7 +193,7 @@ def _has_drive_process(drive: Path) -> bool:
     return False
 
 
-def _prepare(drive: Path, drive_id: bytes, progress: Progress) -> Path | None:
+def _prepare(drive: Path, drive_id: bytes, progress: Progress, *, empty: bool) -> Path | None:
     """Returns a folder with the new catalog, or None if none is needed."""
     journal = JournalDirectory(str(drive), drive_id)
     synced = read_synced_sequence(str(drive / layout.CATALOG))
@@ -172,7 +215,10 @@ def _prepare(drive: Path, drive_id: bytes, progress: Progress) -> Path | None:
         sizes = CatalogSizes.fit_into(_check_space(drive, needed_bytes))
         engine = RocksDatabase(str(work / switch.NEW_CATALOG), sizes=sizes)
         try:
-            summary = _fill_catalog(engine, drive, work, journal, survey, progress)
+            if empty:
+                summary = _start_rebuild(engine, drive, drive_id, work, progress)
+            else:
+                summary = _fill_catalog(engine, drive, work, journal, survey, progress)
             engine.sync_wal()
             engine.row_files.flush()
             engine.shard_files.flush()
@@ -261,6 +307,19 @@ def _fill_catalog(
     else:
         mark_salvaged(engine)
     return summary
+
+
+def _start_rebuild(
+    engine: RocksDatabase, slot: Path, slot_id: bytes, work: Path, progress: Progress
+) -> Summary:
+    """Keeps no row, because an outdated one could hide a newer write."""
+    catalog = reindex_catalog(engine, str(slot), slot_id, progress)
+    catalog.enable_segments()
+    catalog.put_with_checksum(row_format.ROW_REBUILDING, b"")
+    catalog.write_pending_batch()
+    mark_salvaged(engine)
+    kept_bytes = _keep_unnamed_data(catalog, slot, work)
+    return Summary(is_exact=False, is_emptied=True, unnamed_bytes=kept_bytes)
 
 
 def _keep_unnamed_data(catalog: Catalog, drive: Path, work: Path) -> int:

@@ -40,6 +40,8 @@ def restore_retired_shards(
             if name in lost and is_valid_row(name, shard):
                 _store(engine, lost.pop(name), name, shard)
         copied = Counter(_copy_missing_files(engine, drive, retired, work, progress))
+        if not (lost or copied[False]):
+            engine.write({row_format.ROW_INCOMPLETE: None}, {})
         engine.sync_wal()
     return wanted - len(lost) + copied[True], len(lost) + copied[False]
 
@@ -58,7 +60,7 @@ def _copy_missing_files(
             yield False
             continue
         copy = shutil.copyfile(source, work / target.name)
-        _give_to_owner_of(target.parent, copy)
+        give_to_owner_of(target.parent, copy)
         with copy.open("rb") as file:
             os.fsync(file.fileno())
         copy.rename(target)
@@ -77,7 +79,7 @@ def _is_intact_file(path: Path, data_id: bytes) -> bool:
     return True
 
 
-def _give_to_owner_of(folder: Path, file: Path) -> None:
+def give_to_owner_of(folder: Path, file: Path) -> None:
     if os.geteuid() == 0:
         owner = folder.stat()
         os.lchown(file, owner.st_uid, owner.st_gid)
@@ -90,7 +92,7 @@ def _open_catalog(catalog: Path) -> Iterator[RocksDatabase]:
             yield engine
     finally:
         for file in catalog.iterdir():
-            _give_to_owner_of(catalog, file)
+            give_to_owner_of(catalog, file)
 
 
 def _find_shards(

@@ -59,7 +59,7 @@ def remove_work_folder(drive: Path) -> None:
 
 def seal_work_folder(drive: Path, work: Path) -> Path:
     """Makes the folder durable and gives it to the drive's owner. Returns its new path."""
-    owner = (drive / layout.FORMAT_NAME).stat()
+    owner = Path(layout.find_drive_path(str(drive)), layout.FORMAT_NAME).stat()
     for path in (*work.rglob("*"), work, work.parent):
         descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW)
         try:

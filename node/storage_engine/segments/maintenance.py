@@ -13,7 +13,7 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from node.base import limits
@@ -62,6 +62,8 @@ class DriveHooks:
     schedule_flush: Callable[[], None]
     condemn: Callable[[DriveError], None]
     log: Callable[[str], None]
+    # The bytes that each slot's job may copy, since all use one reserve. Needs the serving lock.
+    copying: dict[object, int] = field(default_factory=dict)
 
 
 class SegmentMaintenance:
@@ -123,6 +125,7 @@ class SegmentMaintenance:
     def stop(self, timeout_s: float) -> bool:
         """Ends all work. Returns False if a step is stuck in the device."""
         self._is_stopped = True
+        self._hooks.copying.pop(self, None)
         self._thread.stop()
         self._send_delayed_replies()
         if not self._in_step.acquire(timeout=timeout_s):
@@ -200,6 +203,7 @@ class SegmentMaintenance:
     # ---- the choice of work ----
     def _start_job(self) -> bool:
         self._may_throttle = False
+        self._hooks.copying.pop(self, None)
         if self._catalog.engine.damage:
             return False  # rows may be missing, so nothing can be known to be garbage
         now = time.monotonic()
@@ -214,6 +218,7 @@ class SegmentMaintenance:
             self._subject, self._job = _AUDIT, self._auditor.check_files()
         elif (found := self._choose_reclamation(now, is_low)) is not None:
             self._subject, self._job = found
+            self._hooks.copying[self] = self._segments.table.get(self._subject).live
         elif self._may_convert():
             self._subject, self._job = _CONVERSION, self._converter.convert_next_page()
         elif audit_from is not None:
@@ -240,7 +245,7 @@ class SegmentMaintenance:
 
     def _choose_reclamation(self, now: float, is_low: bool) -> tuple[int, Steps] | None:
         table, is_idle = self._segments.table, now >= self._idle_from
-        state = (table.version, is_low, is_idle, self._space.free_bytes.bit_length())
+        state = (table.version, is_low, is_idle, self._measure_unclaimed_space().bit_length())
         if state == self._searched or now < self._next_search:
             return None
         best = self._find_most_garbage(MIN_GARBAGE_SHARE if is_low else BUSY_GARBAGE_SHARE)
@@ -269,9 +274,13 @@ class SegmentMaintenance:
 
         return self._ranking.find_most_garbage(min_share, is_eligible, only_new=only_new)
 
+    def _measure_unclaimed_space(self) -> int:
+        claims = self._hooks.copying
+        return max(0, self._space.free_bytes - sum(claims.values()) + claims.get(self, 0))
+
     def _has_room_to_copy(self, live: int) -> bool:
         """Returns whether copies fit, with some of the reserve left for the catalog."""
-        left = self._space.free_bytes - live
+        left = self._measure_unclaimed_space() - live
         return not live or left >= max(MIB, self._space.reserve_bytes // 4)
 
     def _punch_or_compact(self, number: int) -> Steps:

@@ -116,3 +116,12 @@ class SlottedDrive(LocalDrive):
         for index in indexes:
             assert self.at(index).ask(PASS).rollback_checked
             assert self.acknowledged and not self.find_unreadable(self.acknowledged)
+
+
+def prepare(path: Path, serving: list[int], **more: Any) -> SlottedDrive:
+    """Returns a drive with data, ready to be opened again."""
+    path.mkdir(exist_ok=True)
+    with SlottedDrive(path) as drive:
+        drive.apply(1, serving, **more)
+        drive.fill(serving)
+    return SlottedDrive(path, drive.written)

@@ -29,6 +29,7 @@ from tests.contract.drive_harness import (
     object_record,
     running_drive,
 )
+from tests.contract.storage_engine.slotted_drive import PASS, TOP, build_layout, slot_id
 from tests.fakes.waiting import until
 
 ARENA_BYTES = 1 << 20
@@ -152,3 +153,16 @@ async def test_concurrent_health_checks_all_pass(tmp_path: Path) -> None:
             assert {type(reply) for reply in await asyncio.gather(*asked)} == {
                 drive_ops.DriveHealthReport
             }
+
+
+async def test_worker_uploads_to_new_slots_and_its_exit_drops_the_files(tmp_path: Path) -> None:
+    async with shared_drive(tmp_path, 1) as (node, (worker,)):
+        await node.ask(drive_ops.FormatWrite(build_layout(1, [TOP, 1, 2])))
+        write = drive_ops.StageWrite(bytes(16), 0, worker.number << ARENA_SHIFT, 9)
+        for slot in (slot_id(1), slot_id(2)):
+            await node.ask(PASS, slot)
+            for op in (drive_ops.StageOpen(bytes(16), b""), write):
+                assert await worker.ask(op, slot) == drive_ops.Done()
+        assert len(files := list(node.path.glob("slots/*/shards/*/*"))) == 2
+        worker.drive.stop()
+        await until(lambda: not any(file.exists() for file in files))

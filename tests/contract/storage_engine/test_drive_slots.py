@@ -6,7 +6,6 @@ import random
 import shutil
 import threading
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -17,27 +16,19 @@ from node.base.protocol.drive_ops import DriveFault
 from node.cluster.drives.members import MemberState
 from node.storage_engine import layout
 from node.storage_engine.errors import DriveError
-from tests.contract.drive_harness import LONG_S, new_epoch, object_record
+from tests.contract.drive_harness import LONG_S, new_epoch, object_record, running_drive
 from tests.contract.storage_engine.damaged_drive import IN_FILE, build_shard_file
 from tests.contract.storage_engine.slotted_drive import (
     PASS,
     TOP,
     SlottedDrive,
     build_layout,
+    prepare,
     slot_id,
 )
 
 READ = drive_ops.Read(b"bucket\0key")
 DONE = drive_ops.Done()
-
-
-def prepare(path: Path, serving: list[int], **more: Any) -> SlottedDrive:
-    """Returns a drive with data, ready to be opened again."""
-    path.mkdir(exist_ok=True)
-    with SlottedDrive(path) as drive:
-        drive.apply(1, serving, **more)
-        drive.fill(serving)
-    return SlottedDrive(path, drive.written)
 
 
 class Pause:
@@ -173,7 +164,8 @@ def test_change_delays_only_its_own_slot(tmp_path: Path, serving: list[int]) -> 
         with Pause(layout, "create_shard_directories") as reached:
             calls = drive.send(write)
             assert reached.wait(LONG_S)
-            calls += drive.send(write, (TOP, drive_ops.HealthCheck()), (serving[-1], PASS))
+            calls += drive.send(write, (TOP, drive_ops.IdentityRead()), (serving[-1], PASS))
+            assert drive.check().rollback_checked
             drive.fill([1])
         assert not any(isinstance(drive.receive(call), drive_ops.Failed) for call in calls)
 
@@ -222,3 +214,18 @@ def test_rebuild_reuses_only_the_retired_files_of_the_same_set(tmp_path: Path) -
             drive.ask(drive_ops.FinishRebuild())
         assert {n: file_of(n).read_bytes() for n in range(3) if file_of(n).exists()} == shards
         assert (tmp_path / layout.RETIRED / layout.SPENT).exists()
+
+
+async def test_each_slots_acknowledgements_survive_the_process(tmp_path: Path) -> None:
+    folder = prepare(tmp_path / "drive", [TOP, 1, 2]).folder(1)
+    shutil.copytree(folder, tmp_path / "old")
+    async with running_drive(tmp_path / "drive", formatted=False) as world:
+        for op in (PASS, drive_ops.Fence(READ.key, new_epoch())):
+            await world.ask(op, slot_id(1))
+        await world.crash()
+        assert isinstance(await world.ask(READ, slot_id(1)), drive_ops.KeyState)
+        assert (await world.ask(READ, slot_id(2))).fault == DriveFault.REBUILDING
+        folder.rename(tmp_path / "new")
+        (tmp_path / "old").rename(folder)
+        await world.crash()
+        assert (await world.ask(drive_ops.HealthCheck())).fault == DriveFault.ROLLED_BACK
