@@ -137,8 +137,8 @@ class SlotStores:
             for slot_id in sorted(dropped):
                 self._discard(slot_id)
             self._save(record := replace(record, disposable=record.disposable - dropped))
-        # The top comes last, because its requests wait from then on.
-        for slot_id in sorted(record.disposable, key=lambda each: (each == self.drive_id, each)):
+        # The top comes first, because the new slots may need its space.
+        for slot_id in sorted(record.disposable, key=lambda each: (each != self.drive_id, each)):
             created = {slot_id: listed.serving[slot_id].since} if slot_id in missing else {}
             record = replace(
                 record, slots=record.slots | created, disposable=record.disposable - {slot_id}

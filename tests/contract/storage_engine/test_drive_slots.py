@@ -88,14 +88,16 @@ def test_new_slot_waits_for_its_rollback_check_and_rebuild_on_a_full_drive(tmp_p
 def test_creation_without_space_is_repeated(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def refuse(_: str) -> None:
+    def refuse(*_: object) -> None:
         raise DriveError(DriveFault.NO_SPACE)
 
     with prepare(tmp_path, [TOP]) as drive:
         with monkeypatch.context() as patch:
-            patch.setattr(layout, "create_shard_directories", refuse)
+            patch.setattr(layout, "create_slot_folder", refuse)
             drive.apply(2, [TOP, 1])
             drive.verify([TOP])
+            drive.apply(3, [1])
+            assert not any(tmp_path.glob("shards/*/*")), "a drop must not wait for the creation"
             assert drive.at(1).ask(READ).fault == DriveFault.WRONG_DRIVE
         drive.check()
         drive.fill([1])
