@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 
 import pytest
 
@@ -20,6 +21,10 @@ KEYS = [f"key{number}" for number in range(12)]
 
 async def grow(world: SimulatedCluster) -> None:
     """Adds a fourth node, and checks throughout that a slot votes if it has keys, and never before it can."""
+    # One node's heartbeats lag behind the status reports, from which the controller decides.
+    late = world.engine(3).cluster
+    build, fields = late.build_slot_fields, deque(maxlen=16)
+    late.build_slot_fields = lambda: fields.append(build()) or fields[0]
     await world.join(world.add_machine(drives=1))
 
     def has_grown() -> bool:
@@ -28,12 +33,13 @@ async def grow(world: SimulatedCluster) -> None:
             assert cluster.own_drives() == 1
             for view in (*cluster.views, *cluster.coming_views):
                 voting = [view.slots[slot] for slot in cluster.voting_slots(view)]
-                assert view.index or len(voting) == view.n
+                assert view in cluster.coming_views or len(voting) == view.n
                 for slot in voting:
                     assert not world.room.drives[slot.path].catalogs[slot.slot_id].rebuilding
         return len(layout(world).slots_by_drive) == 4 and not is_changing(layout(world))
 
     await world.until(has_grown, 180)
+    del late.build_slot_fields
     await settle(world)
     assert all(len(slots) > 1 for slots in layout(world).slots_by_drive.values())
     for peer in node(world).core.membership.peer_states():

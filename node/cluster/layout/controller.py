@@ -197,9 +197,12 @@ class LayoutController:
             ):
                 return f"{peer} has not stored the change yet", layout
         step = await self._cpu.run(steps.choose_step, layout, facts)
-        return steps.advance(
-            layout, step, lambda each: all(is_slot_complete(s, facts) for s in each.slots)
-        )
+
+        def is_ready(each: LayoutSet) -> bool:
+            is_known = not each.is_new or self.watch.is_announced(each.index)
+            return is_known and all(is_slot_complete(slot, facts) for slot in each.slots)
+
+        return steps.advance(layout, step, is_ready)
 
 
 def is_changing(layout: DriveFormat) -> bool:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from node.base.config.settings import Settings
+from node.base.limits import HEARTBEAT_INTERVAL_S
 from node.cluster.drives.format_file import DriveFormat
 from node.cluster.drives.members import MemberState
 from node.cluster.quorum.cluster import DRIVES_ONLINE, Cluster
@@ -25,10 +26,16 @@ class DriveWatch:
         self._cluster = cluster
         self._seen: object = None
         self._statuses: dict[str, _Status] = {}
+        self._voting_since: dict[int, float] = {}  # by new set
         self.failed: frozenset[str] = frozenset()  # of the drives that have or will get a slot
 
     def update(self, layout: DriveFormat) -> None:
         cluster, members = self._cluster, self._cluster.membership
+        self._voting_since = {
+            view.index: self._voting_since.get(view.index, cluster.clock.monotonic())
+            for view in cluster.coming_views
+            if len(cluster.voting_slots(view)) == view.n
+        }
         masks = {p: members.peer_heartbeat_value(p, DRIVES_ONLINE) for p in members.online_peers()}
         masks[cluster.me] = cluster.own_drives()
         if self._seen == (layout.revision, masks):
@@ -43,6 +50,11 @@ class DriveWatch:
             self._statuses[drive.id] = known if known[:2] == new[:2] else new
         needed = layout.planned_drives.union(layout.slots_by_drive)
         self.failed = frozenset(drive for drive in needed if not self.is_online(drive))
+
+    def is_announced(self, index: int) -> bool:
+        """Returns whether heartbeats have told the nodes that a new set works. Their readiness will depend on it."""
+        now = self._cluster.clock.monotonic()
+        return now - self._voting_since.get(index, now) >= HEARTBEAT_INTERVAL_S
 
     def is_online(self, drive: str) -> bool:
         return drive in self._statuses and self._statuses[drive].is_online
