@@ -44,10 +44,13 @@ __all__ = [
 MAGIC = b"HFSHARD1"
 FORMAT_VERSION = 1
 DATA_ID_BYTES = 16
+# A move that reuses shard files appends this many bytes to their id. They name the files, but are not stored in them.
+MOVE_SUFFIX_BYTES = 4
+DATA_ID_LENGTHS = (DATA_ID_BYTES, DATA_ID_BYTES + MOVE_SUFFIX_BYTES)
 
 _HEADER = struct.Struct("<8sHHHHQQQ16s")
 _BODY_BYTES = HEADER_BYTES - 8
-_SEED = struct.Struct("<16sHQ")
+_SEED = struct.Struct("<16sHQ")  # packing drops the suffix of a move
 
 Buffer = bytes | bytearray | memoryview
 
@@ -73,7 +76,7 @@ class ShardHeader:
         cls, layout: StripeLayout, *, data_id: bytes, shard: int, n: int
     ) -> ShardHeader:
         return cls(
-            data_id=data_id,
+            data_id=data_id[:DATA_ID_BYTES] if len(data_id) in DATA_ID_LENGTHS else data_id,
             shard=shard,
             k=layout.k,
             n=n,
@@ -203,7 +206,7 @@ def _checksum_seed(data_id: bytes, shard: int, block: int) -> int:
 
 def _check_data_id(data_id: bytes) -> None:
     # struct would silently cut or pad an id of another length, and two ids would share a seed.
-    if len(data_id) != DATA_ID_BYTES:
+    if len(data_id) not in DATA_ID_LENGTHS:
         raise FrameError(f"data id of {len(data_id)} bytes, not {DATA_ID_BYTES}")
 
 

@@ -230,7 +230,7 @@ class NodeEngine:
         for erasure_set, position in topology.local_slots:
             slot = erasure_set.slots[position]
             self._core.dispatcher.bind_drive_id(
-                slot.drive, slot.drive_id, f"{erasure_set.index}-{position}"
+                slot.drive, slot.slot_id, f"{erasure_set.index}-{position}"
             )
 
     async def _on_identity_change(self, _context: object, payload: bytes) -> bytes:

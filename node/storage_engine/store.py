@@ -14,6 +14,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from erasure.frame import DATA_ID_LENGTHS
 from node.base import limits
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault, DriveHealthReport
@@ -34,6 +35,7 @@ from node.storage_engine.segments.maintenance import DriveHooks, SegmentMaintena
 from node.storage_engine.shards import direct_io, orphan_sweep
 from node.storage_engine.shards.file_reclaimer import FileReclaimer
 from node.storage_engine.shards.files import ResultCallback, ShardFiles
+from node.storage_engine.shards.link import check_link, require_linkable
 from node.storage_engine.write_throttle import WATCH_BELOW_BYTES, WriteThrottle
 
 # With relaxed durability, this much is appended between background syncs. It limits the check at the next start.
@@ -209,6 +211,15 @@ class DriveStore:
             case drive_ops.StageSync():
                 on_durable = partial(self._on_file_synced, op.data_id, op.size)
                 self.files.sync(op, on_durable, partial(self._reply_after_flush, call))
+            case drive_ops.StageLink():
+                source = self._find_link_source(op).files.file_path(op.source_id)
+                on_durable = partial(self._on_file_synced, _validate_data_id(op.data_id), op.size)
+                self.files.link(op, source, on_durable, partial(self._reply_after_flush, call))
+            case drive_ops.LinkCheck(link):
+                other = self._find_link_source(link)
+                other.catalog.file_space.note_link(link.source_id)
+                paths = other.files.file_path(link.source_id), self.files.file_path(link.data_id)
+                self.files.submit_io(partial(check_link, *paths), finish)
             case drive_ops.StageDrop():
                 self._drop_staged_file(op.data_id, finish)
             case drive_ops.ShardRead():
@@ -246,6 +257,13 @@ class DriveStore:
                 raise DriveError(
                     DriveFault.BAD_REQUEST, f"unknown drive operation {type(op).__name__}"
                 )
+
+    def _find_link_source(self, op: drive_ops.StageLink) -> DriveStore:
+        source = self.siblings.get(op.source_slot)
+        if source is None:
+            raise DriveError(DriveFault.NOT_FOUND, "the source slot is not on this drive")
+        require_linkable(source.catalog, op)
+        return source
 
     def write_batch_and_route_replies(
         self, waiting: list[EncodedReply], now: list[EncodedReply], *, is_alone: bool = True
@@ -531,6 +549,6 @@ class DriveStore:
 
 
 def _validate_data_id(data_id: bytes) -> bytes:
-    if len(data_id) != 16:
+    if len(data_id) not in DATA_ID_LENGTHS:
         raise DriveError(DriveFault.BAD_REQUEST, f"invalid data id length: {len(data_id)} bytes")
     return data_id

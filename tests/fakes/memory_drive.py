@@ -31,6 +31,7 @@ from node.storage_engine.catalog.placement_gate import PlacementGate
 from node.storage_engine.errors import DriveError
 from node.storage_engine.segments.recovery import recover_segments
 from node.storage_engine.shards.deferred_unlink import DeferredUnlinks
+from node.storage_engine.shards.link import require_linkable
 from node.storage_engine.shards.verify import verify_block_range
 from tests.fakes.memory_segments import MemorySegments
 
@@ -147,6 +148,7 @@ class MemoryDisk:
         self.replaced = replaced
         self.engine = MemoryEngine()
         self.files: dict[bytes, bytearray] = {}
+        self.siblings: dict[bytes, MemoryDrive] = {}  # by slot id; one dict for a physical drive
         self.identity = b""
         self.identity_log: dict[str, bytes] = {}
         self.full = False
@@ -173,6 +175,7 @@ class MemoryDrive:
 
     def __init__(self, disk: MemoryDisk, arena: memoryview, wall: Callable[[], float]) -> None:
         self.disk = disk
+        disk.siblings[disk.drive_id] = self
         self.is_running = False
         self.catalog = Catalog(
             disk.engine,  # type: ignore[arg-type]
@@ -367,6 +370,13 @@ class MemoryDrive:
                 files[op.data_id] = self.stages.pop(op.data_id)
                 catalog.add_staged_file(op.data_id, op.size)
                 return drive_ops.Done(), True
+            case drive_ops.StageLink():
+                files.setdefault(op.data_id, self._find_link_source(op))
+                self._check_link(op)
+                catalog.add_staged_file(op.data_id, op.size)
+                return drive_ops.Done(), True
+            case drive_ops.LinkCheck():
+                self._check_link(op.link)
             case drive_ops.StageDrop():
                 self.stages.pop(op.data_id, None)
                 if op.data_id in catalog.staged:
@@ -419,6 +429,18 @@ class MemoryDrive:
             case _:
                 raise DriveError(DriveFault.BAD_REQUEST, "not for a formatted drive")
         return drive_ops.Done(), False
+
+    def _find_link_source(self, op: drive_ops.StageLink) -> bytearray:
+        if (source := self.disk.siblings.get(op.source_slot)) is None:
+            raise DriveError(DriveFault.NOT_FOUND, "no such slot")
+        require_linkable(source.catalog, op)
+        if len(data := source.disk.files.get(op.source_id, bytearray())) != op.size:
+            raise DriveError(DriveFault.NOT_FOUND, "missing or truncated")
+        return data
+
+    def _check_link(self, op: drive_ops.StageLink) -> None:
+        if self._file(op.data_id) is not self._find_link_source(op):
+            raise DriveError(DriveFault.NOT_FOUND, "not that link")
 
     def _check(self, op: drive_ops.ShardCheck) -> drive_ops.Reply:
         if (

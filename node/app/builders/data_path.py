@@ -35,6 +35,8 @@ from node.services.identity.account_shares import get_owner_share
 from node.services.identity.service import IdentityService
 from node.services.repair.key_repair import KeyRepairer
 from node.services.repair.relocate import KeyRelocator
+from node.services.repair.shard_copier import ShardCopier
+from node.services.repair.shard_reuse import ShardReuser
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -141,6 +143,7 @@ def build_data_path(
         is_account=lambda owner: get_identity().is_account(owner),
         get_share=lambda owner: get_owner_share(get_identity(), owner),
     )
+    reuser = ShardReuser(sources, ShardCopier(sources, dispatcher, arena), core.rng)
     return DataPath(
         cluster=cluster,
         lookup=lookup,
@@ -149,7 +152,7 @@ def build_data_path(
         sources=sources,
         body_writer=body_writer,
         repairer=repairer,
-        relocator=KeyRelocator(cluster, lookup, writer, body_writer, sources, buckets),
+        relocator=KeyRelocator(cluster, lookup, writer, body_writer, sources, buckets, reuser),
         lister=lister,
         documents=documents,
         buckets=buckets,

@@ -414,6 +414,27 @@ class ShardPin(msgspec.Struct, array_like=True, frozen=True, tag=27):
     data_ids: tuple[bytes, ...]
 
 
+class StageLink(msgspec.Struct, array_like=True, frozen=True, tag=28):
+    """Stages the file `source_id` of another slot of this drive as `data_id`, by a hard link. Synced. Returns Done.
+
+    Fails unless the file has this `size` and `shard` number, or if `key` awaits repair in that slot.
+    """
+
+    data_id: bytes
+    size: int
+    shard: int
+    key: bytes
+    source_id: bytes
+    source_slot: bytes
+    source_position: int  # of that slot in its set
+
+
+class LinkCheck(msgspec.Struct, array_like=True, frozen=True, tag=29):
+    """Returns Done if both names of a link still refer to one file, which awaits no repair. Otherwise NOT_FOUND."""
+
+    link: StageLink
+
+
 # ---- the drive itself ------------------------------------------------------------------------------
 class HealthCheck(msgspec.Struct, array_like=True, frozen=True, tag=30):
     """The drive health check: writes, syncs and reads back a small file. Returns DriveHealthReport."""
@@ -616,7 +637,7 @@ DriveOp = (
     | CheckTombstoneAges | PurgeTombstones | ResetContents
     | MarkRepaired | EnqueueRepair | StageOpen | StageWrite | StageSync | StageDrop | ShardRead
     | ShardCheck | ShardScan | ShardPin | Scrub | SaveScrubState | HealthCheck | FormatRead
-    | VotesRead | VotesWrite
+    | VotesRead | VotesWrite | StageLink | LinkCheck
     | IdentityLogList | IdentityLogRead | IdentityLogWrite | IdentityLogDelete
     | FormatWrite | FinishRebuild | IdentityRead | IdentityWrite | RetireContents | ReadUsage
     | Recount | StoreWatermarks | Batch | AcceptRollback | CommitCopy | EnableSegments

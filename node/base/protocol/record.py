@@ -35,7 +35,7 @@ class Part(msgspec.Struct, array_like=True, frozen=True):
 
     number: int
     size: int
-    data_id: bytes  # 16 bytes, names the shard files and seeds their checksums (inline ones too)
+    data_id: bytes  # names the shard files; the first 16 bytes seed the checksums (erasure.frame)
     stripe_bytes: int  # data bytes per stripe (erasure.stripe.StripeLayout)
     etag: str = ""  # hex MD5 of the part
     checksums: dict[str, str] = {}

@@ -117,6 +117,8 @@ DRIVE_OPERATIONS: dict[str, CallPolicy] = {
     "StageOpen": CallPolicy(attempt_s=3.0, max_running=_DQ),
     "StageWrite": CallPolicy(attempt_s=3.0, max_running=_DQ),
     "StageSync": CallPolicy(attempt_s=5.0, max_running=_DQ),
+    "StageLink": CallPolicy(attempt_s=5.0, max_running=_DQ),
+    "LinkCheck": CallPolicy(attempt_s=3.0, max_running=_DQ),
     "StageDrop": CallPolicy(attempt_s=3.0, max_running=_DQ),
     "ShardKeep": CallPolicy(attempt_s=3.0, max_running=_DQ),
     "ShardRead": CallPolicy(attempt_s=2.0, max_running=_DQ),

@@ -200,7 +200,12 @@ class KeyMover:
             name = records.split_catalog_key(one.key)
             try:
                 copied = await self._relocator.relocate(
-                    name, owning_set, view, one.placed_by, deadline=self._new_deadline()
+                    name,
+                    owning_set,
+                    view,
+                    one.placed_by,
+                    is_background=True,
+                    deadline=self._new_deadline(),
                 )
             except HoldfastError as error:  # one key must not hold up the others
                 result.failed = self._describe_failure(one, view, owning_set, error)

@@ -23,6 +23,7 @@ from node.services.buckets.registry import BucketRegistry
 from node.services.objects.version_names import noncurrent_record_name
 from node.services.repair.key_repair import KeyRepairer
 from node.services.repair.relocate import KeyRelocator
+from node.services.repair.shard_reuse import verify_moved_version
 from node.services.repair.verify import verify_version
 
 
@@ -105,7 +106,7 @@ class MoveChecker:
     async def _complete_copy(self, old: LookupResult, new: LookupResult, placed_by: Name) -> None:
         """Repairs the new copy if necessary. Raises QuorumLost if it is still less redundant than the old one."""
         cluster, view = self._cluster, new.view
-        intact, _ = await verify_version(cluster, new)
+        intact = await verify_moved_version(cluster, old, new)
         if len(intact) == view.n:
             return
         with suppress(HoldfastError):  # the second count decides

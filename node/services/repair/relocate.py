@@ -1,14 +1,13 @@
 """Relocates one key from its previous erasure set to the set that owns it now.
 
-The key is first fenced in the previous set, so it cannot change there. Its data is read, encoded for the new
-geometry and compared with its digest. The copy is committed only if the key was never written in the new set, so a
-client's concurrent write or delete wins. The old copy stays until no request can still be reading both sets
-(node.services.object_jobs.rebalance). tests/model/move_model.py checks these rules.
+The key is first fenced in the previous set, so it cannot change there. Its shard files are reused if possible
+(node.services.repair.shard_reuse). Otherwise its data is read, encoded for the new geometry and compared with its
+digest. The copy is committed only if the key was never written in the new set, so a client's concurrent write or
+delete wins. The old copy stays until no request can still be reading both sets (node.services.object_jobs.rebalance).
+tests/model/move_model.py checks these rules.
 """
 
 from __future__ import annotations
-
-from dataclasses import dataclass, field
 
 from erasure.geometry import Geometry
 from node.base.errors import HoldfastError, NoSuchBucket, TargetFailed
@@ -24,11 +23,11 @@ from node.base.model.conditions import (
 from node.base.model.encryption import SEALS
 from node.base.model.objects import ObjectReader
 from node.base.protocol import record as records
-from node.base.protocol.record import Part, Record, RecordKind
+from node.base.protocol.record import Record, RecordKind
 from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.coordinator import WriteCoordinator
 from node.cluster.quorum.lookup import LookupResult, QuorumLookup
-from node.cluster.shards.body_writer import BodyWriter, StagedBody
+from node.cluster.shards.body_writer import BodyWriter
 from node.cluster.shards.download_streams import ShardStreamFactory
 from node.cluster.shards.inline_reader import read_inline_object
 from node.cluster.shards.object_reader import InMemoryReader, ShardedObjectReader
@@ -36,26 +35,13 @@ from node.cluster.shards.stripe_reader import skip_read_repair
 from node.cluster.shards.upload_bodies import CopySourceBody
 from node.services.buckets.registry import BucketRegistry
 from node.services.buckets.stale_bucket_retry import write_retrying_stale_bucket
+from node.services.jobs.step import Step, get_current_step
+from node.services.repair.shard_reuse import ShardReuser, can_reuse_shards
+from node.services.repair.staged_copy import StagedCopy
 
 _SYSTEM_KEYS = records.catalog_key(records.SYSTEM_BUCKET, "")
 _NONCURRENT_KEYS = records.catalog_key(records.SYSTEM_BUCKET, records.VERSION_PREFIX)
 _UPLOAD_PARTS = records.catalog_key(records.SYSTEM_BUCKET, "part/")
-
-
-@dataclass(slots=True)
-class _StagedCopy:
-    """The parts of a version, stored in its new erasure set but not yet committed."""
-
-    parts: list[Part] = field(default_factory=list)
-    stored: list[StagedBody] = field(default_factory=list)  # only parts that have data
-
-    def inline_shards(self, n: int) -> dict[int, bytes]:
-        return (self.stored[0].shards or {}) if self.stored else dict.fromkeys(range(n), b"")
-
-    def staged_slots(self) -> frozenset[int] | None:
-        """Returns the slots that have every part's file, or None if there are no files."""
-        sets = [stored.staged for stored in self.stored if stored.staged is not None]
-        return frozenset.intersection(*sets) if sets else None
 
 
 class KeyRelocator:
@@ -69,6 +55,7 @@ class KeyRelocator:
         body_writer: BodyWriter,
         sources: ShardStreamFactory,
         buckets: BucketRegistry,
+        reuser: ShardReuser,
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
@@ -77,6 +64,7 @@ class KeyRelocator:
         self._body_writer = body_writer
         self._sources = sources
         self._buckets = buckets
+        self._reuser = reuser
 
     async def relocate(
         self,
@@ -85,11 +73,13 @@ class KeyRelocator:
         former: SetView,
         placed_by: tuple[str, str] | None = None,
         *,
+        is_background: bool = False,
         deadline: float,
     ) -> int:
         """Relocates a key and returns the bytes copied (0 if none were needed). Retry later on Unavailable.
 
         `placed_by` is the (bucket, key) that determines this name's placement, as for the parts of an upload.
+        `is_background` means that the caller holds no lock, so its job's step may be renewed between pieces.
         """
         catalog_key = records.catalog_key(*name)
         found = await self._lookup.fence_and_find_in_previous_set(
@@ -104,7 +94,16 @@ class KeyRelocator:
             if there.supersedes_previous_set:
                 return 0
         return await self._write_copy(
-            found, target, name, record, placed_by or name, never_written_condition, deadline
+            found,
+            target,
+            name,
+            record,
+            placed_by or name,
+            never_written_condition,
+            deadline,
+            # All parts of an upload need one rotation, including those that have yet to arrive.
+            may_reuse=not catalog_key.startswith(_UPLOAD_PARTS),
+            step=get_current_step() if is_background else None,
         )
 
     async def copy_again(
@@ -125,17 +124,22 @@ class KeyRelocator:
         placed_by: tuple[str, str],
         condition: Condition,
         deadline: float,
+        *,
+        may_reuse: bool = False,
+        step: Step | None = None,
     ) -> int:
         """Commits `record` as `name` with the data of `found`, and returns the bytes copied."""
         try:
             info = await self._buckets.get(name[0], deadline=deadline)
         except NoSuchBucket:
             return 0
-        bucket, key = placed_by
         geometry = target.system_geometry if _is_document(found.key) else target.geometry
-        rotation = self._cluster.shard_rotation(target, bucket, key)
-        copy = await self._copy_parts(found, target, geometry, rotation, deadline)
-        inline = copy.stored[0].inline if copy.stored else record.inline
+        if may_reuse and can_reuse_shards(found, target):
+            self._body_writer.check_writable(target, geometry)
+            copy = await self._reuser.stage(found, target, step)
+        else:
+            rotation = self._cluster.shard_rotation(target, *placed_by)
+            copy = await self._encode_parts(found, target, geometry, rotation, deadline)
 
         def make(epoch: bytes, base: bytes) -> Record:
             return records.replace(
@@ -145,8 +149,8 @@ class KeyRelocator:
                 bucket_generation=info.generation,
                 k=geometry.k,
                 n=geometry.n,
-                rotation=rotation,
-                inline=inline,
+                rotation=copy.rotation,
+                inline=copy.inline_shards is not None,
                 parts=tuple(copy.parts),
             )
 
@@ -158,28 +162,30 @@ class KeyRelocator:
                 info,
                 name[1],
                 make,
-                shards=copy.inline_shards(target.n) if inline else None,
-                staged=copy.staged_slots(),
+                shards=copy.inline_shards,
+                staged=copy.slots,
                 condition=condition,
                 former=found.view,
                 deadline=self._clock.monotonic() + SYNC_BUDGET_S,
             )
         except (RelocationTargetOccupied, ConcurrentWrite):
-            self._discard_copy(target, copy)
+            copy.discard(self._cluster, target)
             return 0
         return record.size
 
-    async def _copy_parts(
+    async def _encode_parts(
         self,
         found: LookupResult,
         target: SetView,
         geometry: Geometry,
         rotation: int,
         deadline: float,
-    ) -> _StagedCopy:
+    ) -> StagedCopy:
         """Stores each part of the version in `target`, durably or as inline shards for the commit."""
-        record, copy = found.record, _StagedCopy()
+        record, copy = found.record, StagedCopy(rotation)
         assert record is not None
+        if record.inline:  # unless it has data, which replaces these
+            copy.inline_shards = dict.fromkeys(range(target.n), b"")
         # The completed object will refer to the shard files of an upload's part, however small the part is.
         may_inline = len(record.parts) == 1 and not found.key.startswith(_UPLOAD_PARTS)
         # A restored copy expires by dropping its parts, which an inline record cannot do.
@@ -212,22 +218,20 @@ class KeyRelocator:
                     )
                 finally:
                     await reading.close()
-                copy.stored.append(stored)
-                # The ETag of encrypted data is not the digest of its ciphertext. Shard checksums cover it.
-                if part.etag and not sealed and stored.part.etag != part.etag:
-                    raise TargetFailed("the relocated copy does not match the original's digest")
                 copy.parts.append(
                     records.replace(stored.part, etag=part.etag, checksums=part.checksums)
                 )
+                copy.inline_shards = stored.shards
+                if stored.staged is not None:
+                    copy.slots = stored.staged if copy.slots is None else copy.slots & stored.staged
+                # The ETag of encrypted data is not the digest of its ciphertext. Shard checksums cover it.
+                if part.etag and not sealed and stored.part.etag != part.etag:
+                    raise TargetFailed("the relocated copy does not match the original's digest")
                 begin += part.size
         except HoldfastError:
-            self._discard_copy(target, copy)
+            copy.discard(self._cluster, target)
             raise
         return copy
-
-    def _discard_copy(self, target: SetView, copy: _StagedCopy) -> None:
-        for stored in copy.stored:
-            self._body_writer.discard_staged(target, stored)
 
 
 def _is_document(key: bytes) -> bool:

@@ -23,6 +23,7 @@ from node.cluster.shards import stripes
 from node.cluster.shards.download_streams import ShardStreamFactory
 from node.cluster.shards.stripe_reader import ReadRepair, StripeReader, skip_read_repair
 from node.cluster.shards.upload_writers import ShardAssignment, ShardWriters, Stripe
+from node.runtime.interfaces import Clock
 from node.runtime.system.arena import Arena, SlabQuota
 from node.services.jobs.step import Step, get_current_step
 
@@ -137,7 +138,9 @@ class ShardFileRebuilder:
             with closing(open_reader(piece)) as reader:
                 for stripe in piece:
                     await writers.write(
-                        await self._rebuild_stripe(reader, part, view.n, stripe, shards)
+                        await rebuild_stripe(
+                            self._arena, self._clock, reader, part, view.n, stripe, shards
+                        )
                     )
 
         with closing(writers):
@@ -145,7 +148,7 @@ class ShardFileRebuilder:
             if step is None:
                 await rebuild_piece(range(layout.stripes))
             else:
-                for piece in _split_into_pieces(layout):
+                for piece in split_into_pieces(layout):
                     if piece.start:
                         await step.renew()
                     async with self._running_pieces:
@@ -163,28 +166,35 @@ class ShardFileRebuilder:
             slot for slot, (reply,) in checked.items() if isinstance(reply, drive_ops.ByteCount)
         }
 
-    async def _rebuild_stripe(
-        self, reader: StripeReader, part: Part, n: int, stripe: int, shards: Sequence[int]
-    ) -> Stripe:
-        size = reader.layout.frame_bytes(stripe)
-        until = self._clock.monotonic() + BUFFER_WAIT_S
-        slab = await self._arena.alloc(size * len(shards), deadline=until, share=SlabQuota.CLIENT)
+
+async def rebuild_stripe(
+    arena: Arena,
+    clock: Clock,
+    reader: StripeReader,
+    part: Part,
+    n: int,
+    stripe: int,
+    shards: Sequence[int],
+) -> Stripe:
+    size = reader.layout.frame_bytes(stripe)
+    until = clock.monotonic() + BUFFER_WAIT_S
+    slab = await arena.alloc(size * len(shards), deadline=until, share=SlabQuota.CLIENT)
+    try:
+        payloads, held = await reader.next_stripe(())
         try:
-            payloads, held = await reader.next_stripe(())
-            try:
-                stripes.reconstruct_frames(
-                    slab.view, payloads, reader.layout.k, n, shards, part.data_id, stripe
-                )
-            finally:
-                for frames in held:
-                    frames.release()
-        except BaseException:
-            slab.release()
-            raise
-        return Stripe(stripe, slab, size)
+            stripes.reconstruct_frames(
+                slab.view, payloads, reader.layout.k, n, shards, part.data_id, stripe
+            )
+        finally:
+            for frames in held:
+                frames.release()
+    except BaseException:
+        slab.release()
+        raise
+    return Stripe(stripe, slab, size)
 
 
-def _split_into_pieces(layout: StripeLayout) -> list[range]:
+def split_into_pieces(layout: StripeLayout) -> list[range]:
     count = min(
         PIECE_BYTES // layout.stripe_data_bytes, stripes.stripes_per_batch(layout, bulk=True)
     )

@@ -12,17 +12,22 @@ from node.cluster.quorum.lookup import LookupResult
 from node.cluster.quorum.slot_requests import run_ops_awaiting_slow_drives
 
 
-async def verify_version(cluster: Cluster, found: LookupResult) -> tuple[set[int], set[int]]:
+async def verify_version(
+    cluster: Cluster, found: LookupResult, *, trusted: frozenset[int] = frozenset()
+) -> tuple[set[int], set[int]]:
     """Returns the slots that have the record and every part intact, and those that are known to lack all parts.
 
     `found` was looked up on all drives, with its inline shards. A drive that did not respond is in neither set.
+    The files of `trusted` slots are not read; only their size is checked.
     """
     assert found.record is not None
     intact, damaged_by_part = set(found.holders), []
     for part in found.record.parts:
         if part.size:
             deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S
-            good, damaged = await verify_part(cluster, found, part, deadline=deadline)
+            good, damaged = await verify_part(
+                cluster, found, part, trusted=trusted, deadline=deadline
+            )
             intact &= good
             damaged_by_part.append(damaged)
     damaged = set.intersection(*damaged_by_part) if damaged_by_part else set()
@@ -30,7 +35,12 @@ async def verify_version(cluster: Cluster, found: LookupResult) -> tuple[set[int
 
 
 async def verify_part(
-    cluster: Cluster, found: LookupResult, part: Part, *, deadline: float
+    cluster: Cluster,
+    found: LookupResult,
+    part: Part,
+    *,
+    trusted: frozenset[int] = frozenset(),
+    deadline: float,
 ) -> tuple[set[int], set[int]]:
     """Returns the slots whose shard is intact, and those whose shard is damaged or missing."""
     record, view = found.record, found.view
@@ -42,10 +52,13 @@ async def verify_part(
         intact = {slot for slot, shard in shard_of.items() if shard in good}
         return intact, set(found.holders - intact)
     layout = StripeLayout(part.size, record.k, part.stripe_bytes)
-    check = drive_ops.ShardCheck(part.data_id, layout.shard_file_bytes, deep=True)
-    answers = await run_ops_awaiting_slow_drives(
-        cluster, view, dict.fromkeys(found.holders, (check,)), deadline=deadline
-    )
+    checks = {
+        slot: (
+            drive_ops.ShardCheck(part.data_id, layout.shard_file_bytes, deep=slot not in trusted),
+        )
+        for slot in found.holders
+    }
+    answers = await run_ops_awaiting_slow_drives(cluster, view, checks, deadline=deadline)
     intact = {slot for slot, (reply,) in answers.items() if isinstance(reply, drive_ops.ByteCount)}
     damaged = {
         slot

@@ -19,6 +19,7 @@ from node.storage_engine.catalog.catalog_rows import CatalogRows
 from node.storage_engine.errors import DriveError
 
 COUNT_PAGE_ROWS = 2000
+_MAX_LINKED = 16_384  # more than the parts of an object
 _END = b"\xff" * 17  # follows every data id
 _TOTAL = struct.Struct(
     ">qd"
@@ -35,6 +36,7 @@ class ShardFileSpace:
         self._recount_s = 0.0
         self.released: dict[bytes, int] = {}  # sizes by data id
         self.released_bytes = 0
+        self._linked: dict[bytes, None] = {}  # oldest first
 
     def load(self) -> None:
         """Loads the rows. A corrupt total is counted again, and the file of a corrupt row is left to the sweep."""
@@ -70,7 +72,16 @@ class ShardFileSpace:
             self._counted_bytes += change
             self._store_total()
 
+    def note_link(self, data_id: bytes) -> None:
+        """Notes that another slot has this file too, so that its imminent release will free no space."""
+        self._linked[data_id] = None
+        if len(self._linked) > _MAX_LINKED:
+            del self._linked[next(iter(self._linked))]
+
     def record_release(self, data_id: bytes, size: int) -> None:
+        if data_id in self._linked:
+            del self._linked[data_id]
+            size = 0
         self.released_bytes += size - self.released.get(data_id, 0)
         self.released[data_id] = size
         row = row_format.RELEASED + data_id

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import msgspec
 
+from erasure.frame import DATA_ID_LENGTHS
 from node.base.limits import MIB
 from node.base.protocol import epoch as ep
 from node.base.protocol import record as rec
@@ -144,7 +145,7 @@ def find_unnamed_files(catalog: Catalog, drive: Path) -> Iterator[Path]:
         if number not in catalog.segments.table:
             yield _segment_path(drive, number)
     for folder in drive.glob(f"{layout.SHARDS}/??"):
-        for file in folder.glob("[0-9a-f]" * 32):
+        for file in (f for size in DATA_ID_LENGTHS for f in folder.glob("[0-9a-f]" * 2 * size)):
             if not catalog.is_file_referenced(bytes.fromhex(file.name)):
                 yield file
     yield from drive.glob(f"{layout.QUARANTINE}/*")

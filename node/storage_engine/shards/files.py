@@ -29,6 +29,8 @@ from node.base.protocol.drive_ops import DriveFault
 from node.storage_engine import layout
 from node.storage_engine.errors import DriveError, from_os_error
 from node.storage_engine.shards.direct_io import DirectFile
+from node.storage_engine.shards.link import LINK_BYTES, link_file
+from node.storage_engine.shards.verify import verify_all_blocks, verify_block_range
 from node.storage_engine.shards.writeback import start_writeback
 from node.storage_engine.vectored_io import read_all, write_all
 from node.storage_engine.worker_handoff import ARENA_SHIFT
@@ -124,6 +126,17 @@ class _LatencyAverage:
         self.is_quick = self._smoothed_s < INLINE_IO_MAX_S
 
 
+def _create_new_file(path: str) -> int:
+    """Never opens an existing file: although this slot has released it, another one may have a link to it."""
+    flags = os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
+    try:
+        return os.open(path, flags, 0o600)
+    except FileExistsError:
+        with contextlib.suppress(FileNotFoundError):
+            os.unlink(path)
+        return os.open(path, flags, 0o600)
+
+
 def _run_jobs(jobs: queue.SimpleQueue[Operation]) -> None:
     while (job := jobs.get()) is not _last_job:
         job()
@@ -194,18 +207,47 @@ class ShardFiles:
         self, op: drive_ops.StageOpen, *, referenced: bool, staged: bool, finish: ResultCallback
     ) -> None:
         """Opens a file for writing. A `referenced` or `staged` file already exists, so a ".new" copy is written."""
-        target = self.file_path(op.data_id)
+        create = partial(self._create_file, op=op)
+        self._begin_file(op.data_id, create, finish, rebuild=referenced or staged)
+
+    def link(
+        self,
+        op: drive_ops.StageLink,
+        source: str,
+        on_durable: Callable[[], None],
+        finish: ResultCallback,
+    ) -> None:
+        """Stages a hard link to the file `source`. A copy that is opened meanwhile replaces it only when complete."""
+
+        def create(stage: StagedFile) -> drive_ops.Reply:
+            if stage.descriptor >= 0:  # the link is late, and an error would discard the copy
+                return drive_ops.Failed(DriveFault.BAD_REQUEST, "the file is being written")
+            reply = link_file(source, stage.target, op, on_durable, relaxed=self._relaxed)
+            self._close_file(stage)
+            return reply
+
+        self._space.use_reserve(LINK_BYTES)
+        self._begin_file(op.data_id, create, finish, rebuild=True)
+
+    def _begin_file(
+        self,
+        data_id: bytes,
+        create: Callable[[StagedFile], drive_ops.Reply],
+        finish: ResultCallback,
+        *,
+        rebuild: bool,
+    ) -> None:
+        target = self.file_path(data_id)
         with self._lock:
-            known = self._stages.get(op.data_id)
+            known = self._stages.get(data_id)
             if known is None and len(self._stages) >= limits.DRIVE_OPEN_STAGES:
                 finish(DriveError(DriveFault.BAD_REQUEST, "too many shard files are being written"))
                 return
-            stage = known or StagedFile(op.data_id, target, rebuild=referenced or staged)
-            stage.is_move = op.is_move
-            self._stages[op.data_id] = stage
+            stage = known or StagedFile(data_id, target, rebuild=rebuild)
+            self._stages[data_id] = stage
             if self.seen is not None:
-                self.seen.add(op.data_id)
-        self._append_to_file_queue(stage, lambda s: self._create_file(s, op.header), finish)
+                self.seen.add(data_id)
+        self._append_to_file_queue(stage, create, finish)
 
     def write(self, op: drive_ops.StageWrite, finish: ResultCallback) -> None:
         known = self._stages.get(op.data_id)
@@ -343,14 +385,14 @@ class ShardFiles:
             finish(result)
 
     # ---- on a file thread ------------------------------------------------------------------------
-    def _create_file(self, stage: StagedFile, header: bytes) -> drive_ops.Reply:
+    def _create_file(self, stage: StagedFile, op: drive_ops.StageOpen) -> drive_ops.Reply:
+        header, stage.is_move = op.header, op.is_move
         self._space.reserve_space(len(header), stage.is_move)
         with self._lock:  # re-register if a preceding drop has just removed it
             self._stages.setdefault(stage.data_id, stage)
         try:
             if stage.descriptor < 0:
-                flags = os.O_RDWR | os.O_CREAT | os.O_CLOEXEC
-                stage.descriptor = os.open(stage.path, flags, 0o600)
+                stage.descriptor = _create_new_file(stage.path)
             stage.close_direct_file()
             os.ftruncate(stage.descriptor, 0)
             stage.started = 0
@@ -489,8 +531,6 @@ class ShardFiles:
         return found
 
     def _read_and_verify_file(self, op: drive_ops.ShardCheck, path: str = "") -> drive_ops.Reply:
-        from node.storage_engine.shards.verify import verify_all_blocks
-
         try:
             descriptor = os.open(path or self.file_path(op.data_id), os.O_RDONLY | os.O_CLOEXEC)
             try:
@@ -508,8 +548,6 @@ class ShardFiles:
         return drive_ops.ByteCount(found)
 
     def _read_and_verify_blocks(self, op: drive_ops.ShardScan) -> drive_ops.Reply:
-        from node.storage_engine.shards.verify import verify_block_range
-
         try:
             descriptor = os.open(self.file_path(op.data_id), os.O_RDONLY | os.O_CLOEXEC)
             try:

@@ -79,7 +79,7 @@ def _is_unfinished(file: str, name: str) -> bool:
             return True
         header = ShardHeader.decode(start)
         shape = header.layout
-        if header.data_id.hex() != name or not shape.stripes:
+        if not name.startswith(header.data_id.hex()) or not shape.stripes:
             return False
         # A frame begins with its checksum, and preallocated space reads as zeros.
         last_frame = shape.shard_file_bytes - shape.frame_bytes(shape.stripes - 1)

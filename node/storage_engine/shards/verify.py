@@ -21,7 +21,7 @@ def verify_block_range(
     descriptor: int, data_id: bytes, block: int, max_bytes: int
 ) -> tuple[int, int]:
     """Verifies `max_bytes`, or at least one block, from `block`. Returns (next block or 0, bytes read)."""
-    header = _read_header(descriptor, data_id)
+    header = read_header(descriptor, data_id)
     layout = header.layout
     full = header.block_bytes + frame.CHECKSUM_BYTES
     buffer = bytearray(full)
@@ -43,11 +43,11 @@ def verify_block_range(
     return (0 if block >= layout.stripes else block), offset - begin
 
 
-def _read_header(descriptor: int, data_id: bytes) -> frame.ShardHeader:
+def read_header(descriptor: int, data_id: bytes) -> frame.ShardHeader:
     try:
         header = frame.ShardHeader.decode(os.pread(descriptor, frame.HEADER_BYTES, 0))
     except ErasureError as error:
         raise DriveError(DriveFault.CORRUPT, f"{data_id.hex()}: {error}") from error
-    if header.data_id != data_id:
+    if header.data_id != data_id[: frame.DATA_ID_BYTES]:
         raise DriveError(DriveFault.CORRUPT, f"{data_id.hex()}: the header belongs to another file")
     return header

@@ -38,7 +38,7 @@ def parts(algorithm: str = "SHA512") -> tuple[Part, ...]:
     value = base64.b64encode(b"\xff" * ALGORITHMS[algorithm].digest_bytes).decode()
     sums = {algorithm: value}
     return tuple(
-        Part(number, MAX_PART_BYTES, bytes(16), LARGE_STRIPE_DATA_BYTES, "f" * 32, sums)
+        Part(number, MAX_PART_BYTES, bytes(20), LARGE_STRIPE_DATA_BYTES, "f" * 32, sums)
         for number in range(1, MAX_PARTS + 1)
     )
 
