@@ -118,7 +118,8 @@ class RepairCompletionCheck:
     def _request_full_scan(self, complete: Sequence[SetView]) -> None:
         is_whole = len(complete) == len(self._cluster.views) and not self._rebuilding()
         is_due = self._has_changed or any(map(self._scanner.has_unverified_replacement, complete))
-        if is_due and is_whole and self._cluster.is_leader():
+        is_moving = self._cluster.topology.former_ranges is not None  # keys would count twice
+        if is_due and is_whole and not is_moving and self._cluster.is_leader():
             self._has_changed = False
             self._sets_to_scan.clear()
             self._scanner.request_scan()

@@ -25,7 +25,7 @@ from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault, ScrubState
 from node.cluster.drives.dispatcher import DriveDispatcher
 from node.cluster.drives.monitored_drive import LocalDriveStatus
-from node.cluster.quorum.cluster import Cluster, SetView
+from node.cluster.quorum.cluster import Cluster
 from node.runtime.observe.log import Log
 from node.runtime.observe.metrics.integrity import IntegrityMetrics
 from node.services.jobs.job import JobHandle
@@ -45,18 +45,15 @@ _replace_fields = msgspec.structs.replace
 
 @dataclass(slots=True)
 class _ScrubPass:
-    """The state of one slot's scrub during a job run."""
+    """The state of one slot's scrub during a job run. It keeps no SetView, which would delay a layout change."""
 
     drive: LocalDriveStatus
-    view: SetView
+    drive_name: str
     slot: int
+    stride: int
     state: ScrubState
     until: float
     marked_at: float
-
-    @property
-    def drive_name(self) -> str:
-        return f"{self.view.node_of[self.slot]}{self.drive.path}"
 
 
 class Scrubber:
@@ -94,8 +91,7 @@ class Scrubber:
         slots = self._passes.get(drive_id)
         return _combine_states(slots) if slots else None
 
-    async def run_once(self) -> None:
-        """Continues every pass that is due or in progress, for at most SCRUB_RUN_S."""
+    def _update_slots(self) -> None:
         now = self._clock.monotonic()
         # An absent slot is forgotten, because it may return with a different saved cursor.
         known, self.states, self._passes = self.states, {}, {}
@@ -103,9 +99,14 @@ class Scrubber:
             if local.usage is not None and not local.usage.rebuilding:
                 state = self.states[local.slot_id] = known.get(local.slot_id, local.usage.scrub)
                 slot = view.slot_ids.index(local.slot_id)
-                scrub = _ScrubPass(local, view, slot, state, now + SCRUB_RUN_S, now)
+                name = f"{self._cluster.me}{local.path}"
+                scrub = _ScrubPass(local, name, slot, view.stride, state, now + SCRUB_RUN_S, now)
                 self._passes.setdefault(local.drive_id, []).append(scrub)
         self._resume_at = {each: at for each, at in self._resume_at.items() if each in self.states}
+
+    async def run_once(self) -> None:
+        """Continues every pass that is due or in progress, for at most SCRUB_RUN_S."""
+        self._update_slots()
         drives = self._passes.values()
         self._job.untrack_all(keep=[s.drive.path for d in drives for s in d if s.state.started_s])
         for error in await asyncio.gather(*map(self._scrub_drive, drives), return_exceptions=True):
@@ -195,7 +196,7 @@ class Scrubber:
             op = drive_ops.Scrub(
                 scrub.state.after,
                 scrub.slot,
-                scrub.view.stride,
+                scrub.stride,
                 SCRUB_PAGE_KEYS,
                 SCRUB_CHUNK_BYTES // 4,
             )
@@ -318,7 +319,8 @@ class Scrubber:
         self._log.warning("scrub found damaged data", drive=scrub.drive_name, reason=reason)
         entry = drive_ops.EnqueueRepair(key, epoch, (scrub.slot,))
         deadline = self._clock.monotonic() + REPAIR_DEADLINE_S
-        self._cluster.send_one_way_ops(scrub.view, range(scrub.view.n), entry, deadline=deadline)
+        if (view := self._cluster.set_for_slot(scrub.drive.slot_id)) is not None:
+            self._cluster.send_one_way_ops(view, range(view.n), entry, deadline=deadline)
 
 
 def _combine_states(slots: list[_ScrubPass]) -> ScrubState:
