@@ -29,10 +29,11 @@ from node.cluster.drives.format_file import DriveFormat, decode_format
 
 TIMEOUT_S = 7200.0
 LOADED_WINDOW_S = 15.0
-MIXED_GIB = (8, 12, 16, 20, 8, 8, 16, 16, 12, 12, 12, 20, 10, 14, 16, 18, 8, 12, 20, 20)
+# Of eight random choices, this one needed the most sets.
+MIXED_GIB = (10, 12, 12, 10, 10, 14, 10, 14, 14, 16, 10, 14, 16, 10, 14, 16, 12, 16, 12, 10)
 FOLDERS = 100
-FOLDER_KEYS = 20  # enough that nearly every folder is in every set
-LISTING_ROUNDS = 15
+FOLDER_KEYS = 20  # enough that a folder is in most sets
+LISTING_ROUNDS = 9
 # The bucket, the delimiter and the expected entries. BUCKET has the tombstones that moved keys leave for a while.
 LISTINGS = {
     "page": ("folders", "", 1000),

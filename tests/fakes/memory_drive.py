@@ -131,6 +131,10 @@ class MemoryCursor:
     def next(self) -> None:
         self._at += 1
 
+    def find_row(self, start: bytes) -> bytes:
+        self.seek(start)
+        return item[0] if (item := self.current_row()) else b""
+
     def current_row(self) -> tuple[bytes, bytes] | None:
         if self._at >= len(self._order):
             return None

@@ -302,14 +302,24 @@ class KeyLister:
     ) -> list[SetListing]:
         """Returns each set's listing. Together they cover `scan.limit` entries, unless that takes too much work."""
         listings = [SetListing() for _ in views]
-        share = min(scan.limit, add_margin(scan.limit / len(views)))
-        sizes = dict.fromkeys(range(len(views)), share)
+        sizes = {
+            position: min(scan.limit, add_margin(scan.limit * share))
+            for position, share in enumerate(self._estimate_shares(views, scan))
+        }
         for _ in range(1 + _MAX_REFILLS):
             await self._extend_listings(views, listings, sizes, scan, only, timer.deadline)
             sizes = plan_refills(listings, scan.limit, _list_wanted_kinds(scan))
             if not sizes or timer.is_over():
                 break
         return listings
+
+    def _estimate_shares(self, views: Sequence[SetView], scan: drive_ops.Scan) -> list[float]:
+        """Returns the part of a page that each set probably has."""
+        topology, even = self._cluster.topology, 1 / len(views)
+        if len(views) == 1 or not topology.has_layout or topology.is_rebalancing:
+            return [even] * len(views)
+        least = even if scan.delimiter else 0.0  # even a small set may have every common prefix
+        return [max(topology.shares.get(view.index, even), least) for view in views]
 
     async def _extend_listings(
         self,
@@ -331,8 +341,8 @@ class KeyLister:
         # All sets take each step together, so that their scans share messages.
         if sender.page_keys > _FEW:
             await asyncio.gather(*(each.fetch_page_from_one_drive() for each in fetchers))
-            if scan.delimiter and len(fetchers) > 1 and self._cluster.topology.has_layout:
-                taken: set[bytes] = set()
+            if scan.delimiter and len(views) > 1 and self._cluster.topology.has_layout:
+                taken: set[bytes] = set().union(*(one.proven for one in listings))
                 for each in fetchers:
                     each.leave_proofs_to_others(taken)
         fetched = await asyncio.gather(*(each.fetch_until_quorum() for each in fetchers))

@@ -26,6 +26,7 @@ _TIMES_AGAIN = 3  # retries of drives that lagged behind the others of their nod
 
 DriveCalls = tuple[tuple[bytes, bytes], ...]  # (drive id, encoded operation)
 Response = tuple[bytes, ...] | bytes
+_Query = tuple[str, tuple[int, ...]]  # a node, and the slots that it is asked for
 
 
 @dataclass(slots=True)
@@ -108,8 +109,8 @@ class QuorumPageFetcher:
         self._page_s = keys * SCAN_KEY_S + scan.max_skipped * _SKIPPED_ROW_S
         self._first: drive_ops.ListingPage | None = None
         self._queue = cluster.members_by_preference(view)
-        self._queried: dict[str, tuple[int, ...]] = {}
-        self._fan_out: FanOut[str, Response] = FanOut()
+        self._may_defer = view.stamp is not None
+        self._fan_out: FanOut[_Query, Response] = FanOut()
 
     async def fetch_page_from_one_drive(self) -> None:
         """Fetches the reference page from a nearby drive. If it is slow, the others send full pages."""
@@ -168,9 +169,9 @@ class QuorumPageFetcher:
         fan_out, queue, quorum = self._fan_out, self._queue, self._view.read_quorum
         times_again = _TIMES_AGAIN
         while not self._collect_and_check_quorum():
-            in_flight = sum(len(s) for n, s in self._queried.items() if n in fan_out.pending)
-            while queue and len(self.pages) + in_flight < quorum:
-                in_flight += self._query_member_drives(queue.pop(0))
+            in_flight = sum(len(slots) for _, slots in fan_out.pending)
+            while queue and (missing := quorum - len(self.pages) - in_flight) > 0:
+                in_flight += self._query_member_drives(queue.pop(0), missing)
             left = self._seconds_to_deadline()
             if not fan_out.pending and not queue:
                 if not times_again or not self.pages or left <= 0:
@@ -179,7 +180,7 @@ class QuorumPageFetcher:
                 queue += self._cluster.members_by_preference(self._view)
             if not fan_out.pending:
                 continue
-            late_s = self._hedge_timeout_s(fan_out.pending)
+            late_s = self._hedge_timeout_s([node for node, _ in fan_out.pending])
             timeout_s = min(left, late_s) if queue else left
             if await fan_out.wait_until(self._collect_and_check_quorum, timeout_s):
                 break
@@ -198,9 +199,9 @@ class QuorumPageFetcher:
     def _collect_and_check_quorum(self) -> bool:
         results = self._fan_out.results
         while results:
-            node = next(iter(results))
-            response = unpack_replies(results.pop(node))
-            for slot, data in zip(self._queried[node], response, strict=False):
+            _, slots = query = next(iter(results))
+            response = unpack_replies(results.pop(query))
+            for slot, data in zip(slots, response, strict=False):
                 reply = self._decoded.get(data)
                 if reply is None:
                     reply = self._decoded[data] = drive_ops.decode_reply(data)
@@ -209,12 +210,20 @@ class QuorumPageFetcher:
                     self.pages[slot] = page
         return len(self.pages) >= self._view.read_quorum
 
-    def _query_member_drives(self, member: SetMember) -> int:
-        """Sends the scan to a member and returns the number of drives queried."""
-        slots = tuple(s for s in member.slots if s in self._drives and s not in self.pages)
+    def _query_member_drives(self, member: SetMember, missing: int = 0) -> int:
+        """Sends the scan to a member and returns the number of drives queried.
+
+        Where sets share drives, a node's slots rarely add up to R. Those beyond `missing` then wait for a later turn.
+        """
+        asked = {slot for _, slots in self._fan_out.pending for slot in slots}.union(self.pages)
+        slots = tuple(s for s in member.slots if s in self._drives and s not in asked)
+        if self._may_defer and 0 < missing < len(slots):
+            cluster, view = self._cluster, self._view
+            if cluster.online_slots(view) - cluster.rebuilding_slots(view) >= self._drives:
+                slots, self._may_defer = slots[:missing], False
+                self._queue.append(member)
         if slots:
-            self._queried[member.node] = slots
-            self._fan_out.add(member.node, self._send_scan(member, slots))
+            self._fan_out.add((member.node, slots), self._send_scan(member, slots))
         return len(slots)
 
     def _send_scan(self, member: SetMember, slots: Iterable[int]) -> asyncio.Future[Response]:

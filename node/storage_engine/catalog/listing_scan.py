@@ -78,7 +78,7 @@ class ListingScan:
             )
             if full and not _splits_common_prefix(listed, key, op):
                 return drive_ops.ListingPage(tuple(listed), True, b"", self._hidden)
-            if self._proven and (beyond := self._list_proven_prefixes(key, listed)):
+            if self._proven and (beyond := self._list_proven_prefixes(row, listed)):
                 rows = self._iterate_listed_rows(beyond)
                 continue
             newest = row_format.decode_register(row, value).entries[-1]
@@ -103,23 +103,21 @@ class ListingScan:
                 sent_bytes += len(newest.record)
         return drive_ops.ListingPage(tuple(listed), bool(self._end), self._end, self._hidden)
 
-    def _list_proven_prefixes(self, key: bytes, listed: list[drive_ops.ListingEntry]) -> bytes:
-        """Lists consecutive proven prefixes from `key` on, with one seek each. Returns the row after them, if any."""
-        op, cursor, base, beyond = self._op, self._cursor, self._base, b""
-        delimiter, start = op.delimiter, len(op.prefix)
+    def _list_proven_prefixes(self, row: bytes, listed: list[drive_ops.ListingEntry]) -> bytes:
+        """Lists consecutive proven prefixes from `row` on, with one seek each. Returns the row after them, if any."""
+        if self._cursor is None:
+            return b""
+        find_row, proven, upper_bound = self._cursor.find_row, self._proven, self._upper_bound
+        delimiter, skip, beyond = self._op.delimiter, len(self._base), b""
+        start, width = skip + len(self._op.prefix), len(delimiter)
         with suppress(TooManyDeletedRows):  # the caller crosses them
-            while cursor is not None and (cut := key.find(delimiter, start)) >= 0:
-                common = key[: cut + len(delimiter)]
-                if common not in self._proven:
+            for _ in range(max(self._limit - len(listed), 1)):
+                cut = row.find(delimiter, start)
+                if cut < 0 or (common := row[skip : cut + width]) not in proven:
                     break
                 listed.append(drive_ops.ListingEntry(common, 0))
-                beyond = base + common + b"\xff"  # keys are UTF-8
-                if len(listed) >= self._limit or beyond >= self._upper_bound:
-                    break
-                cursor.seek(beyond)
-                if (item := cursor.current_row()) is None:
-                    break
-                key = item[0][len(base) :]
+                beyond = row[: cut + width] + b"\xff"  # keys are UTF-8
+                row = find_row(beyond) if beyond < upper_bound else b""
         return beyond
 
     def _iterate_listed_rows(self, start: bytes) -> Iterator[Row]:

@@ -345,6 +345,14 @@ class Cursor:
     def seek(self, row: bytes) -> None:
         self._cursor.seek(row)
 
+    def find_row(self, start: bytes) -> bytes:
+        """Seeks, and returns the row without its value, or nothing at the end. Raises like `current_row`."""
+        self._cursor.seek(start)
+        row: bytes | None = self._cursor.key()
+        if row is None:
+            self.current_row()
+        return row or b""
+
     def current_row(self) -> tuple[bytes, bytes] | None:
         """Returns the current (row, value), or None at the end. Raises DriveError on a read error."""
         cursor = self._cursor

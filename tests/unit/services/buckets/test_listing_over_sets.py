@@ -7,6 +7,7 @@ import random
 
 import pytest
 
+from node.base.protocol.drive_ops import DriveFault
 from tests.fakes.catalog_rows import count_work, write_keys
 from tests.fakes.in_process_cluster import simulate_with
 from tests.fakes.mixed_pools import MixedPools
@@ -96,3 +97,47 @@ def test_versions_of_a_key_are_searched_in_its_own_sets() -> None:
         assert await world.get("k") == b"0"
 
     simulate_with(MixedPools, scenario, codes=CODES)
+
+
+async def prepare_grown(world: MixedPools, weights: tuple[int, ...], keys: list[str]) -> None:
+    world.weights, world.revision = weights, 2
+    world.publish_topology()
+    await world.bucket()
+    write_keys(world, keys)
+    await asyncio.sleep(1)
+
+
+def test_a_page_over_unequal_sets_scans_each_read_quorum_once() -> None:
+    keys = [f"{number:04}" for number in range(1500)]
+
+    async def scenario(world: MixedPools) -> None:
+        await prepare_grown(world, (16, 3, 1), keys)
+        with count_work(world) as work:
+            page = await world.on(1, lambda o, by: o.list_objects("bucket", deadline=by))
+        assert [each.key for each in page.objects] == keys[:1000]
+        assert work.ops["Scan"] == 3 * 3
+        assert work.rows <= 3 * 1200
+
+    simulate_with(MixedPools, scenario, codes=["3+3"] * 3)
+
+
+def test_folders_that_need_several_scans_of_each_set_match_the_model() -> None:
+    keys = [f"{folder:03}{end}" for folder in range(300) for end in ("/a", "/b", "/c/d", "0")]
+
+    async def scenario(world: MixedPools) -> None:
+        await prepare_grown(world, (1, 5, 3), keys)
+        assert await list_folder(world, 250) == sorted(oracle(set(keys), "", "/"))
+
+    simulate_with(MixedPools, scenario, codes=CODES)
+
+
+@pytest.mark.parametrize("failed_slot", range(4))
+def test_a_slot_that_was_not_needed_at_first_completes_the_quorum(failed_slot: int) -> None:
+    async def scenario(world: MixedPools) -> None:
+        await prepare_grown(world, (1,), ["key"])
+        world.list_disks(0)[failed_slot].refuse = lambda op: DriveFault.IO
+        world.power_off(3)
+        assert await world.keys() == ["key"]
+        assert not world.node(1).membership.is_offline(world.names[2])  # it did not wait for that
+
+    simulate_with(MixedPools, scenario, codes=["3+3"])
