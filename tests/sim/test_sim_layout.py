@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import pytest
 
+from node.base.config.drive_reserve import DriveReserve
 from node.base.limits import GIB, MIB
 from node.cluster.layout import steps
 from node.cluster.layout.changes import cancel, remove_drive, remove_nodes, set_code
@@ -103,6 +104,8 @@ def test_nodes_freeze_and_lose_power_at_each_revision(story, seed, monkeypatch):
     options = {"nodes": 1 if story is grow_and_shrink else 3, "workers": 2 if seed % 4 == 3 else 1}
     if story is grow_when_full:
         options["capacity_bytes"] = SMALL_DRIVE_BYTES
+        # The default for such a small drive would be less than a new slot needs.
+        monkeypatch.setattr(DriveReserve, "reserved_bytes", lambda *_: SMALL_DRIVE_BYTES // 2)
     if story is cancel_a_fourth_node:
         monkeypatch.setattr(steps, "MIN_STEP_BYTES", 1)
         monkeypatch.setattr(steps, "STEPS_FOR_ALL_KEYS", 2)

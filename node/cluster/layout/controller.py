@@ -202,7 +202,7 @@ class LayoutController:
             is_known = not each.is_new or self.watch.is_announced(each.index)
             return is_known and all(is_slot_complete(slot, facts) for slot in each.slots)
 
-        return steps.advance(layout, step, is_ready)
+        return steps.advance(layout, facts, step, is_ready)
 
 
 def is_changing(layout: DriveFormat) -> bool:

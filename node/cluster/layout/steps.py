@@ -58,10 +58,13 @@ def choose_step(layout: DriveFormat, facts: Facts) -> Step:
         else:
             possible.append((source, target, each.share))
 
-    def measure_urgency(move: Move) -> float:
+    # Sets that were added for this step come first. Otherwise every change of the fill would add others.
+    prepared = {each.shape for each in layout.sets if each.is_new}
+
+    def measure_urgency(move: Move) -> tuple[bool, float]:
         relieved = set(move[0].drives) - set(move[1].drives)
         fills = (stored[d] / max(facts[d].capacity_bytes, 1) if d in facts else 2 for d in relieved)
-        return max(fills, default=0)
+        return move[1].shape in prepared, max(fills, default=0)
 
     for source, target, wanted in sorted(possible, key=measure_urgency, reverse=True):
         density, changes = _measure_point(layout, facts, source, target)
@@ -126,7 +129,7 @@ def _describe_obstacle(
 
 
 def advance(
-    layout: DriveFormat, step: Step, is_ready: Callable[[LayoutSet], bool]
+    layout: DriveFormat, facts: Facts, step: Step, is_ready: Callable[[LayoutSet], bool]
 ) -> tuple[str, DriveFormat]:
     """Returns the next revision on the way to `step`, with its description, or else what it waits for."""
     if not step.moves:
@@ -141,10 +144,18 @@ def advance(
         return "erasure sets added", add_sets(layout, missing.values())
     for _, target, _ in step.moves:
         if not is_ready(unready := sets[target.shape]):
-            work = "prepared" if unready.is_new else "rebuilt"
-            return f"erasure set {unready.index} is being {work}", layout
+            return _describe_unready(layout, facts, unready), layout
     moves = {(s.index, sets[t.shape].index): share for s, t, share in step.moves}
     return "objects begin to move", begin_step(layout, moves)
+
+
+def _describe_unready(layout: DriveFormat, facts: Facts, unready: LayoutSet) -> str:
+    text = f"erasure set {unready.index} is being {'prepared' if unready.is_new else 'rebuilt'}"
+    for slot in unready.slots:
+        found = facts[slot.drive]
+        if slot.id not in found.slots and found.stored_bytes >= found.capacity_bytes:
+            return f"{text}; if that lasts, free some space on {layout.drives_by_id[slot.drive]}"
+    return text
 
 
 def list_unused_sets(layout: DriveFormat) -> list[int]:

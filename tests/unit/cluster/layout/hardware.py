@@ -102,7 +102,7 @@ class Hardware:
             if not self.layout.plan:
                 return
             reason, layout = steps.advance(
-                self.layout, self.plan(steps.choose_step), lambda _: True
+                self.layout, self.facts, self.plan(steps.choose_step), lambda _: True
             )
             assert layout is not self.layout, reason
             self.commit(replace(layout, former_ranges=None))
