@@ -20,13 +20,14 @@ LAYOUTS = {
 EVENTS = ["restart", "cut_power", "change_password", "boot_before_the_mounts"]
 EVENTS_WITH_PARITY = ["fail_drive", "fail_drive", "boot_without_a_mount"]
 LONG_EVENTS = ["fill_up", "restore_on_new_machines", "outgrow_the_drives", "change_addresses"]
+LAYOUT_EVENTS = ["exchange_a_drive", "change_the_code", "cancel_a_change"]
 # CI divides the long events among the layouts.
 LONG_EVENTS_IN_CI = {
-    "1+0": ["restore_on_new_machines"],
+    "1+0": ["restore_on_new_machines", "cancel_a_change"],
     "1+1": ["replace_every_drive"],
     "2+1": ["swap_mount_points", "outgrow_the_drives"],
-    "2+2": ["fill_up"],
-    "three-nodes": ["change_addresses", "rebuild_on_a_spare"],
+    "2+2": ["fill_up", "exchange_a_drive"],
+    "three-nodes": ["change_addresses", "recover_onto_free_space"],
 }
 
 
@@ -56,9 +57,11 @@ def test_short_life(name):
 @pytest.mark.parametrize("seed", [1, 2, 3])
 @pytest.mark.parametrize("name", LAYOUTS)
 def test_long_life(name, seed):
-    layout, events = LAYOUTS[name], 2 * EVENTS + LONG_EVENTS
+    layout, events = LAYOUTS[name], 2 * EVENTS + LONG_EVENTS + LAYOUT_EVENTS
     if layout.m:
-        events += [*2 * EVENTS_WITH_PARITY, "replace_every_drive", "rebuild_on_a_spare"]
+        events += [*2 * EVENTS_WITH_PARITY, "replace_every_drive", "recover_onto_free_space"]
+    if layout.nodes > 1:
+        events.append("add_and_remove_a_node")
     if layout.drives > 1:
         events.append("swap_mount_points")
     random.Random(f"{name} {seed}").shuffle(events)

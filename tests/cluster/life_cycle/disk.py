@@ -59,4 +59,7 @@ class Disk:
         self.mount()
 
     def shard_files(self):
-        return {file.name for file in self.path.glob("shards/*/*")}
+        return {
+            file.name
+            for file in (*self.path.glob("shards/*/*"), *self.path.glob("slots/*/shards/*/*"))
+        }

@@ -30,6 +30,7 @@ class Installation(Servers):
         self.processes, self.clients, self._bays = {}, {}, itertools.count(1)
         places = itertools.product(self.nodes, range(layout.drives))
         self.disks = [self.mount_new_disk(node, rng.randint(80, 120)) for node, _ in places]
+        self.added = []  # disks that no command line or volume list names
         self.start_nodes(self.nodes, "ready/write")
 
     def mount_new_disk(self, node, mib):
@@ -90,7 +91,9 @@ class Installation(Servers):
             stop(self.processes[node])
 
     def cut_power(self, nodes):
-        disks = [disk for disk in self.disks if disk.works and self.node_of(disk) in nodes]
+        disks = [
+            disk for disk in self.disks + self.added if disk.works and self.node_of(disk) in nodes
+        ]
         for disk in disks:
             disk.cut_power()
         for node in nodes:

@@ -1,13 +1,16 @@
 """The events in an owner's life, and the comparison of `holdfast status` with reality after each step."""
 
 import contextlib
+import json
 import random
 import time
 from collections import Counter
 
+from tests.cluster.growing_nodes import PlainNode
 from tests.servers.process import free_port, until
 
 from .contents import Contents, Refused
+from .disk import Disk
 from .installation import Installation
 
 MIB = 1 << 20
@@ -183,22 +186,106 @@ class Owner(contextlib.ExitStack):
         self.site.ports = [free_port(3) for _ in self.site.nodes]
         self.restart()
 
-    def _add_successor(self, disk, extra_mib=0):
-        site = self.site
-        new = site.mount_new_disk(site.node_of(disk), disk.mib + extra_mib)
-        site.command("drive", "add", site.name_of(new), "--yes", "--wait")
-        site.disks[site.disks.index(disk)] = new
+    # ---- changes of the layout; each event ends with as many drives and nodes as it began with ----
+    def _change(self, *words):
+        self.site.command(*words, "--yes", "--wait")
 
-    def _remove(self, disk, *options):
-        self.site.command("drive", "remove", self.site.name_of(disk), "--yes", "--wait", *options)
-        disk.unmount()
+    def _read_layout(self):
+        return json.loads(self.site.command("layout", "--json"))
 
-    def rebuild_on_a_spare(self):
+    def _list_used_paths(self):
+        drives = (drive for node in self._read_layout()["nodes"] for drive in node["drives"])
+        return {drive["path"] for drive in drives if drive["sets"]}
+
+    def _add_beside(self, disk, extra_mib=0):
+        new = self.site.mount_new_disk(self.site.node_of(disk), disk.mib + extra_mib)
+        self.site.added.append(new)
+        self.site.command("drive", "add", self.site.name_of(new), "--yes")
+        return new
+
+    def _add_one_drive(self):
+        """Returns the smallest drive, and a larger one that is added to its node."""
         self.repair()
-        self._add_successor(disk := self.rng.choice(self.working))
-        self._fail(disk)
+        old = min(self.working, key=lambda disk: disk.mib)
+        return old, self._add_beside(old, 20)
+
+    def _remove(self, old, successor, *options):
+        self._change("drive", "remove", self.site.name_of(old), *options)
+        self._take_out(old, successor)
+
+    def _take_out(self, old, successor):
+        old.unmount()
+        self.site.added.remove(successor)
+        self.site.disks[self.site.disks.index(old)] = successor
+
+    def exchange_a_drive(self):
+        """The power fails while the old drive is being emptied."""
+        old, new = self._add_one_drive()
+        self.site.command("layout", "--wait")
+        assert (str(new.path) in self._list_used_paths()) == bool(self.layout.m)
+        self.check_everything()
+        self.site.command("drive", "remove", self.site.name_of(old), "--yes")
+        self.write()
+        self.cut_power()
+        self.site.command("layout", "--wait")
+        self._take_out(old, new)
+        self._wait_until_healthy()
+
+    def recover_onto_free_space(self):
+        old, new = self._add_one_drive()
+        self.site.command("layout", "--wait")
+        assert str(old.path) in self._list_used_paths()
+        self._fail(old)
         eventually(self._check_claims_of_one_failure)
-        self._remove(disk, "--lost")
+        self._remove(old, new, "--lost")
+        self._wait_until_healthy()
+
+    def _widen_code(self, *options):
+        code = f"{self.layout.k + 1}+{self.layout.m}" if self.layout.m else "1+1"
+        self.site.command("layout", "set", code, "--yes", "--weaker", *options)
+        assert self._read_layout()["summary"]["codes"] == [code]
+        self.write()
+        self.contents.check(0)
+
+    def change_the_code(self):
+        old, new = self._add_one_drive()
+        self._widen_code("--wait")
+        code = f"{self.layout.k}+{self.layout.m}"
+        self.site.command("layout", "set", code, "--yes", "--weaker")
+        self._remove(old, new)
+        self._wait_until_healthy()
+
+    def cancel_a_change(self):
+        """The pause keeps the change from ending, so that it is cancelled during a step."""
+        self.repair()
+        used = self._list_used_paths()
+        self.site.command("jobs", "pause", "rebalance")
+        new = self._add_beside(self.rng.choice(self.working))
+        self._widen_code()
+        until("the step", lambda: self._read_layout()["move"], step_s=0.5)
+        self.write()
+        self.site.command("layout", "cancel", "--yes", "--weaker")
+        self.site.command("jobs", "resume", "rebalance")
+        self.site.command("layout", "--wait")
+        assert self._list_used_paths() == used
+        self._change("drive", "remove", self.site.name_of(new))
+        new.unmount()
+        self._wait_until_healthy()
+
+    def add_and_remove_a_node(self):
+        self.repair()
+        site = self.site
+        node = PlainNode(site, f"guest{self.rng.getrandbits(16)}")
+        del node.env["HOLDFAST_DRIVE_RESERVE"]
+        site.callback(Disk(node.path, 120).unmount)
+        node.start("--join", json.loads(site.command("node", "invite", "--json"))["token"])
+        until("the node's drive", lambda: str(node.path) in site.command("layout", "--json"))
+        site.command("layout", "--wait")
+        assert str(node.path) in self._list_used_paths()
+        self.write()
+        self.check_everything()
+        self._change("node", "remove", node.address, "--weaker")
+        node.stop()
         self._wait_until_healthy()
 
     def _check_claims_of_one_failure(self):
@@ -211,10 +298,12 @@ class Owner(contextlib.ExitStack):
         count, old = 0, list(self.site.disks)
         while self._put_succeeds(f"filler{count}", 4 * MIB):
             count += 1
+        successors = [self._add_beside(disk, 80) for disk in old]
         for disk in old:
-            self._add_successor(disk, 80)
-        for disk in old:
-            self._remove(disk)
+            self.site.command("drive", "remove", self.site.name_of(disk), "--yes")
+        self.site.command("layout", "--wait")
+        for disk, successor in zip(old, successors, strict=True):
+            self._take_out(disk, successor)
         self.contents.check(0)
         for number in range(count + 1):
             self.contents.delete("plain", f"filler{number}")
