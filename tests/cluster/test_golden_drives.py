@@ -191,3 +191,19 @@ def test_finalizing_starts_the_layout_and_moves_no_shard(
 
 def test_every_object_has_all_its_shards(world: DevCluster) -> None:
     world.wait_repaired(90)
+
+
+@pytest.mark.full
+def test_one_added_drive_gets_data(world: DevCluster, manifest: dict[str, Any]) -> None:
+    world.command("upgrade", "finalize", "--yes")
+    seen, new = take_snapshot(world, manifest["keys"]), world.dir / "added"
+    new.mkdir()
+    node = "" if len(world.members) == 1 else world.name(1)
+    world.command("drive", "add", f"{node}{new}", "--yes", "--wait")
+    if manifest.get("serve"):
+        world.command("layout", "set", "1+1", "--yes", "--wait")
+    else:  # on one file system, a further drive need not add capacity
+        world.command("drive", "remove", f"{node}{world.drive(1, 1)}", "--yes", "--wait")
+    assert any(new.glob("slots/*/shards/*/*"))
+    assert diff_snapshots(seen, take_snapshot(world, manifest["keys"])) == []
+    world.wait_repaired(90)

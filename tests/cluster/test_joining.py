@@ -45,7 +45,7 @@ def test_token_admits_one_machine_over_tls() -> None:
 
         (file := servers.dir / "token").write_bytes(f"{token}\r\n".encode("utf-16"))
         second.start(HOLDFAST_JOIN_FILE=file)
-        until("the spare", lambda: first.read_layout().drives_of(second.address))
+        until("its drive", lambda: first.read_layout().drives_of(second.address))
         assert "already used" in run_refused(third, "--join", token)
         assert "already is" in second.command("secrets", "separate", second.path)
 

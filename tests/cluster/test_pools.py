@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from node.base.config.feature_levels import NEWEST
+from node.cluster.drives.format_file import VERSION
 
 from .dev_cluster import DevCluster
 from .ledger_client import LedgerClient
@@ -19,10 +20,15 @@ pytestmark = [pytest.mark.light, pytest.mark.timeout(900)]
 LOAD = ("--failover", "--rate", "10")
 
 
+@pytest.fixture(params=[1, pytest.param(NEWEST, marks=pytest.mark.full)])
+def level(request: pytest.FixtureRequest) -> int:
+    """The cluster's first feature level. At 1, its format knows no pools, and the upgrade is never finalized."""
+    return request.param
+
+
 @pytest.fixture
-def world() -> Iterator[DevCluster]:
-    """Starts at feature level 1, whose drives have a format that knows no pools."""
-    with DevCluster(nodes=3, drives=2, pools=2, HOLDFAST_FEATURE_LEVEL="1") as world:
+def world(level: int) -> Iterator[DevCluster]:
+    with DevCluster(nodes=3, drives=2, pools=2, HOLDFAST_FEATURE_LEVEL=str(level)) as world:
         yield world
 
 
@@ -45,25 +51,27 @@ def formats(world: DevCluster, nodes: range) -> set[int]:
     }
 
 
-def test_pool_is_added_drained_and_removed_under_load(world: DevCluster, tmp_path: Path) -> None:
+def test_pool_is_added_drained_and_removed_under_load(
+    world: DevCluster, level: int, tmp_path: Path
+) -> None:
     old, new = world.pool(1), world.pool(2)
     world.client(1).create_bucket(Bucket="ledger")
     first = LedgerClient(world, tmp_path / "first", *old)
     first.start(*LOAD)
     first.wait_for_writes(30)
-    assert pools(world, 2)["feature_level"] == 1
+    assert pools(world, 2)["feature_level"] == level
     world.settings, world.listed_pools = {}, 2
     for node in new:
         world.start(node)
     roll(world, old)
     world.wait_ready(*new, what="live")
     world.until(lambda: pools(world, 1)["feature_level"] == NEWEST, "the new feature level")
-    assert formats(world, old) == {1}
+    assert formats(world, old) == {1 if level == 1 else VERSION}
     world.command("pool", "add")
     world.wait_ready(*new)
     world.until(lambda: not pools(world, 4)["change"], "objects to have moved", 300, step_s=1)
     assert [pool["state"] for pool in pools(world, 4)["pools"]] == ["active", "active"]
-    assert formats(world, range(1, 7)) == {2}
+    assert formats(world, range(1, 7)) == {2 if level == 1 else VERSION}
     result = first.stop()
     assert result["ok"]["put"] > 100
     # Move all objects to the new nodes while clients use them.

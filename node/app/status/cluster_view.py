@@ -377,7 +377,10 @@ class ClusterAdminService:
         self, name: str, request: ReadinessRequest | StopNodeRequest, deadline: float
     ) -> models.NodeReadiness:
         node = self._node
-        if name == node.core.settings.node:
+        settings = node.core.settings
+        # A pod's stop hook knows only its address, which differs from its id if it has joined twice.
+        is_own_address = name == settings.configured_address and name not in node.core.node_names
+        if name == settings.node or (name and is_own_address):
             report = await safe_shutdown.handle_readiness_or_stop_request(
                 node, request, deadline=deadline
             )
