@@ -48,7 +48,9 @@ class CheckingClient(threading.Thread):
     `history` has the acknowledged versions of each key, oldest first, as (version id, data or None for a delete).
     """
 
-    def __init__(self, s3: Any, bucket: str, prefix: str, keys: int = 8) -> None:
+    def __init__(
+        self, s3: Any, bucket: str, prefix: str, keys: int = 8, pause_s: float = 0.1
+    ) -> None:
         super().__init__(daemon=True)
         self.s3, self.bucket, self.prefix = s3, bucket, prefix
         self.history: dict[str, list[tuple[str, bytes | None]]] = {
@@ -58,11 +60,12 @@ class CheckingClient(threading.Thread):
         self.failure: Exception | None = None
         self.stopping = threading.Event()
         self.pause = threading.Lock()  # no request runs while another thread holds it
+        self._pause_s = pause_s
         self._random = random.Random(bucket + prefix)
 
     def run(self) -> None:
         try:
-            while not self.stopping.wait(0.1):
+            while not self.stopping.wait(self._pause_s):
                 with self.pause:
                     self.send_request()
         except Exception as error:
