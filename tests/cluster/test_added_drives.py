@@ -65,7 +65,7 @@ def test_node_moves_off_its_only_listed_drive(servers: Servers) -> None:
     servers.wait(node.name, node.process, lambda: not is_in_use(first))
     assert node.s3.get_object(Bucket="bucket", Key="key")["Body"].read() == body
     assert f'holdfast_drive_state{{drive="{first}"' not in node.metrics()
-    assert "Traceback" not in node.log() and (second / "journal").is_dir()
+    assert "Traceback" not in node.log() and any(second.glob("slots/*/journal"))
 
     node.restart()
     assert node.s3.get_object(Bucket="bucket", Key="key")["Body"].read() == body

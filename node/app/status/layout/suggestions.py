@@ -6,6 +6,7 @@ import dataclasses
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
+from erasure.geometry import Geometry
 from erasure.planning.capacity import compute_capacity_bound
 from erasure.planning.model import Drive
 from erasure.planning.spread import list_options
@@ -34,27 +35,37 @@ def suggest_codes(layout: DriveFormat, drives: Sequence[DriveReport]) -> tuple[s
         return suggest_spreading(layout, drives)
     size, tolerance = format_size(best.usable_bytes), describe_tolerance(best)
     line = f"`holdfast layout set {best.codes[0]}` gives {size}, and tolerates {tolerance}"
-    is_same = best.codes == assess(layout, facts).codes
-    return (line,) if is_same else (*suggest_spreading(layout, drives), line)
+    command = f"set {best.codes[0]}`"
+    return *(each for each in suggest_spreading(layout, drives) if command not in each), line
 
 
 def suggest_spreading(layout: DriveFormat, drives: Sequence[DriveReport]) -> tuple[str, ...]:
-    """Notes if the present code could hold much more, as in a new cluster on unequal drives."""
+    """Notes if the drives could hold much more, as in a new cluster on unequal drives."""
     facts, now = derive_facts(drives), summarize(layout, drives)
     wanted_bytes = now.capacity_bytes * _MUCH_MORE
-    if not layout.planned_drives <= facts.keys():
+    if now.codes[1:] or not layout.planned_drives <= facts.keys():
         return ()
-    with suppress(ClientError):
-        code = planning.require_one_code(layout)
-        if planning.choose_for_code(layout, facts, code)[1].bound_bytes > wanted_bytes:
+    for code in _list_similar_codes(layout.final_plan[0].geometry):
+        with suppress(ClientError):
+            if planning.choose_for_code(layout, facts, code)[1].bound_bytes <= wanted_bytes:
+                continue
             planned = planning.plan_code(layout, facts, code)
-            size_bytes = assess(planned, facts).usable_bytes
-            if size_bytes > wanted_bytes and not is_weaker(planned, layout):
-                return (
-                    f"`holdfast layout set {now.codes[0]}` uses the drives by their size, and raises the "
-                    f"capacity from {format_size(now.capacity_bytes)} to {format_size(size_bytes)}",
-                )
+            found = assess(planned, facts)
+            cost = f", but tolerates only {describe_tolerance(found)}"
+            line = (
+                f"`holdfast layout set {found.codes[0]}` uses the drives by their size, and raises the "
+                f"capacity from {format_size(now.capacity_bytes)} to {format_size(found.usable_bytes)}"
+                f"{cost if is_weaker(planned, layout) else ''}"
+            )
+            return (line,) if found.usable_bytes > now.capacity_bytes else ()
     return ()
+
+
+def _list_similar_codes(code: Geometry) -> Iterator[Geometry]:
+    """Yields it, and narrower ones with no less overhead. A set that spans all drives cannot favor the large ones."""
+    for n in range(code.n, 1, -1):
+        if n <= 2 * (k := n * code.k // code.n):
+            yield Geometry(k=k, n=n)
 
 
 def suggest_addition(layout: DriveFormat, facts: Facts) -> Iterator[str]:

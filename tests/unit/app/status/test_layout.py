@@ -141,6 +141,14 @@ def test_advice_names_what_adds_capacity() -> None:
         assert place in line
 
 
+def test_one_set_of_unequal_drives_is_told_of_a_narrower_code() -> None:
+    ids = (B0, B1, C0, C1)
+    layout = set_plan(LAYOUT, (PlannedSet(drives=ids, parity=2, share=POINTS),))
+    assert not suggestions.suggest_spreading(layout, list(map(report, ids)))
+    (line,) = suggestions.suggest_spreading(layout, list(map(report, ids, (TB, 4 * TB) * 2)))
+    assert "layout set 1+1" in line and "tolerates only 1 failed drive" in line
+
+
 def test_polling_plans_once_for_each_state() -> None:
     async def poll() -> list[str]:
         cache = CachedResult(InlineCpu(), SimpleNamespace(monotonic=lambda: 0.0), "")
