@@ -35,8 +35,8 @@ from node.cluster.quorum.cluster import SetMember
 from node.cluster.quorum.fan_out import FanOut
 from node.cluster.rpc.methods import RpcMethod
 from node.cluster.rpc.server import CallContext, Handler
+from node.cluster.state.heartbeat_fields import nodes_below_feature_level
 from node.cluster.state.lock_server import LOCKS_RECOVERING
-from node.cluster.state.pools import nodes_below_feature_level
 from node.cluster.state.topology import Topology
 from node.migration.service import MigrationService
 from node.runtime.observe.log import get_logger

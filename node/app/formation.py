@@ -13,7 +13,7 @@ from node.cluster.rpc.methods import RpcMethod
 from node.cluster.rpc.server import CallContext
 from node.cluster.state.bootstrap import ClusterBootstrap
 from node.cluster.state.bootstrap_rpc import ClusterHandshake, RpcFormatFileClient
-from node.cluster.state.pools import LEVEL
+from node.cluster.state.heartbeat_fields import LEVEL
 from node.cluster.state.rollback_check import RollbackCheck
 from node.cluster.state.upgrade import UpgradeFinalizer
 from node.runtime.observe.log import get_logger

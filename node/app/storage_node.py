@@ -55,8 +55,8 @@ from node.cluster.rpc.client import LinkFailure
 from node.cluster.rpc.methods import RpcMethod
 from node.cluster.rpc.probes import is_probe
 from node.cluster.rpc.server import CallContext
+from node.cluster.state.heartbeat_fields import LEVEL, LISTED, NEWEST_LEVEL
 from node.cluster.state.peer_directory import PeerDirectory, PeerTable
-from node.cluster.state.pools import LEVEL, LISTED, NEWEST_LEVEL
 from node.cluster.state.topology import build_topology
 from node.runtime.interfaces import InboundPeerStream
 from node.runtime.observe.alerts import AlertMonitor

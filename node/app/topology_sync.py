@@ -10,7 +10,7 @@ from node.app.siblings import Siblings
 from node.base.errors import HoldfastError
 from node.base.limits import GIB, HANDSHAKE_REQUEST_TIMEOUT_S
 from node.cluster.quorum.cluster import VIEW
-from node.cluster.state.pools import CAPACITY, FREE, REVISION
+from node.cluster.state.heartbeat_fields import CAPACITY, FREE, REVISION
 from node.runtime.system.scheduling import align_delay_to_tick
 
 REVISION_INTERVAL_S = 0.2  # between checks for a peer with a newer topology

@@ -50,8 +50,8 @@ from node.cluster.quorum.cluster import CLIENTS
 from node.cluster.quorum.epoch_cache import EpochCache
 from node.cluster.rpc.errors import PeerRefused
 from node.cluster.rpc.methods import DATA_LANES, LANES
+from node.cluster.state.heartbeat_fields import LEVEL
 from node.cluster.state.node_identity import choose_peer_listen
-from node.cluster.state.pools import LEVEL
 from node.cluster.state.topology import build_topology
 from node.runtime.network.name_resolver import RESOLVER
 from node.runtime.observe.log import recent

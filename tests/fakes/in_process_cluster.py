@@ -43,8 +43,8 @@ from node.cluster.quorum.epoch_cache import EpochCache
 from node.cluster.rpc.methods import RpcMethod
 from node.cluster.rpc.server import CallContext
 from node.cluster.shards.upload_bodies import BytesBody
+from node.cluster.state.heartbeat_fields import LEVEL
 from node.cluster.state.membership import PeerStatus
-from node.cluster.state.pools import LEVEL
 from node.cluster.state.topology import DriveSlot, ErasureSet, Topology
 from node.runtime.guard.guard import Guard
 from node.runtime.guard.policy import PEER_METHODS

@@ -11,7 +11,7 @@ from iam.errors import AuthError
 from node.base import limits
 from node.base.config.feature_levels import SCALE
 from node.base.protocol import drive_ops
-from node.cluster.state.pools import LEVEL
+from node.cluster.state.heartbeat_fields import LEVEL
 from node.services.identity import directory_log
 from node.services.identity.directory_log import segment_name
 from tests.sim.world import SimulatedCluster, simulate

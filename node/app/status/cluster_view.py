@@ -47,7 +47,7 @@ from node.base.errors import Unavailable
 from node.base.limits import ADMIN_PAGE, LOCK_ATTEMPT_S
 from node.base.model.buckets import BucketUsage
 from node.cluster.quorum.fan_out import FanOut
-from node.cluster.state.pools import LEVEL
+from node.cluster.state.heartbeat_fields import LEVEL
 from node.cluster.state.unfinalized_pools import UnfinalizedPools
 from node.runtime.observe.ring_buffers import RecordPage, TracedRequest
 

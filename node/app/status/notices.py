@@ -6,8 +6,8 @@ from collections.abc import Iterable, Mapping
 
 from node.app.status.interfaces import NodeStatusSource
 from node.cluster.drives.startup_classification import find_node_replacements
+from node.cluster.state.heartbeat_fields import LISTED
 from node.cluster.state.membership import PeerStatus
-from node.cluster.state.pools import LISTED
 
 
 def collect_operator_notices(

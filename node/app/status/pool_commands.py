@@ -17,8 +17,8 @@ from node.cluster.layout import pools
 from node.cluster.layout.assessment import DriveFacts, assess
 from node.cluster.state import pool_checks
 from node.cluster.state.format_files import MultiDriveFormatClient
+from node.cluster.state.heartbeat_fields import LEVEL
 from node.cluster.state.node_identity import find_member_at
-from node.cluster.state.pools import LEVEL
 
 
 class PoolCommands:

@@ -356,7 +356,8 @@ def _resolve_node_name(
 def _list_admitting_nodes(
     volumes: tuple[Volume, ...], node: str | None, parsed: dict[str, Any], problems: list[str]
 ) -> tuple[str, ...]:
-    if (number := parsed["join_pool"]) is None or node is None:
+    number: int | None = parsed["join_pool"]
+    if number is None or node is None:
         return ()
     *pools, own = group_into_pools(volumes)
     if own.nodes != (node,) or number > len(pools) or not parsed["cluster_secret"]:

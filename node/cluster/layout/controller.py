@@ -30,7 +30,7 @@ from node.cluster.layout.changes import use_new_drives
 from node.cluster.layout.drive_watch import DriveWatch
 from node.cluster.quorum.cluster import Cluster
 from node.cluster.state.bootstrap import ClusterBootstrap
-from node.cluster.state.pools import REVISION
+from node.cluster.state.heartbeat_fields import REVISION
 from node.runtime.interfaces import CpuExecutor
 from node.runtime.observe.log import get_logger
 

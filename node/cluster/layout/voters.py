@@ -16,9 +16,9 @@ from node.base.limits import LOCK_LEASE_S
 from node.cluster.drives.format_file import DriveFormat
 from node.cluster.drives.members import MemberState
 from node.cluster.layout.agreement import LayoutAgreement
+from node.cluster.state.heartbeat_fields import REVISION
 from node.cluster.state.lock_server import LOCKS_RECOVERING, VOTERS_SETTLED, LockServer
 from node.cluster.state.membership import Membership, PeerStatus
-from node.cluster.state.pools import REVISION
 from node.runtime.interfaces import Clock
 from node.runtime.observe.log import Log
 

@@ -29,8 +29,8 @@ from node.cluster.quorum.local_member import LocalSetMember
 from node.cluster.quorum.old_views import OldViews
 from node.cluster.rpc.client import PeerClient
 from node.cluster.rpc.methods import RpcMethod
+from node.cluster.state.heartbeat_fields import LEVEL
 from node.cluster.state.membership import Membership
-from node.cluster.state.pools import LEVEL
 from node.cluster.state.topology import ErasureSet, Stamp, Topology
 from node.runtime.guard.backpressure import Backpressure
 from node.runtime.interfaces import Clock

@@ -35,9 +35,15 @@ from node.cluster.drives.startup_classification import find_node_replacements
 from node.cluster.state import pool_checks
 from node.cluster.state.bootstrap import ClusterBootstrap
 from node.cluster.state.format_files import FormatFileClient
+from node.cluster.state.heartbeat_fields import (
+    CAPACITY,
+    FREE,
+    LISTED,
+    REVISION,
+    nodes_below_feature_level,
+)
 from node.cluster.state.lock_server import LOCKS_RECOVERING
 from node.cluster.state.membership import Membership, PeerStatus
-from node.cluster.state.pools import CAPACITY, FREE, LISTED, REVISION, nodes_below_feature_level
 from node.runtime.interfaces import Clock, Rng
 from node.runtime.observe.log import Log
 

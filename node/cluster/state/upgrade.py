@@ -29,8 +29,8 @@ from node.cluster.drives.dispatcher import DriveDispatcher
 from node.cluster.drives.monitored_drive import DriveState, LocalDriveStatus
 from node.cluster.drives.startup_classification import find_node_replacements
 from node.cluster.state.bootstrap import ClusterBootstrap
+from node.cluster.state.heartbeat_fields import LEVEL
 from node.cluster.state.membership import Membership
-from node.cluster.state.pools import LEVEL
 from node.runtime.interfaces import Clock
 from node.runtime.observe.log import Log
 

@@ -12,9 +12,9 @@ from node.base.config.volumes import volume_list_hash
 from node.base.errors import Unavailable
 from node.cluster.drives.format_file import DriveFormat
 from node.cluster.state.bootstrap import ClusterBootstrap
+from node.cluster.state.heartbeat_fields import CAPACITY, FREE, LEVEL, LISTED, REVISION
 from node.cluster.state.lock_server import LOCKS_RECOVERING
 from node.cluster.state.membership import PeerState, PeerStatus
-from node.cluster.state.pools import CAPACITY, FREE, LEVEL, LISTED, REVISION
 from node.cluster.state.topology import Topology, build_topology
 from node.cluster.state.unfinalized_pools import UnfinalizedPools
 from tests.fakes.virtual_time import SeededRng

@@ -9,7 +9,7 @@ from node.base.errors import CodedError
 from node.base.model.checksums import ALGORITHMS
 from node.base.model.objects import NewObjectMetadata
 from node.cluster.shards.upload_bodies import BytesBody
-from node.cluster.state.pools import LEVEL
+from node.cluster.state.heartbeat_fields import LEVEL
 from tests.fakes.checksums import checksum
 from tests.fakes.in_process_cluster import InProcessCluster
 from tests.fakes.virtual_time import run_virtual

@@ -12,7 +12,7 @@ from node.base.errors import QuorumLost
 from node.base.limits import MIB, REPAIR_INTERVAL_S, RESOLVE_AFTER_S
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
-from node.cluster.state.pools import LEVEL
+from node.cluster.state.heartbeat_fields import LEVEL
 from node.services.repair import completion_check, in_doubt_resolver, shard_count
 from node.services.repair.queue import drain as queue
 from node.services.repair.scan import scanner as redundancy_scan

@@ -17,7 +17,7 @@ from node.base.protocol import record as records
 from node.base.protocol.drive_ops import DriveFault
 from node.base.protocol.register import EntryRow, KeyRegister, RegisterEntry
 from node.cluster.shards.upload_bodies import BytesBody
-from node.cluster.state.pools import LEVEL
+from node.cluster.state.heartbeat_fields import LEVEL
 from node.services.repair.tombstones.ranges import COLLECT_PAGE
 from tests.fakes.in_process_cluster import InProcessCluster, simulate
 from tests.unit.services.repair.tombstone_collection import (
