@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
+
 from erasure.frame import verify_frames
 from erasure.stripe import StripeLayout
-from node.base.limits import REPAIR_DEADLINE_S
+from node.base.limits import MIB, REPAIR_DEADLINE_S
 from node.base.protocol import drive_ops
 from node.base.protocol.record import Part
 from node.cluster.quorum.cluster import Cluster
 from node.cluster.quorum.lookup import LookupResult
 from node.cluster.quorum.slot_requests import run_ops_awaiting_slow_drives
+
+PIECE_BYTES = 8 * MIB  # a drive cannot read a whole large file within the timeout of one request
 
 
 async def verify_version(
@@ -24,14 +28,38 @@ async def verify_version(
     intact, damaged_by_part = set(found.holders), []
     for part in found.record.parts:
         if part.size:
-            deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S
-            good, damaged = await verify_part(
-                cluster, found, part, trusted=trusted, deadline=deadline
-            )
+            good, damaged = await _verify_in_pieces(cluster, found, part, trusted)
             intact &= good
             damaged_by_part.append(damaged)
     damaged = set.intersection(*damaged_by_part) if damaged_by_part else set()
     return intact, damaged | (found.responses.keys() - found.holders)
+
+
+async def _verify_in_pieces(
+    cluster: Cluster, found: LookupResult, part: Part, trusted: frozenset[int]
+) -> tuple[set[int], set[int]]:
+    assert found.record is not None
+    size = StripeLayout(part.size, found.record.k, part.stripe_bytes).shard_file_bytes
+    unread = trusted if found.record.inline or size <= PIECE_BYTES else found.holders
+    deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S
+    intact, damaged = await verify_part(cluster, found, part, trusted=unread, deadline=deadline)
+    blocks = dict.fromkeys((intact & unread) - trusted, 0)
+    while blocks:
+        scans = {
+            slot: (drive_ops.ShardScan(part.data_id, size, block, PIECE_BYTES),)
+            for slot, block in blocks.items()
+        }
+        deadline = cluster.clock.monotonic() + REPAIR_DEADLINE_S
+        replies = await run_ops_awaiting_slow_drives(cluster, found.view, scans, deadline=deadline)
+        following = {
+            slot: reply.next_block
+            for slot, (reply,) in replies.items()
+            if isinstance(reply, drive_ops.ShardScanProgress)
+        }
+        intact -= blocks.keys() - following.keys()
+        damaged |= _find_damaged_slots(replies)
+        blocks = {slot: block for slot, block in following.items() if block}
+    return intact, damaged
 
 
 async def verify_part(
@@ -60,10 +88,13 @@ async def verify_part(
     }
     answers = await run_ops_awaiting_slow_drives(cluster, view, checks, deadline=deadline)
     intact = {slot for slot, (reply,) in answers.items() if isinstance(reply, drive_ops.ByteCount)}
-    damaged = {
+    return intact, _find_damaged_slots(answers)
+
+
+def _find_damaged_slots(replies: Mapping[int, Sequence[drive_ops.Reply]]) -> set[int]:
+    return {
         slot
-        for slot, (reply,) in answers.items()
+        for slot, (reply,) in replies.items()
         if isinstance(reply, drive_ops.Failed)
         and reply.fault in (drive_ops.DriveFault.CORRUPT, drive_ops.DriveFault.NOT_FOUND)
     }
-    return intact, damaged

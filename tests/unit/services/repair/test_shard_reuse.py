@@ -16,6 +16,7 @@ from node.base.model.objects import NewObjectMetadata
 from node.base.protocol import drive_ops
 from node.cluster.shards.upload_bodies import BytesBody
 from node.services.jobs.step import Step
+from node.services.repair import verify
 from tests.fakes.in_process_cluster import make_data, simulate_with
 from tests.fakes.memory_drive import MemoryDisk
 from tests.unit.services.object_jobs.move_ranges import move_range
@@ -176,6 +177,23 @@ def test_damage_is_repaired_before_the_old_copy_is_deleted(when: str) -> None:
             source.files.update(intact)
         await move(world)
         assert world.count_intact_shards(1, "k") == 4
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("is_corrupt", [False, True])
+def test_file_that_is_too_large_for_one_request_is_verified(is_corrupt: bool, monkeypatch) -> None:
+    monkeypatch.setattr(verify, "PIECE_BYTES", MIB // 2)
+
+    async def scenario(world: OverlappingSets) -> None:
+        world.set_weights(0, 1)
+        await world.on(1, lambda *_: relocate(world))
+        disk, used = world.slot(1, "1b"), watch(world)
+        disk.refuse = lambda op: drive_ops.DriveFault.IO if getattr(op, "deep", False) else None
+        if is_corrupt:
+            corrupt(disk)
+        await move(world)
+        assert world.count_intact_shards(1, "k") == 4 and bool(used["write"]) == is_corrupt
 
     simulate(scenario)
 
