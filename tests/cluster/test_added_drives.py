@@ -58,6 +58,7 @@ def test_node_moves_off_its_only_listed_drive(servers: Servers) -> None:
     assert not os.listdir(second)
 
     assert "same disk" in node.command("drive", "add", second, "--yes")
+    assert "on one disk" in node.command("layout", "set", "1+1", "--dry-run")
     servers.wait(node.name, node.process, (second / "identity").exists)
     assert (second / "holdfast.env").read_bytes() == (first / "holdfast.env").read_bytes()
     assert str(second) not in node.command("heal", "scrub")

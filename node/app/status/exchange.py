@@ -69,7 +69,7 @@ class StatusExchange:
     def __init__(self, node: NodeStatusSource) -> None:
         self._node, self._core = node, node.core
         self.local = LocalReporter(node)
-        self.new_drives = NewDriveHandler(node)
+        self.new_drives = NewDriveHandler(node, self.local)
         self.cached: dict[str, tuple[float, NodeReport]] = {}
         self._repaired: list[tuple[float, int]] = []  # samples for the rate
         self._polled_at = self._viewed_at = -STATUS_REPORT_IDLE_INTERVAL_S

@@ -7,6 +7,7 @@ its request until the result is there.
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from itertools import combinations
 from pathlib import Path
 
@@ -14,12 +15,14 @@ import msgspec
 
 from node.app.status.admin_messages import NewDrivesRequest
 from node.app.status.interfaces import NodeStatusSource
+from node.app.status.local_report import LocalReporter
 from node.app.status.reports import DriveReport
 from node.base.errors import ClientError, HoldfastError, Shed
 from node.base.limits import LAYOUT_REQUEST_TIMEOUT_S
 from node.runtime.system.folder_inspection import DriveInspection
 
 _RESPONSE_WAIT_S = 0.5
+_LOCATE_TIMEOUT_S = 2.0
 _MAX_REQUESTS = 16
 
 
@@ -29,8 +32,8 @@ class NewDrive(msgspec.Struct, array_like=True, frozen=True):
 
 
 class NewDriveHandler:
-    def __init__(self, node: NodeStatusSource) -> None:
-        self._node = node
+    def __init__(self, node: NodeStatusSource, reporter: LocalReporter) -> None:
+        self._node, self._reporter = node, reporter
         self._tasks: dict[NewDrivesRequest, asyncio.Task[list[NewDrive] | HoldfastError]] = {}
 
     async def handle_request(self, request: NewDrivesRequest) -> list[NewDrive] | None:
@@ -56,6 +59,9 @@ class NewDriveHandler:
                 return await self._inspect(request.paths)
             for path in request.paths:
                 await self._node.formation.drives.add(path, deadline=deadline)
+            # Otherwise the next plan would count a shared file system twice.
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._reporter.locate_drives(), _LOCATE_TIMEOUT_S)
         except HoldfastError as error:
             return error
         return []

@@ -65,7 +65,7 @@ _JOBS = (
     JobSpec("migration", 1.0, DAY_S, share=25, label="migrate",
             description="Copies buckets from other servers."),
     JobSpec("rebalance", 0.5, DAY_S, share=20, label="move",
-            description="Moves objects between pools."),
+            description="Moves objects between sets."),
     JobSpec("lifecycle", 3.0, DAY_S, share=20,
             description="Applies lifecycle rules."),
     JobSpec("cold-storage", 3.0, DAY_S, share=10, unit="objects", label="cold",
