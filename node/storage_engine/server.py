@@ -39,6 +39,7 @@ from node.storage_engine.store import DriveStore, ReplyChannel
 
 DRIVE_ID_BYTES = 16
 NO_DRIVE = bytes(DRIVE_ID_BYTES)
+MAX_DEFERRED_CALLS = 64
 _CHANGING_OPS = frozenset(
     {
         drive_ops.FormatWrite,
@@ -73,7 +74,7 @@ class DriveServer:
         self.stores: dict[bytes, DriveStore] = {}  # by slot id
         self._batch: dict[DriveStore, list[EncodedReply]] = {}  # the replies that wait for a sync
         self._is_reconciling = False
-        self._deferred: list[Message] = []  # until that ends; callers limit their calls
+        self._deferred: list[Message] = []  # until that ends
         self._failed_slot = b""
         self._closed: DriveError = DriveError(DriveFault.UNFORMATTED)  # why the store is not open
         self.condemned: DriveError | None = None
@@ -129,7 +130,7 @@ class DriveServer:
                 if result is not None:
                     reply = result[0]
                 elif self._is_reconciling and self._must_wait(drive_id, op):
-                    self._deferred.append((call, memoryview(frame.tobytes())))
+                    self._defer(call, frame)
                     continue
                 elif (other := self._handle_non_catalog_op(call, drive_id, op)) is not None:
                     reply = other
@@ -224,7 +225,7 @@ class DriveServer:
             reply: drive_ops.Reply = drive_ops.Done()
             try:
                 drive.reconcile(self._serving)
-            except DriveError as error:
+            except DriveError as error:  # any other ends the process, and the next one continues
                 self._mark_drive_failed(error)
                 reply = error.to_reply()
             with self._serving:
@@ -235,6 +236,11 @@ class DriveServer:
 
         self._is_reconciling = True
         threading.Thread(target=reconcile, name="slots", daemon=True).start()
+
+    def _defer(self, call: int, frame: memoryview) -> None:
+        if len(self._deferred) >= MAX_DEFERRED_CALLS:
+            raise DriveError(DriveFault.REBUILDING, "the drive's slots are changing")
+        self._deferred.append((call, memoryview(frame.tobytes())))
 
     def _must_wait(self, drive_id: bytes, op: drive_ops.DriveOp) -> bool:
         """Returns whether an operation conflicts with the reconciliation, or needs a store that it is creating."""

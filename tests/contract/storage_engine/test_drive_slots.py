@@ -16,6 +16,7 @@ from node.base.protocol.drive_ops import DriveFault
 from node.cluster.drives.members import MemberState
 from node.storage_engine import layout
 from node.storage_engine.errors import DriveError
+from node.storage_engine.server import MAX_DEFERRED_CALLS
 from tests.contract.drive_harness import LONG_S, new_epoch, object_record, running_drive
 from tests.contract.storage_engine.damaged_drive import IN_FILE, build_shard_file
 from tests.contract.storage_engine.slotted_drive import (
@@ -167,9 +168,12 @@ def test_change_delays_only_its_own_slot(tmp_path: Path, serving: list[int]) -> 
             calls = drive.send(write)
             assert reached.wait(LONG_S)
             calls += drive.send(write, (TOP, drive_ops.IdentityRead()), (serving[-1], PASS))
+            excess = drive.send(*[write] * MAX_DEFERRED_CALLS)
+            assert drive.receive(excess[-1]).fault == DriveFault.REBUILDING
             assert drive.check().rollback_checked
             drive.fill([1])
         assert not any(isinstance(drive.receive(call), drive_ops.Failed) for call in calls)
+        assert DONE in [drive.receive(call) for call in excess[:-1]]
 
 
 def test_syncs_of_slots_do_not_wait_for_each_other(tmp_path: Path) -> None:
