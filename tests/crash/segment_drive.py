@@ -160,7 +160,7 @@ class SegmentDrive:
         if fate is not Fate.TORN:
             self.disk.rng = rng = _SameFate()
             rng.keeps = fate is Fate.FILES_AHEAD
-            (self.drive.log.forget_unsynced if rng.keeps else self.drive.log.sync_wal)()
+            (self.drive.logs[0].forget_unsynced if rng.keeps else self.drive.logs[0].sync_wal)()
         self.drive.power_off()
         self.cut_after, self.is_off = None, False
 

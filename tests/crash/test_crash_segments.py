@@ -112,7 +112,7 @@ def crash_at_every_step(name: str, fate: Fate) -> int:
         report = await drive.idle()
         await drive.power_cycle(fate)
         await drive.check()
-        assert not report.unconverted_bytes and not drive.drive.log.shards
+        assert not report.unconverted_bytes and not drive.drive.logs[0].shards
         assert drive.measure_used_bytes() <= 1.06 * report.live_bytes, "garbage was left behind"
         return was_cut
 
@@ -219,6 +219,6 @@ def test_random_operations_and_power_cuts_match_the_model(seed: int) -> None:
         await drive.put_all(range(12), 0)
         await drive.expect_done(drive_ops.EnableSegments())
         report = await drive.idle()
-        assert (report.live_bytes, drive.list_segments(), drive.drive.log.shards) == (0, {}, {})
+        assert (report.live_bytes, drive.list_segments(), drive.drive.logs[0].shards) == (0, {}, {})
 
     run_on_drive(scenario, seed=seed, segment_bytes=200 * KIB, segments=seed % 2 == 0)

@@ -261,7 +261,7 @@ async def test_compaction_releases_the_shard_of_a_register_that_was_corrupt(
     drive: SegmentDrive,
 ) -> None:
     version, *_ = await drive.put_all(range(4), 9 * KIB)
-    drive.drive.log.rows[b"r" + version.key] = b"corrupt"
+    drive.drive.logs[0].rows[b"r" + version.key] = b"corrupt"
     await drive.repair(version)
     await drive.put_all([1, 2, 3], 0)
     await drive.idle()
@@ -278,7 +278,7 @@ def test_wrong_accounts_free_no_live_shard_and_the_scrub_corrects_them(damage: s
     async def scenario(drive: SegmentDrive) -> None:
         await drive.put_all(range(6), 100 * KIB)
         await drive.put(3, 0)
-        table, log = drive.catalog.segments.table, drive.drive.log
+        table, log = drive.catalog.segments.table, drive.drive.logs[0]
         if damage.startswith("index"):
             log.write({b"i" + bytes(8): None if "missing" in damage else b"corrupt"}, {})
         elif damage == "counter corrupt":
@@ -415,13 +415,13 @@ async def test_a_drive_keeps_format_1_until_it_is_told_otherwise(drive: SegmentD
     report = await drive.idle()
     assert not report.uses_segments and report.unconverted_bytes >= 45 * KIB
     assert "segments" not in drive.disk.root.names
-    assert drive.drive.log.rows[b"mformat"][:8] == (1).to_bytes(8)
+    assert drive.drive.logs[0].rows[b"mformat"][:8] == (1).to_bytes(8)
     await drive.check()
     await drive.expect_done(drive_ops.EnableSegments())
     await drive.power_cycle(Fate.FILES_AHEAD)
     report = await drive.idle()
     assert report.uses_segments and not report.unconverted_bytes
-    assert drive.drive.log.rows[b"mformat"][:8] == (2).to_bytes(8)
+    assert drive.drive.logs[0].rows[b"mformat"][:8] == (2).to_bytes(8)
     await drive.expect_done(drive_ops.EnableSegments())
     assert not (await drive.idle(0)).unconverted_bytes
     await drive.check()
@@ -434,7 +434,7 @@ def test_conversion_waits_for_space_resumes_at_its_cursor_and_reports_lost_shard
 
     async def scenario(drive: SegmentDrive) -> None:
         *_, corrupt = await drive.put_all(range(8), 9 * KIB)
-        blobs = drive.drive.log.shards
+        blobs = drive.drive.logs[0].shards
         blobs[corrupt.key + corrupt.epoch] = bytes(9 * KIB)
         corrupt.is_required = False
         drive.disk.used_bytes = int(0.95 * drive.disk.size_bytes)
@@ -446,7 +446,7 @@ def test_conversion_waits_for_space_resumes_at_its_cursor_and_reports_lost_shard
             await drive.idle()
         drive.on_io = lambda *_: None
         await drive.power_cycle()
-        assert drive.drive.log.rows[b"mconverting"][:-8] >= b"bucket\x003"
+        assert drive.drive.logs[0].rows[b"mconverting"][:-8] >= b"bucket\x003"
         assert not (await drive.idle()).unconverted_bytes and not blobs
         assert await drive.list_repairs() == {corrupt.key: (SLOT,)}
         await drive.check()

@@ -163,6 +163,7 @@ async def test_worker_uploads_to_new_slots_and_its_exit_drops_the_files(tmp_path
             await node.ask(PASS, slot)
             for op in (drive_ops.StageOpen(bytes(16), b""), write):
                 assert await worker.ask(op, slot) == drive_ops.Done()
-        assert len(files := list(node.path.glob("slots/*/shards/*/*"))) == 2
+        files = list(node.path.glob("slots/*/shards/*/*"))
+        assert len(files) == 2
         worker.drive.stop()
         await until(lambda: not any(file.exists() for file in files))

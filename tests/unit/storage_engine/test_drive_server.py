@@ -487,7 +487,7 @@ def test_full_drive_accepts_files_once_space_is_free(
     """A refused writer skips the drive and sends no `StageDrop`."""
     monkeypatch.setattr(limits, "DRIVE_OPEN_STAGES", 2)
 
-    def full(_space: layout.FreeSpace, _count: int) -> None:
+    def full(*_: object) -> None:
         raise DriveError(DriveFault.NO_SPACE)
 
     with monkeypatch.context() as patch:
