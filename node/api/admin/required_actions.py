@@ -87,6 +87,9 @@ def _list_hardware_actions(status: ClusterStatus) -> Iterator[RequiredAction]:
             problem += ", and writes fail"
         remedy = "; ".join(layout.problems) or "see `holdfast layout`"
         yield RequiredAction(kind="drive", problem=problem, remedy=remedy)
+    elif layout and status.placement.move and not status.write_ready and layout.problems:
+        problem, remedy = "hardware has failed during a change", "; ".join(layout.problems)
+        yield RequiredAction(kind="drive", problem=problem, remedy=remedy)
     evicted = layout.evicted if layout else ()  # no object depends on them
     for node in (each for each in status.nodes if each.name not in evicted):
         if node.state in ("dead", "unknown"):
@@ -124,7 +127,7 @@ def _describe_failed_drive(name: str, drive: Drive) -> RequiredAction:
             "To rebuild into this directory, which may be on the system disk, run "
             f"`holdfast drive accept {name}`"
             if drive.remedy
-            else "It has no parity, so if the disk is lost, create a new store and restore your backup"
+            else "It has no parity, so if the disk is lost and `holdfast layout` names no remedy, create a new store and restore your backup"
         )
         return RequiredAction(
             kind="drive",

@@ -16,7 +16,7 @@ from node.base.errors import ClientError
 from node.cluster.drives.format_file import DriveFormat
 from node.cluster.drives.layout_edits import drop_departed_members, put_node, set_drive_states
 from node.cluster.drives.members import MemberState
-from node.cluster.layout import planning, recovery
+from node.cluster.layout import move_steps, planning, recovery
 from node.cluster.layout.assessment import Facts, assess, format_code, is_slot_complete
 
 
@@ -39,7 +39,7 @@ def set_code(layout: DriveFormat, facts: Facts, k: int, m: int) -> DriveFormat:
 
 
 def remove_drive(
-    layout: DriveFormat, facts: Facts, drive_id: str, *, lost: bool = False
+    layout: DriveFormat, facts: Facts, drive_id: str, *, lost: bool = False, force: bool = False
 ) -> DriveFormat:
     if (drive := layout.drives_by_id.get(drive_id)) is None:
         return layout
@@ -47,10 +47,12 @@ def remove_drive(
     if not lost and not any(d.state is MemberState.ACTIVE for d in others):
         remedy = f", or run `holdfast node remove {drive.node}`" if layout.nodes[1:] else ""
         raise ClientError(f"{drive} is the last drive of its node: add another one first{remedy}")
-    return _remove_drives(layout, facts, {drive_id}, lost)
+    return _remove_drives(layout, facts, {drive_id}, lost, force)
 
 
-def remove_nodes(layout: DriveFormat, facts: Facts, *nodes: str, lost: bool = False) -> DriveFormat:
+def remove_nodes(
+    layout: DriveFormat, facts: Facts, *nodes: str, lost: bool = False, force: bool = False
+) -> DriveFormat:
     if not (members := [node for node in nodes if node in layout.nodes]):
         return layout
     if not any(n.state is MemberState.ACTIVE and n.id not in members for n in layout.members):
@@ -58,7 +60,9 @@ def remove_nodes(layout: DriveFormat, facts: Facts, *nodes: str, lost: bool = Fa
     state = MemberState.LOST if lost else MemberState.LEAVING
     for node in members:
         layout = put_node(layout, replace(layout.nodes_by_id[node], state=state))
-    return _remove_drives(layout, facts, {d.id for d in layout.drives if d.node in members}, lost)
+    return _remove_drives(
+        layout, facts, {d.id for d in layout.drives if d.node in members}, lost, force
+    )
 
 
 def cancel(layout: DriveFormat, facts: Facts) -> DriveFormat:
@@ -95,23 +99,34 @@ def _require_code(k: int, m: int) -> Geometry:
         raise ClientError(f"{k}+{m} is not a valid code: {error}") from error
 
 
-def _remove_drives(layout: DriveFormat, facts: Facts, ids: set[str], lost: bool) -> DriveFormat:
-    return drop_departed_members((_give_up if lost else _evacuate)(layout, facts, ids))
+def _remove_drives(
+    layout: DriveFormat, facts: Facts, ids: set[str], lost: bool, force: bool
+) -> DriveFormat:
+    return drop_departed_members(
+        _give_up(layout, facts, ids, force) if lost else _evacuate(layout, facts, ids)
+    )
 
 
-def _give_up(layout: DriveFormat, facts: Facts, ids: set[str]) -> DriveFormat:
+def _give_up(layout: DriveFormat, facts: Facts, ids: set[str], force: bool) -> DriveFormat:
     layout = set_drive_states(layout, ids, MemberState.LOST)
-    lost = recovery.list_lost_drives(layout)
+    lost, dead = recovery.list_lost_drives(layout), []
     for each in (s for s in layout.sets_with_keys if not ids.isdisjoint(s.drives)):
         kept = (slot for slot in each.slots if slot.drive not in lost)
         # Offline ones may return.
         left = sum(slot.drive not in facts or is_slot_complete(slot, facts) for slot in kept)
-        if left < each.geometry.k:
+        if left < each.geometry.k and each.index in move_steps.list_targets(layout):
+            dead.append(each.index)
+        elif left < each.geometry.k:
             raise ClientError(
                 f"an erasure set of {format_code(each.geometry)} would keep {left} of its complete drives, "
                 "and nothing could rebuild its objects. Bring the drives back, or restore a backup"
             )
-    return recovery.recover(layout, facts)
+    if dead and not force:
+        raise ClientError(
+            "objects were moving to this hardware, and nothing could rebuild those that arrived. "
+            "Bring it back, or add --force to give them up and serve the others again"
+        )
+    return recovery.recover(move_steps.abandon_step(layout, dead) if dead else layout, facts)
 
 
 def _evacuate(layout: DriveFormat, facts: Facts, ids: set[str]) -> DriveFormat:

@@ -99,6 +99,7 @@ class BucketCache:
         async def attempt(until: float) -> SystemDocument | None:
             return await self._documents.read(DOCUMENT_PREFIX + name, deadline=until)
 
+        known = self.get_cached_even_if_stale(name)
         try:
             document = await self._guard.run_with_retries(
                 "config", "config_read", policy, None, attempt, deadline=began + MAX_CALL_S
@@ -111,6 +112,9 @@ class BucketCache:
         if document is None:
             self.evict(name)
             raise NoSuchBucket(bucket=name)
+        is_older = known is not None and document.version < known.generation
+        if is_older and known is self.get_cached_even_if_stale(name):
+            self.evict(name)  # that generation was lost with the target of a move
         return self.add_bucket(decode_bucket(document))
 
     def add_bucket(self, info: BucketInfo) -> BucketInfo:

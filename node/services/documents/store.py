@@ -24,6 +24,7 @@ from node.cluster.shards.inline_reader import read_inline_object
 from node.runtime.interfaces import Rng
 from node.services.documents.corruption_reports import log_corrupt_object
 
+_MAX_WRITES_PER_STEP = 1 << 28  # of one document
 READ_BATCH_DOCUMENTS = 50  # per request to a drive
 
 
@@ -58,6 +59,11 @@ class DocumentStore:
         self._lookup = lookup
         self._writer = writer
         self._rng = rng
+
+    @property
+    def may_have_reverted(self) -> bool:
+        """Whether a document's newest version may have been lost with the target of a move."""
+        return bool(self._cluster.topology.sealed)
 
     @follows_placement
     async def read(self, name: str, *, deadline: float) -> SystemDocument | None:
@@ -157,14 +163,13 @@ class DocumentStore:
                 system=dict(annotations or {}),
             )
 
-        is_raised = above_deleted and view.revision > 1
         written = await self._writer.write(
             view,
             (SYSTEM_BUCKET, name),
             make,
             shards={slot: frames[shard] for slot, shard in enumerate(view.shards[rotation])},
             condition=expected_version_condition(expected),
-            min_base=ep.min_epoch_after_relocation(view.revision - 1) if is_raised else ep.ZERO,
+            min_base=_compute_min_base(view) if above_deleted or view.stamp else ep.ZERO,
             former=view.previous_set_for_key(SYSTEM_BUCKET, name),
             deadline=deadline,
         )
@@ -184,6 +189,14 @@ class DocumentStore:
             former=view.previous_set_for_key(SYSTEM_BUCKET, name),
             deadline=deadline,
         )
+
+
+def _compute_min_base(view: SetView) -> bytes:
+    """Returns an epoch above those that another set has given a document, even a target that was abandoned."""
+    if view.stamp and (abandoned := view.stamp[0] - view.revision):
+        first = ep.epoch_number(ep.min_epoch_after_relocation(view.revision))
+        return ep.make_epoch(first + abandoned * _MAX_WRITES_PER_STEP, bytes(ep.ATTEMPT_BYTES))
+    return ep.min_epoch_after_relocation(view.revision - 1) if view.revision > 1 else ep.ZERO
 
 
 def expected_version_condition(expected: int | None) -> Callable[[Record | None], None] | None:

@@ -259,7 +259,8 @@ class DirectoryReplica:
         self, found: SystemDocument | DocumentCorrupt | None, known: SystemDocument | None
     ) -> SystemDocument | None:
         """Raises Unavailable."""
-        if self.nodes > 1 and not isinstance(found, DocumentCorrupt):
+        is_reliable = self.nodes > 1 and not self._documents.may_have_reverted
+        if is_reliable and not isinstance(found, DocumentCorrupt):
             return found
         if not self._verified and self._startup is not None:
             await self._local_copy_loaded.wait()

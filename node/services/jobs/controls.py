@@ -92,7 +92,10 @@ class JobControls:
         await self._update(change, deadline)
 
     async def _read(self, deadline: float) -> tuple[JobSettings, int]:
+        known = self._version
         document = await self._documents.read(_NAME, deadline=deadline)
+        if (document.version if document else 0) < known == self._version:
+            self.settings, self._version = JobSettings(), 0  # lost with the target of a move
         if document is None:
             return JobSettings(), 0
         settings = _decoder.decode(document.data)

@@ -129,7 +129,13 @@ class LayoutChanger:
     # ---- removals --------------------------------------------------------------------------------
     async def _remove_drive(self, wanted: models.RemoveDriveRequest) -> models.LayoutPlan:
         drive = names.find_drive(self._layout, wanted.drive)
-        edit = partial(changes.remove_drive, facts=self._facts, drive_id=drive.id, lost=wanted.lost)
+        edit = partial(
+            changes.remove_drive,
+            facts=self._facts,
+            drive_id=drive.id,
+            lost=wanted.lost,
+            force=wanted.force,
+        )
         planned = await self._run_edit(edit)
         warnings = await self._check_data_loss(wanted, planned, drive.path)
         warnings.append(
@@ -144,7 +150,9 @@ class LayoutChanger:
         if online := [node for node in lost if self._is_online(node)]:
             raise ClientError(f"{online[0]} is online: stop it first, or remove it without --lost")
         planned = await self._run_edit(
-            lambda layout: changes.remove_nodes(layout, self._facts, *nodes, lost=wanted.lost)
+            lambda layout: changes.remove_nodes(
+                layout, self._facts, *nodes, lost=wanted.lost, force=wanted.force
+            )
         )
         warnings = await self._check_data_loss(wanted, planned)
         if lost:

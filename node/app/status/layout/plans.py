@@ -18,6 +18,7 @@ from erasure.planning.transfers import measure_movement
 from node.api.admin import models
 from node.api.console.health_summary import format_count
 from node.app.status.drive_facts import derive_facts
+from node.app.status.layout import lost_targets
 from node.app.status.layout.summary import (
     explain_spare,
     is_weaker,
@@ -67,7 +68,8 @@ def build_plan(
     if _is_cancelled(before, after):  # the goal's tolerance was never reached
         weaker = weaker and is_weaker(after, replace(before, plan=before.undo_plan))
     weaker = weaker or bool(online)
-    warnings = (*warnings, *online, *_list_write_outages(before, given_up, facts))
+    abandoned = list(lost_targets.list_warnings(before, after))
+    warnings = (*warnings, *online, *(abandoned or _list_write_outages(before, given_up, facts)))
     awaited = after.drives_by_id.keys() - list_lost_drives(after)
     missing = list_missing_room(after, omit_lost_drives(after, facts), awaited)
     members, result = list(_list_member_steps(before, after, given_up)), summarize(after, drives)
@@ -120,7 +122,10 @@ def find_drives_given_up(before: DriveFormat, after: DriveFormat) -> set[str]:
     def find_serving(layout: DriveFormat) -> set[str]:
         return {d for each in layout.sets_with_keys for d in each.drives} - list_lost_drives(layout)
 
-    return find_serving(before) - find_serving(after)
+    gone = find_serving(before) - find_serving(after)
+    if lost_targets.find_abandoned(before, after):  # its other drives stay as spares
+        gone -= after.drives_by_id.keys() - list_lost_drives(after)
+    return gone
 
 
 def _list_write_outages(layout: DriveFormat, given_up: set[str], facts: Facts) -> Iterator[str]:
@@ -163,7 +168,9 @@ def _list_data_steps(before: DriveFormat, after: DriveFormat) -> Iterator[str]:
     slots = (slot for each in after.sets for slot in each.slots)
     if targets := {slot.drive for slot in slots if slot.id not in before.places_by_slot}:
         yield f"rebuild the lost shards on {name_drives(after, targets)}"
-    if _is_cancelled(before, after):
+    if lost_targets.find_abandoned(before, after):
+        yield "end the change, and serve the objects that had not moved"
+    elif _is_cancelled(before, after):
         yield "cancel the change, and move back the objects that have moved"
     elif after.plan != before.plan:
         nodes = {after.drives_by_id[drive].node for drive in after.planned_drives}

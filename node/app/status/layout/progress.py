@@ -9,6 +9,7 @@ from erasure.key_ranges import POINTS, measure_moves
 from node.api.admin import models
 from node.api.console.health_summary import format_duration
 from node.app.maintenance import Maintenance
+from node.app.status.layout import lost_targets
 from node.app.status.layout.advisor import Outlook
 from node.app.status.layout.summary import name_drives
 from node.app.status.reports import NodeReport
@@ -32,6 +33,9 @@ def describe_progress(
     controller = maintenance.layout
     lost = (layout.drives_by_id[d] for d in list_lost_drives(layout) & layout.planned_drives)
     evicted = dict(_list_evicted(layout, controller.watch, reports))
+    rebuilding = {
+        s.id for r in reports.values() for d in r.drives for s in d.slots if s.is_rebuilding
+    }
     return models.LayoutNotes(
         pending=(
             *_list_change_steps(layout, maintenance),
@@ -42,6 +46,7 @@ def describe_progress(
         lost=tuple(sorted({str(d) if d.node in layout.nodes else d.node for d in lost})),
         evicted=tuple(evicted),
         problems=(
+            *lost_targets.list_remedies(layout, set(controller.watch.failed), rebuilding),
             *outlook.missing,
             *controller.takeover_problems,
             *_list_coming_recoveries(layout, controller.watch, reports, outlook),

@@ -52,6 +52,8 @@ async def create_user(identity: IdentityService, name: str, *, deadline: float) 
 class MemoryDocumentStore:
     """In-memory document store. Raises QuorumLost unless `reachable`, and never responds if `hanging`."""
 
+    may_have_reverted = False
+
     def __init__(self) -> None:
         self.documents: dict[str, SystemDocument] = {}
         self.reachable = True
