@@ -56,6 +56,7 @@ def build_heal_app() -> typer.Typer:
             "census": _run_redundancy_scan,
             "scrub": run_scrub,
             "unreadable": _list_unreadable_objects,
+            "give-up": _give_up_unreadable_objects,
         },
     )
     return app
@@ -145,6 +146,24 @@ def _list_unreadable_objects(
         if not scanned_s and not scan:
             print_line("no complete scan since the nodes started: --scan may find more", err=True)
     raise typer.Exit(EXIT_DEGRADED if objects or gaps else 0)
+
+
+def _give_up_unreadable_objects(
+    api: AdminApi,
+    yes: Annotated[bool, typer.Option("--yes", help="Confirm the loss.")] = False,
+) -> None:
+    """Let unreadable versions that block a layout change move without their data.
+
+    Use it for versions under Object Lock, which cannot be deleted. They keep their metadata and their lock, but can
+    never be repaired or read in part again. It applies to the running step, while no drive of their set is offline.
+    """
+    if not yes:
+        raise RequestFailed(
+            "this permanently deletes what is left of the data of unreadable versions that are moving; "
+            "to confirm, add --yes"
+        )
+    api.request("POST", "/heal/give-up")
+    print_line("unreadable versions now move without their data; `holdfast logs` names each one")
 
 
 def _wait_for_redundancy_scan(api: AdminApi, before: dict[str, Any]) -> dict[str, Any]:

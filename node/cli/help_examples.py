@@ -126,6 +126,7 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "heal pause": ("holdfast heal pause",),
     "heal resume": ("holdfast heal resume",),
     "heal census": ("holdfast heal census",),
+    "heal give-up": ("holdfast heal give-up --yes",),
     "heal unreadable": ("holdfast heal unreadable", "holdfast heal unreadable --scan --json"),
     "heal scrub": ("holdfast heal scrub",),
     "jobs": ("holdfast jobs", "holdfast jobs share rebuild 60"),

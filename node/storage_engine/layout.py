@@ -466,6 +466,7 @@ class FreeSpace:
         self._free = 0
         self._full_until = float("-inf")
         self._refused_bytes = 0
+        self._placement = self._incoming_bytes = 0
         self.total_bytes = 0
         self.reserve_bytes = 0
 
@@ -479,7 +480,7 @@ class FreeSpace:
         self._free = stat.f_bavail * stat.f_frsize
         self.reserve_bytes = self._reserve.reserved_bytes(self.total_bytes)
         self._next = time.monotonic() + self._EVERY_S
-        spare_bytes = self._free - self.reserve_bytes - self._refused_bytes
+        spare_bytes = self._free - self.reserve_bytes - self._incoming_bytes - self._refused_bytes
         if spare_bytes >= self.total_bytes * DRIVE_ROOM_FRACTION:
             self._full_until = float("-inf")
         return self.total_bytes, self._free
@@ -502,6 +503,11 @@ class FreeSpace:
         """Returns whether data was refused recently. Small uploads may still fit."""
         return time.monotonic() < self._full_until
 
+    def expect_moves(self, placement: int, size_bytes: int) -> None:
+        """Keeps space for a step, which could never end if clients took it. After a restart, all is kept again."""
+        if placement != self._placement:
+            self._placement, self._incoming_bytes = placement, size_bytes
+
     def use_reserve(self, count: int) -> None:
         """Like `reserve_space`, but refuses only the last of the reserve, which the catalog needs for deletes."""
         _, free = self.refresh()
@@ -516,10 +522,12 @@ class FreeSpace:
         """
         if time.monotonic() >= self._next:
             self.refresh()
-        if self._free - count < self.reserve_bytes * (KEPT_FROM_MOVES if is_move else 1):
+        reserve = self.reserve_bytes
+        kept = int(reserve * KEPT_FROM_MOVES) if is_move else reserve + self._incoming_bytes
+        if self._free - count < kept:
             self._full_until = time.monotonic() + DRIVE_FULL_S
             self._refused_bytes = count
-            raise DriveError(
-                DriveFault.NO_SPACE, f"{self._free} bytes free, {self.reserve_bytes} reserved"
-            )
+            raise DriveError(DriveFault.NO_SPACE, f"{self._free} bytes free, {kept} reserved")
+        if is_move:
+            self._incoming_bytes = max(self._incoming_bytes - count, 0)
         self._free -= count

@@ -24,6 +24,8 @@ class SlotList:
     serving: dict[bytes, ListedSlot]
     superseded: frozenset[bytes]
     is_member: bool  # a lost or removed drive keeps its contents for a salvage
+    placement: int = 0
+    incoming_bytes: int = 0  # of the running step
 
     @property
     def places(self) -> dict[bytes, tuple[int, int]]:
@@ -51,11 +53,14 @@ class _Set(msgspec.Struct):
 class _Drive(msgspec.Struct):
     id: str
     state: str
+    incoming_bytes: int = 0
 
 
 class _Layout(msgspec.Struct):
     drive_id: str
     revision: int = 0
+    placement: int = 0
+    former_ranges: object = None
     sets: tuple[_Set, ...] = ()
     drives: tuple[_Drive, ...] = ()
 
@@ -67,6 +72,10 @@ def parse_slot_list(data: bytes, drive_id: str = "") -> SlotList | None:
         me = drive_id or layout.drive_id
         found = SlotList(
             revision=layout.revision,
+            placement=layout.placement,
+            incoming_bytes=sum(
+                d.incoming_bytes for d in layout.drives if d.id == me and layout.former_ranges
+            ),
             set_count=len(layout.sets),
             serving={
                 bytes.fromhex(slot.id): ListedSlot(

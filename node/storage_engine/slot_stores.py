@@ -59,6 +59,8 @@ class SlotStores:
         """Call `reconcile` next if there is a `listed`."""
         self._format = data
         self.listed = parse_slot_list(data)
+        if self.listed:
+            self.shared.space.expect_moves(self.listed.placement, self.listed.incoming_bytes)
         self.shared.slot_count = max(1, len(self.listed.serving)) if self.listed else 1
 
     def open(self, *, fresh: bool, first: bytes) -> None:

@@ -228,6 +228,9 @@ class FakeClusterView:
         self.asked.append(("restart" if restart else "stop", node))
         return await self.fetch_readiness(node, deadline=deadline)
 
+    async def give_up_unreadable(self, *, deadline: float) -> models.RepairStatus:
+        return self.repair_status()
+
     async def set_repair_paused(self, paused: bool, *, deadline: float) -> models.RepairStatus:
         repair = self.facts.repair.model_copy(update={"paused": paused})
         self.facts = self.facts.model_copy(update={"repair": repair})

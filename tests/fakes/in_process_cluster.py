@@ -532,6 +532,7 @@ class InProcessCluster:
         parity: int | None = None,
         pools: tuple[int, ...] = (),
         has_layout: bool = False,
+        original_pools: int = 1,
         seed: int = 1,
         arena_bytes: int = 64 * MIB,
         clock: Clock | None = None,
@@ -548,6 +549,7 @@ class InProcessCluster:
         self.former_weights: tuple[int, ...] | None = None
         self.coming_weights: tuple[int, ...] | None = None
         self.has_layout = has_layout
+        self._original_pools = original_pools  # those from before the layout
         self.ranges: Ranges = ()  # with a layout; until the first step, they follow the weights
         self.former_ranges: Ranges | None = None
         self.revision = self.sealed = 0
@@ -616,10 +618,11 @@ class InProcessCluster:
             "coming_weights": self.coming_weights,
         }
         if self.has_layout:
+            counts = list(Counter(each.pool for each in sets).values())[: self._original_pools]
             coming = self.coming_weights or self.weights
             sets = [replace(s, is_new=coming[s.pool] > 0 == self.weights[s.pool]) for s in sets]
             placement = {
-                "points": KeyPoints(self.cluster_id, (1,), (sum(not s.pool for s in sets) or 1,)),
+                "points": KeyPoints(self.cluster_id, [1] * len(counts), counts),
                 "ranges": self.ranges or self._divide_points(self.weights),
                 "former_ranges": self.former_ranges,
             }

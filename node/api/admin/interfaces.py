@@ -156,6 +156,8 @@ class ClusterView(Protocol):
     async def set_repair_paused(self, paused: bool, *, deadline: float) -> RepairStatus:
         """Pauses or resumes repair on all nodes. Raises Unavailable if too few are reachable to store the setting."""
 
+    async def give_up_unreadable(self, *, deadline: float) -> RepairStatus: ...
+
     async def list_jobs(self, *, deadline: float) -> Jobs: ...
 
     async def update_job(self, name: str, wanted: UpdateJobRequest, *, deadline: float) -> Jobs:

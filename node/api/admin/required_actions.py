@@ -127,7 +127,8 @@ def _describe_failed_drive(name: str, drive: Drive) -> RequiredAction:
             "To rebuild into this directory, which may be on the system disk, run "
             f"`holdfast drive accept {name}`"
             if drive.remedy
-            else "It has no parity, so if the disk is lost and `holdfast layout` names no remedy, create a new store and restore your backup"
+            else "It has no parity, so if the disk is lost and `holdfast layout` names no remedy, "
+            "create a new store and restore your backup"
         )
         return RequiredAction(
             kind="drive",

@@ -58,7 +58,15 @@ def register_range_handlers(
     job.handle_ranges(TombstoneRangeHandler(cluster, job).collect_range)
     job = scheduler.job("rebalance")
     mover = KeyMover(
-        cluster, path.lookup, writer, path.lister, buckets, path.relocator, repairer, job
+        cluster,
+        path.lookup,
+        writer,
+        path.lister,
+        buckets,
+        path.relocator,
+        repairer,
+        path.documents,
+        job,
     )
     job.handle_ranges(mover.run_range)
     job = scheduler.job("resync")

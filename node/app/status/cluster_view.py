@@ -50,6 +50,7 @@ from node.cluster.quorum.fan_out import FanOut
 from node.cluster.state.heartbeat_fields import LEVEL
 from node.cluster.state.unfinalized_pools import UnfinalizedPools
 from node.runtime.observe.ring_buffers import RecordPage, TracedRequest
+from node.services.object_jobs.unreadable_moves import allow_moves_without_data
 
 _readiness_decoder = msgspec.msgpack.Decoder(NodeReadiness)
 
@@ -180,6 +181,11 @@ class ClusterAdminService:
         """Stores the setting first, so that it survives restarts and nodes that miss the notification read it."""
         await self._require_engine().scheduler.controls.set_repair_paused(paused, deadline=deadline)
         await self._exchange.broadcast_admin_request(PauseRepairRequest(paused), deadline=deadline)
+        return self.repair_status()
+
+    async def give_up_unreadable(self, *, deadline: float) -> models.RepairStatus:
+        path = self._require_engine().data_path
+        await allow_moves_without_data(path.cluster, path.documents, deadline)
         return self.repair_status()
 
     async def list_jobs(self, *, deadline: float) -> models.Jobs:

@@ -45,6 +45,7 @@ class LayoutDrive(msgspec.Struct, frozen=True, kw_only=True):
     is_new: bool = False  # no plan has considered it yet
     is_awaited: bool = False  # `pool add` has planned with it, and its node has yet to format it
     is_evicted: bool = False  # it failed and lost slots, and is planned with again once it works
+    incoming_bytes: int = 0  # what the latest step adds; clients cannot take that space meanwhile
 
     def __str__(self) -> str:
         return f"{self.node}{self.path}"

@@ -6,7 +6,7 @@ keys of its sources, which is why steps grow with the stored data.
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from math import ceil
@@ -31,6 +31,7 @@ from node.cluster.layout.recovery import has_write_quorum, list_lost_drives
 MIN_STEP_BYTES = 128 * GIB
 STEPS_FOR_ALL_KEYS = 32
 _ROOM_PER_STEP = 0.5  # the rest is for clients, and for keys that are larger than the average
+_INCOMING_MARGIN = 1.1
 _MIN_SHARE = POINTS >> 12
 
 
@@ -43,6 +44,7 @@ class Step:
 
     moves: list[Move] = field(default_factory=list)
     obstacles: list[str] = field(default_factory=list)
+    incoming_bytes: Counter[str] = field(default_factory=Counter)  # by drive
 
 
 def choose_step(layout: DriveFormat, facts: Facts) -> Step:
@@ -75,6 +77,7 @@ def choose_step(layout: DriveFormat, facts: Facts) -> Step:
             budget_bytes -= share * density
             for drive, size in growth.items():
                 room[drive] -= share * size
+                step.incoming_bytes[drive] += int(share * size * _INCOMING_MARGIN)
     if possible and not step.moves and not step.obstacles:
         return _choose_exchange(layout, facts, possible, room)
     return step
@@ -146,7 +149,8 @@ def advance(
         if not is_ready(unready := sets[target.shape]):
             return _describe_unready(layout, facts, unready), layout
     moves = {(s.index, sets[t.shape].index): share for s, t, share in step.moves}
-    return "objects begin to move", begin_step(layout, moves)
+    drives = tuple(replace(d, incoming_bytes=step.incoming_bytes[d.id]) for d in layout.drives)
+    return "objects begin to move", begin_step(replace(layout, drives=drives), moves)
 
 
 def _describe_unready(layout: DriveFormat, facts: Facts, unready: LayoutSet) -> str:

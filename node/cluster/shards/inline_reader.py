@@ -9,6 +9,13 @@ from node.cluster.quorum.lookup import LookupResult, QuorumLookup
 from node.cluster.shards import stripes
 from node.cluster.shards.stripe_reader import ReadRepair, check_recoverable, skip_read_repair
 
+GIVEN_UP_SHARD = b"the data was given up"  # see node.services.object_jobs.unreadable_moves
+
+
+def is_given_up(found: LookupResult) -> bool:
+    """Takes a version that was looked up with its inline shards."""
+    return any(shard == GIVEN_UP_SHARD for shard in found.inline_shards().values())
+
 
 async def read_inline_object(
     lookup: QuorumLookup,

@@ -31,9 +31,11 @@ from node.cluster.quorum.lookup import QuorumLookup
 from node.cluster.quorum.slot_requests import run_ops_on_slots
 from node.services.buckets.listing import KeyLister
 from node.services.buckets.registry import BucketRegistry
+from node.services.documents.store import DocumentStore
 from node.services.jobs.job import JobHandle
 from node.services.object_jobs.move_check import MoveChecker, describe_obstacle
 from node.services.object_jobs.page_mover import PageMover
+from node.services.object_jobs.unreadable_moves import UnreadableMover
 from node.services.objects.upload_records import (
     PART_PREFIX,
     UPLOAD_PREFIX,
@@ -123,6 +125,7 @@ class KeyMover:
         buckets: BucketRegistry,
         relocator: KeyRelocator,
         repairer: KeyRepairer,
+        documents: DocumentStore,
         job: JobHandle,
     ) -> None:
         self._cluster = cluster
@@ -133,6 +136,7 @@ class KeyMover:
         self._pages = PageMover(cluster, self._group_committer, writer.locks, buckets)
         self._checker = MoveChecker(cluster, buckets, repairer, relocator)
         self._relocator = relocator
+        self._unreadable = UnreadableMover(cluster, lookup, writer, buckets, documents)
         self._job = job
         self._permits = asyncio.Semaphore(MAX_MOVE_RANGES)
         self._uploads: dict[str, Name] = {}  # by upload id
@@ -208,6 +212,12 @@ class KeyMover:
                     deadline=self._new_deadline(),
                 )
             except HoldfastError as error:  # one key must not hold up the others
+                with suppress(HoldfastError):
+                    if _is_unreadable(error) and await self._unreadable.move_if_allowed(
+                        one.key, one.placed_by, view, owning_set
+                    ):
+                        result.moved.append(one)
+                        return
                 result.failed = self._describe_failure(one, view, owning_set, error)
                 if isinstance(error, Unavailable) and error.drives_full:
                     refusing.add(owning_set.index)
@@ -257,8 +267,11 @@ class KeyMover:
         self, one: MisplacedKey, source: SetView, target: SetView, error: HoldfastError
     ) -> str:
         text = f"{_format_key(one.key)}: {error}"
-        if isinstance(error, DataCorrupt) or isinstance(error.__cause__, NotEnoughShards):
-            return f"{text}; restore or delete what `holdfast heal unreadable --scan` lists"
+        if _is_unreadable(error):
+            otherwise = ", or else run `holdfast heal give-up`" if source.stamp else ""
+            return (
+                f"{text}; restore or delete what `holdfast heal unreadable --scan` lists{otherwise}"
+            )
         cluster = self._cluster
         reason = describe_obstacle(cluster, target, range(target.n))
         if not reason and len(online := cluster.online_slots(source)) <= source.n // 2:
@@ -396,6 +409,10 @@ def _find_placing_name(name: Name, uploads: dict[str, Name]) -> Name | None:
     if key.startswith(VERSION_PREFIX):
         return parse_noncurrent_record_name(key)[:2]
     return name
+
+
+def _is_unreadable(error: HoldfastError) -> bool:
+    return isinstance(error, DataCorrupt) or isinstance(error.__cause__, NotEnoughShards)
 
 
 def _format_key(key: bytes) -> str:

@@ -19,6 +19,7 @@ from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.group_commit import Name
 from node.cluster.quorum.lookup import LookupResult
 from node.cluster.quorum.lost_votes import count_holders_needed
+from node.cluster.shards.inline_reader import is_given_up
 from node.services.buckets.registry import BucketRegistry
 from node.services.objects.version_names import noncurrent_record_name
 from node.services.repair.key_repair import KeyRepairer
@@ -106,6 +107,8 @@ class MoveChecker:
     async def _complete_copy(self, old: LookupResult, new: LookupResult, placed_by: Name) -> None:
         """Repairs the new copy if necessary. Raises QuorumLost if it is still less redundant than the old one."""
         cluster, view = self._cluster, new.view
+        if is_given_up(new):
+            return
         intact = await verify_moved_version(cluster, old, new)
         if len(intact) == view.n:
             return

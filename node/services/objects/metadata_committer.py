@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from node.base.protocol.record import Record, RecordKind
 from node.cluster.quorum.lookup import LookupResult, QuorumLookup
 from node.cluster.shards import stripes
-from node.cluster.shards.inline_reader import read_inline_object
+from node.cluster.shards.inline_reader import GIVEN_UP_SHARD, is_given_up, read_inline_object
 from node.services.repair.multipart_repair import PartRepairer
 
 Shards = Mapping[int, bytes]
@@ -34,6 +34,8 @@ class MetadataCommitter:
         parts = []
         if record.kind == RecordKind.OBJECT and not record.inline:
             parts = [(found.key, part) for part in record.parts]
+        elif is_given_up(found):
+            shards = dict.fromkeys(range(view.n), GIVEN_UP_SHARD)
         elif record.kind == RecordKind.OBJECT:
             data = await read_inline_object(self._lookup, found, deadline=deadline)
             data_id = record.parts[0].data_id if record.parts else b""

@@ -188,6 +188,11 @@ def _add_repair_routes(router: APIRouter, services: RouteServices, access: Acces
         """Lists the object versions of all accounts that are known to be unreadable."""
         return await view.list_unreadable(after, deadline=get_request_deadline(request))
 
+    @router.post("/heal/give-up", dependencies=requires("RemoveDrive"))
+    async def give_up_unreadable(request: Request) -> models.RepairStatus:
+        """Lets the running step of a layout change move unreadable versions without what is left of their data."""
+        return await view.give_up_unreadable(deadline=get_request_deadline(request))
+
     @router.post("/heal/scrub", dependencies=requires("StartScrub"))
     async def start_scrub(request: Request) -> models.ScrubStatus:
         """Starts a background scrub, which reads all data on all drives and repairs any corruption."""
