@@ -91,6 +91,7 @@ def test_a_forced_removal_loses_only_what_the_lost_target_had(targets, nodes, se
         for bucket in buckets:  # this fences a generation that only the target knows
             await send(world, "PUT", f"/{bucket}", VERSIONING, query=[("versioning", "")])
         await call_admin(world, "POST", "users", name="late")
+        await asyncio.sleep(10)  # until the drives have a copy of the identities
         place = world.maintenance(1).engine.topology.set_for_key
         lost = {k for k in keys if place("data", k).slots[0].drive_id.hex() == drives[0]}
         expected = {k for k in keys if not k.startswith("moved" if k in lost else "stuck-deleted")}
@@ -121,11 +122,11 @@ def test_a_forced_removal_loses_only_what_the_lost_target_had(targets, nodes, se
                 await send(world, "PUT", f"/{bucket}/k", b"data")
             await call_admin(world, "POST", "users", name=attempt)
             users = str(await call_admin(world, "GET", "users"))
-            assert all(name in users for name in ("early", "late", attempt))
+            assert all(name in users for name in ("early", "late", attempt)), users
             stuck.clear()
             await operator.wait_for_end()
 
-    assert simulate(scenario, seed=seed, nodes=nodes, drives=1).anomalies == []
+    assert simulate(scenario, seed=seed, nodes=nodes, drives=1, console=True).anomalies == []
 
 
 def test_clients_leave_a_step_the_space_that_it_needs(stuck):

@@ -37,6 +37,7 @@ SHAPES = {
     "mirror": {"nodes": 1, "drives": 2},
     "cluster": {"nodes": 4, "drives": 1},
     "moving": {"nodes": 2, "drives": 1, "pools": (1, 1)},
+    "step": {"nodes": 2, "drives": 1, "pools": (1, 1), "has_layout": True},
 }
 after_step = contextvars.ContextVar("after_step", default=None)
 
@@ -68,6 +69,7 @@ async def new_history(world, setup, requests, size=10):
 
     if len(world.pools) > 1:  # the key starts in the first pool
         world.weights, world.former_weights = (1, 0), None
+        world.ranges, world.former_ranges = (), None
         world.publish_topology()
     history = KeyHistory(on, f"bucket{world.clock.monotonic() * 1e3:.0f}", setup, size)
     await history.create(with_upload="complete" in requests or "abort" in requests)
@@ -116,7 +118,9 @@ def overtake_at_every_step(setup, request, sequences, shape="one-drive"):
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("shape", ["one-drive", pytest.param("moving", marks=pytest.mark.full)])
+@pytest.mark.parametrize(
+    "shape", ["one-drive", *(pytest.param(s, marks=pytest.mark.full) for s in ("moving", "step"))]
+)
 @pytest.mark.parametrize("case", CASES, ids=lambda case: "/".join(case[:2]))
 def test_request_that_is_overtaken_at_any_step_undoes_nothing(case, shape):
     overtake_at_every_step(*case, shape)
@@ -184,7 +188,7 @@ def run_random_cases(shape, seeds):
             await asyncio.sleep(rng.choices((0, 0.002, 0.02, 0.3), (6, 6, 3, 1))[0] * rng.random())
 
         setup = rng.choice([case[0] for case in CASES])
-        clients = [draw_requests(rng, setup) for _ in range(3)] + ["move"] * (shape == "moving")
+        clients = [draw_requests(rng, setup) for _ in range(3)] + ["move"] * (len(world.pools) > 1)
         history = await new_history(
             world, setup, "".join(clients), rng.choice([10] * 7 + [400_000])
         )
