@@ -30,7 +30,7 @@ from node.cluster.drives.format_file import DriveFormat, decode_format
 TIMEOUT_S = 7200.0
 LOADED_WINDOW_S = 15.0
 # Of eight random choices, this one needed the most sets.
-MIXED_GIB = (10, 12, 12, 10, 10, 14, 10, 14, 14, 16, 10, 14, 16, 10, 14, 16, 12, 16, 12, 10)
+MIXED_TIB = (10, 12, 12, 10, 10, 14, 10, 14, 14, 16, 10, 14, 16, 10, 14, 16, 12, 16, 12, 10)
 FOLDERS = 100
 FOLDER_KEYS = 20  # enough that a folder is in most sets
 LISTING_ROUNDS = 9
@@ -53,16 +53,16 @@ def is_changing(cluster: ScaleCluster) -> bool:
 
 
 @contextlib.contextmanager
-def start_with_sizes(sizes_gib: Sequence[int]) -> Iterator[ScaleCluster]:
+def start_with_sizes(sizes_tib: Sequence[int]) -> Iterator[ScaleCluster]:
     """Mounts a tmpfs of each size for the drives of five nodes, and starts four. Without sizes, drives are equal."""
-    if sizes_gib and os.geteuid():
+    if sizes_tib and os.geteuid():
         raise CaseSkipped("mounting drives of different sizes needs root")
     cluster = ScaleCluster(make_scratch_dir(), {})
     with contextlib.ExitStack() as cleanup:
         cleanup.push(cluster)  # removes the folder once the drives are unmounted
-        for path, size in zip(list_drives(cluster.folder, NODES + 1), sizes_gib, strict=False):
+        for path, size in zip(list_drives(cluster.folder, NODES + 1), sizes_tib, strict=False):
             path.mkdir(parents=True)
-            run_command("mount", "-t", "tmpfs", "-o", f"size={size}g,mode=700", "tmpfs", str(path))
+            run_command("mount", "-t", "tmpfs", "-o", f"size={size}t,mode=700", "tmpfs", str(path))
             cleanup.callback(run_command, "umount", "--lazy", str(path))
         cleanup.callback(cluster.stop)
         cluster.start()
@@ -126,9 +126,9 @@ def compare_listings(unchanged: ScaleCluster, grown: ScaleCluster) -> dict[str, 
     return {name: statistics.median(values) for name, values in samples.items()}
 
 
-def measure_growth(objects: int, sizes_gib: Sequence[int]) -> dict[str, float]:
+def measure_growth(objects: int, sizes_tib: Sequence[int]) -> dict[str, float]:
     """The moved keys are charged for all CPU time during the change. PUTs on one set are measured before and after."""
-    with start_with_sizes(sizes_gib) as cluster:
+    with start_with_sizes(sizes_tib) as cluster:
         put_s, before = measure_put_s(cluster, objects), read_layout(cluster)
         prepare_move(cluster)
         with cluster.measure() as cost:
@@ -179,7 +179,7 @@ CASES = [
             name=name,
             counts="objects",
             sizes=Sizes(small=1000, default=8000, full=100_000),
-            measure=partial(measure_growth, sizes_gib=sizes_gib),
+            measure=partial(measure_growth, sizes_tib=sizes_tib),
             figures=[
                 Figure("sets"),
                 Figure("PUT, CPU", "ms"),
@@ -193,7 +193,7 @@ CASES = [
                 Figure("folders / 1 set", at_most=3),
             ],
         )
-        for name, sizes_gib in (("equal", ()), ("mixed", MIXED_GIB))
+        for name, sizes_tib in (("equal", ()), ("mixed", MIXED_TIB))
     ),
     Case(
         name="clients",

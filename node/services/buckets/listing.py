@@ -27,7 +27,7 @@ from node.cluster.quorum.placement import (
     group_sources_first,
 )
 from node.services.buckets.paged_scan import MAX_ROUND_KEYS, PagedScan, PageTimer
-from node.services.buckets.quorum_listing import QuorumPageFetcher, ScanSender
+from node.services.buckets.quorum_listing import QuorumPageFetcher, ScanSender, divide_proofs
 from node.services.buckets.set_listing import (
     GROUP,
     Name,
@@ -340,11 +340,10 @@ class KeyLister:
             fetchers.append(QuorumPageFetcher(self._cluster, view, following, drives, sender))
         # All sets take each step together, so that their scans share messages.
         if sender.page_keys > _FEW:
-            await asyncio.gather(*(each.fetch_page_from_one_drive() for each in fetchers))
             if scan.delimiter and len(views) > 1 and self._cluster.topology.has_layout:
-                taken: set[bytes] = set().union(*(one.proven for one in listings))
-                for each in fetchers:
-                    each.leave_proofs_to_others(taken)
+                await divide_proofs(fetchers, set().union(*(one.proven for one in listings)))
+            else:
+                await asyncio.gather(*(each.fetch_page_from_one_drive() for each in fetchers))
         fetched = await asyncio.gather(*(each.fetch_until_quorum() for each in fetchers))
         disputed = {}
         for (position, size), pages in zip(sizes.items(), fetched, strict=True):

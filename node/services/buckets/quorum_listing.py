@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from bisect import bisect_right
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
@@ -112,6 +113,16 @@ class QuorumPageFetcher:
         self._may_defer = view.stamp is not None
         self._fan_out: FanOut[_Query, Response] = FanOut()
 
+    @property
+    def share(self) -> float:
+        return self._cluster.topology.shares.get(self._view.index, 0.0)
+
+    def skip_proofs(self, prefixes: Sequence[bytes]) -> None:
+        """Lets every drive seek past these sorted common prefixes. Call it before the first request."""
+        start = bisect_right(prefixes, self._scan.after)
+        proven = tuple(prefixes[start : start + self._scan.limit])
+        self._scan = msgspec.structs.replace(self._scan, proven=proven)
+
     async def fetch_page_from_one_drive(self) -> None:
         """Fetches the reference page from a nearby drive. If it is slow, the others send full pages."""
         if not self._queue:
@@ -136,7 +147,7 @@ class QuorumPageFetcher:
         first = self._first
         if first is None:
             return
-        prefixes = {entry.key for entry in first.entries if not entry.kind}
+        prefixes = {entry.key for entry in first.entries if entry.epoch and not entry.kind}
         shared = prefixes & taken
         taken |= prefixes
         if shared:
@@ -147,7 +158,7 @@ class QuorumPageFetcher:
             page = self._first = msgspec.structs.replace(first, entries=tuple(entries))
             self.pages = dict.fromkeys(self.pages, page)
             self._scan = msgspec.structs.replace(
-                self._build_page_digest_request(page), proven=tuple(sorted(shared))
+                self._build_page_digest_request(page), proven=(*self._scan.proven, *sorted(shared))
             )
 
     def _build_page_digest_request(self, page: drive_ops.ListingPage) -> drive_ops.Scan:
@@ -236,3 +247,18 @@ class QuorumPageFetcher:
 
     def _seconds_to_deadline(self) -> float:
         return self._sender.deadline - self._cluster.clock.monotonic()
+
+
+async def divide_proofs(fetchers: Sequence[QuorumPageFetcher], taken: set[bytes]) -> None:
+    """Fetches the reference pages so that one set proves each common prefix that is not yet `taken`.
+
+    The largest set goes first, because it probably has most of them.
+    """
+    ordered = sorted(fetchers, key=lambda each: -each.share)
+    for group in (ordered[:1], ordered[1:]):
+        prefixes = sorted(taken)
+        for each in group:
+            each.skip_proofs(prefixes)
+        await asyncio.gather(*(each.fetch_page_from_one_drive() for each in group))
+        for each in group:
+            each.leave_proofs_to_others(taken)
