@@ -121,7 +121,7 @@ class _Search:
                 changes = {
                     k: v for k, v in _draw_parameters(random).items() if random.random() < 0.25
                 }
-                strategy = replace(leader, **changes | {"late_seed": attempt})
+                strategy = replace(leader, late_seed=attempt, **changes)
             builder = Builder(self._domains, self._sizes, self._sources, self._min_share, strategy)
             shares = _limit_slots(builder.build())
             work += builder.space.work
