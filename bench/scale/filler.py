@@ -32,6 +32,7 @@ from node.base.protocol.bucket_labels import DOCUMENT_PREFIX, encode_annotations
 from node.base.protocol.record import SYSTEM_BUCKET, Part, Record, RecordKind
 from node.base.protocol.register import KeyRegister, RegisterEntry
 from node.cluster.drives.format_file import decode_format
+from node.cluster.drives.layout_edits import derive_layout
 from node.cluster.shards.stripes import encode_inline_shards
 from node.services.buckets.bucket_documents import (
     StoredBucket,
@@ -113,11 +114,13 @@ class CatalogFiller:
         for path in sorted(folder.glob("data/node*/disk*/format.json")):
             found = decode_format(path.read_bytes())
             self._pool, self._cluster_id = found.first_pool, bytes.fromhex(found.cluster_id)
-            if len(found.pools) > 1:
-                raise ValueError("only a cluster with one pool can be filled")
-            if found.drive_id not in found.slots_by_drive:
+            layout = found if found.sets else derive_layout(found)
+            if len(found.pools) > 1 or layout.ranges != layout.key_points.original_ranges:
+                raise ValueError("only a cluster with one pool and its original sets can be filled")
+            if found.drive_id not in layout.slots_by_drive:
                 continue  # a spare
-            _, set_index, slot = found.slots_by_drive[found.drive_id]
+            erasure_set, slot = layout.places_by_slot[found.drive_id]
+            set_index = erasure_set.index
             if set_index == 0:
                 nodes_in_set.add(found.node)
             catalog = Catalog(
