@@ -32,7 +32,6 @@ from node.base.protocol.bucket_labels import DOCUMENT_PREFIX, encode_annotations
 from node.base.protocol.record import SYSTEM_BUCKET, Part, Record, RecordKind
 from node.base.protocol.register import KeyRegister, RegisterEntry
 from node.cluster.drives.format_file import decode_format
-from node.cluster.drives.layout_edits import derive_layout
 from node.cluster.shards.stripes import encode_inline_shards
 from node.services.buckets.bucket_documents import (
     StoredBucket,
@@ -114,13 +113,15 @@ class CatalogFiller:
         for path in sorted(folder.glob("data/node*/disk*/format.json")):
             found = decode_format(path.read_bytes())
             self._pool, self._cluster_id = found.first_pool, bytes.fromhex(found.cluster_id)
-            layout = found if found.sets else derive_layout(found)
-            if len(found.pools) > 1 or layout.ranges != layout.key_points.original_ranges:
+            if len(found.pools) > 1 or found.ranges not in ((), found.key_points.original_ranges):
                 raise ValueError("only a cluster with one pool and its original sets can be filled")
-            if found.drive_id not in layout.slots_by_drive:
+            sets = [[slot.id for slot in each.slots] for each in found.sets] or self._pool.sets
+            places = {
+                name: (row, at) for row, ids in enumerate(sets) for at, name in enumerate(ids)
+            }
+            if found.drive_id not in places:
                 continue  # a spare
-            erasure_set, slot = layout.places_by_slot[found.drive_id]
-            set_index = erasure_set.index
+            set_index, slot = places[found.drive_id]
             if set_index == 0:
                 nodes_in_set.add(found.node)
             catalog = Catalog(
