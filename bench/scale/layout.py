@@ -159,6 +159,8 @@ def measure_latency(objects: int) -> dict[str, float]:
             before = time.perf_counter()
             time.sleep(BASELINE_S)
             prepare_move(cluster)
+            paused = time.perf_counter()  # reads already consult two sets
+            time.sleep(BASELINE_S)
             resume_move(cluster)
             began = time.perf_counter()
             while is_changing(cluster) and time.perf_counter() < began + LOADED_WINDOW_S:
@@ -168,6 +170,7 @@ def measure_latency(objects: int) -> dict[str, float]:
     gets, p99 = load.summarize(began, ended)
     return {
         "p99 before": p99_before,
+        "p99 paused / before": load.summarize(paused, began)[1] / p99_before,
         "p99 during / before": p99 / p99_before,
         "GETs during / before": gets / gets_before,
     }
@@ -202,6 +205,7 @@ CASES = [
         measure=measure_latency,
         figures=[
             Figure("p99 before", "ms"),
+            Figure("p99 paused / before"),
             Figure("p99 during / before", at_most=2),
             Figure("GETs during / before"),
         ],
