@@ -123,7 +123,7 @@ def test_a_drive_of_a_wider_set_without_parity_is_salvaged() -> None:
         fill(s3 := world.client())
         before, drive = read_everything(s3), world.drive(3, 1)
         world.stop(3)
-        shutil.rmtree(drive / "catalog")
+        shutil.rmtree(next(drive.glob("slots/*/catalog")))
         world.start(3)
         world.until(lambda: "`holdfast drive " in world.log(3), "the remedy")
         assert f"drive salvage {drive}" in world.log(3) and "drive rebuild" not in world.log(3)

@@ -19,7 +19,7 @@ was emptied for that purpose, because an unmounted drive looks like an empty dir
 drives are excluded with a reason and probed again periodically. Under a stored layout, node.cluster.state.drive_finder
 and drive_enrollment take over once the cluster is known.
 
-node.cluster.state.unfinalized_pools adds pools and replaces nodes. A change reaches each node through `merge_peer_format`, and
+A change of the pools or of the layout reaches each node through `merge_peer_format`, and
 counts as known there once it is on the node's drives (`stored_format_revision`). Bootstrap never gives up: it reports
 what is missing and waits. Only a conflict between this node's drives and its configuration ends it (FormatError).
 """
