@@ -154,12 +154,20 @@ def _verify_recent_files(path: str, catalog: Catalog, ack_record: AckRecord) -> 
     """Verifies recent files after a failed sync (see `sync_failure_recovery`), and returns how many are corrupt."""
     # Without parity a corrupt file stays in place, where its intact blocks can still be read.
     recent = [] if catalog.no_parity else ack_record.files_synced_near_failure(RECHECK_WINDOW_S)
-    files = filter(catalog.is_file_referenced, recent)
+    ids = {data_id for prefix in recent for data_id in _list_file_ids(catalog, prefix)}
+    files = filter(catalog.is_file_referenced, ids)
     path_of = partial(layout.shard_file_path, path)
     failed = sync_failure_recovery.quarantine_corrupt_files(path, files, path_of)
     catalog.restart_scrub()
     ack_record.clear_sync_failure()
     return failed
+
+
+def _list_file_ids(catalog: Catalog, prefix: bytes) -> list[bytes]:
+    """Returns the full ids that begin with one from the AckRecord, which omits the suffix of a move."""
+    starts = row_format.STAGED + prefix, row_format.DATA + prefix
+    scans = (catalog.engine.scan(start, row_format.prefix_upper_bound(start)) for start in starts)
+    return [row[1:] for scan in scans for row, _ in scan]
 
 
 def _raise_if_acked_writes_lost(engine: RocksDatabase, ack_record: AckRecord) -> None:

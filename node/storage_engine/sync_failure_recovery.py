@@ -8,11 +8,9 @@ quarantined, and the redundancy scan queues their repair. A new scrub pass cover
 
 from __future__ import annotations
 
-import glob
 import os
 from collections.abc import Callable, Iterable
 
-from erasure.frame import MOVE_SUFFIX_BYTES
 from node.storage_engine import layout
 from node.storage_engine.catalog import wal_truncation
 from node.storage_engine.errors import DriveError, from_os_error
@@ -47,8 +45,8 @@ def quarantine_corrupt_files(
 ) -> int:
     """Verifies shard files against the device, quarantines corrupt ones and returns their number."""
     failed = 0
-    files = {file: data_id for data_id in data_ids for file in _find_files(path_of(data_id))}
-    for file, data_id in files.items():
+    for data_id in data_ids:
+        file = path_of(data_id)
         try:
             _sync_and_evict(file)
             with open(file, "rb") as opened:
@@ -62,10 +60,3 @@ def quarantine_corrupt_files(
                 raise from_os_error(error, "quarantining a shard file", writing=True) from error
             failed += 1
     return failed
-
-
-def _find_files(path: str) -> list[str]:
-    """The AckRecord holds a data id without the suffix of a move."""
-    if os.path.exists(path):
-        return [path]
-    return glob.glob(glob.escape(path) + "??" * MOVE_SUFFIX_BYTES)

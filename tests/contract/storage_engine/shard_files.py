@@ -26,5 +26,5 @@ def shard_file() -> bytes:
 
 
 def quarantined(path: Path) -> list[bytes]:
-    found = [each for each in path.rglob(DATA.hex()) if layout.QUARANTINE in each.parts]
+    found = [each for each in path.rglob(f"{DATA.hex()}*") if layout.QUARANTINE in each.parts]
     return [each.read_bytes() for each in found]

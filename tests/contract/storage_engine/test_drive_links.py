@@ -16,7 +16,6 @@ from node.base.protocol import epoch as ep
 from node.base.protocol.drive_ops import DriveFault
 from node.storage_engine import layout
 from node.storage_engine.salvage.inventory import find_unnamed_files
-from node.storage_engine.sync_failure_recovery import quarantine_corrupt_files
 from tests.contract.drive_harness import new_epoch, object_record, tombstone
 from tests.contract.storage_engine.damaged_drive import IN_FILE
 from tests.contract.storage_engine.slotted_drive import PASS, TOP, SlottedDrive, slot_id
@@ -117,10 +116,6 @@ def test_link_and_copy_do_not_disturb_each_other(drive, is_late) -> None:
     assert (drive.source.read_bytes(), drive.target.read_bytes()) == (drive.old.shard, b"copy")
 
 
-def test_recovery_finds_the_files_of_a_move(drive) -> None:
+def test_salvage_finds_the_files_of_a_move(drive) -> None:
     moved = drive.source.rename(drive.source.with_name(drive.target.name))
     assert moved in find_unnamed_files(drive.server.store.catalog, drive.path)
-    arguments = str(drive.path), [drive.old.data_id], drive.server.store.files.file_path
-    assert quarantine_corrupt_files(*arguments) == 0
-    moved.write_bytes(drive.old.shard[:-1])
-    assert quarantine_corrupt_files(*arguments) == 1

@@ -87,27 +87,29 @@ def arena() -> mmap.mmap:
     return mmap.mmap(-1, 1 << 20)
 
 
-def stage(run: ServerRun, arena: mmap.mmap, content: bytes) -> None:
+def stage(run: ServerRun, arena: mmap.mmap, content: bytes, data_id: bytes = DATA) -> None:
     arena[: len(content)] = content
     for op in (
-        drive_ops.StageOpen(DATA, b""),
-        drive_ops.StageWrite(DATA, 0, 0, len(content)),
-        drive_ops.StageSync(DATA, len(content)),
+        drive_ops.StageOpen(data_id, b""),
+        drive_ops.StageWrite(data_id, 0, 0, len(content)),
+        drive_ops.StageSync(data_id, len(content)),
     ):
         assert run.ask(op) == drive_ops.Done()
 
 
-@pytest.mark.parametrize("damaged", [False, True])
+@pytest.mark.parametrize(
+    ("damaged", "data_id"), [(False, DATA), (True, DATA), (True, DATA + b"move")]
+)
 def test_drive_is_rechecked_after_a_failed_sync(
-    tmp_path: Path, arena: mmap.mmap, monkeypatch: pytest.MonkeyPatch, damaged: bool
+    tmp_path: Path, arena: mmap.mmap, monkeypatch: pytest.MonkeyPatch, damaged: bool, data_id: bytes
 ) -> None:
     (tmp_path / layout.FORMAT_NAME).write_text(json.dumps({"drive_id": DRIVE.hex()}))
     acks, sync_fault, content = AckRecord(), SyncFault(monkeypatch), shard_file()
     run = ServerRun(tmp_path, arena, acks)
-    stage(run, arena, content)
+    stage(run, arena, content, data_id)
     epoch = new_epoch(1)
     assert run.ask(
-        drive_ops.Commit(KEY, object_record(epoch, data=(DATA,)))
+        drive_ops.Commit(KEY, object_record(epoch, data=(data_id,)))
     ) == drive_ops.CommitVote(True, epoch)
     sync_fault.failing = True
     reply = run.ask(drive_ops.Commit(OTHER, object_record(new_epoch(1)), b"x"))
@@ -115,7 +117,7 @@ def test_drive_is_rechecked_after_a_failed_sync(
     assert fault_code(run.ask(drive_ops.Read(KEY))) == DriveFault.CONDEMNED
     run.end()
 
-    file = tmp_path / "shards" / DATA.hex()[:2] / DATA.hex()
+    file = tmp_path / "shards" / data_id.hex()[:2] / data_id.hex()
     if damaged:
         corrupt = bytearray(content)
         corrupt[-1] ^= 1
@@ -130,7 +132,7 @@ def test_drive_is_rechecked_after_a_failed_sync(
     state = run.ask(drive_ops.Read(KEY))
     assert isinstance(state, drive_ops.KeyState) and state.entries[0].epoch == epoch
     assert not acks.has_sync_failure
-    check = run.ask(drive_ops.ShardCheck(DATA, len(content)))
+    check = run.ask(drive_ops.ShardCheck(data_id, len(content)))
     if damaged:
         assert fault_code(check) == DriveFault.NOT_FOUND, "the redundancy scan will find it missing"
         assert quarantined(tmp_path) == [bytes(corrupt)]
