@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 from math import ceil
-from random import Random
 
 from erasure.key_ranges import POINTS
+from erasure.planning.sequence import SeededSequence
 from erasure.planning.space import Domains, Members, Shares, Space, sum_loads
 
 _FULL_CAUTION = 100.0  # outweighs every other cost
@@ -51,7 +51,10 @@ class Builder:
         self._domains, self._sizes, self._strategy = domains, sizes, strategy
         self._min_share = min_share
         self._average_load = POINTS * domains.width / len(sizes)
-        self._early, self._late = Random(strategy.early_seed), Random(strategy.late_seed)
+        self._early, self._late = (
+            SeededSequence(strategy.early_seed),
+            SeededSequence(strategy.late_seed),
+        )
         self.space = Space(domains, [ceil(size / strategy.efficiency) for size in sizes])
         self._sources = dict(current)
         self._pending = sum_loads(current, len(sizes))  # of the keys that have no set yet
@@ -94,7 +97,7 @@ class Builder:
         return self._shares
 
     @property
-    def _random(self) -> Random:
+    def _random(self) -> SeededSequence:
         return self._early if self._left > self._strategy.late_from * POINTS else self._late
 
     @property

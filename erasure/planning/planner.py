@@ -6,7 +6,6 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
 from itertools import chain, count
-from random import Random
 from typing import Any, NamedTuple
 
 from erasure.geometry import Geometry
@@ -14,6 +13,7 @@ from erasure.key_ranges import POINTS
 from erasure.planning.builder import Builder, Strategy
 from erasure.planning.capacity import compute_capacity_bound, measure_capacity
 from erasure.planning.model import Drive, Limits, Plan, PlannedSet
+from erasure.planning.sequence import SeededSequence
 from erasure.planning.space import Domains, Shares, sum_loads
 from erasure.planning.transfers import list_transfers, measure_cost
 
@@ -100,7 +100,7 @@ class _Search:
 
     def _search(self) -> _Candidate:
         """Tries some fixed strategies, and then random ones and variations of the best in turn."""
-        random = Random(0)
+        random = SeededSequence(0)
         fixed = [
             Strategy(efficiency=1, pool_below=len(self._drives)),
             Strategy(efficiency=0.93),
@@ -216,8 +216,8 @@ class _Search:
         return shares
 
 
-def _draw_parameters(random: Random) -> dict[str, Any]:
-    draw = random.random  # the only method whose sequence is the same in every Python version
+def _draw_parameters(random: SeededSequence) -> dict[str, Any]:
+    draw = random.random
     return {
         "efficiency": min(_MIN_EFFICIENCY + 0.095 * draw(), 1),
         "reserve": max(1.5 * draw() - 0.5, 0),
