@@ -248,7 +248,7 @@ class Model:
                 group._replace(
                     cursors=_save_cursors(loaded),
                     targets=tuple(sorted(loaded.targets)),
-                    drive=drive and drive.drive_id,
+                    drive=drive and drive.slot_id,
                     retry_end=drive.tried if has_retries else 0,
                 )
             )
