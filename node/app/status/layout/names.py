@@ -40,7 +40,10 @@ def parse_drive_location(layout: DriveFormat, text: str) -> tuple[str, str]:
         raise ClientError(f"{text!r}: expected [NODE:]PATH with an absolute path, as in /mnt/disk2")
     path = posixpath.normpath(f"/{rest.lstrip('/')}")
     if name:
-        return find_node(layout, name.removesuffix(":")), path
+        try:
+            return find_node(layout, name.removesuffix(":")), path
+        except ClientError as error:
+            raise ClientError(f"{error}. A path without a node must be absolute") from error
     if len(layout.nodes) > 1:
         raise ClientError(f"name the node of {path}, as in {layout.nodes[0]}:{path}")
     return layout.nodes[0], path

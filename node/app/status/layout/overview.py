@@ -68,7 +68,7 @@ class LayoutOverview:
             nodes=tuple(self._describe_node(each, reports.get(each.id), loads) for each in members),
             pending=(*notes.pending, *(f"{drive} {rebuild}" for drive in notes.rebuilding)),
             cancellable=bool(layout.undo_plan) or any(drive.is_new for drive in layout.spares),
-            progress=await self._measure_progress(layout, move.moved if move else 0),
+            progress=await self._measure_progress(layout, move),
             move=move,
             rebuilds=tuple(
                 describe_rebuild(name, run)
@@ -80,14 +80,18 @@ class LayoutOverview:
         )
 
     async def _measure_progress(
-        self, layout: DriveFormat, moved: int
+        self, layout: DriveFormat, move: models.RebalanceProgress | None
     ) -> models.ChangeProgress | None:
         if not layout.is_placement_changing:
             return None
         usages = self._node.require_engine().usages
         await usages.refresh_for_status()
-        keys = usages.total.objects + usages.total.older_versions if usages.total else 0
-        return await self._core.cpu.run(measure_progress, layout, moved / keys if keys else 0.0)
+        share = 0.0
+        if move and (total := usages.total) and total.objects + total.older_versions:
+            share = move.moved / (total.objects + total.older_versions)
+            if total.size_bytes:  # small objects move first
+                share = min(share, move.bytes / total.size_bytes)
+        return await self._core.cpu.run(measure_progress, layout, share)
 
     def _describe_node(
         self, member: LayoutNode, report: NodeReport | None, loads: Mapping[str, float]

@@ -16,7 +16,7 @@ from node.app.status.reports import DriveReport
 from node.base.config.sizes import format_size
 from node.base.errors import ClientError
 from node.cluster.drives.format_file import DriveFormat
-from node.cluster.layout import planning
+from node.cluster.layout import changes, planning
 from node.cluster.layout.advice import suggest_code
 from node.cluster.layout.assessment import Facts, assess, measure_intended_spread
 
@@ -45,6 +45,8 @@ def suggest_spreading(layout: DriveFormat, drives: Sequence[DriveReport]) -> tup
     wanted_bytes = now.capacity_bytes * _MUCH_MORE
     if now.codes[1:] or not layout.planned_drives <= facts.keys():
         return ()
+    if not layout.final_plan[0].parity:
+        return _suggest_larger_drive(layout, facts, wanted_bytes)
     for code in _list_similar_codes(layout.final_plan[0].geometry):
         with suppress(ClientError):
             if planning.choose_for_code(layout, facts, code)[1].bound_bytes <= wanted_bytes:
@@ -58,6 +60,21 @@ def suggest_spreading(layout: DriveFormat, drives: Sequence[DriveReport]) -> tup
                 f"{cost if is_weaker(planned, layout) else ''}"
             )
             return (line,) if found.usable_bytes > now.capacity_bytes else ()
+    return ()
+
+
+def _suggest_larger_drive(
+    layout: DriveFormat, facts: Facts, wanted_bytes: float
+) -> tuple[str, ...]:
+    """Without parity, further drives stay unused, so only a larger one adds capacity."""
+    used = layout.drives_by_id[min(layout.planned_drives)]
+    with suppress(ClientError):
+        found = assess(changes.remove_drive(layout, facts, used.id), facts)
+        if found.usable_bytes > wanted_bytes:
+            size = format_size(found.usable_bytes)
+            return (
+                f"`holdfast drive remove {used}` moves the objects to {found.limiting_drive}, and gives {size}",
+            )
     return ()
 
 

@@ -159,3 +159,16 @@ def test_polling_plans_once_for_each_state() -> None:
         return found
 
     assert asyncio.run(poll()) == ["", "a", "a", "", "b"]
+
+
+def test_a_single_drive_is_advised_to_move_to_a_larger_spare() -> None:
+    layout = set_plan(LAYOUT, (PlannedSet(drives=(B0,), parity=0, share=POINTS),))
+    assert not suggestions.suggest_spreading(layout, DRIVES)
+    drives = [report(drive, 2 * TB if drive == B1 else TB) for drive in LAYOUT.drives_by_id]
+    (line,) = suggestions.suggest_spreading(layout, drives)
+    assert "`holdfast drive remove b:2/s0` moves the objects to b:2/s1" in line
+
+
+def test_a_relative_path_is_explained() -> None:
+    with pytest.raises(ClientError, match="must be absolute"):
+        names.parse_drive_location(LAYOUT, "mnt/b")
