@@ -52,7 +52,7 @@ class _Set(msgspec.Struct):
 
 class _Drive(msgspec.Struct):
     id: str
-    state: str
+    state: str = "active"
     incoming_bytes: int = 0
 
 

@@ -30,7 +30,7 @@ class LayoutNode(msgspec.Struct, frozen=True, kw_only=True):
         return self.state in (MemberState.ACTIVE, MemberState.LEAVING)
 
 
-class LayoutDrive(msgspec.Struct, frozen=True, kw_only=True):
+class LayoutDrive(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A drive. An active one that holds no slot is a spare.
 
     `number` is unique within the node, and is the drive's bit in heartbeat masks. `path` is where the node last found
