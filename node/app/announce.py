@@ -15,7 +15,6 @@ from node.app.launch.banner import describe_tolerance, format_banner
 from node.app.launch.folders import list_bucket_folders
 from node.app.launch.local_credentials import serve_credential_location
 from node.app.launch.prepare import Launch
-from node.app.status.sets import list_serving_views
 from node.app.storage_node import Node
 from node.base.config.options import build_local_url
 from node.base.errors import BucketAlreadyExists, HoldfastError
@@ -56,7 +55,7 @@ async def _announce_single_node(launch: Launch, node: Node, s3_url: str, console
     await _wait_until_ready(node)
     if launch.is_minio_start:
         await _create_buckets_from_folders(node)
-    views = list_serving_views(node.require_engine().cluster)
+    views = node.require_engine().cluster.views
     codes = {view.geometry for view in views}
     paths = sorted({slot.path for view in views for slot in view.slots})  # spares add no tolerance
     disks = await node.core.machine.files.run(group_by_disk, tuple(paths))

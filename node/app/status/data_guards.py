@@ -6,7 +6,6 @@ import contextlib
 from collections.abc import Mapping
 
 from node.app.status.interfaces import NodeStatusSource
-from node.app.status.sets import list_serving_views
 from node.base.errors import ClientError, Unavailable
 from node.base.protocol import drive_ops
 from node.cluster.quorum.cluster import Cluster, SetView
@@ -19,7 +18,7 @@ _BACKLOG_TIMEOUT_S = 1.0
 
 async def require_data_elsewhere(cluster: Cluster, node: str, path: str | None = None) -> None:
     """Raises ClientError unless the other drives can rebuild a node's drive at `path`, or all its drives."""
-    for view in list_serving_views(cluster):
+    for view in cluster.views:
         if problem := await _describe_shortage(cluster, view, node, path):
             raise ClientError(problem)
 
@@ -90,7 +89,7 @@ async def _count_dependent_keys(cluster: Cluster, view: SetView, leaving: set[in
 
 def require_readable_catalogs(cluster: Cluster, damaged: Mapping[bytes, str]) -> None:
     """Raises ClientError if a set has no read quorum without the `damaged` drives, given as problems by drive id."""
-    for view in list_serving_views(cluster):
+    for view in cluster.views:
         slots = [slot for slot in view.slots if slot.drive_id in damaged]
         if view.n - len(slots) < view.read_quorum:
             raise ClientError(

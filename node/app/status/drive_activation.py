@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from node.app.status import data_guards
 from node.app.status.interfaces import NodeStatusSource
 from node.app.status.reports import NodeReport
-from node.app.status.sets import list_serving_views, may_have_unreadable_keys
+from node.app.status.sets import may_have_unreadable_keys
 from node.base.errors import ClientError, DriveFailed
 from node.base.limits import BOOTSTRAP_TIMEOUT_S
 from node.base.protocol import drive_ops
@@ -69,7 +69,5 @@ def is_any_set_degraded(
     cluster: Cluster, get_reports: Callable[[], Mapping[str, NodeReport]]
 ) -> bool:
     """Returns whether a former drive may still hold data that the cluster needs."""
-    lacks_drives = any(
-        len(cluster.voting_slots(view)) < view.n for view in list_serving_views(cluster)
-    )
+    lacks_drives = any(len(cluster.voting_slots(view)) < view.n for view in cluster.views)
     return lacks_drives or may_have_unreadable_keys(cluster, get_reports())

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from node.app.status.interfaces import NodeStatusSource
-from node.app.status.sets import SetState, list_serving_views
+from node.app.status.sets import SetState
 from node.cluster.rpc.errors import TOO_OLD
 from node.runtime.observe.health import ClusterSnapshot, SetLayout
 
@@ -38,7 +38,7 @@ def build_health_snapshot(node: NodeStatusSource) -> ClusterSnapshot:
         not_ready = "this node was removed from the cluster: stop it"
     cluster = engine.cluster
     shapes, offline = [], {}
-    for view in list_serving_views(cluster):
+    for view in cluster.views:
         online = cluster.online_slots(view) - cluster.rebuilding_slots(view)
         counts = Counter(view.node_of)  # with the vacant slots, which quorums include
         shapes.append(SetLayout(index=view.index, k=view.geometry.k, drives=counts))

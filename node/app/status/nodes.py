@@ -11,7 +11,7 @@ import msgspec
 from node.api.admin import models
 from node.app.status.interfaces import NodeStatusSource
 from node.app.status.reports import DriveReport, NodeReport
-from node.app.status.sets import SetState, list_serving_views, measure_room
+from node.app.status.sets import SetState, measure_room
 from node.base.config.volumes import sites_by_node
 from node.cluster.drives.members import LayoutDrive, LayoutNode, MemberState
 from node.cluster.quorum.cluster import DRIVES_ONLINE, SetView
@@ -111,7 +111,7 @@ def describe_drives(
     """Returns a node's drives by number. Their reported state is used only if the node is online."""
     drives = node_report.drives if node_report else ()
     report = {each.index: _update_drive_state_from_heartbeat(node, name, each) for each in drives}
-    views = list_serving_views(node.engine.cluster) if node.engine is not None else []
+    views = node.engine.cluster.views if node.engine is not None else []
     sets = _list_sets_by_drive(views, name)
     without_parity = {view.index for view in views if not view.geometry.m}
     has_others = bool(views) or len(node.core.settings.volumes) > 1

@@ -13,7 +13,6 @@ from locks.errors import LockError
 from locks.messages import LockMode
 from node.app.engine import NodeEngine
 from node.app.status.interfaces import NodeStatusSource
-from node.app.status.sets import list_serving_views
 from node.base.errors import ALWAYS_NEEDED, CodedError
 from node.base.limits import HANDSHAKE_REQUEST_TIMEOUT_S
 from node.cluster.quorum.cluster import Cluster
@@ -98,7 +97,7 @@ async def _shut_down_if_safe(
 
 def _describe_lasting_need(cluster: Cluster) -> str:
     """Describes a set that has no write quorum without this node however long one waits, or returns ""."""
-    for view in list_serving_views(cluster):
+    for view in cluster.views:
         others = sum(view.node_of[slot] != cluster.me for slot in view.occupied)
         needed = view.geometry.write_quorum
         if others < min(needed, len(view.occupied)):
@@ -114,17 +113,13 @@ def _describe_lasting_need(cluster: Cluster) -> str:
 def _list_remedies(cluster: Cluster) -> list[str]:
     online = (cluster.me, *cluster.membership.online_peers())
     offline = [node for node in cluster.nodes if node not in online]
-    for view in list_serving_views(cluster):
+    for view in cluster.views:
         reachable = {slot for member in cluster.online_members(view) for slot in member.slots}
         failed = (view.slots[slot] for slot in sorted(reachable - cluster.online_slots(view)))
         offline += [f"{drive.node}{drive.path}" for drive in failed if drive.node != cluster.me]
     if offline:
         return [f"bring back or replace {', '.join(dict.fromkeys(offline))}, or {_FORCE}"]
-    return (
-        ["wait for the rebuild"]
-        if any(map(cluster.rebuilding_slots, list_serving_views(cluster)))
-        else []
-    )
+    return ["wait for the rebuild"] if any(map(cluster.rebuilding_slots, cluster.views)) else []
 
 
 async def _describe_missing_quorum(node: NodeStatusSource, until: float) -> list[str]:

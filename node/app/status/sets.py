@@ -40,18 +40,12 @@ class SetState:
     shares_disk: bool
 
 
-def list_serving_views(cluster: Cluster) -> list[SetView]:
-    """Omits the sets that a layout change is preparing or has emptied, because no object depends on them."""
-    topology = cluster.topology
-    return [v for v in cluster.views if not topology.has_layout or topology.may_hold_keys(v.index)]
-
-
 def assess_sets(cluster: Cluster, reports: Mapping[str, NodeReport]) -> list[SetState]:
     """Returns the state of each set, from heartbeats and the reports of the online nodes."""
     drives = {(node, d.index): d for node, report in reports.items() for d in report.drives}
     shares, space = cluster.topology.shares, _Space(cluster.topology, drives)
     found = []
-    for view in list_serving_views(cluster):
+    for view in cluster.views:
         k, quorum = view.geometry.k, view.geometry.write_quorum
         online = cluster.online_slots(view)
         usable = [view.slots[slot] for slot in online - cluster.rebuilding_slots(view)]

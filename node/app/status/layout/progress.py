@@ -13,7 +13,6 @@ from node.app.status.layout import lost_targets
 from node.app.status.layout.advisor import Outlook
 from node.app.status.layout.summary import name_drives
 from node.app.status.reports import NodeReport
-from node.app.status.sets import list_serving_views
 from node.cluster.drives.format_file import DriveFormat
 from node.cluster.drives.members import MemberState
 from node.cluster.layout.assessment import measure_moving_share
@@ -115,7 +114,7 @@ def _list_rebuilding_drives(
 ) -> Iterator[str]:
     """Includes the slots that a drive has yet to create, so that `--wait` does not end before a rebuild begins."""
     cluster = maintenance.engine.cluster
-    for view in list_serving_views(cluster):
+    for view in cluster.views:
         for slot in sorted(cluster.rebuilding_slots(view) & cluster.online_slots(view)):
             yield f"{view.slots[slot].node}{view.slots[slot].path}"
     online = {d.drive_id: d for r in reports.values() for d in r.drives if d.state == "online"}
