@@ -10,8 +10,8 @@ import pytest
 from node.cluster.drives.set_edits import hand_over_slot
 from node.cluster.drives.slot_masks import SLOT_FIELDS
 from node.cluster.layout.controller import is_changing
+from tests.sim.drive_changes import layout, node, run, settle, stored
 from tests.sim.object_requests import get, put
-from tests.sim.test_sim_local_drives import layout, node, run, settle, stored
 from tests.sim.world import SimulatedCluster
 
 pytestmark = pytest.mark.system

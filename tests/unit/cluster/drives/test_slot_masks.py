@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from node.cluster.drives.monitored_drive import DriveBinding, DriveState, SlotBinding
 from node.cluster.drives.slot_masks import SLOTS_REBUILDING, SLOTS_STARTING
 from tests.fakes.virtual_time import LoopClock, run_virtual
-from tests.unit.cluster.drives.test_dispatcher import DRIVE, USAGE, GateHarness
+from tests.unit.cluster.drives.dispatcher_harness import DRIVE, USAGE, GateHarness
 
 IDS = [DRIVE, b"1" * 16, b"2" * 16]
 REPORTS = [

@@ -20,22 +20,14 @@ from node.services.object_jobs import move_check
 from tests.fakes.in_process_cluster import make_data, simulate_with
 from tests.fakes.memory_drive import MemoryDisk
 from tests.fakes.mixed_pools import MixedPools
+from tests.unit.services.object_jobs.move_events import corrupt, publish_drive_states
 from tests.unit.services.object_jobs.move_ranges import list_intact_shards
 from tests.unit.services.object_jobs.rebalancing import live_keys, move
 from tests.unit.services.objects import versioning
-from tests.unit.services.objects.shard_faults import corrupt_inline
 
 CODES = ("1+0", "1+1", "2+1", "2+2", "3+1", "4+2", "4+4", "6+2", "8+8", "12+4")
 SMALL, LARGE = 1000, 2 * MIB
 FULL = pytest.mark.full
-
-
-def corrupt(world: MixedPools, key: str, shards: list[tuple[MemoryDisk, bytes]]) -> None:
-    for disk, data_id in shards:
-        if data_id in disk.files:
-            disk.files[data_id][-5] ^= 1
-        else:
-            corrupt_inline(world, disk, key)
 
 
 def refuse_writes(disk: MemoryDisk, keys: set[str]) -> None:
@@ -52,12 +44,6 @@ async def move_until_blocked(world: MixedPools) -> str:
     with suppress(TimeoutError):
         await move(world, 2.5 * MOVE_GRACE_S)
     return " ".join(node.maintenance.rebalancer.status.problem for node in world.up())
-
-
-async def publish_drive_states(world: MixedPools) -> None:
-    await asyncio.sleep(30)
-    world.publish_topology()
-    await asyncio.sleep(1)
 
 
 def check_redundancy(seed: int, codes: tuple[str, ...]) -> None:

@@ -19,6 +19,7 @@ from node.cluster.quorum.old_views import OLD_VIEW_S
 from node.cluster.shards.upload_bodies import BytesBody
 from node.services.object_jobs.page_mover import PageMover
 from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate, simulate_with
+from tests.unit.services.object_jobs.move_events import finish_move, run_jobs
 from tests.unit.services.object_jobs.rebalancing import live_keys
 from tests.unit.services.objects import versioning
 from tests.unit.services.objects.versioning import versioned
@@ -26,22 +27,6 @@ from tests.unit.services.objects.versioning import versioned
 LAYOUT = {"nodes": 5, "drives": 1, "pools": (3, 2), "has_layout": True}  # 2+1 and 1+1
 run = partial(simulate, **LAYOUT)
 NEW = NewObjectMetadata()
-
-
-async def run_jobs(world: InProcessCluster) -> None:
-    for node in world.up():
-        if node.name not in world.uninformed:
-            await world.spawn(node.process, node.maintenance.resolver.run_once())
-            await world.spawn(node.process, node.maintenance.rebalancer.run_once())
-        world.run_in(node.process, node.maintenance.publish_heartbeat_values)
-    await asyncio.sleep(0.5)
-
-
-async def finish_move(world: InProcessCluster, runs: int = 40) -> None:
-    for _ in range(runs):
-        if world.former_weights is not None:
-            await run_jobs(world)
-    assert world.former_weights is None, [n.maintenance.rebalancer.status for n in world.up()]
 
 
 async def return_with(world: InProcessCluster, number: int, topology) -> None:

@@ -18,10 +18,14 @@ from node.services.object_jobs import source_drain
 from node.services.object_jobs.unreadable_moves import allow_moves_without_data
 from tests.fakes.in_process_cluster import make_data, simulate_with
 from tests.fakes.mixed_pools import MixedPools
+from tests.unit.services.object_jobs.move_events import (
+    corrupt,
+    finish_move,
+    publish_drive_states,
+    run_jobs,
+)
 from tests.unit.services.object_jobs.move_ranges import list_intact_shards, put_small_keys
 from tests.unit.services.object_jobs.rebalancing import live_keys
-from tests.unit.services.object_jobs.test_move_check import corrupt, publish_drive_states
-from tests.unit.services.object_jobs.test_sealing import finish_move, run_jobs
 from tests.unit.services.objects import versioning
 
 run = partial(simulate_with, MixedPools, codes=("1+1", "2+1", "1+1"))
