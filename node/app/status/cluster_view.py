@@ -302,7 +302,7 @@ class ClusterAdminService:
     # ---- the layout -----------------------------------------------------------------------------
     async def get_layout(self, *, deadline: float) -> models.Layout:
         await self._exchange.refresh_stale_reports(deadline)
-        return await self._layout.describe_layout(self._require_maintenance())
+        return await self._layout.describe_layout(self._require_maintenance(), deadline)
 
     async def change_layout(
         self, wanted: models.LayoutChange, *, deadline: float

@@ -12,6 +12,7 @@ from node.cli.layout.output import Json, format_progress
 from node.cli.terminal_output import print_line
 
 _PRINT_INTERVAL_S = 5.0  # for counters; a new step is printed immediately
+_BUSY_RETRIES = 3
 
 
 class LayoutWatcher:
@@ -21,7 +22,17 @@ class LayoutWatcher:
         """Learns the other nodes now, because a change may remove the selected one."""
         self._config = config
         self._console = config.console
-        self._layout = self._fetch(config.console)
+        self._layout = self._fetch_first()
+
+    def _fetch_first(self) -> Json:
+        for _ in range(_BUSY_RETRIES):
+            try:
+                return self._fetch(self._console)
+            except RequestFailed as error:
+                if error.status != 503:
+                    raise
+            time.sleep(NODE_POLL_INTERVAL_S)
+        return self._fetch(self._console)
 
     def wait(self, revision: int = 0) -> Json:
         """Returns the layout once it has reached `revision` and nothing is pending. Prints progress to stderr."""

@@ -23,7 +23,7 @@ from node.cluster.drives.format_file import DriveFormat
 from node.cluster.drives.members import LayoutNode, MemberState
 
 # Advice that takes longer appears in a later response.
-_STATUS_WAIT_S, _LAYOUT_WAIT_S = 0.5, 3.0
+_STATUS_WAIT_S = 0.5
 
 
 class LayoutOverview:
@@ -49,10 +49,11 @@ class LayoutOverview:
         drives = list_online_drives(self._exchange.reports_of_online_nodes())
         return self._advisor.get_advice(require_layout(self._node), drives)
 
-    async def describe_layout(self, maintenance: Maintenance) -> models.Layout:
+    async def describe_layout(self, maintenance: Maintenance, deadline: float) -> models.Layout:
         for _ in range(2):  # the first result may be for a layout that has just changed
             self._get_advice()
-            await self.refresh_notes(_LAYOUT_WAIT_S / 2)
+            # A busy node responds without advice rather than not at all.
+            await self.refresh_notes(max(deadline - self._core.clock.monotonic(), 0) / 4)
         layout, reports = require_layout(self._node), self._exchange.reports_of_online_nodes()
         notes, advice = self.describe_notes() or models.LayoutNotes(), self._get_advice()
         is_paused = maintenance.engine.scheduler.is_paused("rebuild")
