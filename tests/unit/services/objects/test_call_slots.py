@@ -25,7 +25,7 @@ def test_slot_with_incomplete_response_is_left_out() -> None:
         cluster: Any = SimpleNamespace(
             clock=LoopClock(), members_by_preference=lambda view: members, run_drive_ops=run_ops
         )
-        view: Any = SimpleNamespace(drive_of=(b"a", b"b"))
+        view: Any = SimpleNamespace(slot_ids=(b"a", b"b"))
         two = [drive_ops.Read(b"b\0k"), drive_ops.Read(b"b\0l")]
         replies = await run_ops_on_slots(
             cluster, view, {0: two, 1: two}, deadline=LoopClock().monotonic() + 9
