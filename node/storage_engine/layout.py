@@ -508,6 +508,11 @@ class FreeSpace:
         if placement != self._placement:
             self._placement, self._incoming_bytes = placement, size_bytes
 
+    def measure_room_for_moves(self) -> int:
+        if time.monotonic() >= self._next:
+            self.refresh()
+        return self._free - int(self.reserve_bytes * KEPT_FROM_MOVES)
+
     def use_reserve(self, count: int) -> None:
         """Like `reserve_space`, but refuses only the last of the reserve, which the catalog needs for deletes."""
         _, free = self.refresh()

@@ -19,6 +19,7 @@ from types import MappingProxyType
 
 from erasure.frame import ShardHeader
 from erasure.stripe import StripeLayout
+from node.base.config.sizes import format_size
 from node.base.errors import DeadlineExceeded, HoldfastError, QuorumLost, TargetFailed
 from node.base.limits import (
     BUFFER_WAIT_S,
@@ -231,7 +232,7 @@ class ShardWriters:
         self._needed = needed
         self._view = view
         self._data_id = data_id
-        self._k = layout.k
+        self._k, self._file_bytes = layout.k, layout.shard_file_bytes
         self._tasks: list[asyncio.Task[None]] = []
         self._began = self._clock.monotonic()
         self._waited_s = 0.0  # time spent on lagging sinks while enough were ahead
@@ -259,6 +260,13 @@ class ShardWriters:
         return [sink for sink in self.sinks if sink.error is None]
 
     def _check_quorum(self) -> None:
+        # The old copy would have to stay, so a short one only wastes the other drives' space.
+        if self._view.is_move and (full := [sink.node for sink in self.sinks if sink.full]):
+            raise self._quorum_error(
+                self._needed,
+                f"a drive of {full[0]} has no room for another {format_size(self._file_bytes)} while this "
+                "object moves: free that much, enlarge the drive, or store the object elsewhere for now",
+            )
         live = sum(len(sink.rows) for sink in self._live_sinks())
         if live < self._needed and not self._can_reconstruct(live):
             raise self._quorum_error(

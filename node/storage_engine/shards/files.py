@@ -21,7 +21,7 @@ from collections import deque
 from collections.abc import Callable, Mapping
 from functools import partial
 
-from erasure.errors import ShardHeaderError
+from erasure.errors import ErasureError, ShardHeaderError
 from erasure.frame import HEADER_BYTES, ShardHeader
 from node.base import limits
 from node.base.protocol import drive_ops
@@ -53,6 +53,7 @@ class StagedFile:
         "direct",
         "idle_since",
         "is_move",
+        "missing_bytes",
         "operations",
         "path",
         "running",
@@ -65,6 +66,7 @@ class StagedFile:
         self.data_id = data_id
         self.target = target
         self.is_move = False
+        self.missing_bytes = 0  # of a move
         self.path = target + REBUILD_SUFFIX if rebuild else target
         self.descriptor = -1
         self.direct: DirectFile | None = None  # set while direct I/O is in use
@@ -387,6 +389,8 @@ class ShardFiles:
     # ---- on a file thread ------------------------------------------------------------------------
     def _create_file(self, stage: StagedFile, op: drive_ops.StageOpen) -> drive_ops.Reply:
         header, stage.is_move = op.header, op.is_move
+        if op.is_move:
+            self._claim_space_for_move(stage, header)
         self._space.reserve_space(len(header), stage.is_move)
         with self._lock:  # re-register if a preceding drop has just removed it
             self._stages.setdefault(stage.data_id, stage)
@@ -408,6 +412,19 @@ class ShardFiles:
         stage.broken = None
         return drive_ops.Done()
 
+    def _claim_space_for_move(self, stage: StagedFile, header: bytes) -> None:
+        """Refuses a file that cannot be completed. Each attempt would otherwise fill the drive and fail clients."""
+        try:
+            size = ShardHeader.decode(header).layout.shard_file_bytes
+        except ErasureError as error:
+            raise DriveError(DriveFault.BAD_REQUEST, str(error)) from error
+        room = self._space.measure_room_for_moves()
+        with self._lock:
+            room -= sum(each.missing_bytes for each in self._stages.values() if each is not stage)
+            if size > room:
+                raise DriveError(DriveFault.NO_SPACE, f"no room to move {size} bytes")
+            stage.missing_bytes = size - len(header)
+
     def _open_for_direct_io(self, path: str, header: bytes) -> DirectFile | None:
         """Returns a DirectFile if the header announces a large file and the file system supports it."""
         if self._direct_block_bytes and len(header) == HEADER_BYTES:
@@ -422,6 +439,7 @@ class ShardFiles:
             raise stage.broken or DriveError(DriveFault.NOT_FOUND, "the file was dropped")
         view = self._shared_memory_view(op.arena_offset, op.length)
         self._space.reserve_space(op.length, stage.is_move)
+        stage.missing_bytes = max(stage.missing_bytes - op.length, 0)
         began = time.monotonic()
         try:
             stage.require_written_bytes()

@@ -6,6 +6,7 @@ import asyncio
 import mmap
 import os
 import queue
+import shutil
 from pathlib import Path
 
 import pytest
@@ -227,3 +228,19 @@ async def test_a_deep_check_finds_one_flipped_bit_anywhere(tmp_path: Path, size:
             corrupt[at] ^= 0x10
             world.file(data_id).write_bytes(corrupt)
             assert fault_code(await world.ask(whole)) == DriveFault.CORRUPT
+
+
+async def test_a_move_opens_only_files_that_fit_together(tmp_path: Path) -> None:
+    def open_file(data_id: bytes, share: float) -> drive_ops.StageOpen:
+        shape = StripeLayout(int(shutil.disk_usage(tmp_path).free * share), 1, MIB)
+        header = frame.ShardHeader.from_layout(shape, data_id=data_id, shard=0, n=2)
+        return drive_ops.StageOpen(data_id, header.encode(), is_move=True)
+
+    first, second = b"1" * 16, b"2" * 16
+    async with running_drive(tmp_path) as world:
+        assert fault_code(await world.ask(open_file(first, 2))) == DriveFault.NO_SPACE
+        assert await world.ask(open_file(first, 0.6)) == drive_ops.Done()
+        assert fault_code(await world.ask(open_file(second, 0.6))) == DriveFault.NO_SPACE
+        assert await world.stage(b"3" * 16, b"a client's file") == STAGED
+        await world.ask(drive_ops.StageDrop(first))
+        assert await world.ask(open_file(second, 0.6)) == drive_ops.Done()
