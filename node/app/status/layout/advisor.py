@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Generic, TypeVar
@@ -20,6 +21,7 @@ from node.runtime.interfaces import Clock, CpuExecutor
 
 T = TypeVar("T")
 
+_TIMEOUT_S = 10.0
 _MAX_AGE_S = 60.0  # free space changes a result too
 _COST_FACTOR = 100  # an open console spends at most this fraction of a core on repetitions
 
@@ -48,7 +50,9 @@ class CachedResult(Generic[T]):
     async def _update(self, key: object, compute: Callable[[], T]) -> None:
         began, value = self._clock.monotonic(), self._default
         try:
-            value = await self._cpu.run(compute)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_TIMEOUT_S):
+                    value = await self._cpu.run(compute)
         finally:
             age_s = max(_MAX_AGE_S, (self._clock.monotonic() - began) * _COST_FACTOR)
             self._key, self._value, self._expires_at, self._task = key, value, began + age_s, None
