@@ -100,7 +100,7 @@ class SimEngine:
 
     damage = ""  # only single rows get corrupted here, never a block
 
-    def __init__(self, path: str, cache_bytes: int = 0, sizes: object = None) -> None:
+    def __init__(self, path: str, cache: object = None, sizes: object = None) -> None:
         self._drive = drive = _here().drive_at(path)
         self._path = path
         if not self.exists(path):

@@ -14,6 +14,7 @@ from typing import Any
 from unittest import mock
 
 import pytest
+import rocksdict
 
 from node.base.limits import MIB
 from node.base.protocol.drive_ops import DriveFault
@@ -51,7 +52,7 @@ class Reference(dict[bytes, bytes]):
 def opened(path: Path) -> Iterator[Any]:
     path.mkdir(exist_ok=True)
     create = prepare_journaled_database(str(path), DRIVE, FreeSpace(str(path), NO_RESERVE), print)
-    with closing(create(str(path / "catalog"), MIB, DEFAULT_SIZES)) as engine:
+    with closing(create(str(path / "catalog"), rocksdict.Cache(MIB), DEFAULT_SIZES)) as engine:
         engine.write(OWNER, {})
         engine.sync_wal()
         yield engine
