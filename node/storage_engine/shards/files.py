@@ -389,9 +389,9 @@ class ShardFiles:
     # ---- on a file thread ------------------------------------------------------------------------
     def _create_file(self, stage: StagedFile, op: drive_ops.StageOpen) -> drive_ops.Reply:
         header, stage.is_move = op.header, op.is_move
+        self._space.reserve_space(len(header), stage.is_move)
         if op.is_move:
             self._claim_space_for_move(stage, header)
-        self._space.reserve_space(len(header), stage.is_move)
         with self._lock:  # re-register if a preceding drop has just removed it
             self._stages.setdefault(stage.data_id, stage)
         try:
