@@ -198,6 +198,7 @@ def shrink_to_one_drive(store: Installation, others: list[PlainNode]) -> None:
 
 
 @pytest.mark.parametrize("workers", [1, pytest.param(2, marks=pytest.mark.full)])
+@pytest.mark.exclusive  # no request may time out
 def test_one_drive_grows_loses_a_node_and_shrinks(workers: int) -> None:
     if reason := find_missing_requirement():
         pytest.skip(reason)
