@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, Literal
 
 import msgspec
@@ -208,7 +208,7 @@ def _describe_drive(
     )
 
 
-def _list_sets_by_drive(views: list[SetView], name: str) -> dict[int, tuple[int, ...]]:
+def _list_sets_by_drive(views: Sequence[SetView], name: str) -> dict[int, tuple[int, ...]]:
     found: dict[int, tuple[int, ...]] = {}
     for view in views:
         for slot in (each for each in view.slots if each.node == name):

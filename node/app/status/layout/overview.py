@@ -90,8 +90,8 @@ class LayoutOverview:
         share = 0.0
         if move and (total := usages.total) and total.objects + total.older_versions:
             share = move.moved / (total.objects + total.older_versions)
-            if total.size_bytes:  # small objects move first
-                share = min(share, move.bytes / total.size_bytes)
+            if size_bytes := total.size_bytes + total.older_bytes:  # small objects move first
+                share = min(share, move.bytes / size_bytes)
         return await self._core.cpu.run(measure_progress, layout, share)
 
     def _describe_node(
