@@ -209,4 +209,5 @@ def test_one_drive_grows_loses_a_node_and_shrinks(workers: int) -> None:
         lose_node(store, doomed)
         shrink_to_one_drive(store, others)
         for node in (store.first, *others):
-            assert "Traceback" not in servers.log(node.name)
+            _, found, details = servers.log(node.name).partition("Traceback")
+            assert not found, details[:4000]
