@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-import os
 import threading
 from collections.abc import Iterator
 
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
+
+from tests.open_files import read_open_files
 
 from .dev_cluster import DevCluster
 
@@ -50,13 +51,7 @@ class Writer(threading.Thread):
 
 def open_files(world: DevCluster, node: int) -> set[str]:
     """Returns the sockets and pipes of a node's process. Their names are never reused."""
-    folder = f"/proc/{world.processes[node].pid}/fd"
-    found = set()
-    for name in os.listdir(folder):
-        try:
-            found.add(os.readlink(f"{folder}/{name}"))
-        except FileNotFoundError:
-            continue  # closed since the listing
+    found = read_open_files(world.processes[node].pid).values()
     return {each for each in found if each.startswith(("socket:", "pipe:"))}
 
 

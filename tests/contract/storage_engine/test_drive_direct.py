@@ -21,6 +21,7 @@ from node.base.protocol.drive_ops import DriveFault
 from node.storage_engine import layout
 from node.storage_engine.shards import direct_io, files
 from tests.contract.drive_harness import LONG_S, NO_RESERVE, SETTINGS, running_drive
+from tests.open_files import read_open_files
 
 DATA = b"1" * 16
 
@@ -74,7 +75,7 @@ class Drive:
         return synced == drive_ops.Done() and self.path.read_bytes() == self.content
 
     def descriptors(self) -> int:
-        links = [os.path.realpath(each) for each in Path("/proc/self/fd").iterdir()]
+        links = read_open_files().values()
         return sum(link.startswith(str(self.path)) for link in links)
 
 

@@ -34,6 +34,7 @@ from tests.contract.drive_harness import (
     tombstone,
 )
 from tests.fakes.waiting import until
+from tests.open_files import read_open_files
 
 KEY = b"bucket\0key"
 
@@ -268,7 +269,7 @@ async def test_process_inherits_only_its_socket_and_arena(
     listener = await asyncio.start_server(lambda r, w: None, "127.0.0.1", 0)
     async with running_drive(tmp_path) as world:
         pid = world.drive.pid
-        links = [os.readlink(f"/proc/{pid}/fd/{fd}") for fd in os.listdir(f"/proc/{pid}/fd")]
+        links = read_open_files(pid).values()
         assert sum(link.startswith("socket:") for link in links) == 1
         assert os.getsid(pid or 0) != os.getsid(0)
         assert str(tmp_path).encode() in _proc(pid, "cmdline").split(b"\0")

@@ -32,6 +32,7 @@ from tests.contract.drive_harness import (
     running_drive,
 )
 from tests.contract.storage_engine.shard_files import DATA, KEY, quarantined, shard_file
+from tests.open_files import read_open_files
 
 OTHER = b"bucket\0other"
 
@@ -62,9 +63,9 @@ class ServerRun:
         store = self.server.store
         if store is not None and self.server.condemned is not None:
             store.catalog.engine.close()
-            for descriptor in list(Path("/proc/self/fd").iterdir()):
-                if descriptor.resolve() == self.path:  # the store's directory lock
-                    layout.os.close(int(descriptor.name))
+            for descriptor, target in read_open_files().items():
+                if Path(target) == self.path:  # the store's directory lock
+                    layout.os.close(descriptor)
 
 
 class SyncFault:

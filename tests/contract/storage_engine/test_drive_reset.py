@@ -23,6 +23,7 @@ from tests.contract.drive_harness import (
 )
 from tests.contract.storage_engine.slotted_drive import TOP, build_layout
 from tests.fakes.waiting import until
+from tests.open_files import read_open_files
 
 NEXT, KEY = b"n" * 16, b"bucket\0key"
 
@@ -40,7 +41,7 @@ async def reset(world: DriveHarness, old: bytes, data: bytes) -> drive_ops.Reply
 
 
 def holds_deleted_files(world: DriveHarness) -> bool:
-    links = [os.path.realpath(each) for each in Path(f"/proc/{world.drive.pid}/fd").iterdir()]
+    links = read_open_files(world.drive.pid).values()
     return bool(os.listdir(world.path / "discarded")) or any(
         "/discarded/" in each for each in links
     )
