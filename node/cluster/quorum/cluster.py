@@ -26,7 +26,7 @@ from node.cluster.drives.slot_masks import SLOTS_REBUILDING, SLOTS_STARTING
 from node.cluster.quorum import messages
 from node.cluster.quorum.latency_tracker import LatencyTracker
 from node.cluster.quorum.local_member import LocalSetMember
-from node.cluster.quorum.old_views import OldViews
+from node.cluster.quorum.old_views import OldViews, PlacementUse
 from node.cluster.rpc.client import PeerClient
 from node.cluster.rpc.methods import RpcMethod
 from node.cluster.state.heartbeat_fields import LEVEL
@@ -87,7 +87,8 @@ class SetView:
         self._topology = topology
         self.revision = topology.revision
         self.stamp = topology.stamp
-        self._owner: SetView | None = None
+        self.use = PlacementUse(self.revision)
+        self._previous_sets: dict[int, SetView] = {}
         # The first epoch of later placements.
         self.horizon = ep.first_epoch_of_revision(self.revision + 1)
         self.index = erasure_set.index
@@ -135,17 +136,20 @@ class SetView:
         found = self._topology.previous_set_for_key(bucket, key)
         if found is None:
             return None
-        previous = SetView(found, self._topology)
-        previous._owner = self  # so a download from the previous set counts as a request in flight
-        return previous
+        if found.index not in self._previous_sets:
+            self._previous_sets[found.index] = self._derive_view(found)
+        return self._previous_sets[found.index]
 
     @property
     def for_moves(self) -> SetView:
         """The same set, for writes that may use a part of the drives' reserve."""
         if not self.stamp:
             return self
-        view = SetView(self._topology.sets_by_index[self.index], self._topology, is_move=True)
-        view._owner = self
+        return self._derive_view(self._topology.sets_by_index[self.index], is_move=True)
+
+    def _derive_view(self, erasure_set: ErasureSet, *, is_move: bool = False) -> SetView:
+        view = SetView(erasure_set, self._topology, is_move=is_move)
+        view.use = self.use  # so a download from the previous set counts as a request in flight
         return view
 
     @cached_property
@@ -225,7 +229,7 @@ class Cluster:
 
     def update_topology(self, topology: Topology) -> None:
         """Applies a drive replacement or pool change to all requests that start from now on."""
-        self.old_views.add(self.views)
+        self.old_views.add(view.use for view in self.views)
         self.nodes = topology.nodes
         self.lock_servers = topology.lock_servers
         self.topology = topology

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import gc
 from collections.abc import Iterable
-from typing import Protocol
+from dataclasses import dataclass
 from weakref import WeakSet
 
 from node.cluster.state.topology import Topology
@@ -13,18 +13,21 @@ OLD_VIEW_S = 300.0  # outlasts a request, apart from the transfer of its body
 _MAX_COLLECT_PAUSE_S = 30.0
 
 
-class _View(Protocol):
+@dataclass(eq=False)
+class PlacementUse:
+    """Lives as long as a view or any view that was derived from it."""
+
     revision: int
 
 
 class OldViews:
     def __init__(self) -> None:
         self.transfers: dict[object, int] = {}  # the placement of each upload and download of files
-        self._views: WeakSet[_View] = WeakSet()
+        self._views: WeakSet[PlacementUse] = WeakSet()
         self._used_at: float | None = None
         self._collect_at = self._collect_pause_s = 0.0
 
-    def add(self, replaced: Iterable[_View]) -> None:
+    def add(self, replaced: Iterable[PlacementUse]) -> None:
         self._views.update(replaced)
         self._used_at, self._collect_at, self._collect_pause_s = None, 0.0, 0.0
 
