@@ -16,7 +16,6 @@ from bench.keys import name_key
 from bench.scale.cluster import ScaleCluster, start_cluster
 from bench.scale.frame import Case, CaseSkipped, Figure, Sizes
 from bench.scale.rebuild import (
-    BASELINE_S,
     BUCKET,
     OBJECT_BYTES,
     SATURATING_CONNECTIONS,
@@ -28,7 +27,10 @@ from erasure.key_ranges import POINTS, measure_moves
 from node.cluster.drives.format_file import DriveFormat, decode_format
 
 TIMEOUT_S = 7200.0
-LOADED_WINDOW_S = 15.0
+LATENCY_ROUNDS = 3
+WINDOW_S = 4.0
+CONTROL_DELAY_S = 1.5  # until all nodes follow a pause or its end
+NEW_KEYS = 4000  # for one window of PUTs
 # Of eight random choices, this one needed the most sets.
 MIXED_TIB = (10, 12, 12, 10, 10, 14, 10, 14, 14, 16, 10, 14, 16, 10, 14, 16, 12, 16, 12, 10)
 FOLDERS = 100
@@ -71,9 +73,13 @@ def start_with_sizes(sizes_tib: Sequence[int]) -> Iterator[ScaleCluster]:
 
 def prepare_move(cluster: ScaleCluster) -> None:
     """Adds a node with the move paused, so that the start of its processes is not measured."""
-    cluster.call_admin("POST", "/admin/v1/jobs/rebalance", {"paused": True})
+    pause_move(cluster)
     cluster.join_node()
     wait_until(lambda: read_layout(cluster).former_ranges, 120, "the first step", 0.1)
+
+
+def pause_move(cluster: ScaleCluster) -> None:
+    cluster.call_admin("POST", "/admin/v1/jobs/rebalance", {"paused": True})
 
 
 def resume_move(cluster: ScaleCluster) -> None:
@@ -150,30 +156,43 @@ def measure_growth(objects: int, sizes_tib: Sequence[int]) -> dict[str, float]:
     }
 
 
-def measure_latency(objects: int) -> dict[str, float]:
-    with start_cluster() as cluster:
-        cluster.create_bucket(BUCKET)
-        with cluster.fill() as filler:
-            filler.add_objects(BUCKET, map(name_key, range(objects)), size=OBJECT_BYTES)
-        with SaturatingLoad(cluster, objects) as load:
-            before = time.perf_counter()
-            time.sleep(BASELINE_S)
-            prepare_move(cluster)
-            paused = time.perf_counter()  # reads already consult two sets
-            time.sleep(BASELINE_S)
+def measure_window(
+    cluster: ScaleCluster, load: SaturatingLoad, *, moves: bool
+) -> tuple[float, float]:
+    """Returns the rate and the p99. The move runs only beside the load, so that it lasts for all rounds."""
+    with load:
+        if moves:
             resume_move(cluster)
-            began = time.perf_counter()
-            while is_changing(cluster) and time.perf_counter() < began + LOADED_WINDOW_S:
-                time.sleep(0.1)
-            ended = time.perf_counter()
-    gets_before, p99_before = load.summarize(before, before + BASELINE_S)
-    gets, p99 = load.summarize(began, ended)
-    return {
-        "p99 before": p99_before,
-        "p99 paused / before": load.summarize(paused, began)[1] / p99_before,
-        "p99 during / before": p99 / p99_before,
-        "GETs during / before": gets / gets_before,
-    }
+            time.sleep(CONTROL_DELAY_S)
+        began = time.perf_counter()
+        time.sleep(WINDOW_S)
+        if moves:
+            pause_move(cluster)
+            time.sleep(CONTROL_DELAY_S)
+    return load.summarize(began, began + WINDOW_S)
+
+
+def measure_latency(objects: int, op: str) -> dict[str, float]:
+    """Alternates between a changing and an unchanged cluster. Each figure is the median of the rounds."""
+    samples = defaultdict(list)
+    with start_cluster() as changing, start_cluster() as unchanged:
+        for cluster in (changing, unchanged):
+            cluster.create_bucket(BUCKET)
+            with cluster.fill() as filler:
+                filler.add_objects(BUCKET, map(name_key, range(objects)), size=OBJECT_BYTES)
+        prepare_move(changing)
+        for number in range(LATENCY_ROUNDS):
+            keys, prefix = (objects, "") if op == "get" else (NEW_KEYS, f"new{number}/")
+            (usual_rate, usual_p99), (rate, p99) = (
+                measure_window(each, SaturatingLoad(each, keys, op, prefix), moves=each is changing)
+                for each in (unchanged, changing)
+            )
+            samples["p99 unchanged"].append(usual_p99)
+            samples["p99 / unchanged"].append(p99 / usual_p99)
+            samples["rate / unchanged"].append(rate / usual_rate)
+            if not is_changing(changing):
+                break
+    return {name: statistics.median(values) for name, values in samples.items()}
 
 
 CASES = [
@@ -198,16 +217,18 @@ CASES = [
         )
         for name, sizes_tib in (("equal", ()), ("mixed", MIXED_TIB))
     ),
-    Case(
-        name="clients",
-        counts="objects",
-        sizes=Sizes(small=200, default=8000, full=100_000),
-        measure=measure_latency,
-        figures=[
-            Figure("p99 before", "ms"),
-            Figure("p99 paused / before"),
-            Figure("p99 during / before", at_most=2),
-            Figure("GETs during / before"),
-        ],
+    *(
+        Case(
+            name=f"{op}s",
+            counts="objects",
+            sizes=Sizes(small=1000, default=8000, full=100_000),
+            measure=partial(measure_latency, op=op),
+            figures=[
+                Figure("p99 unchanged", "ms"),
+                Figure("p99 / unchanged", at_most=2),
+                Figure("rate / unchanged"),
+            ],
+        )
+        for op in ("get", "put")
     ),
 ]

@@ -24,6 +24,7 @@ from bench.keys import name_key
 from bench.scale.cluster import ScaleCluster, start_cluster
 from bench.scale.drive_replacement import NODE, DriveReplacement
 from bench.scale.frame import Case, Figure, Sizes
+from chaos.lab.linux_helpers import wait_until
 
 BUCKET = "bench"
 OBJECT_BYTES = 4096
@@ -48,15 +49,22 @@ def build_load_generator(
 
 
 class SaturatingLoad:
-    """Sends GETs without pauses on several connections, from a thread, for the duration of a `with` statement."""
+    """Sends requests without pauses on several connections, from a thread, for the duration of a `with` statement."""
 
-    def __init__(self, cluster: ScaleCluster, objects: int) -> None:
-        self._generator = build_load_generator(cluster, "get", "", min(objects, READ_KEYS))
+    def __init__(
+        self, cluster: ScaleCluster, objects: int, op: str = "get", prefix: str = ""
+    ) -> None:
+        self._op = op
+        keys = min(objects, READ_KEYS) if op == "get" else objects
+        self._generator = build_load_generator(cluster, op, prefix, keys)
         self._thread = ThreadPoolExecutor(1)
 
     def __enter__(self) -> SaturatingLoad:
         self._run = self._thread.submit(
-            self._generator.run_phase, "get", SATURATING_CONNECTIONS, s3load.NO_END
+            self._generator.run_phase, self._op, SATURATING_CONNECTIONS, s3load.NO_END
+        )
+        wait_until(
+            lambda: self._generator.issued or self._run.done(), 60, "the first request", 0.05
         )
         time.sleep(WARM_UP_S)
         return self
@@ -66,11 +74,11 @@ class SaturatingLoad:
         self._thread.shutdown()
 
     def summarize(self, began: float, ended: float) -> tuple[float, float]:
-        """Returns the GETs per second and their p99 in ms, between two `perf_counter` times. Raises if any failed."""
+        """Returns the rate and the p99 in ms, between two `perf_counter` times. Raises if a request failed."""
         counters, _ = self._run.result()
         if counters.errors:
-            raise RuntimeError(f"GETs failed: {dict(counters.errors)} {counters.error_sample}")
-        done = zip(counters.done_at, counters.latencies["get"], strict=True)
+            raise RuntimeError(f"requests failed: {dict(counters.errors)} {counters.error_sample}")
+        done = zip(counters.done_at, counters.latencies[self._op], strict=True)
         latencies = sorted(seconds for at, seconds in done if began <= at and at - seconds <= ended)
         return len(latencies) / (ended - began), 1000 * latencies[int(0.99 * len(latencies))]
 
