@@ -45,7 +45,8 @@ class QuorumDelayMeter:
         by_node = {peer: self._measure_peer(peer) for peer in cluster.membership.online_peers()}
         self._check_drives_if_peers_stall()
         by_node[cluster.me] = 0.0, stripes_s
-        by_set = [self._measure_set(view, local_s, by_node) for view in cluster.views]
+        views = cluster.views if self._is_anything_delayed(local_s, by_node) else ()
+        by_set = [self._measure_set(view, local_s, by_node) for view in views]
         drives_s, calls_s, streams_s = map(max, zip((0.0, 0.0, 0.0), *by_set, strict=True))
         now = cluster.clock.monotonic()
         if streams_s >= _BRIEF_DELAY_S:
@@ -60,6 +61,18 @@ class QuorumDelayMeter:
             ),
             heartbeats_s=membership.delay_s,
             is_waiting=now < self._waiting_until,
+        )
+
+    def _is_anything_delayed(
+        self, local_s: dict[int, float], by_node: dict[str, tuple[float, float]]
+    ) -> bool:
+        """Spares a healthy cluster the visit to every slot of every set."""
+        longest_s = max([*local_s.values(), *map(max, by_node.values())])
+        membership, prefix = self._cluster.membership, DRIVE_DELAY.format("")
+        return longest_s >= min(_BRIEF_DELAY_S, NOTICEABLE_DELAY_S) or any(
+            value and name.startswith(prefix)
+            for peer in membership.online_peers()
+            for name, value in membership.peer_state(peer).versions.items()
         )
 
     def _check_drives_if_peers_stall(self) -> None:
