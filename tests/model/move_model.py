@@ -43,6 +43,10 @@ RULES = {
     "mover_rechecks": "after fencing home, a mover checks that the former home still has the key",
     "scan_newest": "a set that has seen a revision refuses the listings of older ones",
     "sources_first": "a listing scans the former home first",
+    "see_fence": "a read of the former home alone counts only if the key is not fenced there",
+    "freeze_before_guess": "a write that guesses its base fences the former home first",
+    "guess_above": "a guessed base is at least the beginning of this placement",
+    "copy_on_beginning": "a copy without a fence at home has the beginning as its base, not the top",
 }
 
 
@@ -64,6 +68,7 @@ class Op:
     step: int = 0
     seen: tuple[int, ...] = ()
     result: int | None = None  # None until acknowledged
+    shortcut: bool = False  # see Model._shortcut
 
 
 @dataclass(frozen=True)
@@ -192,6 +197,8 @@ class Model:
         if op.revision < state.sealed or self._meets_later_move(state, op):
             if op.kind not in BACKGROUND:
                 yield f"{op.kind}{index} learns", self._with(state, index, self._again(state, op))
+        elif op.shortcut and op.revision % 2:
+            yield from self._shortcut(state, index, op)
         elif op.kind == "list":
             yield self._list(state, index, op)
         elif op.kind == "mover":
@@ -226,6 +233,8 @@ class Model:
             if op.kind == "mover"
             else {0: home, 1: former, 3: home}
         )
+        if op.shortcut:
+            reads = {0: former}
         is_lookup = op.revision == 1 and op.kind != "list" and op.step in reads
         return is_lookup and self._newer(op, reads[op.step])
 
@@ -325,6 +334,30 @@ class Model:
                 )
             else:
                 yield self._answer(state, index, 1, home=written)
+
+    def _shortcut(self, state: State, index: int, op: Op):
+        """The first steps of a get, put or page of copies that saves a round. It continues as a usual one."""
+        former, usual = state.former, replace(op, shortcut=False)
+        if op.kind == "get":
+            is_fenced = former.top >= self._horizon and self.on("see_fence")
+            if former.value > 0 and not is_fenced:
+                yield self._answer(state, index, former.value)
+            else:
+                yield f"get{index} turns home", self._with(state, index, usual)
+        elif op.kind == "put":
+            if self.on("freeze_before_guess"):
+                former = fence(former, self._horizon)
+            least = self._beginning if self.on("guess_above") else 0
+            for guess in (0, state.home.top, state.home.top + 1):
+                if guess < self._horizon + HORIZON:
+                    ready = replace(usual, step=2, seen=(max(guess, least),))
+                    yield f"put{index} guesses", self._with(state, index, ready, former=former)
+        elif op.step == 0:
+            yield from self._mover(state, index, op)
+        elif not self._is_written(state.home):
+            base = max(self._beginning, 0 if self.on("copy_on_beginning") else state.home.top)
+            ready = replace(usual, step=2, seen=(*op.seen, base))
+            yield f"mover{index} reads home", self._with(state, index, ready)
 
     @property
     def _beginning(self) -> int:
@@ -463,6 +496,7 @@ RUNS: dict[str, tuple[tuple[Op, ...], int]] = {
     ),
 }
 LIST = Op("list")
+QUICK_PUT, QUICK_GET, PAGE = (replace(op, shortcut=True) for op in (put(2), GET, MOVER))
 SEALED_RUNS: dict[str, tuple[tuple[Op, ...], int]] = {
     "sealed: put, get": ((put(2), GET), 0),
     "sealed: put, list": ((put(2), LIST), 0),
@@ -472,9 +506,18 @@ SEALED_RUNS: dict[str, tuple[tuple[Op, ...], int]] = {
     "sealed: delete, 2 movers, sweep": ((DELETE, MOVER, MOVER, SWEEP), 1),
     "sealed: create, delete, 2 movers": ((CREATE, DELETE, MOVER, MOVER), 1),
     "sealed: 2 creates, get, mover": ((CREATE, Op("create", 8), GET, MOVER), 0),
+    "shortcuts: put, get": ((QUICK_PUT, QUICK_GET), 1),
+    "shortcuts: put, 2 gets, page": ((QUICK_PUT, QUICK_GET, GET, PAGE), RETURNING),
+    "shortcuts: put, create, get": ((QUICK_PUT, CREATE, QUICK_GET), 0),
+    "shortcuts: delete, get, 2 pages": ((DELETE, QUICK_GET, PAGE, PAGE), 1),
+    "shortcuts: delete, page, mover, sweep": ((DELETE, PAGE, MOVER, SWEEP), 1),
 }
 
 SHOWN_BY = {
+    "see_fence": "shortcuts: put, get",
+    "freeze_before_guess": "shortcuts: put, get",
+    "guess_above": "shortcuts: put, get",
+    "copy_on_beginning": "shortcuts: delete, page, mover, sweep",
     "seal": "sealed: put, get",
     "keep_seal": "sealed: put, get",
     "mover_rechecks": "sealed: delete, 2 movers, sweep",

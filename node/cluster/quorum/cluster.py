@@ -26,6 +26,7 @@ from node.cluster.drives.slot_masks import SLOTS_REBUILDING, SLOTS_STARTING
 from node.cluster.quorum import messages
 from node.cluster.quorum.latency_tracker import LatencyTracker
 from node.cluster.quorum.local_member import LocalSetMember
+from node.cluster.quorum.move_hints import MoveHints
 from node.cluster.quorum.old_views import OldViews, PlacementUse
 from node.cluster.rpc.client import PeerClient
 from node.cluster.rpc.methods import RpcMethod
@@ -151,6 +152,11 @@ class SetView:
         view = SetView(erasure_set, self._topology, is_move=is_move)
         view.use = self.use  # so a download from the previous set counts as a request in flight
         return view
+
+    @cached_property
+    def move_hints(self) -> MoveHints:
+        """For a view from `previous_set_for_key`."""
+        return MoveHints()
 
     @cached_property
     def move_rank(self) -> int:

@@ -64,6 +64,7 @@ from node.cluster.quorum.key_locks import (
     new_lock_round,
 )
 from node.cluster.quorum.lookup import LookupResult, QuorumLookup
+from node.cluster.quorum.moving_keys import try_fence_previous_set
 from node.cluster.quorum.write_check import check_write_quorum
 from node.runtime.observe.metrics.quorum import QuorumMetrics
 
@@ -133,8 +134,17 @@ class WriteCoordinator:
         ):
             former = None  # the key has already moved
         guess = None
-        if former is None and confirm is None and not token:
+        least = ep.ZERO
+        if confirm is None and not token:
             guess = self._predict_latest_epoch(view, name, key, condition, skip_absent)
+        if former is not None and guess is not None:
+            if not skip_absent and await try_fence_previous_set(
+                self._cluster, self._lookup, former, key, deadline
+            ):
+                former, least = None, ep.min_epoch_after_relocation(view.revision)
+                guess = EpochPrediction(max(guess.base, least), guess.kind, guess.likely)
+            else:
+                guess = None
         attempt: CommitAttempt | None = None
         locked: LockedKey | None = None
         if guess is not None and guess.likely:
@@ -166,7 +176,7 @@ class WriteCoordinator:
                         return None
                     if token and base > token:
                         raise ConcurrentWrite()
-                    base = token or base
+                    base = token or max(base, least)
                     if confirm is not None:
                         if condition is None and not token:
                             await self._keep_later_writes_above(view, key, base, locked, deadline)

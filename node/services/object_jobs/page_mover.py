@@ -2,7 +2,7 @@
 
 The steps are those of node.services.repair.relocate (decision 0013), and use the same drive operations:
 
-    copy      fence the source on a majority; read k shards; lock; fence the target on a read quorum; commit
+    copy      fence the source on a majority; read k shards; lock; check the target on a read quorum; commit
     delete    verify all n new shards; commit tombstones in the source
 
 A key stays in the page only while every drive that responds holds the same committed version of it, or none, so no
@@ -107,7 +107,10 @@ class PageMover:
         """Returns the bytes copied for each catalog key that `target` now has a record of."""
         horizon = ep.first_epoch_of_revision(source.revision)
         fences = [drive_ops.Fence(key, horizon) for key in placed_by]
-        frozen = await self._find_agreed(source, range(source.n), fences, source.n // 2 + 1)
+        majority = source.n // 2 + 1
+        frozen = await self._find_agreed(
+            source, self._choose_slots(source, majority), fences, majority
+        )
         small = {key: r for key, one in frozen.items() if (r := one.record) and _is_small(r)}
         copied: dict[bytes, int] = {}
         for batch in _split_by_size(small, _BATCH_BYTES * target.geometry.k // target.n):
@@ -178,14 +181,18 @@ class PageMover:
         resources = [key_lock_resource(write.name) for write in writes.values()]
         held = await self._locks.acquire_all(resources, self._clock.monotonic() + GROUP_LOCK_S)
         try:
-            fences = [drive_ops.Fence(key, write.base) for key, write in writes.items()]
+            # Only an older release writes below this base, so with a stored layout no fence is needed.
+            checks = [
+                drive_ops.Read(key) if target.stamp else drive_ops.Fence(key, write.base)
+                for key, write in writes.items()
+            ]
             slots = self._choose_slots(target, target.read_quorum)
-            found = await self._find_agreed(target, slots, fences, target.read_quorum)
+            found = await self._find_agreed(target, slots, checks, target.read_quorum)
             done, absent = {}, {}
             for key, one in found.items():
                 if is_object_or_delete_marker(one.record):
                     done[key] = 0
-                elif one.highest == writes[key].base:  # a tombstone of this placement is above it
+                elif one.highest <= writes[key].base:  # a tombstone of this placement is above it
                     absent[key] = writes[key]
             outcomes = await self._committer.commit(
                 target, list(absent.values()), deadline=self._new_deadline()

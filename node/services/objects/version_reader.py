@@ -22,6 +22,7 @@ from node.base.protocol import drive_ops
 from node.base.protocol.record import Record, RecordKind, catalog_key
 from node.cluster.quorum.cluster import Cluster
 from node.cluster.quorum.lookup import LookupResult, QuorumLookup
+from node.cluster.quorum.moving_keys import find_moving_key
 from node.cluster.quorum.placement import (
     wait_for_new_placement,
 )
@@ -71,12 +72,18 @@ class VersionReader:
                 placed = KeyLocation(view, bucket, key)
                 return await self._find_version(placed, version, inline, deadline)
             name = catalog_key(bucket, key)
-            if not view.is_rebalancing:
+            former = view.previous_set_for_key(bucket, key) if view.is_rebalancing else None
+            if former is None:
                 found = await self._lookup.find(view, name, inline=inline, deadline=deadline)
             else:
-                previous_set = view.previous_set_for_key(bucket, key)
-                found = await self._lookup.find_in_current_or_previous_set(
-                    view, name, previous_set, inline=inline, deadline=deadline
+                found = await find_moving_key(
+                    self._cluster,
+                    self._lookup,
+                    view,
+                    name,
+                    former,
+                    inline=inline,
+                    deadline=deadline,
                 )
         except PlacementChanged as error:
             await wait_for_new_placement(self._cluster, view.stamp, error, deadline)

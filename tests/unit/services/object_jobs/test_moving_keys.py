@@ -1,0 +1,135 @@
+"""Plain reads and writes of moving keys save rounds, and never return an overwritten version."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+from functools import partial
+from random import Random
+
+import pytest
+
+from node.base.errors import NoSuchKey
+from node.base.protocol import drive_ops
+from node.cluster.quorum import move_hints
+from node.storage_engine.errors import DriveError
+from tests.fakes.catalog_rows import count_work
+from tests.fakes.in_process_cluster import simulate_with
+from tests.fakes.mixed_pools import MixedPools
+from tests.unit.services.object_jobs.move_events import finish_move
+from tests.unit.services.object_jobs.move_ranges import move_range, put_small_keys
+
+run = partial(simulate_with, MixedPools, codes=("2+1", "2+2"))
+
+
+async def begin_sealed_move(world: MixedPools) -> dict[str, bytes]:
+    await world.bucket()
+    data = await put_small_keys(world, 6)
+    world.set_weights(0, 1)
+    world.sealed = world.revision
+    world.publish_topology()
+    return data
+
+
+async def list_read_pools(world: MixedPools, data: dict[str, bytes]) -> set[int]:
+    asked = set()
+
+    def note(pool, op):
+        if type(op) is drive_ops.Read and op.key.startswith(b"bucket"):
+            asked.add(pool)
+
+    for pool in (0, 1):
+        for disk in world.list_disks(pool):
+            disk.seen = partial(note, pool)
+    assert {key: await world.get(key) for key in data} == data
+    return asked
+
+
+def test_reads_ask_only_the_set_that_has_the_keys() -> None:
+    async def scenario(world: MixedPools) -> None:
+        data = await begin_sealed_move(world)
+        assert await list_read_pools(world, data) == {0}
+        await world.spawn(world.node(1).process, move_range(world))
+        assert await list_read_pools(world, {"k0": data["k0"]}) == {0, 1}
+        assert await list_read_pools(world, data) == {1}
+
+    run(scenario)
+
+
+@pytest.mark.parametrize(("code", "durability"), [("1+0", "strict"), ("2+1", "relaxed")])
+def test_reads_do_not_rely_on_a_fence_that_may_be_lost(code: str, durability: str) -> None:
+    async def scenario(world: MixedPools) -> None:
+        data = await begin_sealed_move(world)
+        cluster = world.node(1).engine.cluster
+        cluster.update_topology(replace(cluster.topology, durability=durability))
+        assert await list_read_pools(world, data) == {0, 1}
+
+    run(scenario, codes=(code, "2+2"))
+
+
+def test_a_write_fences_and_commits_without_reading() -> None:
+    async def scenario(world: MixedPools) -> None:
+        await begin_sealed_move(world)
+        await world.put("k0", b"new")
+        with count_work(world) as work:
+            await world.put("k1", b"new")
+        assert [work.ops[name] for name in ("Read", "Fence", "Commit")] == [0, 3, 4]
+
+    run(scenario)
+
+
+def test_a_moved_key_does_not_need_its_previous_set() -> None:
+    async def scenario(world: MixedPools) -> None:
+        await begin_sealed_move(world)
+        await world.put("k0", b"first")
+        for disk in world.list_disks(0):
+            disk.seen = partial(_fail_objects, b"bucket")
+        assert await world.get("k0", at=2) == b"first"
+        await world.put("k0", b"second", at=3)
+        assert await world.get("k0", at=4) == b"second"
+
+    run(scenario)
+
+
+def _fail_objects(prefix: bytes, op: drive_ops.DriveOp) -> None:
+    if getattr(op, "key", b"").startswith(prefix):
+        raise DriveError(drive_ops.DriveFault.CORRUPT, "planted")
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_every_node_agrees_with_a_dict_during_a_move(seed: int) -> None:
+    rng = Random(seed)
+
+    async def scenario(world: MixedPools) -> None:
+        data = await begin_sealed_move(world)
+        for turn in range(20):
+            key = f"k{rng.randrange(8)}"
+            if turn == 10:
+                await world.spawn(world.node(1).process, move_range(world))
+            elif rng.random() < 0.7:
+                data[key] = rng.randbytes(9)
+                await world.put(key, data[key], at=rng.randint(1, 4))
+            else:
+                data.pop(key, None)
+                await world.delete(key, at=rng.randint(1, 4))
+            reads = (world.get(key, at=at) for at in range(1, 5))
+            for got in await asyncio.gather(*reads, return_exceptions=True):
+                assert got == data[key] if key in data else isinstance(got, NoSuchKey)
+            page = await world.on(2, lambda o, d: o.list_objects("bucket", deadline=d))
+            assert {o.key: o.size for o in page.objects} == {k: len(v) for k, v in data.items()}
+        await finish_move(world)
+        assert {key: await world.get(key) for key in await world.keys()} == data
+
+    run(scenario, seed=seed)
+
+
+def test_few_hints_follow_a_scan(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(move_hints, "MAX_HINTS", 64)
+    rng, hints, wrong = Random(0), move_hints.MoveHints(), 0
+    for cursor in range(10_000):
+        number = rng.randrange(10_000)
+        key, has_moved = b"%05d" % number, number < cursor
+        wrong += hints.has_moved(key) != has_moved
+        hints.record(key, has_moved=has_moved)
+        assert hints.has_moved(key) == has_moved
+    assert wrong < 500
