@@ -139,7 +139,7 @@ class WriteCoordinator:
             guess = self._predict_latest_epoch(view, name, key, condition, skip_absent)
         if former is not None and guess is not None:
             if not skip_absent and await try_fence_previous_set(
-                self._cluster, self._lookup, former, key, deadline
+                self._cluster, former, key, deadline
             ):
                 former, least = None, ep.min_epoch_after_relocation(view.revision)
                 guess = EpochPrediction(max(guess.base, least), guess.kind, guess.likely)

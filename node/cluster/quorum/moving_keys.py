@@ -10,9 +10,11 @@ from contextlib import suppress
 
 from node.base.errors import Unavailable
 from node.base.model.versions import is_object_or_delete_marker
+from node.base.protocol import drive_ops
 from node.base.protocol import epoch as ep
 from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.lookup import LookupResult, QuorumLookup
+from node.cluster.quorum.slot_requests import run_ops_on_slots
 
 
 async def find_moving_key(
@@ -48,13 +50,27 @@ async def find_moving_key(
 
 
 async def try_fence_previous_set(
-    cluster: Cluster, lookup: QuorumLookup, former: SetView, key: bytes, deadline: float
+    cluster: Cluster, former: SetView, key: bytes, deadline: float
 ) -> bool:
     """Returns whether the key is now fenced. It needs no lock, because the seal keeps other writers out of that set."""
-    if cluster.topology.sealed >= former.revision and _may_begin_with(cluster, former):
-        with suppress(Unavailable):
-            until = _halve_remaining_time(cluster, deadline)
-            await lookup.fence_and_find_in_previous_set(former, key, deadline=until)
+    if cluster.topology.sealed < former.revision or not _may_begin_with(cluster, former):
+        return False
+    fence = drive_ops.Fence(key, ep.first_epoch_of_revision(former.revision))
+    slots = [slot for member in cluster.members_by_preference(former) for slot in member.slots]
+    missing, until = former.n // 2 + 1, _halve_remaining_time(cluster, deadline)
+    for some in (slots[:missing], slots[missing:]):
+        replies = await run_ops_on_slots(
+            cluster,
+            former,
+            dict.fromkeys(some, (fence,)),
+            deadline=until,
+            without=cluster.is_straggler,
+        )
+        for (reply,) in replies.values():
+            if isinstance(reply, drive_ops.KeyState):
+                cluster.check_placement_is_current(reply.highest, former)
+                missing -= 1
+        if missing <= 0:
             return True
     return False
 

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import nullcontext
 from dataclasses import replace
 from functools import partial
 from random import Random
 
 import pytest
 
-from node.base.errors import NoSuchKey
+from node.base.errors import NoSuchKey, Unavailable
 from node.base.protocol import drive_ops
 from node.cluster.quorum import move_hints
 from node.storage_engine.errors import DriveError
@@ -73,7 +74,7 @@ def test_a_write_fences_and_commits_without_reading() -> None:
         await world.put("k0", b"new")
         with count_work(world) as work:
             await world.put("k1", b"new")
-        assert [work.ops[name] for name in ("Read", "Fence", "Commit")] == [0, 3, 4]
+        assert [work.ops[name] for name in ("Read", "Fence", "Commit")] == [0, 2, 4]
 
     run(scenario)
 
@@ -89,6 +90,22 @@ def test_a_moved_key_does_not_need_its_previous_set() -> None:
         assert await world.get("k0", at=4) == b"second"
 
     run(scenario)
+
+
+@pytest.mark.parametrize("failed", [1, 2])
+def test_a_first_write_needs_a_majority_of_the_previous_set(failed: int) -> None:
+    async def scenario(world: MixedPools) -> None:
+        data = await begin_sealed_move(world)
+        for disk in world.list_disks(0)[:failed]:
+            disk.seen = partial(_fail_objects, b"bucket")
+        with pytest.raises(Unavailable) if failed == 2 else nullcontext():
+            await world.put("k0", b"new")
+            data["k0"] = b"new"
+        for disk in world.list_disks(0):
+            disk.seen = lambda op: None
+        assert {await world.get("k0", at=at) for at in range(1, 5)} == {data["k0"]}
+
+    run(scenario, codes=("2+2", "2+1"))
 
 
 def _fail_objects(prefix: bytes, op: drive_ops.DriveOp) -> None:
