@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import os
 import statistics
 import time
@@ -174,7 +175,7 @@ def measure_window(
 
 def measure_latency(objects: int, op: str) -> dict[str, float]:
     """Alternates between a changing and an unchanged cluster. Each figure is the median of the rounds."""
-    samples = defaultdict(list)
+    samples: dict[str, list[float]] = defaultdict(list, {"keys moved": [math.nan]})
     with start_cluster() as changing, start_cluster() as unchanged:
         for cluster in (changing, unchanged):
             cluster.create_bucket(BUCKET)
@@ -190,8 +191,9 @@ def measure_latency(objects: int, op: str) -> dict[str, float]:
             samples["p99 unchanged"].append(usual_p99)
             samples["p99 / unchanged"].append(p99 / usual_p99)
             samples["rate / unchanged"].append(rate / usual_rate)
-            if not is_changing(changing):
+            if not (move := changing.call_admin("GET", "/admin/v1/pools").get("move")):
                 break
+            samples["keys moved"] = [move["moved"]]
     return {name: statistics.median(values) for name, values in samples.items()}
 
 
@@ -227,6 +229,7 @@ CASES = [
                 Figure("p99 unchanged", "ms"),
                 Figure("p99 / unchanged", at_most=2),
                 Figure("rate / unchanged"),
+                Figure("keys moved"),
             ],
         )
         for op in ("get", "put")
