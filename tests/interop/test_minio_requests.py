@@ -75,7 +75,7 @@ def test_capacity_is_that_of_the_drives_or_the_quota(new):
         "the usage", lambda: (found := read()) and found[2] == 1000 and found
     )
     # Two of the four drives hold data. Each is a folder on the same file system and has a reserve of 100 MiB.
-    assert capacity == 2 * (shutil.disk_usage(new.dir).total // 2**20 - 100) * 2**20
+    assert capacity == 2 * (shutil.disk_usage(new.dir).total - 100 * 2**20) // 2**20 * 2**20
     assert 0 < available <= capacity
     minio.mc(new.servers, "quota", "set", "it/backups", "--size", "1MiB", it=new.target)
     until("the quota", lambda: read() == [2**20, 2**20 - 1000, 1000])
