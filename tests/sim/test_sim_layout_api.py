@@ -176,6 +176,7 @@ def test_cancellation_takeover_notice_and_data_guards() -> None:
         plan = await operator.call("layout/cancel", {})
         await world.until(lambda: bootstrap.cluster.former_ranges, 60)
         layout = await operator.call("layout")
+        del layout["progress"]["bytes_left"]
         assert layout["progress"] == pytest.approx({"share_left": 0.75, "done": 0}, abs=0.05)
         assert any("jobs resume rebalance" in line for line in layout["pending"])
         await operator.call("layout/cancel", {"confirm": plan["id"]})
@@ -203,8 +204,11 @@ def test_status_is_healthy_once_a_dead_node_is_rebuilt_elsewhere() -> None:
         world, settings = operator.world, operator.world.settings
         world.settings = lambda box: replace(settings(box), node_failure_delay_s=5)
         await operator.start()
+        await asyncio.sleep(6)  # until the drives have reported their sizes
         world.power_off(3)
         await asyncio.sleep(12)
+        (limit,) = (await operator.call("layout"))["summary"]["limits"]
+        assert "fill evenly" in limit
         status = await operator.call("cluster")
         assert status["actions"] and "node invite" in status["layout"]["problems"][0]
         await world.join(world.add_machine(drives=1))

@@ -26,11 +26,12 @@ from node.app.status.admin_messages import (
     ReloadJobSettingsRequest,
     TracePage,
 )
-from node.app.status.drive_facts import build_drive_facts
+from node.app.status.drive_facts import build_drive_facts, list_online_drives
 from node.app.status.interfaces import NodeStatusSource
 from node.app.status.local_report import LocalReporter
 from node.app.status.new_drives import NewDriveHandler
 from node.app.status.reports import (
+    DriveReport,
     NodeReport,
 )
 from node.app.status.safe_shutdown import ReadinessRequest, StopNodeRequest
@@ -71,6 +72,7 @@ class StatusExchange:
         self.local = LocalReporter(node)
         self.new_drives = NewDriveHandler(node, self.local)
         self.cached: dict[str, tuple[float, NodeReport]] = {}
+        self._last_online: dict[str, DriveReport] = {}
         self._repaired: list[tuple[float, int]] = []  # samples for the rate
         self._polled_at = self._viewed_at = -STATUS_REPORT_IDLE_INTERVAL_S
 
@@ -83,9 +85,9 @@ class StatusExchange:
         self._polled_at = node.core.clock.monotonic()
         await self._collect_reports(RpcMethod.INFO, b"", deadline)
         now = node.core.clock.monotonic()
-        self._repaired.append(
-            (now, sum(f.repaired for f in self.reports_of_online_nodes().values()))
-        )
+        reports = self.reports_of_online_nodes()
+        self._last_online.update((d.drive_id, d) for d in list_online_drives(reports))
+        self._repaired.append((now, sum(f.repaired for f in reports.values())))
         del self._repaired[:-30]
 
     async def refresh_stale_reports(
@@ -220,6 +222,10 @@ class StatusExchange:
             return True
         alive = self._core.membership.online_peers()
         return any(r.list_runs("rebuild") for peer, (_, r) in self.cached.items() if peer in alive)
+
+    def list_known_drives(self) -> list[DriveReport]:
+        """Returns the last report of each drive that has been online since this node started."""
+        return list(self._last_online.values())
 
     def collect_drive_facts(self) -> Facts:
         return build_drive_facts(self.reports_of_online_nodes())

@@ -46,15 +46,13 @@ def format_progress(layout: Json) -> list[str]:
     lines = list(layout["pending"])
     if progress := layout["progress"]:
         done = "" if progress["done"] is None else f"{progress['done']:.0%} done; "
-        lines.append(f"{done}about {progress['share_left']:.0%} of all objects have yet to move")
-    if (move := layout["move"]) and (move["moved"] or move["left"] or move["problem"]):
-        line = f"this step: {move['moved']:,} keys moved ({format_bytes(move['bytes'])})"
-        if move["problem"]:
-            line += f"; {move['problem']}"
-        elif move["left"]:
-            line += f", at most {move['left']:,} left"
-            line += f", about {format_duration(move['eta_s'])}" if move["eta_s"] else ""
-        lines.append(line)
+        size, share = format_bytes(progress["bytes_left"]), progress["share_left"]
+        lines.append(f"{done}about {size} left to move, in {share:.0%} of the objects")
+    if (move := layout["move"]) and move["problem"]:
+        lines.append(f"this step: {move['problem']}")
+    elif move and move["left"]:
+        eta = f", about {format_duration(move['eta_s'])}" if move["eta_s"] else ""
+        lines.append(f"this step: at most {move['left']:,} keys left{eta}")
     for each in layout["rebuilds"]:
         name = f"the rebuild of {each['node']}{each['path']}"
         if each["problem"]:
@@ -68,7 +66,10 @@ def format_plan(plan: Json) -> list[str]:
     lines = ["Plan:", *(f"  - {step}" for step in plan["steps"])]
     before, after = _describe_summary(plan["before"]), _describe_summary(plan["after"])
     for name, value in after.items():
-        former = "unchanged" if before[name] == value else f"before: {before[name]}"
+        notes = [] if before[name] == value else [f"before: {before[name]}"]
+        if name == "tolerance" and plan["tolerance_note"]:
+            notes.append(plan["tolerance_note"])
+        former = "; ".join(notes) or "unchanged"
         lines.append(f"{name + ':':<14}{value} ({former})")
     size, share = plan["bytes_to_move"], plan["share_to_move"]
     amount = f"about {format_bytes(size)}" if size else "none"

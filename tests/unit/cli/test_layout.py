@@ -85,10 +85,10 @@ def test_wait_ignores_nodes_that_cannot_know_the_end(api: ScriptedApi) -> None:
         *(make_layout(SECOND), make_plan(), make_plan(applied=True, revision=2)),
         *(0, make_layout(SECOND)),  # a restart, and a node that is behind
         *(503, make_layout(SECOND, cluster_id="other", revision=9)),
-        *(0, make_layout(SECOND, revision=2, pending=("moving",))),
+        *(0, make_layout(SECOND, revision=2, pending=("moving",), problems=("a remedy",))),
         make_layout(SECOND, revision=3),
     )
-    assert done.returncode == 0 and "moving" in done.stderr
+    assert done.returncode == 0 and "moving" in done.stderr and "a remedy" in done.stderr
     assert api.hosts[3:] == [FIRST, SECOND] * 3 + [SECOND]
 
 

@@ -58,12 +58,13 @@ class LayoutNode(ApiModel):
 
 
 class ChangeProgress(ApiModel):
-    """Estimates the fraction of all objects that has yet to move, and the fraction of the change that is `done`.
+    """Estimates what remains of a plan's `share_to_move` and `bytes_to_move`, and the fraction that is `done`.
 
-    The latter is unknown for a recovery or a cancellation.
+    That fraction is unknown for a recovery or a cancellation.
     """
 
     share_left: float
+    bytes_left: int = 0
     done: float | None = None
 
 
@@ -91,7 +92,8 @@ class Layout(ApiModel):
 class LayoutPlan(ApiModel):
     """The effect of a change. It has no `steps` if there is nothing to do.
 
-    `weaker` means that it lowers the fault tolerance. Once it is `applied`, `revision` includes it.
+    `weaker` means that it lowers the fault tolerance, and `tolerance_note` explains that if `before` and `after` do
+    not. Once it is `applied`, `revision` includes it.
     `share_to_move` is a fraction of the objects. Small objects move whole, so they add to `bytes_to_move`.
     """
 
@@ -104,6 +106,7 @@ class LayoutPlan(ApiModel):
     bytes_to_move: int = 0
     share_to_move: float = 0.0
     weaker: bool = False
+    tolerance_note: str = ""
     warnings: tuple[str, ...] = ()
     advice: tuple[str, ...] = ()
 

@@ -33,15 +33,18 @@ function openForm(title, content, action, submit) {
   shown.querySelector("input:not([type=checkbox])")?.focus();
 }
 
-function describePlan({ before, after, bytes_to_move, share_to_move, warnings, advice }) {
+function describePlan({ before, after, bytes_to_move, share_to_move, tolerance_note, warnings, advice }) {
   const row = (name, value, kind) => [h("dt", {}, name), h("dd", { class: kind }, value)];
-  const compare = (name, read) => row(name, [read(after), " ", h("small", {}, read(before) === read(after) ? "(unchanged)" : `(before: ${read(before)})`)]);
+  function compare(name, read, note) {
+    const notes = [read(before) !== read(after) && `before: ${read(before)}`, note].filter(Boolean);
+    return row(name, [read(after), " ", h("small", {}, `(${notes.join("; ") || "unchanged"})`)]);
+  }
   const objects = share_to_move ? `, in ${Math.round(share_to_move * 100)}% of the objects` : "";
   return h(
     "dl", { class: "facts" },
     compare("Erasure code", (each) => each.codes.join(", ")),
     compare("Capacity", (each) => bytes(each.capacity_bytes)),
-    compare("Tolerance", (each) => each.tolerance.description),
+    compare("Tolerance", (each) => each.tolerance.description, tolerance_note),
     row("Data to move", bytes_to_move ? `about ${bytes(bytes_to_move)}${objects}` : "none"),
     after.limits.map((line) => row("Limit", sentence(line))),
     warnings.map((line) => row("Warning", sentence(line), "warn")),

@@ -9,12 +9,15 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Generic, TypeVar
 
+from msgspec.structs import replace
+
 from node.app.status.drive_facts import derive_facts
 from node.app.status.layout import suggestions
 from node.app.status.layout.summary import omit_lost_drives
 from node.app.status.reports import DriveReport
 from node.cluster.drives.format_file import DriveFormat
 from node.cluster.layout.advice import list_missing_room
+from node.cluster.layout.assessment import Facts
 from node.cluster.layout.drive_watch import DriveWatch
 from node.cluster.layout.recovery import list_lost_drives, recover
 from node.runtime.interfaces import Clock, CpuExecutor
@@ -24,6 +27,8 @@ T = TypeVar("T")
 _TIMEOUT_S = 10.0
 _MAX_AGE_S = 60.0  # free space changes a result too
 _COST_FACTOR = 100  # an open console spends at most this fraction of a core on repetitions
+_RESIZE_COST_FACTOR = 10  # the same while the drives' sizes or fill keep changing
+_RESIZE_SHARE = 0.02
 
 
 class CachedResult(Generic[T]):
@@ -33,13 +38,18 @@ class CachedResult(Generic[T]):
         self._cpu, self._clock = cpu, clock
         self._default = self._value = default
         self._key: object = None
-        self._expires_at = 0.0
+        self._facts: Facts = {}
+        self._began = self._took_s = 0.0
         self._task: asyncio.Task[None] | None = None
 
-    def get(self, key: object, compute: Callable[[], T]) -> T:
-        """Returns the default until the result is known."""
-        is_due = key != self._key or self._clock.monotonic() >= self._expires_at
+    def get(self, key: object, facts: Facts, compute: Callable[[], T]) -> T:
+        """Returns the default until the result for `key` is known. Other `facts` only refresh it."""
+        max_age_s = max(_MAX_AGE_S, self._took_s * _COST_FACTOR)
+        if _is_resized(self._facts, facts):
+            max_age_s = self._took_s * _RESIZE_COST_FACTOR
+        is_due = key != self._key or self._clock.monotonic() - self._began >= max_age_s
         if is_due and self._task is None:
+            self._facts = facts
             self._task = asyncio.ensure_future(self._update(key, compute))
         return self._value if key == self._key else self._default
 
@@ -54,8 +64,16 @@ class CachedResult(Generic[T]):
                 async with asyncio.timeout(_TIMEOUT_S):
                     value = await self._cpu.run(compute)
         finally:
-            age_s = max(_MAX_AGE_S, (self._clock.monotonic() - began) * _COST_FACTOR)
-            self._key, self._value, self._expires_at, self._task = key, value, began + age_s, None
+            self._began, self._took_s = began, self._clock.monotonic() - began
+            self._key, self._value, self._task = key, value, None
+
+
+def _is_resized(before: Facts, after: Facts) -> bool:
+    return any(
+        abs(change) > old.capacity_bytes * _RESIZE_SHARE
+        for old, new in ((before[drive], after[drive]) for drive in before.keys() & after.keys())
+        for change in (new.capacity_bytes - old.capacity_bytes, new.stored_bytes - old.stored_bytes)
+    )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -77,11 +95,12 @@ class LayoutAdvisor:
         failed = watch.failed.intersection(layout.drives_by_id) - {d.drive_id for d in drives}
         due = {d for d in failed if watch.seconds_until_recovery(d) == 0} | list_lost_drives(layout)
         key = _build_key(layout, drives), failed, due
-        return self._outlook.get(key, partial(_compute_outlook, layout, drives, failed, due))
+        compute = partial(_compute_outlook, layout, drives, failed, due)
+        return self._outlook.get(key, derive_facts(drives), compute)
 
     def get_advice(self, layout: DriveFormat, drives: Sequence[DriveReport]) -> tuple[str, ...]:
         compute = partial(suggestions.list_advice, layout, drives)
-        return self._advice.get(_build_key(layout, drives), compute)
+        return self._advice.get(_build_key(layout, drives), derive_facts(drives), compute)
 
     async def wait(self, timeout_s: float) -> None:
         """Waits for the results that were last requested."""
@@ -91,7 +110,8 @@ class LayoutAdvisor:
 def _build_key(layout: DriveFormat, drives: Sequence[DriveReport]) -> object:
     """The steps of a change leave it as it is."""
     online = {drive.drive_id for drive in drives}
-    return layout.final_plan, bool(layout.plan), layout.members, layout.drives, online
+    listed = [replace(drive, incoming_bytes=0) for drive in layout.drives]
+    return layout.final_plan, bool(layout.plan), layout.members, listed, online
 
 
 def _compute_outlook(

@@ -94,8 +94,8 @@ class LayoutChanger:
         self, wanted: models.LayoutChange, planned: DriveFormat, warnings: Sequence[str]
     ) -> models.LayoutPlan:
         """Raises ClientError if the request confirms another plan."""
-        run = self._core.cpu.run
-        plan = await run(plans.build_plan, self._layout, planned, self._drives, warnings)
+        run, known = self._core.cpu.run, self._exchange.list_known_drives()
+        plan = await run(plans.build_plan, self._layout, planned, self._drives, warnings, known)
         if wanted.confirm:
             plans.require_confirmation(plan, wanted)
             return plan

@@ -65,7 +65,9 @@ class LayoutOverview:
             cluster_id=layout.cluster_id,
             node=self._core.settings.node,
             revision=layout.revision,
-            summary=summarize(layout, list_online_drives(reports)),
+            summary=summarize(
+                layout, list_online_drives(reports), self._exchange.list_known_drives()
+            ),
             nodes=tuple(self._describe_node(each, reports.get(each.id), loads) for each in members),
             pending=(*notes.pending, *(f"{drive} {rebuild}" for drive in notes.rebuilding)),
             cancellable=bool(layout.undo_plan) or any(drive.is_new for drive in layout.spares),
@@ -92,7 +94,8 @@ class LayoutOverview:
             share = move.moved / (total.objects + total.older_versions)
             if size_bytes := total.size_bytes + total.older_bytes:  # small objects move first
                 share = min(share, move.bytes / size_bytes)
-        return await self._core.cpu.run(measure_progress, layout, share)
+        facts = self._exchange.collect_drive_facts()
+        return await self._core.cpu.run(measure_progress, layout, facts, share)
 
     def _describe_node(
         self, member: LayoutNode, report: NodeReport | None, loads: Mapping[str, float]

@@ -20,6 +20,8 @@ from node.api.console.health_summary import format_count
 from node.app.status.drive_facts import derive_facts
 from node.app.status.layout import lost_targets
 from node.app.status.layout.summary import (
+    assess_intact,
+    describe_tolerance,
     explain_spare,
     is_weaker,
     name_drives,
@@ -57,6 +59,7 @@ def build_plan(
     after: DriveFormat,
     drives: Sequence[DriveReport],
     warnings: Sequence[str] = (),
+    known: Sequence[DriveReport] = (),
 ) -> models.LayoutPlan:
     """This may plan a recovery, so keep it off the event loop."""
     facts, given_up = derive_facts(drives), find_drives_given_up(before, after)
@@ -67,12 +70,16 @@ def build_plan(
     weaker = is_weaker(after, before)
     if _is_cancelled(before, after):  # the goal's tolerance was never reached
         weaker = weaker and is_weaker(after, replace(before, plan=before.undo_plan))
+    notes = ["lower until the lost shards are rebuilt"] if online else []
+    if weaker and before.planned_drives & list_lost_drives(before):
+        notes.append(f"before drives were lost: {describe_tolerance(assess_intact(before, {}))}")
     weaker = weaker or bool(online)
     abandoned = list(lost_targets.list_warnings(before, after))
     warnings = (*warnings, *online, *(abandoned or _list_write_outages(before, given_up, facts)))
     awaited = after.drives_by_id.keys() - list_lost_drives(after)
     missing = list_missing_room(after, omit_lost_drives(after, facts), awaited)
-    members, result = list(_list_member_steps(before, after, given_up)), summarize(after, drives)
+    members = list(_list_member_steps(before, after, given_up))
+    result = summarize(after, drives, known)
     steps = (*members, *_list_data_steps(before, after))
     shared = _list_shared_disks(before, after, drives)
     active = [str(drive) for drive in after.drives if drive.state is MemberState.ACTIVE]
@@ -83,11 +90,12 @@ def build_plan(
         id=f"{digest}-{result.capacity_bytes}-{_measure_most_movement_percent(before, after)}",
         revision=before.revision,
         steps=steps,
-        before=summarize(before, drives),
+        before=summarize(before, drives, known),
         after=result,
         bytes_to_move=estimate_bytes_to_move(before, after, facts),
         share_to_move=measure_moving_share(after.current_plan, after.final_plan),
         weaker=weaker,
+        tolerance_note="; ".join(notes),
         warnings=(*warnings, *shared, *missing),
     )
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Mapping
 
-from erasure.key_ranges import POINTS, measure_moves
+from erasure.key_ranges import POINTS, measure_moves, measure_shares
+from erasure.planning.transfers import measure_cost, measure_movement
 from node.api.admin import models
 from node.api.console.health_summary import format_duration
 from node.app.maintenance import Maintenance
@@ -13,13 +14,22 @@ from node.app.status.layout import lost_targets
 from node.app.status.layout.advisor import Outlook
 from node.app.status.layout.summary import name_drives
 from node.app.status.reports import NodeReport
+from node.base.limits import MIB
 from node.cluster.drives.format_file import DriveFormat
 from node.cluster.drives.members import MemberState
-from node.cluster.layout.assessment import measure_moving_share
+from node.cluster.layout.assessment import (
+    Facts,
+    is_slot_complete,
+    measure_moving_share,
+    measure_slot_bytes,
+    measure_stored_bytes,
+)
 from node.cluster.layout.controller import is_changing
 from node.cluster.layout.drive_watch import DriveWatch
 from node.cluster.layout.recovery import list_lost_drives
 from node.cluster.layout.voters import find_wanted_voters
+
+_MIN_MEASURABLE_BYTES = 4 * MIB  # less is mostly the size of the catalogs
 
 
 def describe_progress(
@@ -56,14 +66,37 @@ def describe_progress(
     )
 
 
-def measure_progress(layout: DriveFormat, moved_share: float) -> models.ChangeProgress:
-    """Takes the fraction of all objects that the running step has moved. It is slow with many sets."""
-    step = measure_moves(layout.former_ranges or layout.ranges, layout.ranges).total() / POINTS
-    left = measure_moving_share(layout.current_plan, layout.final_plan) + max(step - moved_share, 0)
+def measure_progress(
+    layout: DriveFormat, facts: Facts, counted_share: float
+) -> models.ChangeProgress:
+    """Takes the fraction of all objects that the nodes have counted in this step. It is slow with many sets."""
+    moves = measure_moves(layout.former_ranges or layout.ranges, layout.ranges)
+    moved = max(counted_share, _measure_arrived_share(layout, facts, {t for _, t in moves}))
+    step_left = max(moves.total() / POINTS - moved, 0)
+    left = measure_moving_share(layout.current_plan, layout.final_plan) + step_left
+    cost = measure_movement(layout.current_plan, layout.final_plan)
+    for indexes, share in moves.items():
+        source, target = (layout.sets_by_index[index].with_share(0) for index in indexes)
+        cost += step_left * share / moves.total() * measure_cost(source, target)
     total = measure_moving_share(layout.undo_plan, layout.final_plan) if layout.undo_plan else 0
     return models.ChangeProgress(
-        share_left=min(left, 1), done=max(1 - left / total, 0) if total else None
+        share_left=min(left, 1),
+        bytes_left=round(measure_stored_bytes(layout, facts) * cost),
+        done=max(1 - left / total, 0) if total else None,
     )
+
+
+def _measure_arrived_share(layout: DriveFormat, facts: Facts, targets: set[int]) -> float:
+    """Returns what the targets hold beyond their earlier share. Unlike the nodes' counts, it survives restarts."""
+    sizes = {s.index: s.geometry.k * measure_slot_bytes(s, facts) for s in layout.sets_with_keys}
+    is_unknown = any(
+        not any(is_slot_complete(slot, facts) for slot in each.slots)
+        for each in layout.sets_with_keys
+    )
+    if is_unknown or (total := sum(sizes.values())) < _MIN_MEASURABLE_BYTES:
+        return 0
+    before = measure_shares(layout.former_ranges or layout.ranges)
+    return sum(sizes[index] / total - before[index] / POINTS for index in targets)
 
 
 def _list_change_steps(layout: DriveFormat, maintenance: Maintenance) -> Iterator[str]:

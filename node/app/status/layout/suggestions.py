@@ -19,6 +19,7 @@ from node.cluster.drives.format_file import DriveFormat
 from node.cluster.layout import changes, planning
 from node.cluster.layout.advice import suggest_code
 from node.cluster.layout.assessment import Facts, assess, measure_intended_spread
+from node.cluster.layout.recovery import list_lost_drives
 
 _MUCH_MORE = 1.2
 _MIN_USED_SHARE = 0.25  # of the space of an addition that helps
@@ -26,11 +27,21 @@ _NEARLY_BEST = 0.95
 
 
 def list_advice(layout: DriveFormat, drives: Sequence[DriveReport]) -> tuple[str, ...]:
-    return *suggest_codes(layout, drives), *suggest_addition(layout, derive_facts(drives))
+    facts = derive_facts(drives)
+    is_about_to_change = any(drive.is_new and drive.id in facts for drive in layout.drives)
+    if is_about_to_change or _lacks_sizes(layout, facts):
+        return ()
+    return *suggest_codes(layout, drives), *suggest_addition(layout, facts)
+
+
+def _lacks_sizes(layout: DriveFormat, facts: Facts) -> bool:
+    return bool(layout.planned_drives - facts.keys() - list_lost_drives(layout))
 
 
 def suggest_codes(layout: DriveFormat, drives: Sequence[DriveReport]) -> tuple[str, ...]:
     facts = derive_facts(drives)
+    if _lacks_sizes(layout, facts):
+        return ()
     if (best := suggest_code(layout, facts)) is None:
         return suggest_spreading(layout, drives)
     size, tolerance = format_size(best.usable_bytes), describe_tolerance(best)
@@ -108,12 +119,12 @@ def suggest_addition(layout: DriveFormat, facts: Facts) -> Iterator[str]:
     gain_bytes, helpful_bytes = max(gains.values()), size_bytes * code.k / code.n * _MIN_USED_SHARE
     best = [node for node, gain in gains.items() if gain >= gain_bytes * _NEARLY_BEST]
     place = f"one of {join_names(best)}" if best[1:] else best[0]
-    if gain_bytes < helpful_bytes:
+    if gain_bytes < helpful_bytes and len(new) > 1:
         place, gain_bytes = "every node", measure_gain(*new.values())
     elif best[1:] and len(best) == len(new):
         place = "any node"
     line = f"another drive of {format_size(size_bytes)} on {place} adds up to {format_size(gain_bytes)}"
-    if place == "every node" and not spread.read_sites:
+    if place == "every node" and spread.read_nodes and not spread.read_sites:
         gain_bytes = measure_gain(dataclasses.replace(new[best[0]], node=""))
         line += f"; a new node with one such drive adds up to {format_size(gain_bytes)}"
     yield line

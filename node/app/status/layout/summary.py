@@ -16,18 +16,23 @@ from node.cluster.drives.format_file import DriveFormat
 from node.cluster.drives.layout_edits import set_drive_states
 from node.cluster.drives.members import MemberState
 from node.cluster.layout.assessment import Assessment, Facts, assess
+from node.cluster.layout.recovery import list_lost_drives
 
 _MAX_NAMES = 4
 _WELL_USED = 0.85
 
 
-def summarize(layout: DriveFormat, drives: Sequence[DriveReport]) -> models.LayoutSummary:
-    facts = derive_facts(drives, layout.planned_drives)
-    found = assess(layout, facts)
+def summarize(
+    layout: DriveFormat, drives: Sequence[DriveReport], known: Sequence[DriveReport] = ()
+) -> models.LayoutSummary:
+    """An absent drive counts as it was last `known`. Otherwise the failure of the smallest would add capacity."""
+    newest = {drive.drive_id: drive for drive in (*known, *drives)}
+    facts = derive_facts(list(newest.values()), layout.planned_drives)
+    found, intact = assess(layout, facts), assess_intact(layout, facts)
     active = (d.id for d in layout.drives if d.state is MemberState.ACTIVE and not d.is_evicted)
     return models.LayoutSummary(
         codes=found.codes,
-        capacity_bytes=found.usable_bytes,
+        capacity_bytes=intact.usable_bytes,
         tolerance=models.Tolerance(
             **asdict(found.tolerance),
             read_sites=found.spread.read_sites,
@@ -35,12 +40,21 @@ def summarize(layout: DriveFormat, drives: Sequence[DriveReport]) -> models.Layo
             description=describe_tolerance(found),
         ),
         spare_drives=len(set(active) - layout.planned_drives),
-        limits=tuple(_list_limits(layout, facts, found)),
+        limits=tuple(_list_limits(layout, facts, intact)),
     )
 
 
+def assess_intact(layout: DriveFormat, facts: Facts) -> Assessment:
+    """Assesses the layout as if no drive were lost."""
+    return assess(set_drive_states(layout, layout.drives_by_id, MemberState.ACTIVE), facts)
+
+
 def _list_limits(layout: DriveFormat, facts: Facts, found: Assessment) -> Iterator[str]:
-    if found.limiting_drive is None:
+    if lost := layout.planned_drives & list_lost_drives(layout):
+        yield f"this capacity needs a replacement for {name_drives(layout, lost)}"
+    if unknown := layout.planned_drives - facts.keys() - lost:
+        yield f"the size of {name_drives(layout, unknown)} is unknown, so the capacity may be lower"
+    if lost or unknown:
         return
     unused = {
         drive: facts[drive].capacity_bytes - round(load * found.usable_bytes)
@@ -86,10 +100,7 @@ def describe_tolerance(found: Assessment) -> str:
 
 def is_weaker(after: DriveFormat, before: DriveFormat) -> bool:
     """Ignores vacant slots: they can be filled again, and must not hide that new sets are weaker for good."""
-    now, then = (
-        assess(set_drive_states(each, each.drives_by_id, MemberState.ACTIVE), {})
-        for each in (before, after)
-    )
+    now, then = assess_intact(before, {}), assess_intact(after, {})
     return then.tolerance.is_less_than(now.tolerance) or not then.spread.covers(now.spread)
 
 

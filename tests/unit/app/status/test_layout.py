@@ -16,18 +16,22 @@ from erasure.planning.model import PlannedSet
 from node.api.admin import models
 from node.app.status.drive_facts import derive_facts
 from node.app.status.layout import names, plans, suggestions
-from node.app.status.layout.advisor import CachedResult
+from node.app.status.layout.advisor import CachedResult, LayoutAdvisor
 from node.app.status.layout.progress import measure_progress
+from node.app.status.layout.summary import summarize
 from node.app.status.reports import DriveReport, SlotReport
 from node.base.config.volumes import Volume
 from node.base.errors import ClientError
+from node.cli.layout.output import format_plan
 from node.cluster.drives.format_file import DriveFormat, new_format, new_pool
 from node.cluster.drives.layout_edits import derive_layout, put_drive, put_node
 from node.cluster.drives.members import LayoutDrive, LayoutNode
 from node.cluster.drives.set_edits import add_sets, begin_step, set_plan
-from node.cluster.layout import changes
+from node.cluster.layout import changes, steps
+from node.cluster.layout.assessment import estimate_bytes_to_move
 from node.runtime.system.drive_locations import DriveLocation
 from tests.fakes.in_process_cluster import InlineCpu
+from tests.unit.cluster.layout.hardware import Hardware
 
 
 def make_layout() -> DriveFormat:
@@ -129,7 +133,7 @@ def test_progress_covers_all_steps() -> None:
     layout, found = add_sets(goal := plan_mirror(LAYOUT, A, C0), goal.plan), []
     for _ in range(2):
         layout = begin_step(replace(layout, former_ranges=None), {(0, 1): POINTS // 2})
-        found += [measure_progress(layout, moved).done for moved in (0, 0.25, 0.6)]
+        found += [measure_progress(layout, FACTS, moved).done for moved in (0, 0.25, 0.6)]
     assert found == [0, 0.25, 0.5, 0.5, 0.75, 1]
 
 
@@ -154,7 +158,7 @@ def test_polling_plans_once_for_each_state() -> None:
         cache = CachedResult(InlineCpu(), SimpleNamespace(monotonic=lambda: 0.0), "")
         results, found = iter("abc"), []
         for key in (1, 1, 1, 2, 2):
-            found.append(cache.get(key, results.__next__))
+            found.append(cache.get(key, FACTS, results.__next__))
             await cache.wait(10)
         return found
 
@@ -172,3 +176,60 @@ def test_a_single_drive_is_advised_to_move_to_a_larger_spare() -> None:
 def test_a_relative_path_is_explained() -> None:
     with pytest.raises(ClientError, match="must be absolute"):
         names.parse_drive_location(LAYOUT, "mnt/b")
+
+
+def test_an_absent_drive_adds_no_capacity() -> None:
+    known = [report(A, 3 * TB), report(B)]
+    lost = changes.remove_drive(LAYOUT, {A: FACTS[A]}, B, lost=True)
+    for layout, caveat in ((LAYOUT, "may be lower"), (lost, "replacement for b:1/d")):
+        assert summarize(layout, known[:1], known).capacity_bytes == FACTS[B].capacity_bytes
+        (limit,) = summarize(layout, known[:1]).limits
+        assert caveat in limit
+    assert not suggestions.list_advice(LAYOUT, known[:1])
+
+
+def test_a_weaker_plan_does_not_call_the_tolerance_unchanged() -> None:
+    lost = changes.remove_drive(LAYOUT, {A: FACTS[A]}, B, lost=True)
+    for plan, reason in (
+        (make_plan(partial(changes.remove_drive, drive_id=B, lost=True)), "(lower until"),
+        (make_plan(partial(changes.set_code, k=1, m=0), lost), "1 failed drive or 1 node"),
+    ):
+        (line,) = (each for each in format_plan(plan.model_dump()) if "tolerance:" in each)
+        assert plan.weaker and reason in line and "unchanged" not in line
+
+
+@pytest.mark.parametrize("code", [(2, 1), (2, 2)])
+def test_progress_counts_down_the_planned_bytes_without_the_nodes_counters(code) -> None:
+    hardware = Hardware(nodes=1, drives=3, parity=1)
+    hardware.add("n1:1")
+    planned = hardware.plan(changes.set_code, *code)
+    planned_bytes = estimate_bytes_to_move(hardware.layout, planned, hardware.facts)
+    hardware.commit(planned)
+    done = 0.0
+    while (step := hardware.plan(steps.choose_step)).moves:
+        before = hardware.facts
+        _, layout = steps.advance(hardware.layout, before, step, lambda _: True)
+        hardware.commit(replace(layout, former_ranges=None))
+        if layout.former_ranges:
+            start, end = (measure_progress(layout, f, 0) for f in (before, hardware.facts))
+            assert start.done == pytest.approx(done, abs=1e-6) and end.done > done
+            assert start.bytes_left == pytest.approx(planned_bytes * (1 - done), abs=1000)
+            done = end.done
+    assert done == pytest.approx(1)
+
+
+def test_advice_follows_the_sizes_of_the_drives() -> None:
+    async def poll() -> None:
+        advisor = LayoutAdvisor(InlineCpu(), SimpleNamespace(monotonic=lambda: 0.0))
+        for size in (TB // 2, TB):
+            drives = [report(A), report(B, size)]
+            advisor.get_advice(LAYOUT, drives)
+            await advisor.wait(10)
+            assert advisor.get_advice(LAYOUT, drives) == suggestions.list_advice(LAYOUT, drives)
+
+    asyncio.run(poll())
+
+
+def test_no_command_is_advised_for_a_drive_that_is_about_to_be_used() -> None:
+    layout = put_drive(LAYOUT, replace(LAYOUT.drives_by_id[C0], is_new=True))
+    assert not suggestions.list_advice(layout, DRIVES)
