@@ -15,6 +15,7 @@ import signal
 import socket
 import subprocess
 import sys
+import time
 import weakref
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -34,6 +35,8 @@ from node.runtime.system.arena import Arena, size_with_reserve
 from node.runtime.system.shared_memory import create_memory_file
 from node.storage_engine.ack_record import BYTES as WITNESS_BYTES
 from node.storage_engine.worker_handoff import HANDOFF_MESSAGE
+
+_EXIT_TIMEOUT_S = 30.0  # the process of a hung drive may never exit
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -65,6 +68,7 @@ class DriveProcess(DriveConnection):
         self._pause_s = DRIVE_RESPAWN_MIN_S
         self._respawn: asyncio.TimerHandle | None = None
         self._stopped = False
+        self._exit_deadline = 0.0
         self._dead: list[subprocess.Popen[bytes]] = []  # not reaped yet
 
     # ---- lifecycle ----
@@ -76,10 +80,16 @@ class DriveProcess(DriveConnection):
     def stop(self) -> None:
         """Closes the socket, which makes the process exit. Does not wait for it."""
         self._stopped = True
+        self._exit_deadline = time.monotonic() + _EXIT_TIMEOUT_S
         if self._respawn is not None:
             self._respawn.cancel()
             self._respawn = None
         self._on_disconnected("the node is stopping")
+
+    @property
+    def is_exiting(self) -> bool:
+        is_alive = any(process.poll() is None for process in self._dead)
+        return is_alive and time.monotonic() < self._exit_deadline
 
     def restart(self) -> None:
         """Kills the process so that it is restarted, which is how a CONDEMNED drive recovers."""

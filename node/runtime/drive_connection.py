@@ -53,6 +53,10 @@ class DriveConnection:
     def is_running(self) -> bool:
         return self._socket is not None
 
+    @property
+    def is_exiting(self) -> bool:
+        return False  # only the owner of the process knows
+
     def restart(self) -> None:
         """Kills the drive process, in subclasses that own it."""
 

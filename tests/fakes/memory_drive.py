@@ -180,7 +180,7 @@ class MemoryDrive:
     def __init__(self, disk: MemoryDisk, arena: memoryview, wall: Callable[[], float]) -> None:
         self.disk = disk
         disk.siblings[disk.drive_id] = self
-        self.is_running = False
+        self.is_running = self.is_exiting = False
         self.catalog = Catalog(
             disk.engine,  # type: ignore[arg-type]
             disk.drive_id,

@@ -473,7 +473,7 @@ class SimDriveProcess(SimDriveService):
         self._next_call = 0
         self._pause_s = limits.DRIVE_RESPAWN_MIN_S
         self._stopped = False
-        self.is_running = False
+        self.is_running = self.is_exiting = False
         self.proc = SimProcess(drive.path)
         self.server: DriveServer | None = None
         self._inbox: list[Message] = []

@@ -99,7 +99,13 @@ def test_drive_becomes_a_mirror_as_planned() -> None:
         outdated = await operator.call("layout/code", {"code": "1+1"})
         await operator.add_drives(1)
         await operator.call("layout/code", {"code": "1+1", "confirm": outdated["id"]}, 409)
+        process = operator.world.boxes[1].node.core.drive_clients[2]
+        process.is_exiting = True
         await operator.apply("drives/remove", drive="node1:9002/node1/disk3")
+        for _ in range(2):
+            assert "disk3 is being closed" in (await operator.call("layout"))["pending"][-1]
+            await operator.world.until(lambda: not process.is_running, 30)
+        process.is_exiting = False
         plan = await operator.apply("code", code="1+1")
         assert plan["bytes_to_move"] >= len(BODY) and plan["share_to_move"] == 1
         await operator.wait(stays_healthy=True)

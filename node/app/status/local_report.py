@@ -13,6 +13,7 @@ from node.app.status.reports import (
 )
 from node.cluster.drives.format_file import DriveFormat
 from node.cluster.drives.monitored_drive import DriveState, LocalDriveStatus
+from node.cluster.drives.startup_classification import DriveStartupState
 from node.runtime.system.drive_locations import DriveLocation
 from node.services.repair.scan.scanner import RedundancyScanner
 
@@ -134,6 +135,16 @@ class LocalReporter:
             console_port=node.core.settings.console_listen[1],
             fewest_shards=maintenance.repairs.count_fewest_shards(),
             oldest_repairable_s=status.oldest_repairable_s,
+            closing_paths=self._list_closing_paths(),
+        )
+
+    def _list_closing_paths(self) -> tuple[str, ...]:
+        clients = self._core.drive_clients
+        return tuple(
+            probe.path
+            for probe in self._node.formation.bootstrap.finder.probes
+            if (probe.kind is DriveStartupState.FORMER and probe.member is None)
+            or (probe.kind is DriveStartupState.CLOSED and clients[probe.drive].is_exiting)
         )
 
 

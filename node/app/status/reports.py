@@ -113,6 +113,7 @@ class NodeReport(msgspec.Struct, array_like=True, frozen=True):
     fewest_shards: dict[int, int] = {}  # of a queued key, by erasure set
     oldest_repairable_s: float | None = None  # None from older versions
     console_port: int = 0
+    closing_paths: tuple[str, ...] = ()  # of removed drives that cannot be unmounted yet
 
     def list_runs(self, job: str) -> list[ProgressReport]:
         return [run for run in self.jobs or () if run.job == job]

@@ -42,6 +42,10 @@ class DriveProcessClient(Protocol):
     @property
     def is_running(self) -> bool: ...
 
+    @property
+    def is_exiting(self) -> bool:
+        """Whether the process was just stopped, and may still have the drive's files open."""
+
     def submit(self, frame: bytes, /) -> asyncio.Future[bytes]: ...
 
     def send(self, frame: bytes, on_reply: ReplyCallback, /) -> None: ...

@@ -50,6 +50,7 @@ def describe_progress(
             *_list_change_steps(layout, maintenance),
             *_list_voter_steps(layout, reports),
             *_list_starting_spares(layout, reports),
+            *list_closing_drives(layout, reports),
         ),
         rebuilding=tuple(dict.fromkeys(_list_rebuilding_drives(layout, maintenance, reports))),
         lost=tuple(sorted({str(d) if d.node in layout.nodes else d.node for d in lost})),
@@ -140,6 +141,15 @@ def _list_starting_spares(layout: DriveFormat, reports: Mapping[str, NodeReport]
             or (found.state == "online" and not (found.drive_id == drive.id and found.total_bytes))
         ):
             yield f"{drive} is starting"
+
+
+def list_closing_drives(layout: DriveFormat, reports: Mapping[str, NodeReport]) -> Iterator[str]:
+    """A report from before the removal still lists the drive as online."""
+    for node in filter(reports.__contains__, layout.nodes):
+        online = (d for d in reports[node].drives if d.state == "online" and d.drive_id)
+        paths = {drive.path for drive in online if drive.drive_id not in layout.drives_by_id}
+        for path in sorted(paths.union(reports[node].closing_paths)):
+            yield f"{node}{path} is being closed"
 
 
 def _list_rebuilding_drives(

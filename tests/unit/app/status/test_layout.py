@@ -17,9 +17,9 @@ from node.api.admin import models
 from node.app.status.drive_facts import derive_facts
 from node.app.status.layout import names, plans, suggestions
 from node.app.status.layout.advisor import CachedResult, LayoutAdvisor
-from node.app.status.layout.progress import measure_progress
+from node.app.status.layout.progress import list_closing_drives, measure_progress
 from node.app.status.layout.summary import summarize
-from node.app.status.reports import DriveReport, SlotReport
+from node.app.status.reports import DriveReport, NodeReport, SlotReport
 from node.base.config.volumes import Volume
 from node.base.errors import ClientError
 from node.cli.layout.output import format_plan
@@ -233,3 +233,11 @@ def test_advice_follows_the_sizes_of_the_drives() -> None:
 def test_no_command_is_advised_for_a_drive_that_is_about_to_be_used() -> None:
     layout = put_drive(LAYOUT, replace(LAYOUT.drives_by_id[C0], is_new=True))
     assert not suggestions.list_advice(layout, DRIVES)
+
+
+def test_a_removal_is_pending_until_the_drive_is_closed() -> None:
+    layout = changes.remove_drive(LAYOUT, FACTS, C1)
+    stale = NodeReport((replace(report(C1), path="/s1"),))
+    for each in (stale, NodeReport((), closing_paths=("/s1",))):
+        assert list(list_closing_drives(layout, {"c:1": each})) == ["c:1/s1 is being closed"]
+    assert not list(list_closing_drives(layout, {"c:1": NodeReport((report(C0),))}))
