@@ -277,14 +277,17 @@ def print_redundancy_scan(scan: dict[str, Any], terminal: Console) -> None:
     words = "all objects are healthy" if scan.get("whole") else "some objects are degraded"
     if not scan.get("objects"):
         words = "there are no objects"
-    unreachable = sorted(drive for each in scan.get("sets", []) for drive in each.get("silent", []))
+    unread = {drive for each in scan.get("sets", []) for drive in each.get("silent", [])}
     if not scan.get("complete"):
-        words = "incomplete, because some drives were unreachable"
+        words = "incomplete, because some drives could not be read"
     terminal.print(f"redundancy scan finished {age_s:,.0f} s ago: {words}")
     if any(each.get("unreadable") for each in scan.get("sets", [])):
         terminal.print("`holdfast heal unreadable` names the unreadable objects")
-    for drive in unreachable:
-        terminal.print(f"  unreachable: {drive}")
+    for drive in sorted(unread):
+        problem = scan.get("drive_problems", {}).get(drive)
+        terminal.print(
+            f"  out of service: {drive} ({problem})" if problem else f"  unreachable: {drive}"
+        )
 
 
 def _format_shard_health(shards: int, n: int, k: int) -> Text:

@@ -29,6 +29,8 @@ def print_status(answer: dict[str, Any], console: Console) -> None:
             format_bytes(capacity[n]) for n in ("free_bytes", "protected_free_bytes")
         )
         detail = "" if free == protected else f", {protected} of it with full parity"
+        if (more := capacity.get("reclaimable_bytes", 0)) > capacity["free_bytes"] / 100:
+            detail += f"; {format_bytes(more)} more once deleted and moved data is freed"
         console.print(f"free: clients can store {free}{detail}")
     repair = answer.get("repair")
     if repair:
@@ -88,10 +90,12 @@ def _format_segments_step(upgrade: dict[str, Any]) -> str:
         )
     if not upgrade["finalized"]:
         return "upgrade: not finalized; when you need no downgrade, run `holdfast upgrade finalize`"
-    line = (
-        f"upgrade: finalized, {upgrade['converted_drives']} of {upgrade['drives']} drives converted"
+    converted, drives, left = (
+        upgrade[name] for name in ("converted_drives", "drives", "unconverted_bytes")
     )
-    left = upgrade["unconverted_bytes"]
+    if converted < drives and not left:
+        return "upgrade: finalized"  # the others are offline, or have yet to report
+    line = f"upgrade: finalized, {converted} of {drives} drives converted"
     return line + (f", {format_bytes(left)} left" if left else "")
 
 

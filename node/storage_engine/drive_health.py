@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from node.base.protocol.drive_ops import DriveFault, DriveHealthReport, ScrubState
-from node.storage_engine import layout
+from node.storage_engine import drive_reset, layout
 from node.storage_engine.drive_resources import DriveResources
 from node.storage_engine.errors import DriveError
 from node.storage_engine.store import DriveStore
@@ -26,6 +26,8 @@ def check_drive(
         )
     took_s = layout.run_health_check(shared.path)
     shared.ballast.adjust_size()
+    if shared.discarded_bytes and not drive_reset.has_discarded_data(shared.path):
+        shared.discarded_bytes = 0
     space = shared.space
     total, free = space.refresh()
     top = drive = DriveHealthReport(
@@ -39,7 +41,27 @@ def check_drive(
             top = report
         if store.serves_keys:
             slots[store.drive_id] = report
-    return top if slots.keys() <= {drive_id} else _add_up(top, slots)
+    report = top if slots.keys() <= {drive_id} else _add_up(top, slots)
+    return _add_discarded_space(drive_id, shared, report)
+
+
+def _add_discarded_space(
+    drive_id: bytes, shared: DriveResources, report: DriveHealthReport
+) -> DriveHealthReport:
+    """Counts dropped slots as reclaimable until they are deleted, so that the drive does not seem to shrink."""
+    last = shared.last_report or report
+    before, after = (dict(each.slots) or {drive_id: each} for each in (last, report))
+    dropped = sum(_sum_used_bytes(before[slot]) for slot in before.keys() - after.keys())
+    missing = last.free_bytes + _sum_used_bytes(last) - report.free_bytes - _sum_used_bytes(report)
+    shared.discarded_bytes = max(min(shared.discarded_bytes + dropped, missing), 0)
+    shared.last_report = replace(
+        report, reclaimable_bytes=report.reclaimable_bytes + shared.discarded_bytes
+    )
+    return shared.last_report
+
+
+def _sum_used_bytes(report: DriveHealthReport) -> int:
+    return report.live_bytes + report.reclaimable_bytes
 
 
 def _add_up(top: DriveHealthReport, slots: dict[bytes, DriveHealthReport]) -> DriveHealthReport:

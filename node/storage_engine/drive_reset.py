@@ -108,6 +108,13 @@ def _move(source: str, names: Iterable[str], path: str, parent: str, label: str)
     return folder
 
 
+def has_discarded_data(path: str) -> bool:
+    try:
+        return bool(os.listdir(os.path.join(path, layout.DISCARDED)))
+    except OSError:  # usually there is no such folder
+        return False
+
+
 def start_deleting_discarded_data(path: str) -> None:
     parent = os.path.join(path, layout.DISCARDED)
     with contextlib.suppress(OSError):  # usually there is none

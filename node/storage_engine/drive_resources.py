@@ -9,7 +9,7 @@ from collections.abc import Mapping
 import rocksdict
 
 from node.base.config.drive_reserve import DriveReserve
-from node.base.protocol.drive_ops import DriveFault
+from node.base.protocol.drive_ops import DriveFault, DriveHealthReport
 from node.storage_engine import layout
 from node.storage_engine.catalog.ballast import BallastFile
 from node.storage_engine.drive_folder import DriveFolder
@@ -38,6 +38,8 @@ class DriveResources:
         self.identity = layout.IamDataFile(path, self.folder.require_in_place)
         self.threads = FileThreads()
         self.copying: dict[object, int] = {}  # see DriveHooks
+        self.last_report: DriveHealthReport | None = None
+        self.discarded_bytes = 0  # of dropped slots, and not free yet at the last health check
         self.slot_count = 1  # that the layout lists, whether or not they are open yet
 
     def write_using_ballast(self, name: str, data: bytes) -> None:

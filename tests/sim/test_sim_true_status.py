@@ -70,6 +70,8 @@ def test_free_space_tolerance_and_readiness_match_reality(nodes: int, drives: in
         freed = await fetch_status(world)
         assert freed.write_ready and not freed.actions and freed.sets == empty.sets
         await put(world, 1, "again", bytes(MIB))
+        assert await send(world, "DELETE", "/bucket/again") == 204
+        assert (await fetch_status(world)).capacity.reclaimable_bytes >= MIB
 
     assert (
         simulate(scenario, seed=nodes + drives, nodes=nodes, drives=drives, console=True).anomalies

@@ -5,6 +5,8 @@ Automatic repair, such as a rebuild that makes progress, is not listed.
 
 from __future__ import annotations
 
+import errno
+import os
 import re
 from collections.abc import Iterator
 
@@ -141,6 +143,12 @@ def _describe_failed_drive(name: str, drive: Drive) -> RequiredAction:
             r"(`holdfast drive (?:accept|rebuild))`", lambda m: f"{m[1]} {name}`", drive.problem
         )
         return RequiredAction(kind="drive", problem=problem, remedy=remedy)
+    if os.strerror(errno.ENOSPC) in drive.problem:
+        return RequiredAction(
+            kind="drive",
+            problem=f"{problem}, because its file system is full",
+            remedy="enlarge it, or delete other programs' files there; the drive then returns automatically",
+        )
     return RequiredAction(
         kind="drive",
         problem=f"{problem} ({drive.problem})" if drive.problem else problem,

@@ -40,7 +40,7 @@ from node.app.status.notices import collect_operator_notices
 from node.app.status.pool_commands import PoolCommands
 from node.app.status.reports import NodeReport
 from node.app.status.safe_shutdown import NodeReadiness, ReadinessRequest, StopNodeRequest
-from node.app.status.sets import assess_sets, sum_free_bytes
+from node.app.status.sets import assess_sets, measure_free_after_reclaim, sum_free_bytes
 from node.app.status.uploads import IncompleteUploads
 from node.base.config.feature_levels import OLDEST
 from node.base.errors import Unavailable
@@ -111,7 +111,13 @@ class ClusterAdminService:
         online = by_node.values()
         sets = assess_sets(engine.cluster, by_node) if engine is not None else []
         is_full, (free, protected) = any(each.is_full for each in sets), sum_free_bytes(sets)
-        capacity = models.Capacity(free_bytes=free, protected_free_bytes=protected, full=is_full)
+        later = measure_free_after_reclaim(engine.cluster, by_node) if engine is not None else 0
+        capacity = models.Capacity(
+            free_bytes=free,
+            protected_free_bytes=protected,
+            full=is_full,
+            reclaimable_bytes=max(later - free, 0),
+        )
         uploads = self._uploads.total if self._uploads else None
         durability: Any = (
             topology.durability if topology else node.core.settings.durability or "strict"
@@ -230,8 +236,8 @@ class ClusterAdminService:
                 if drive.state == "corrupt"
             }
             data_guards.require_readable_catalogs(self._require_engine().cluster, damaged)
-        report = self._exchange.local.build_report()
-        return repair_status.describe_redundancy_scan(self._core.settings.node, report)
+        reports = self._exchange.reports_of_online_nodes()
+        return repair_status.describe_redundancy_scan(self._core.settings.node, reports)
 
     async def start_scrub(self, *, deadline: float) -> models.ScrubStatus:
         self._require_maintenance().scrubber.request_scrub()

@@ -10,9 +10,13 @@ from node.cluster.drives.format_file import DriveFormat
 from node.services.jobs.progress import ProgressReport
 
 
-def describe_redundancy_scan(node: str, report: NodeReport) -> models.RedundancyScan:
+def describe_redundancy_scan(node: str, reports: Mapping[str, NodeReport]) -> models.RedundancyScan:
     """Returns the model of a node's redundancy scan. The expected keys and the time left are upper bounds."""
+    report = reports[node]
     reported = report.census
+    problems = {
+        f"{name}{d.path}": d.problem for name, r in reports.items() for d in r.drives if d.problem
+    }
     run = next(iter(report.list_runs("scan")), ProgressReport("scan"))
     total: dict[int, int] = {}
     for each in reported.sets:
@@ -32,6 +36,7 @@ def describe_redundancy_scan(node: str, report: NodeReport) -> models.Redundancy
         whole=bool(reported.sets) and all(each.whole for each in reported.sets),
         tombstones=sum(each.tombstones for each in reported.sets),
         finished_s=reported.finished_s or None,
+        drive_problems={d: problems[d] for s in reported.sets for d in s.silent if d in problems},
         sets=tuple(
             models.ErasureSetRedundancy(
                 index=each.index,
@@ -58,7 +63,7 @@ def _format_shard_count_histogram(by_shards: Mapping[int, int]) -> dict[str, int
 
 def find_newest_redundancy_scan(reported: Mapping[str, NodeReport]) -> models.RedundancyScan | None:
     known = [
-        describe_redundancy_scan(node, each)
+        describe_redundancy_scan(node, reported)
         for node, each in reported.items()
         if each.census.finished_s or each.census.seconds >= 0
     ]

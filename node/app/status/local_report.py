@@ -139,11 +139,12 @@ class LocalReporter:
         )
 
     def _list_closing_paths(self) -> tuple[str, ...]:
-        clients = self._core.drive_clients
+        clients, bootstrap = self._core.drive_clients, self._node.formation.bootstrap
         return tuple(
             probe.path
-            for probe in self._node.formation.bootstrap.finder.probes
-            if (probe.kind is DriveStartupState.FORMER and probe.member is None)
+            for probe in bootstrap.finder.probes
+            if probe.member is None and probe.path not in bootstrap.enrollment.adding
+            if probe.kind is DriveStartupState.FORMER
             or (probe.kind is DriveStartupState.CLOSED and clients[probe.drive].is_exiting)
         )
 

@@ -11,6 +11,8 @@ from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
+from msgspec.structs import replace
+
 from node.app.status.reports import DriveReport, NodeReport
 from node.base.config.drive_reserve import DEFAULT_RESERVE
 from node.base.limits import MIB
@@ -115,6 +117,16 @@ def sum_free_bytes(sets: Sequence[SetState]) -> tuple[int, int]:
         int(min((each.free_bytes / each.key_share for each in filling), default=0)),
         int(min((each.protected_free_bytes / each.key_share for each in filling), default=0)),
     )
+
+
+def measure_free_after_reclaim(cluster: Cluster, reports: Mapping[str, NodeReport]) -> int:
+    """Returns what clients can store once deleted data is freed, such as the copies that a change has left."""
+
+    def reclaim(drive: DriveReport) -> DriveReport:
+        return replace(drive, free_bytes=drive.free_bytes + (drive.reclaimable_bytes or 0))
+
+    later = {node: replace(r, drives=tuple(map(reclaim, r.drives))) for node, r in reports.items()}
+    return sum_free_bytes(assess_sets(cluster, later))[0]
 
 
 def update_set_metrics(metrics: QuorumMetrics, sets: Sequence[SetState]) -> None:

@@ -100,10 +100,14 @@ class ErasureSet(ApiModel):
 
 
 class Capacity(ApiModel):
-    """The object data that clients can still store, and how much of it gets all shards. `full`: uploads fail."""
+    """The object data that clients can still store, and how much of it gets all shards. `full`: uploads fail.
+
+    They can store `reclaimable_bytes` more once the drives have freed deleted and moved data.
+    """
 
     free_bytes: int
     protected_free_bytes: int
+    reclaimable_bytes: int = 0
     full: bool = False
 
 

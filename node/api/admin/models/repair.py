@@ -32,7 +32,7 @@ class RedundancyScan(ApiModel):
     """The result of the last redundancy scan, and the progress of a running one.
 
     `complete` means that every catalog was read, and `whole` that, in addition, no shard is missing. `expected` and
-    `eta_s` are upper bounds.
+    `eta_s` are upper bounds. `drive_problems` says why `silent` drives are out of service, where that is known.
     """
 
     objects: int
@@ -42,6 +42,7 @@ class RedundancyScan(ApiModel):
     tombstones: int = 0
     finished_s: float | None = None
     sets: tuple[ErasureSetRedundancy, ...] = ()
+    drive_problems: dict[str, str] = Field(default_factory=dict)
     node: str = ""
     running: bool = False
     problem: str = ""
