@@ -436,6 +436,11 @@ class Cluster:
 
     def _slots_from_set_mask(self, view: SetView, prefix: str) -> frozenset[int]:
         name = f"{prefix}{view.index}"
+        if view.n == 2 and view.slots[0].drive_id == view.slots[1].drive_id:
+            return frozenset(at for at in (0, 1) if self._slots_from_field(view, f"{name}-{at}"))
+        return self._slots_from_field(view, name)
+
+    def _slots_from_field(self, view: SetView, name: str) -> frozenset[int]:
         return self._slots_from_heartbeat_mask(
             view, name, lambda: self._own_slot_masks().get(name, 0)
         )
