@@ -76,7 +76,7 @@ class _Search:
         self._sources: Shares = Counter()
         for each in current:
             if each.geometry == geometry:
-                members = tuple(sorted(numbers[d] for d in each.drives if d in numbers))
+                members = tuple(sorted({numbers[d] for d in each.drives if d in numbers}))
                 self._sources[members] += each.share
         self._is_valid = sum(self._sources.values()) == POINTS and all(
             map(self._domains.allows, self._sources)

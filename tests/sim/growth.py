@@ -104,7 +104,9 @@ class Operator:
             exchange, deadline = node.status_exchange, world.now + 30
             running = {world.boxes[each].name for each in self.running}
             active = (d for d in self.layout.drives if d.state is MemberState.ACTIVE)
-            expected = {drive.id for drive in active if drive.node in running}
+            expected = {
+                d.id for d in active if d.node in running and d.path not in self.failed_paths
+            }
             while True:
                 await exchange.refresh_stale_reports(deadline)
                 facts = exchange.collect_drive_facts()

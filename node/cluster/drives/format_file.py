@@ -315,7 +315,7 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     def is_alone_in_set(self, node: str, drive: int) -> bool:
         if self.has_layout:
             found = self._drives_by_number.get((node, drive))
-            return found is not None and any(s.drives == (found.id,) for s in self.sets_with_keys)
+            return found is not None and any({*s.drives} == {found.id} for s in self.sets_with_keys)
         place = self._matrix_places.get((node, drive))
         return place is not None and len(self.pools[place[0]].sets[0]) == 1
 

@@ -23,7 +23,7 @@ class Slot(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class LayoutSet(msgspec.Struct, frozen=True, kw_only=True, dict=True):
-    """An erasure set, with at most one slot on each drive. Its index is never reused.
+    """An erasure set. Its index is never reused. Only a mirror that becomes 1+0 may have two slots on one drive.
 
     `starts` has the first position of each node when the set was formed; a key's shard 0 goes to one of them. `view`
     counts the replaced slots. `superseded` slots no longer serve, but their contents stay until the set is rebuilt.
@@ -48,6 +48,10 @@ class LayoutSet(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     @cached_property
     def shape(self) -> tuple[int, frozenset[str]]:
         return self.with_share(0).shape
+
+    @property
+    def is_mirror(self) -> bool:
+        return self.geometry.k == self.parity == 1
 
     def with_share(self, share: int) -> PlannedSet:
         return PlannedSet(drives=self.drives, parity=self.parity, share=share)

@@ -35,7 +35,10 @@ def set_code(layout: DriveFormat, facts: Facts, k: int, m: int) -> DriveFormat:
         if not recovery.has_write_quorum(layout, facts, layout.places_by_slot[slot.id][0])
     ]
     layout = recovery.hand_over_slots(layout, facts, stuck, may_weaken=True)
-    return _require_write_quorums(planning.plan_code(layout, facts, geometry), facts)
+    layout = planning.plan_code(layout, facts, geometry)
+    if not m:
+        layout = recovery.rebuild_mirrors_on_survivors(layout, facts)
+    return _require_write_quorums(layout, facts)
 
 
 def remove_drive(

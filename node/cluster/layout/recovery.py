@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from erasure.planning.capacity import measure_loads
 from erasure.planning.spread import Spread
+from node.base.config.sizes import format_size
 from node.base.errors import ClientError
 from node.cluster.drives.format_file import DriveFormat
 from node.cluster.drives.layout_edits import put_drive
@@ -21,6 +22,7 @@ from node.cluster.layout.assessment import (
     measure_intended_spread,
     measure_set_spread,
     measure_slot_bytes,
+    measure_stored_bytes,
 )
 from node.cluster.layout.planning import plan_shrinking
 
@@ -41,7 +43,7 @@ def list_absent_slots(layout: DriveFormat, failed: Collection[str] = ()) -> list
 
 def has_write_quorum(layout: DriveFormat, facts: Facts, erasure_set: LayoutSet) -> bool:
     online = (facts.keys() & erasure_set.drives) - list_lost_drives(layout)
-    return len(online) >= erasure_set.geometry.write_quorum
+    return sum(d in online for d in erasure_set.drives) >= erasure_set.geometry.write_quorum
 
 
 def recover(layout: DriveFormat, facts: Facts, failed: Collection[str] = ()) -> DriveFormat:
@@ -93,6 +95,28 @@ def hand_over_slots(
             stored[drive] += size
             loads[drive] = loads.get(drive, 0) + load
             layout = _mark_evicted(hand_over_slot(layout, slot.id, drive), [slot.drive])
+    return layout
+
+
+def rebuild_mirrors_on_survivors(layout: DriveFormat, facts: Facts) -> DriveFormat:
+    """Gives the lost slot of each mirror to its other drive, which restores the write quorum that a move needs.
+
+    That adds no risk, because every object depends on that drive already. Raises ClientError if it has no room.
+    """
+    # All objects count, because a running step may still be filling the mirror.
+    needed_bytes = int(2 * measure_stored_bytes(layout, facts) / MAX_FILL)
+    for slot in list_absent_slots(layout):
+        old, position = layout.places_by_slot[slot.id]
+        if not old.is_mirror or (survivor := old.drives[1 - position]) not in facts:
+            continue
+        if needed_bytes > facts[survivor].capacity_bytes:
+            raise ClientError(
+                f"objects can leave a mirror only once it is rebuilt, and {layout.drives_by_id[survivor]} has "
+                f"no room for a second copy. Add any drive with room for {format_size(needed_bytes // 2)} "
+                "(`holdfast drive add PATH --wait`), and repeat this command. You can then remove that drive again"
+            )
+        # A cancellation must not make such a mirror the goal.
+        layout = replace(hand_over_slot(layout, slot.id, survivor), undo_plan=())
     return layout
 
 

@@ -31,8 +31,8 @@ from node.services.repair.verify import verify_version
 def find_shared_drives(source: SetView, target: SetView) -> dict[int, int]:
     """Returns, for each slot of the target, the source's slot on the same drive if there is one."""
     by_drive = {source.slots[at].drive_id: at for at in source.occupied}
-    drives = {at: target.slots[at].drive_id for at in target.occupied}
-    return {at: by_drive[drive] for at, drive in drives.items() if drive in by_drive}
+    drives = {target.slots[at].drive_id: at for at in target.occupied}  # one slot for each file
+    return {at: by_drive[drive] for drive, at in drives.items() if drive in by_drive}
 
 
 def assign_shards(old: Sequence[int], shared: Mapping[int, int]) -> list[int]:

@@ -72,3 +72,33 @@ def test_the_survivor_of_two_nodes_becomes_a_local_mirror_on_request():
     assert hardware.try_all_failures() == (0, 0, 0, 0)
     hardware.change(changes.set_code, 1, 1)
     assert hardware.try_all_failures() == (0, 1, 0, 0)
+
+
+def lose_half_of_a_mirror(stored_tb):
+    hardware = Hardware(1, 2, 1, stored_tb)
+    hardware.change(changes.remove_drive, hardware.id_of("n1:1/d2"), lost=True)
+    return hardware
+
+
+@pytest.mark.parametrize("taken", range(4))
+def test_a_mirror_on_one_drive_is_never_the_goal(taken):
+    hardware = lose_half_of_a_mirror(3)
+    hardware.commit(hardware.plan(changes.set_code, 1, 0))
+    hardware.take_steps(taken)
+    assert assess(hardware.plan(changes.cancel), hardware.facts).codes == ("1+0",)
+    assert hardware.layout.is_alone_in_set("n1:1", 0)
+    hardware.add("n1:1")
+    hardware.change(changes.set_code, 1, 1)
+    assert hardware.try_all_failures() == (0, 1, 0, 0)
+
+
+@pytest.mark.parametrize("borrowed_tb", [6, 20])
+def test_a_survivor_without_room_for_two_copies_borrows_a_drive(borrowed_tb):
+    hardware = lose_half_of_a_mirror(5)
+    with pytest.raises(ClientError, match=r"Add any drive with room for 5\.3"):
+        hardware.plan(changes.set_code, 1, 0)
+    borrowed = hardware.add("n1:1", borrowed_tb)
+    hardware.change(changes.use_new_drives)
+    hardware.change(changes.set_code, 1, 0)
+    hardware.change(changes.remove_drive, borrowed)
+    assert [drive.path for drive in hardware.layout.drives] == ["/d1"]
