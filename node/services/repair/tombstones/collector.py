@@ -98,7 +98,8 @@ class TombstoneCollector:
             self._busy_since = now
         depths = {view.index: await self._count_tombstones(view) for view in cluster.views}
         self._observer.set_tombstone_count(max(depths.values(), default=0))
-        mine = [view for view in cluster.views if self.is_coordinator(view)]
+        # A set that got its first keys during the count waits for the next run.
+        mine = [v for v in cluster.views if v.index in depths and self.is_coordinator(v)]
         self._schedules = {view.index: self._get_schedule(view) for view in mine}
         self._job.untrack_all(keep=[_describe_set(view) for view in mine])
         outcomes = await asyncio.gather(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 
 import pytest
 
@@ -293,3 +294,20 @@ def test_blocked_erasure_set_does_not_block_another() -> None:
         assert all(map(count_tombstones, first)) and not any(map(count_tombstones, second))
 
     simulate(scenario, nodes=6)
+
+
+def test_a_set_may_get_its_first_keys_while_tombstones_are_counted(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def begin_step(self: TombstoneCollector, _: object) -> int:
+        topology = self._cluster.topology
+        added = replace(topology.sets[0], index=1)
+        self._cluster.update_topology(replace(topology, sets=(topology.sets[0], added)))
+        return 0
+
+    async def scenario(world: InProcessCluster) -> None:
+        monkeypatch.setattr(TombstoneCollector, "_count_tombstones", begin_step)
+        for node in world.up():
+            await world.spawn(node.process, node.maintenance.collector.run_once())
+
+    simulate(scenario)
