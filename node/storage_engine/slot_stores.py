@@ -83,12 +83,8 @@ class SlotStores:
         self.reconcile(contextlib.nullcontext())
 
     def close(self) -> None:
-        try:
-            with contextlib.ExitStack() as stack:
-                for store in self.by_id.values():
-                    stack.callback(store.close, CLOSE_S)
-        except DriveError as error:  # as when a failed drive is removed
-            store.log(f"not closed cleanly: {error.detail}")
+        for store in reversed(self.by_id.values()):
+            store.close_or_log(CLOSE_S)
 
     def close_for_reopening(self) -> None:
         """Closes the drive in a process that continues, so its threads must end too."""

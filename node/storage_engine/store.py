@@ -386,8 +386,15 @@ class DriveStore:
 
     def close_detached(self, timeout_s: float) -> None:
         """Needs no serving lock. Errors are left to the next opening, if there is one."""
-        with self._checking, contextlib.suppress(Exception):  # rocksdict raises plain exceptions
+        with self._checking:
+            self.close_or_log(timeout_s)
+
+    def close_or_log(self, timeout_s: float) -> None:
+        """Closing fails on a drive that is broken, full or unmounted."""
+        try:
             self.close(timeout_s)
+        except Exception as error:  # rocksdict raises plain exceptions
+            self.log(f"not closed cleanly: {error}")
 
     def close(self, timeout_s: float) -> None:
         """Closes cleanly if that is possible within the timeout. Otherwise the next start runs a sweep."""

@@ -15,6 +15,7 @@ from node.base.protocol import epoch as ep
 from node.base.protocol.drive_ops import DriveFault
 from node.cluster.drives.members import MemberState
 from node.storage_engine import layout
+from node.storage_engine.catalog.rocksdb import RocksDatabase
 from node.storage_engine.errors import DriveError
 from node.storage_engine.server import MAX_DEFERRED_CALLS
 from tests.contract.drive_harness import LONG_S, new_epoch, object_record, running_drive
@@ -235,3 +236,19 @@ async def test_each_slots_acknowledgements_survive_the_process(tmp_path: Path) -
         (tmp_path / "old").rename(folder)
         await world.crash()
         assert (await world.ask(drive_ops.HealthCheck())).fault == DriveFault.ROLLED_BACK
+
+
+def test_each_slot_that_fails_to_close_logs_one_line(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    close = RocksDatabase.close
+
+    def fail(self: RocksDatabase) -> None:
+        close(self)
+        raise Exception("IO error")  # as rocksdict does on an unmounted drive
+
+    with prepare(tmp_path, [TOP, 1, 2]) as drive:
+        monkeypatch.setattr(RocksDatabase, "close", fail)
+        drive.apply(3, [TOP, 1])
+        assert capsys.readouterr().err.count("not closed cleanly: IO error") == 1
+    assert capsys.readouterr().err.count("not closed cleanly: IO error") == 2
