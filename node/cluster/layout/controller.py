@@ -13,17 +13,19 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass
+from typing import TypeVar
 
 from msgspec.structs import replace
 
 from node.base.config.settings import Settings
-from node.base.errors import ClientError, Unavailable
+from node.base.errors import ClientError, DeadlineExceeded, Unavailable
 from node.cluster.drives.format_file import DriveFormat
 from node.cluster.drives.layout_edits import drop_departed_members
 from node.cluster.drives.layout_sets import LayoutSet
 from node.cluster.drives.members import MemberState
 from node.cluster.drives.set_edits import drop_sets, put_set
 from node.cluster.layout import recovery, steps
+from node.cluster.layout.acceptor import finish_by
 from node.cluster.layout.agreement import LayoutAgreement
 from node.cluster.layout.assessment import Facts, is_slot_complete
 from node.cluster.layout.changes import use_new_drives
@@ -34,6 +36,9 @@ from node.cluster.state.heartbeat_fields import REVISION
 from node.runtime.interfaces import CpuExecutor
 from node.runtime.observe.log import get_logger
 
+T = TypeVar("T")
+
+PLAN_TIMEOUT_S = 45.0  # leaves the job time to propose the result
 STEP_TIMEOUT_S = 10.0
 RETRY_S = 2.0
 _RETRY_COST_FACTOR = 20  # a recovery that does not fit takes at most this fraction of a core
@@ -113,6 +118,15 @@ class LayoutController:
         ):
             self._log.info(event, revision=result.revision)
 
+    async def _plan(self, work: Callable[..., T], *arguments: object) -> T:
+        clock = self._cluster.clock
+        try:
+            async with finish_by(clock, clock.monotonic() + PLAN_TIMEOUT_S, "planning"):
+                return await self._cpu.run(work, *arguments)
+        except DeadlineExceeded as error:
+            self.awaited = (f"{error} on {self._cluster.me}, and is repeated",)
+            raise
+
     # ---- failed and new drives -------------------------------------------------------------------
 
     async def _use_drives(self, layout: DriveFormat, facts: Facts) -> Decision:
@@ -135,7 +149,7 @@ class LayoutController:
         failed = [drive for drive, problem in problems.items() if not problem]
         began, changed = clock.monotonic(), layout
         if self._cluster.is_leader():
-            changed = await self._cpu.run(
+            changed = await self._plan(
                 use_new_drives if new else recovery.recover, layout, facts, failed
             )
         took_s = clock.monotonic() - began
@@ -196,7 +210,7 @@ class LayoutController:
                 and members.peer_heartbeat_value(peer, REVISION) < layout.revision
             ):
                 return f"{peer} has not stored the change yet", layout
-        step = await self._cpu.run(steps.choose_step, layout, facts)
+        step = await self._plan(steps.choose_step, layout, facts)
 
         def is_ready(each: LayoutSet) -> bool:
             is_known = not each.is_new or self.watch.is_announced(each.index)
