@@ -27,7 +27,12 @@ from node.cluster.quorum.placement import (
     group_sources_first,
 )
 from node.services.buckets.paged_scan import MAX_ROUND_KEYS, PagedScan, PageTimer
-from node.services.buckets.quorum_listing import QuorumPageFetcher, ScanSender, divide_proofs
+from node.services.buckets.quorum_listing import (
+    QuorumPageFetcher,
+    ScanSender,
+    divide_proofs,
+    drop_surplus,
+)
 from node.services.buckets.set_listing import (
     GROUP,
     Name,
@@ -165,9 +170,8 @@ class KeyLister:
         outranked: dict[Name, list[_SetEntry]] = {}
         proven = _collect_proven_prefixes(views, listings, scan)
         for view, one in zip(views, listings, strict=True):
-            all_in_reach = one.page_end is page_end
             for name, entry in one.newest.items():
-                if all_in_reach or page_end is None or page_end.covers_entry(*name):
+                if page_end is None or entry.key <= page_end.key or page_end.covers_entry(*name):
                     known = found.get(name)
                     if known is None:
                         found[name] = (view, entry)
@@ -344,10 +348,12 @@ class KeyLister:
                 await divide_proofs(fetchers, set().union(*(one.proven for one in listings)))
             else:
                 await asyncio.gather(*(each.fetch_page_from_one_drive() for each in fetchers))
+                if len(fetchers) > 1 and not scan.delimiter and not self._cluster.is_rebalancing:
+                    drop_surplus(fetchers, scan.limit, _list_wanted_kinds(scan))
         fetched = await asyncio.gather(*(each.fetch_until_quorum() for each in fetchers))
         disputed = {}
-        for (position, size), pages in zip(sizes.items(), fetched, strict=True):
-            merged = merge_pages(pages, size)
+        for position, fetcher, pages in zip(sizes, fetchers, fetched, strict=True):
+            merged = merge_pages(pages, fetcher.size)
             listings[position].extend(merged)
             if merged.needs_tombstones:
                 disputed[position] = MAX_ROUND_KEYS

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from bisect import bisect_right
-from collections.abc import Iterable, Sequence
+from bisect import bisect_left, bisect_right
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
 from itertools import islice
 
 import msgspec
@@ -99,6 +100,7 @@ class QuorumPageFetcher:
         sender: ScanSender,
     ) -> None:
         self.pages: dict[int, drive_ops.ListingPage] = {}
+        self.size = scan.limit  # of a full page
         self._cluster = cluster
         self._view = view
         self._scan = scan
@@ -117,6 +119,14 @@ class QuorumPageFetcher:
     def share(self) -> float:
         return self._cluster.topology.shares.get(self._view.index, 0.0)
 
+    @property
+    def reference_entries(self) -> Sequence[drive_ops.ListingEntry]:
+        return self._first.entries if self._first else ()
+
+    @cached_property
+    def _voting_slots(self) -> frozenset[int]:
+        return self._cluster.voting_slots(self._view)
+
     def skip_proofs(self, prefixes: Sequence[bytes]) -> None:
         """Lets every drive seek past these sorted common prefixes. Call it before the first request."""
         start = bisect_right(prefixes, self._scan.after)
@@ -127,8 +137,7 @@ class QuorumPageFetcher:
         """Fetches the reference page from a nearby drive. If it is slow, the others send full pages."""
         if not self._queue:
             return
-        cluster, view, member = self._cluster, self._view, self._queue[0]
-        able = self._drives & cluster.online_slots(view) - cluster.rebuilding_slots(view)
+        member, able = self._queue[0], self._drives & self._voting_slots
         slots = [slot for slot in member.slots if slot in able][:1]
         if not slots:
             return
@@ -140,7 +149,16 @@ class QuorumPageFetcher:
             page = drive_ops.decode_reply(unpack_replies(response)[0])
             if isinstance(page, drive_ops.ListingPage):
                 self._first = self.pages[slots[0]] = page
-                self._scan = self._build_page_digest_request(page)
+
+    def end_reference_page(self, last_key: bytes) -> None:
+        """Ends the page with its first entry from `last_key` on, as if no more had been requested."""
+        first = self._first
+        if first is None or first.hidden:  # the digest tells whether the shorter page hides a key
+            return
+        size = bisect_left(first.entries, last_key, key=lambda entry: entry.key) + 1
+        if size < len(first.entries):
+            self.size, self._first = size, drive_ops.ListingPage(first.entries[:size], more=True)
+            self.pages = dict.fromkeys(self.pages, self._first)
 
     def leave_proofs_to_others(self, taken: set[bytes]) -> None:
         """Lets the other drives seek past the common prefixes in `taken`, and adds those that this set will prove."""
@@ -157,9 +175,8 @@ class QuorumPageFetcher:
             ]
             page = self._first = msgspec.structs.replace(first, entries=tuple(entries))
             self.pages = dict.fromkeys(self.pages, page)
-            self._scan = msgspec.structs.replace(
-                self._build_page_digest_request(page), proven=(*self._scan.proven, *sorted(shared))
-            )
+            proven = (*self._scan.proven, *sorted(shared))
+            self._scan = msgspec.structs.replace(self._scan, proven=proven)
 
     def _build_page_digest_request(self, page: drive_ops.ListingPage) -> drive_ops.Scan:
         """Returns the scan that asks a drive whether it has the same page.
@@ -179,6 +196,8 @@ class QuorumPageFetcher:
         """Queries more drives until R have responded, and returns their distinct pages. Raises QuorumLost."""
         fan_out, queue, quorum = self._fan_out, self._queue, self._view.read_quorum
         times_again = _TIMES_AGAIN
+        if self._first is not None:
+            self._scan = self._build_page_digest_request(self._first)
         while not self._collect_and_check_quorum():
             in_flight = sum(len(slots) for _, slots in fan_out.pending)
             while queue and (missing := quorum - len(self.pages) - in_flight) > 0:
@@ -228,11 +247,9 @@ class QuorumPageFetcher:
         """
         asked = {slot for _, slots in self._fan_out.pending for slot in slots}.union(self.pages)
         slots = tuple(s for s in member.slots if s in self._drives and s not in asked)
-        if self._may_defer and 0 < missing < len(slots):
-            cluster, view = self._cluster, self._view
-            if cluster.online_slots(view) - cluster.rebuilding_slots(view) >= self._drives:
-                slots, self._may_defer = slots[:missing], False
-                self._queue.append(member)
+        if self._may_defer and 0 < missing < len(slots) and self._voting_slots >= self._drives:
+            slots, self._may_defer = slots[:missing], False
+            self._queue.append(member)
         if slots:
             self._fan_out.add((member.node, slots), self._send_scan(member, slots))
         return len(slots)
@@ -247,6 +264,15 @@ class QuorumPageFetcher:
 
     def _seconds_to_deadline(self) -> float:
         return self._sender.deadline - self._cluster.clock.monotonic()
+
+
+def drop_surplus(fetchers: Sequence[QuorumPageFetcher], limit: int, kinds: Collection[int]) -> None:
+    """Cuts the reference pages to the first `limit` keys of all, so that only one drive reads each set's margin."""
+    keys = [e.key for f in fetchers for e in f.reference_entries if e.decided and e.kind in kinds]
+    if len(keys) > limit:
+        keys.sort()
+        for each in fetchers:
+            each.end_reference_page(keys[limit - 1])
 
 
 async def divide_proofs(fetchers: Sequence[QuorumPageFetcher], taken: set[bytes]) -> None:

@@ -155,8 +155,8 @@ def plan_refills(
     """
     if not any(listing.can_refill for listing in listings):
         return {}
-    keys = sorted(
-        {e.key for one in listings for e in one.newest.values() if e.kind in wanted_kinds}
+    keys = sorted(  # unlike a set, a dict keeps the sorted runs, which only need merging
+        {e.key: 0 for one in listings for e in one.newest.values() if e.kind in wanted_kinds}
     )
     final_end = find_earliest_end(listing for listing in listings if not listing.can_refill)
     sizes = {}

@@ -116,7 +116,7 @@ def test_a_page_over_unequal_sets_scans_each_read_quorum_once() -> None:
             page = await world.on(1, lambda o, by: o.list_objects("bucket", deadline=by))
         assert [each.key for each in page.objects] == keys[:1000]
         assert work.ops["Scan"] == 3 * 3
-        assert work.rows <= 3 * 1200
+        assert work.rows <= 1150 + 2 * 1010  # only one drive of each set reads the margin
 
     simulate_with(MixedPools, scenario, codes=["3+3"] * 3)
 
