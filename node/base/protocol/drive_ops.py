@@ -208,6 +208,14 @@ class RestoreFence(msgspec.Struct, array_like=True, frozen=True, tag=16):
 
 
 # ---- scans -----------------------------------------------------------------------------------------
+class RowDigest(msgspec.Struct, array_like=True, frozen=True):
+    """The keys and newest epochs of the `count` rows that a listing page covers, including the hidden ones."""
+
+    last_key: bytes  # empty: the page reaches the end of the prefix
+    count: int
+    digest: bytes
+
+
 class Scan(msgspec.Struct, array_like=True, frozen=True, tag=10):
     """Lists the keys of `bucket` with `prefix` after `after`, in byte order. Returns ListingPage.
 
@@ -227,6 +235,8 @@ class Scan(msgspec.Struct, array_like=True, frozen=True, tag=10):
     markers: bool = False  # delete markers are not hidden
     # Common prefixes that another set proves. Any row under one lists it, without an epoch.
     proven: tuple[bytes, ...] = ()
+    wants_row_digest: bool = False  # for a page with scattered tombstones
+    known_rows: RowDigest | None = None  # like `known`, and tried first; released drives ignore it
 
 
 class ListEntries(msgspec.Struct, array_like=True, frozen=True, tag=11):
@@ -730,6 +740,7 @@ class ListingPage(msgspec.Struct, array_like=True, frozen=True, tag=105):
     more: bool
     end: bytes = b""
     hidden: int = 0
+    rows: RowDigest | None = None
 
 
 class DigestMatch(msgspec.Struct, array_like=True, frozen=True, tag=116):

@@ -142,7 +142,8 @@ class QuorumPageFetcher:
         if not slots:
             return
         one: FanOut[str, Response] = FanOut()
-        one.add(member.node, self._send_scan(member, slots))
+        scan = msgspec.structs.replace(self._scan, wants_row_digest=self._view.read_quorum > 1)
+        one.add(member.node, self._sender.send(member, [self._view.slot_ids[slots[0]]], scan))
         timeout_s = self._hedge_timeout_s((member.node,))
         await one.wait_until(lambda: False, min(timeout_s, self._seconds_to_deadline()))
         for response in one.results.values():
@@ -189,7 +190,7 @@ class QuorumPageFetcher:
         # The page may be shorter than requested: pages with records also have a byte limit.
         limit = len(page.entries) if page.more and not page.end else self._scan.limit
         return msgspec.structs.replace(
-            self._scan, known=drive_ops.listing_page_digest(page), limit=limit
+            self._scan, known=drive_ops.listing_page_digest(page), known_rows=page.rows, limit=limit
         )
 
     async def fetch_until_quorum(self) -> list[drive_ops.ListingPage]:

@@ -4,6 +4,9 @@ Three kinds of rows cost a scan time without filling its page: deleted keys that
 hold only a promise, and RocksDB's own tombstones, which collected keys leave until the next compaction. A request
 with `max_skipped` limits all three, and its page then reports how far the scan came. Long runs of them are
 stepped over only once (node.storage_engine.catalog.deleted_runs).
+
+Scattered tombstones, such as those of moved keys, are judged by one drive only. The others compare a digest of all
+rows: an epoch identifies one write, so a drive with the same keys and newest epochs has the same page.
 """
 
 from __future__ import annotations
@@ -12,12 +15,14 @@ from collections.abc import Generator, Iterator
 from contextlib import suppress
 from itertools import islice
 
+from msgspec.structs import replace
+
 from node.base.limits import MIB, SCAN_PAGE_BYTES
 from node.base.protocol import drive_ops
 from node.base.protocol import record as rec
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog
-from node.storage_engine.catalog.deleted_runs import RunTracker
+from node.storage_engine.catalog.deleted_runs import MIN_RUN_ROWS, RunTracker
 from node.storage_engine.catalog.garbage_samples import find_garbage_boundary
 from node.storage_engine.catalog.rocksdb import Cursor, TooManyDeletedRows
 
@@ -48,6 +53,8 @@ class ListingScan:
 
     def run(self) -> drive_ops.ListingPage | drive_ops.DigestMatch:
         op = self._op
+        if (known := op.known_rows) and self._hash_rows(known.last_key, known.count) == known:
+            return drive_ops.DigestMatch()
         rows = self._iterate_listed_rows(self._base + _first_scan_key(op))
         if op.known and not op.delimiter:
             first_rows = list(islice(rows, self._limit + 1))
@@ -57,7 +64,30 @@ class ListingScan:
         page = self._build_page(rows)
         if op.known and drive_ops.listing_page_digest(page) == op.known:
             return drive_ops.DigestMatch()
-        return page
+        return self._add_row_digest(page) if op.wants_row_digest else page
+
+    def _add_row_digest(self, page: drive_ops.ListingPage) -> drive_ops.ListingPage:
+        """Leaves out pages with long runs of tombstones, which every drive should remember and seek past."""
+        listed = len(page.entries)
+        is_scattered = MIN_RUN_ROWS <= self._skipped < MIN_RUN_ROWS * listed
+        if not is_scattered or page.end or self._op.delimiter:
+            return page
+        last_key = page.entries[-1].key if page.more else b""
+        most = 2 * (listed + self._skipped)  # the scan has not counted the rows of known runs
+        return replace(page, rows=self._hash_rows(last_key, most))
+
+    def _hash_rows(self, last_key: bytes, most: int) -> drive_ops.RowDigest | None:
+        """Returns None if the range has more than `most` rows, or much garbage."""
+        start = self._base + _first_scan_key(self._op)
+        end = self._base + last_key + b"\0" if last_key else self._upper_bound
+        rows = self._catalog.engine.scan(start, end, max_deleted_run=_MAX_DELETED_RUN)
+        most = min(max(most, 0), _MAX_PAGE)
+        try:
+            names = row_format.name_newest_writes(islice(rows, most + 1))
+        except TooManyDeletedRows:
+            return None
+        digest = drive_ops.hash_page_keys(names, more=bool(last_key))
+        return drive_ops.RowDigest(last_key, len(names), digest) if len(names) <= most else None
 
     def _compute_digest(self, rows: list[Row]) -> bytes:
         """Returns the digest of a page without common prefixes, at a sixth of the cost of building it."""

@@ -29,7 +29,7 @@ Every value ends with an XXH3-64 checksum seeded by the row's key, which detects
 from __future__ import annotations
 
 import struct
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import NamedTuple, TypeVar
 
@@ -236,6 +236,16 @@ def decode_newest_epoch(row: bytes, value: bytes) -> bytes:
         return value[_ITS_EPOCH]
     entries = decode_register(row, value).entries
     return entries[-1].epoch if entries else b""
+
+
+def name_newest_writes(rows: Iterable[tuple[bytes, bytes]]) -> list[bytes]:
+    """Returns each row followed by its `decode_newest_epoch`, without a call in the common case."""
+    return [
+        row + value[_ITS_EPOCH]
+        if value[_ONE_ENTRY] == _ONE_ENTRY_HEAD
+        else row + decode_newest_epoch(row, value)
+        for row, value in rows
+    ]
 
 
 def peek_kind_of_only_entry(value: bytes) -> int:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -112,3 +113,28 @@ def test_deleted_keys_are_stepped_over_once(bucket: Bucket, collected: str) -> N
     for key in (b"a", b"m1000", b"z"):
         bucket.write(key, is_live=True)
     assert bucket.scan() == ([b"a", b"m1000", b"z"], 1)
+
+
+@pytest.mark.parametrize(("limit", "last_key"), [(20, b"095"), (1000, b"z")])
+def test_a_row_digest_matches_until_a_covered_key_changes(
+    bucket: Bucket, limit: int, last_key: bytes
+) -> None:
+    for number in range(200):
+        bucket.write(b"%03d" % number, is_live=number % 5 == 0)
+    run = ScanOps(bucket.drive.catalog).list_objects
+    scan = partial(drive_ops.Scan, "b", limit=limit, hide_below=HORIZON)
+    in_doubt = ep.make_epoch(1000, bytes(ep.ATTEMPT_BYTES))
+    base = bucket.tombstones[b"002"]
+    for change in (
+        lambda: bucket.write(last_key, is_live=True),
+        lambda: bucket.write(b"0", is_live=True),
+        lambda: bucket.write(b"001", is_live=True),
+        lambda: bucket.write(b"005", is_live=False),
+        lambda: bucket.drive.keys.commit(
+            drive_ops.Commit(b"b\0" + b"002", object_record(in_doubt, base))
+        ),
+    ):
+        page, _ = run(scan(wants_row_digest=True))
+        assert run(scan(known_rows=page.rows))[0] == drive_ops.DigestMatch()
+        change()
+        assert run(scan(known_rows=page.rows))[0] == run(scan())[0]

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import random
+from unittest import mock
 
 import pytest
 
 from node.base.protocol.drive_ops import DriveFault
+from node.base.protocol.record import RecordKind
+from node.storage_engine.catalog import row_format
 from tests.fakes.catalog_rows import count_work, write_keys
 from tests.fakes.in_process_cluster import simulate_with
 from tests.fakes.mixed_pools import MixedPools
@@ -117,6 +120,48 @@ def test_a_page_over_unequal_sets_scans_each_read_quorum_once() -> None:
         assert [each.key for each in page.objects] == keys[:1000]
         assert work.ops["Scan"] == 3 * 3
         assert work.rows <= 1150 + 2 * 1010  # only one drive of each set reads the margin
+
+    simulate_with(MixedPools, scenario, codes=["3+3"] * 3)
+
+
+def test_one_drive_of_each_set_judges_scattered_tombstones() -> None:
+    keys = [f"{number:04}" for number in range(1000)]
+
+    async def scenario(world: MixedPools) -> None:
+        await prepare_grown(world, (1, 1), keys[::5])
+        write_keys(world, sorted(set(keys) - set(keys[::5])), RecordKind.TOMBSTONE)
+        peek = row_format.peek_kind_of_only_entry
+        with mock.patch.object(row_format, peek.__name__, wraps=peek) as judged:
+            assert await world.keys() == keys[::5]
+        assert judged.call_count == len(keys)
+
+    simulate_with(MixedPools, scenario, codes=["3+3"] * 2)
+
+
+@pytest.mark.parametrize("has_tombstones", [False, True])
+def test_pages_have_the_writes_that_their_reference_drive_missed(has_tombstones: bool) -> None:
+    keys = [f"{number:04}" for number in range(900)]
+
+    async def scenario(world: MixedPools) -> None:
+        rng, live = random.Random(0), set(keys[::2])
+        await prepare_grown(world, (3, 2, 1), keys[::2])
+        write_keys(world, keys[1::2] if has_tombstones else [], RecordKind.TOMBSTONE)
+        for key in rng.sample(keys, 20):
+            view = world.node(1).engine.cluster.set_for_key("bucket", key)
+            first = world.node(1).engine.cluster.members_by_preference(view)[0].slots[0]
+            kind = RecordKind.TOMBSTONE if key in live else RecordKind.OBJECT
+            write_keys(world, [key], kind, misses=lambda _, slot, first=first: slot == first)
+            live ^= {key}
+            listed, after = [], ""
+            while after is not None:
+                page = await world.on(
+                    1,
+                    lambda o, by, at=after: o.list_objects(
+                        "bucket", after=at, limit=120, deadline=by
+                    ),
+                )
+                listed, after = listed + [each.key for each in page.objects], page.next_after
+            assert listed == sorted(live)
 
     simulate_with(MixedPools, scenario, codes=["3+3"] * 3)
 
