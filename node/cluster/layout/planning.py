@@ -16,9 +16,16 @@ from node.base.errors import ClientError
 from node.cluster.drives.format_file import DriveFormat
 from node.cluster.drives.members import MemberState
 from node.cluster.drives.set_edits import set_plan
-from node.cluster.layout.assessment import Facts, assess, format_code, measure_intended_spread
+from node.cluster.layout.assessment import (
+    Assessment,
+    Facts,
+    assess,
+    format_code,
+    measure_intended_spread,
+)
 
 MAX_FILL_AFTER_SHRINKING = 0.9  # clients keep writing while the keys move
+_RESERVE_SHARE = 0.25  # less than a step may borrow
 ADD_DRIVES = "`holdfast drive add` or `holdfast node invite`"
 
 
@@ -152,7 +159,7 @@ def _list_fitting_options(
             f"and would have {len(drives)}: use {ADD_DRIVES}{narrower}"
         )
     now = assess(layout, facts)
-    needed_bytes = min(now.stored_bytes / max_fill, now.usable_bytes)
+    needed_bytes = _measure_needed_bytes(now, facts, max_fill)
     if fitting := [each for each in options if each.bound_bytes >= needed_bytes]:
         return fitting
     raise _too_full_error(now.stored_bytes, options[-1].bound_bytes, max_fill)
@@ -181,9 +188,15 @@ def _require_room(
     layout: DriveFormat, planned: DriveFormat, facts: Facts, max_fill: float
 ) -> DriveFormat:
     before, after = assess(layout, facts), assess(planned, facts)
-    if after.usable_bytes < min(before.usable_bytes, after.stored_bytes / max_fill):
+    if after.usable_bytes < _measure_needed_bytes(before, facts, max_fill):
         raise _too_full_error(after.stored_bytes, after.usable_bytes, max_fill)
     return planned
+
+
+def _measure_needed_bytes(now: Assessment, facts: Facts, max_fill: float) -> float:
+    """A change may always keep the capacity. Equal drives report slightly different ones, which the reserve absorbs."""
+    reserve_bytes = min((each.reserve_bytes for each in facts.values()), default=0)
+    return min(now.stored_bytes / max_fill, now.usable_bytes - reserve_bytes * _RESERVE_SHARE)
 
 
 def _too_full_error(stored_bytes: int, usable_bytes: int, max_fill: float) -> ClientError:

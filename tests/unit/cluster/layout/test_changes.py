@@ -122,6 +122,17 @@ def test_a_drive_grows_into_a_mirror_only_on_request():
     assert hardware.plan(advice.suggest_code) is None
 
 
+def test_a_full_drive_is_mirrored_on_one_of_the_same_nominal_size():
+    hardware = Hardware(1, 1, 0, stored_tb=8)
+    hardware.add("n1:1", 7.99)
+    with pytest.raises(ClientError, match="more than 90%"):
+        hardware.plan(changes.set_code, 1, 1)
+    hardware = Hardware(1, 1, 0, stored_tb=8)
+    hardware.add("n1:1", 7.998)
+    hardware.change(changes.set_code, 1, 1)
+    assert hardware.try_all_failures() == (0, 1, 0, 0)
+
+
 def test_a_single_node_depends_on_others_only_once_one_may_fail():
     hardware = Hardware(1, 3, 1)
     hardware.add("n2:1", 20)
