@@ -7,6 +7,7 @@ would disagree about which copy is the previous one.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
@@ -52,6 +53,10 @@ MAX_MOVE_RANGES = 2  # per process, however many sets are rebalancing: each key 
 
 _SYSTEM_KEYS = records.catalog_key(SYSTEM_BUCKET, "")
 _NONCURRENT_KEYS = records.catalog_key(SYSTEM_BUCKET, VERSION_PREFIX)
+_NO_ROOM_FOR_COPY = (
+    "its new copy must fit before the old one is deleted: delete other objects, enlarge the drive, or download and "
+    "delete this object and upload it again. A new drive or a cancellation takes effect only after that"
+)
 
 Name = tuple[str, str]  # (bucket, key)
 
@@ -170,7 +175,9 @@ class KeyMover:
         view = self._get_view(request)
         result = MoveResult(seen=len(entries), rest_after=rest_after)
         todo: dict[bytes, MisplacedKey] = {}
-        refusing: set[int] = set()  # targets that are fuller than heartbeats show
+        sizes = {entry.key: sum(size for _, size in entry.data) for entry in entries_left}
+        # By target: a size that did not fit. Smaller keys still move, which may free the space.
+        refused: dict[int, int] = {}
         describe_full_drive = cache(partial(self._describe_full_drive, view))
         for entry in entries_left:
             placed_by = _find_placing_name(records.split_catalog_key(entry.key), uploads)
@@ -199,7 +206,7 @@ class KeyMover:
 
         async def move(one: MisplacedKey) -> None:
             view, owning_set = self._get_sets(request, {one.key: one.placed_by})
-            if owning_set.index in refusing or must_stop():
+            if sizes[one.key] >= refused.get(owning_set.index, math.inf) or must_stop():
                 return
             name = records.split_catalog_key(one.key)
             try:
@@ -220,7 +227,7 @@ class KeyMover:
                         return
                 result.failed = self._describe_failure(one, view, owning_set, error)
                 if isinstance(error, Unavailable) and error.drives_full:
-                    refusing.add(owning_set.index)
+                    refused[owning_set.index] = sizes[one.key]
                     result.lacks_space = True
             else:
                 result.moved.append(one)
@@ -269,13 +276,16 @@ class KeyMover:
         text = f"{_format_key(one.key)}: {error}"
         if _is_unreadable(error):
             otherwise = ", or else run `holdfast heal give-up`" if source.stamp else ""
-            return (
-                f"{text}; restore or delete what `holdfast heal unreadable --scan` lists{otherwise}"
+            return (  # a scan alone does not find corrupt shards
+                f"{text.rstrip('.')}; after `holdfast heal scrub`, "
+                f"restore or delete what `holdfast heal unreadable --scan` lists{otherwise}"
             )
         cluster = self._cluster
         reason = describe_obstacle(cluster, target, range(target.n))
         if not reason and len(online := cluster.online_slots(source)) <= source.n // 2:
             reason = describe_obstacle(cluster, source, set(range(source.n)) - online)
+        if not reason and source.stamp and isinstance(error, Unavailable) and error.drives_full:
+            reason = _NO_ROOM_FOR_COPY
         return f"{text}; {reason}" if reason else text
 
     async def _list_newest_entries(

@@ -9,13 +9,14 @@ from random import Random
 import pytest
 
 from node.base.errors import ClientError, DataCorrupt, NoSuchBucket, Unavailable
-from node.base.limits import COLLECT_AFTER_S, COLLECT_GRACE_S, MIB
+from node.base.limits import COLLECT_AFTER_S, COLLECT_GRACE_S, DRIVE_UNLINK_AFTER_S, MIB
 from node.base.model.objects import NewObjectMetadata
 from node.base.protocol import drive_ops
 from node.base.protocol import record as records
 from node.cluster.shards.upload_bodies import BytesBody
 from node.services.object_jobs import source_drain
 from node.services.object_jobs.unreadable_moves import allow_moves_without_data
+from node.services.repair.relocate import KeyRelocator
 from tests.fakes.in_process_cluster import make_data, simulate_with
 from tests.fakes.mixed_pools import MixedPools
 from tests.unit.services.object_jobs.move_events import (
@@ -154,6 +155,32 @@ def test_full_drives_take_moved_objects_a_few_at_a_time(monkeypatch: pytest.Monk
     run(scenario)
 
 
+def test_objects_that_do_not_fit_hold_up_no_smaller_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    write_copy = KeyRelocator._write_copy  # noqa: SLF001
+
+    async def refuse_large(self, found, target, name, *arguments, **options):
+        if name[1] == "large":
+            error = Unavailable("no space")
+            error.drives_full = True
+            raise error
+        return await write_copy(self, found, target, name, *arguments, **options)
+
+    async def scenario(world: MixedPools) -> None:
+        await world.bucket()
+        await world.put("large", make_data(2 * MIB))
+        await world.put("smaller", make_data(MIB))
+        monkeypatch.setattr(KeyRelocator, "_write_copy", refuse_large)
+        world.set_weights(0, 1, 0)
+        await describe_problems(world)
+        assert has_entry(world, 1, "smaller")
+        await asyncio.sleep(DRIVE_UNLINK_AFTER_S)  # until then, its old copy may yet free the space
+        assert "download and delete this object" in await describe_problems(world)
+        await world.delete("large")
+        await finish_move(world)
+
+    run(scenario)
+
+
 @pytest.mark.parametrize("size", [1000, MIB])
 def test_a_locked_unreadable_version_moves_once_it_is_given_up(size: int) -> None:
     async def scenario(world: MixedPools) -> None:
@@ -169,7 +196,8 @@ def test_a_locked_unreadable_version_moves_once_it_is_given_up(size: int) -> Non
         with pytest.raises(ClientError):
             await give_up()
         world.set_weights(0, 1, 0)
-        assert "`holdfast heal give-up`" in await describe_problems(world)
+        problems = await describe_problems(world)
+        assert "`holdfast heal scrub`" in problems and "`holdfast heal give-up`" in problems
         await give_up()
         await finish_move(world)
         await versioning.put(world, "k", b"restored")
