@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import math
 import os
 import statistics
 import time
@@ -28,6 +27,7 @@ from erasure.key_ranges import POINTS, measure_moves
 from node.cluster.drives.format_file import DriveFormat, decode_format
 
 TIMEOUT_S = 7200.0
+IDLE_WINDOWS, IDLE_WINDOW_S = 2, 2.0
 LATENCY_ROUNDS = 3
 WINDOW_S = 4.0
 CONTROL_DELAY_S = 1.5  # until all nodes follow a pause or its end
@@ -87,14 +87,26 @@ def resume_move(cluster: ScaleCluster) -> None:
     cluster.call_admin("POST", "/admin/v1/jobs/rebalance", {"paused": False})
 
 
-def measure_put_s(cluster: ScaleCluster, objects: int) -> float:
+def measure_idle_cores(cluster: ScaleCluster) -> float:
+    """Returns the quietest of some windows, because a change's clean-up is not idle time."""
+    cores = []
+    for _ in range(IDLE_WINDOWS):
+        with cluster.measure() as cost:
+            time.sleep(IDLE_WINDOW_S)
+        cores.append(cost.cpu_s / cost.elapsed_s)
+    return min(cores)
+
+
+def measure_puts(cluster: ScaleCluster, objects: int) -> tuple[float, float]:
+    """Returns the CPU time of a PUT, with and without what the idle cluster would have used."""
     cluster.create_bucket(BUCKET)
     generator = build_load_generator(cluster, "put", "", objects)
     with cluster.measure() as cost:
         counters, _ = generator.run_phase("put", SATURATING_CONNECTIONS, objects)
     if counters.errors:
         raise RuntimeError(f"PUTs failed: {dict(counters.errors)} {counters.error_sample}")
-    return cost.cpu_s / objects
+    idle_s = measure_idle_cores(cluster) * cost.elapsed_s
+    return cost.cpu_s / objects, (cost.cpu_s - idle_s) / objects
 
 
 def put_folders(cluster: ScaleCluster) -> None:
@@ -134,25 +146,28 @@ def compare_listings(unchanged: ScaleCluster, grown: ScaleCluster) -> dict[str, 
 
 
 def measure_growth(objects: int, sizes_tib: Sequence[int]) -> dict[str, float]:
-    """The moved keys are charged for all CPU time during the change. PUTs on one set are measured before and after."""
+    """Charges the moved keys for the whole change. PUTs on one set are measured before and after it."""
     with start_with_sizes(sizes_tib) as cluster:
-        put_s, before = measure_put_s(cluster, objects), read_layout(cluster)
+        first_puts, before = measure_puts(cluster, objects), read_layout(cluster)
         prepare_move(cluster)
         with cluster.measure() as cost:
             resume_move(cluster)
             wait_until(lambda: not is_changing(cluster), TIMEOUT_S, "the move", 0.1)
         after = read_layout(cluster)
+        move_s = cost.cpu_s - measure_idle_cores(cluster) * cost.elapsed_s
         put_folders(cluster)
         with start_cluster() as unchanged:
-            put_s = (put_s + measure_put_s(unchanged, objects)) / 2
+            both = zip(first_puts, measure_puts(unchanged, objects), strict=True)
+            gross_put_s, put_s = map(statistics.mean, both)
             put_folders(unchanged)
             listings = compare_listings(unchanged, cluster)
     moved = objects * measure_moves(before.ranges, after.ranges).total() / POINTS
     return listings | {
         "sets": len(after.shares),
         "PUT, CPU": 1000 * put_s,
-        "move, CPU": 1000 * cost.cpu_s / moved,
-        "move / PUT": cost.cpu_s / moved / put_s,
+        "move, CPU": 1000 * move_s / moved,
+        "move / PUT": move_s / moved / put_s,
+        "move / PUT, with idle CPU": cost.cpu_s / moved / gross_put_s,
         "rate": moved / cost.elapsed_s,
     }
 
@@ -175,7 +190,7 @@ def measure_window(
 
 def measure_latency(objects: int, op: str) -> dict[str, float]:
     """Alternates between a changing and an unchanged cluster. Each figure is the median of the rounds."""
-    samples: dict[str, list[float]] = defaultdict(list, {"keys moved": [math.nan]})
+    samples: dict[str, list[float]] = defaultdict(list, {"keys moved": [objects]})
     with start_cluster() as changing, start_cluster() as unchanged:
         for cluster in (changing, unchanged):
             cluster.create_bucket(BUCKET)
@@ -209,6 +224,7 @@ CASES = [
                 Figure("PUT, CPU", "ms"),
                 Figure("move, CPU", "ms", max_ratio=2),
                 Figure("move / PUT", at_most=1.5),
+                Figure("move / PUT, with idle CPU"),
                 Figure("rate", "keys/s"),
                 Figure("page, 1 set", "ms"),
                 Figure("page / 1 set", at_most=1.5),
