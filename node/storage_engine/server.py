@@ -143,13 +143,15 @@ class DriveServer:
             except msgspec.MsgspecError as error:
                 reply = drive_ops.Failed(DriveFault.BAD_REQUEST, str(error))
             replies.append((call, drive_ops.encode(reply)))
+        syncs = 1
         if len(self.stores) > 1:
+            syncs = sum(map(bool, batch.values()))
             for store in self.stores.values():
                 store.note_busy_drive()
         for store, waiting in batch.items():
             if self.condemned is None and self.stores.get(store.drive_id) is store:
                 try:
-                    store.write_batch_and_route_replies(waiting, now, is_alone=len(batch) == 1)
+                    store.write_batch_and_route_replies(waiting, now, syncs=syncs)
                     continue
                 except DriveError as error:
                     self._mark_drive_failed(error)

@@ -266,11 +266,11 @@ class DriveStore:
         return source
 
     def write_batch_and_route_replies(
-        self, waiting: list[EncodedReply], now: list[EncodedReply], *, is_alone: bool = True
+        self, waiting: list[EncodedReply], now: list[EncodedReply], *, syncs: int = 1
     ) -> None:
         """Writes the pending batch. The caller then sends `now`; replies left in `waiting` follow the flush.
 
-        Unless the slot `is_alone` in the batch, its sync must not delay the others.
+        `syncs` counts the slots of the batch that need a flush. They take turns only if all together are quick.
         """
         self.files.new_batch = self._maintenance.has_clients = True
         if self._space.free_bytes < WATCH_BELOW_BYTES:
@@ -290,7 +290,7 @@ class DriveStore:
             if flushed is not None:
                 flushed()
             return
-        here = is_alone and bool(waiting) and self._flusher.is_quick
+        here = bool(waiting) and syncs < self._flusher.inline_flushes
         if here:
             self._flusher.flush(answers=True)
             now.extend(waiting)

@@ -187,7 +187,7 @@ class SimReclaimer:
 class SimSyncer:
     """Implements `node.storage_engine.catalog.wal_flusher.WalFlusher` with timers instead of a thread."""
 
-    is_quick = False  # every flush takes time here
+    inline_flushes = 0.0  # every flush takes time here
 
     def __init__(
         self,

@@ -26,6 +26,7 @@ from node.cluster.state.topology import Stamp
 NOTIFY_BATCH_DELAY_S = 0.02  # commit notifications are collected for this long
 NOTIFY_PIGGYBACK_S = 0.03  # and then wait this long for a commit to travel with
 NOTIFY_BATCH_SIZE = 256
+_MAX_NOTIFY_DELAYS = 4
 T = TypeVar("T")
 Replies = tuple[bytes, ...]
 
@@ -233,7 +234,13 @@ class LocalSetMember:
                 NOTIFY_BATCH_DELAY_S, self._mark_notifications_due
             )
 
-    def _mark_notifications_due(self) -> None:
+    def _mark_notifications_due(self, delays: int = 1) -> None:
+        """Waits once for each erasure set with notifications, because each is a separate write on the drives."""
+        if delays < min(len(self._notices), _MAX_NOTIFY_DELAYS):
+            self._notify_timer = asyncio.get_running_loop().call_later(
+                NOTIFY_BATCH_DELAY_S, self._mark_notifications_due, delays + 1
+            )
+            return
         self._notify_due = True
         self._notify_timer = asyncio.get_running_loop().call_later(
             NOTIFY_PIGGYBACK_S, self._flush_notifications

@@ -48,7 +48,7 @@ class WalFlusher:
         self._lazy_until: float | None = None
         self._stopping = False
         self._flush_s = limits.DRIVE_INLINE_SYNC_MAX_S  # moving average
-        self.is_quick = False  # whether the serving thread should flush inline
+        self.inline_flushes = 0.0  # how many such flushes the serving thread has time for
         self._thread = threading.Thread(target=self._flush_loop, name="syncer", daemon=True)
         self._thread.start()
 
@@ -66,7 +66,7 @@ class WalFlusher:
         catalog.durable = max(catalog.durable, written)
         self._flush_s += (time.monotonic() - began - self._flush_s) * _WEIGHT
         logs = 2 if catalog.no_parity else 1
-        self.is_quick = self._flush_s < logs * limits.DRIVE_INLINE_SYNC_MAX_S
+        self.inline_flushes = logs * limits.DRIVE_INLINE_SYNC_MAX_S / max(self._flush_s, 1e-6)
 
     def reply_after_flush(self, answers: Sequence[EncodedReply]) -> None:
         """Sends these replies after the next flush that starts."""
