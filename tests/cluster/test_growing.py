@@ -143,20 +143,27 @@ def add_nodes(store: Installation) -> list[PlainNode]:
         first.command("layout", "--wait")
     before = store.check_shards(2, 1, nodes=3)
 
-    with store.step("five nodes"):
-        others += store.join(others[0], node4=1200, node5=1500)
-        store.send_clients_to(first, *others[1:])
-        first.command("layout", "--wait")
-    after = store.check_shards(2, 1, nodes=3)
-    assert len({each.drive.parent for each in after}) == 5
+    # Each is compared with the state before it. Over two plans, a shard may leave a drive and return.
+    for name, size_mib in (("node4", 1200), ("node5", 1500)):
+        with store.step(name):
+            others += store.join(others[0], **{name: size_mib})
+            store.send_clients_to(first, *others[1:])
+            first.command("layout", "--wait")
+        after = store.check_shards(2, 1, nodes=3)
+        assert len({each.drive.parent for each in after}) == 1 + len(others)
+        check_reuse(before, after)
+        before = after
+    store.check_through(others[-1])
+    return others
+
+
+def check_reuse(before: list[shards.Shard], after: list[shards.Shard]) -> None:
     # A drive that still has a shard of an object has kept the same file.
     old = {(each.header.size_bytes, each.drive): each for each in before}
     stayed = [
         (old[at], each) for each in after if (at := (each.header.size_bytes, each.drive)) in old
     ]
     assert len(stayed) > len(after) / 3 and all(was == now for was, now in stayed), stayed
-    store.check_through(others[-1])
-    return others
 
 
 def lose_node(store: Installation, doomed: PlainNode) -> None:
@@ -208,6 +215,6 @@ def test_one_drive_grows_loses_a_node_and_shrinks(workers: int) -> None:
         doomed, *others = add_nodes(store)
         lose_node(store, doomed)
         shrink_to_one_drive(store, others)
-        for node in (store.first, *others):
+        for node in (store.first, doomed, *others):
             _, found, details = servers.log(node.name).partition("Traceback")
             assert not found, details[:4000]
