@@ -82,8 +82,10 @@ class ScaleCluster(BenchCluster):
         began = time.monotonic()
         yield cost
         cost.elapsed_s = time.monotonic() - began
+        # Finding new processes takes milliseconds, in which the known ones must not be charged.
+        known = procfs.read_cpu_seconds(list(before))
         for pids in self.node_pids():
-            after = procfs.read_cpu_seconds(pids)
+            after = {pid: known.get(pid, s) for pid, s in procfs.read_cpu_seconds(pids).items()}
             cost.cpu_s_by_node.append(sum(s - before.get(pid, 0.0) for pid, s in after.items()))
 
 

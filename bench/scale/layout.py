@@ -32,7 +32,6 @@ LATENCY_ROUNDS = 3
 WINDOW_S = 4.0
 CONTROL_DELAY_S = 1.5  # until all nodes follow a pause or its end
 NEW_KEYS = 4000  # for one window of PUTs
-# Of eight random choices, this one needed the most sets.
 MIXED_TIB = (10, 12, 12, 10, 10, 14, 10, 14, 14, 16, 10, 14, 16, 10, 14, 16, 12, 16, 12, 10)
 FOLDERS = 100
 FOLDER_KEYS = 20  # enough that a folder is in most sets
@@ -120,7 +119,9 @@ def put_folders(cluster: ScaleCluster) -> None:
         list(threads.map(put_folder, range(FOLDERS)))
 
 
-def measure_listing_s(cluster: ScaleCluster, bucket: str, delimiter: str, expected: int) -> float:
+def measure_listing_s(
+    cluster: ScaleCluster, idle_cores: float, bucket: str, delimiter: str, expected: int
+) -> float:
     """Returns the mean CPU time of one page from each of the first four nodes."""
     query = [("list-type", "2"), ("delimiter", delimiter)]
     with contextlib.ExitStack() as stack:
@@ -131,17 +132,20 @@ def measure_listing_s(cluster: ScaleCluster, bucket: str, delimiter: str, expect
             for s3 in clients:
                 body = s3.request_expecting_status("GET", f"/{bucket}", query).body
                 assert body.count(b"<Contents>") + body.count(b"<CommonPrefixes>") == expected
-    return cost.cpu_s / NODES
+    return (cost.cpu_s - idle_cores * cost.elapsed_s) / NODES
 
 
 def compare_listings(unchanged: ScaleCluster, grown: ScaleCluster) -> dict[str, float]:
     """Alternates between the clusters, because the speed of a shared machine varies."""
     samples = defaultdict(list)
+    measure_one_set_s, measure_grown_s = (
+        partial(measure_listing_s, each, measure_idle_cores(each)) for each in (unchanged, grown)
+    )
     for _ in range(LISTING_ROUNDS):
         for kind, listing in LISTINGS.items():
-            one_set_s = measure_listing_s(unchanged, *listing)
+            one_set_s = measure_one_set_s(*listing)
             samples[f"{kind}, 1 set"].append(1000 * one_set_s)
-            samples[f"{kind} / 1 set"].append(measure_listing_s(grown, *listing) / one_set_s)
+            samples[f"{kind} / 1 set"].append(measure_grown_s(*listing) / one_set_s)
     return {name: statistics.median(values) for name, values in samples.items()}
 
 
