@@ -213,8 +213,8 @@ def test_status_is_healthy_once_a_dead_node_is_rebuilt_elsewhere() -> None:
         await asyncio.sleep(6)  # until the drives have reported their sizes
         world.power_off(3)
         await asyncio.sleep(12)
-        (limit,) = (await operator.call("layout"))["summary"]["limits"]
-        assert "fill evenly" in limit
+        limit, condition = (await operator.call("layout"))["summary"]["limits"]
+        assert "fill evenly" in limit and "tolerance needs node3" in condition
         status = await operator.call("cluster")
         assert status["actions"] and "node invite" in status["layout"]["problems"][0]
         await world.join(world.add_machine(drives=1))

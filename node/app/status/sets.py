@@ -58,6 +58,9 @@ def assess_sets(cluster: Cluster, reports: Mapping[str, NodeReport]) -> list[Set
         rooms += [min(filter(None, rooms), default=0)] * (len(usable) - len(known))
         rooms = sorted(rooms, reverse=True) + [0] * (view.n - len(rooms))
         shards = min(report.fewest_shards.get(view.index, view.n) for report in reports.values())
+        shards = min(
+            shards, len({slot.drive_id for slot in view.slots})
+        )  # a mirror on its survivor
         disks = [d.location.disk for d in known if d.location.disk]
         found.append(
             SetState(

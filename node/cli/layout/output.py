@@ -52,7 +52,7 @@ def format_progress(layout: Json) -> list[str]:
         lines.append(f"this step: {move['problem']}")
     elif move and move["left"]:
         eta = f", about {format_duration(move['eta_s'])}" if move["eta_s"] else ""
-        lines.append(f"this step: at most {move['left']:,} keys left{eta}")
+        lines.append(f"this scan: at most {move['left']:,} keys left{eta}")
     for each in layout["rebuilds"]:
         name = f"the rebuild of {each['node']}{each['path']}"
         if each["problem"]:

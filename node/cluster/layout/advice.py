@@ -82,7 +82,9 @@ def _describe_missing(layout: DriveFormat, node: str, sizes: Counter[str]) -> st
         drives += f" with room for {format_size(needed_bytes)}"
     names = ", ".join(sorted(str(layout.drives_by_id[drive]) for drive in sizes))
     is_shrinking = any(drive.state is MemberState.LEAVING for drive in layout.drives)
-    cancel = (
+    otherwise = (
         "; `holdfast layout cancel` would keep the drives that are leaving" if is_shrinking else ""
     )
-    return f"rebuilding {names} needs {drives} {' or '.join(places)}{cancel}"
+    if not is_shrinking and all(each.is_mirror for each in layout.sets_with_keys):
+        otherwise = "; to go on without a mirror, remove it with --lost and run `holdfast layout set 1+0 --weaker`"
+    return f"rebuilding {names} needs {drives} {' or '.join(places)}{otherwise}"

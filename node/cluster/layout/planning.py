@@ -57,7 +57,7 @@ def choose_for_code(
     layout: DriveFormat, facts: Facts, geometry: Geometry
 ) -> tuple[list[Drive], Option]:
     """Returns the drives and the widest spread for a code that the operator has chosen."""
-    drives = _limit_without_parity(layout, list_usable_drives(layout, facts), geometry)
+    drives = _limit_without_parity(layout, facts, list_usable_drives(layout, facts), geometry)
     options = _list_fitting_options(layout, facts, drives, geometry, MAX_FILL_AFTER_SHRINKING)
     spread = measure_intended_spread(layout)
     return drives, choose_option(
@@ -106,7 +106,9 @@ def plan_shrinking(
 ) -> DriveFormat:
     """Plans without the drives that are not active, keeping the code and the spread. Raises ClientError."""
     geometry, spread = require_one_code(layout), measure_intended_spread(layout)
-    drives = _limit_without_parity(layout, list_usable_drives(layout, facts, without), geometry)
+    drives = _limit_without_parity(
+        layout, facts, list_usable_drives(layout, facts, without), geometry
+    )
     options = _list_fitting_options(layout, facts, drives, geometry, max_fill)
     if safe := [each for each in options if each.spread.covers(spread)]:
         option = max(safe, key=lambda each: each.bound_bytes)
@@ -139,14 +141,18 @@ def _select_on_present_nodes(layout: DriveFormat, drives: Sequence[Drive]) -> li
     return [drive for drive in drives if drive.node in nodes]
 
 
-def _limit_without_parity(layout: DriveFormat, drives: list[Drive], code: Geometry) -> list[Drive]:
-    """Without parity, uses only the largest drives of one set, because any failure loses objects."""
+def _limit_without_parity(
+    layout: DriveFormat, facts: Facts, drives: list[Drive], code: Geometry
+) -> list[Drive]:
+    """Without parity, uses only the largest online drives of one set, because any failure loses objects."""
     if code.m:
         return drives
     used = layout.planned_drives
     if all(p.geometry == code for p in layout.final_plan) and used <= {d.id for d in drives}:
         return [drive for drive in drives if drive.id in used]
-    return sorted(drives, key=lambda drive: -drive.capacity_bytes)[: code.n]
+    return sorted(drives, key=lambda drive: (drive.id not in facts, -drive.capacity_bytes))[
+        : code.n
+    ]
 
 
 def _list_fitting_options(

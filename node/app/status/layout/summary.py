@@ -30,6 +30,9 @@ def summarize(
     facts = derive_facts(list(newest.values()), layout.planned_drives)
     found, intact = assess(layout, facts), assess_intact(layout, facts)
     active = (d.id for d in layout.drives if d.state is MemberState.ACTIVE and not d.is_evicted)
+    limits = list(_list_limits(layout, facts, intact))
+    if absent := layout.planned_drives - list_lost_drives(layout) - {d.drive_id for d in drives}:
+        limits.append(f"this tolerance needs {name_drives(layout, absent)} online")
     return models.LayoutSummary(
         codes=found.codes,
         capacity_bytes=intact.usable_bytes,
@@ -40,7 +43,7 @@ def summarize(
             description=describe_tolerance(found),
         ),
         spare_drives=len(set(active) - layout.planned_drives),
-        limits=tuple(_list_limits(layout, facts, intact)),
+        limits=tuple(limits),
     )
 
 

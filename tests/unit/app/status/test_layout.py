@@ -183,8 +183,9 @@ def test_an_absent_drive_adds_no_capacity() -> None:
     lost = changes.remove_drive(LAYOUT, {A: FACTS[A]}, B, lost=True)
     for layout, caveat in ((LAYOUT, "may be lower"), (lost, "replacement for b:1/d")):
         assert summarize(layout, known[:1], known).capacity_bytes == FACTS[B].capacity_bytes
-        (limit,) = summarize(layout, known[:1]).limits
+        limit, *others = summarize(layout, known[:1]).limits
         assert caveat in limit
+        assert others == ([] if layout is lost else ["this tolerance needs b:1/d online"])
     assert not suggestions.list_advice(LAYOUT, known[:1])
 
 

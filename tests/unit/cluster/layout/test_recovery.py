@@ -74,6 +74,18 @@ def test_the_survivor_of_two_nodes_becomes_a_local_mirror_on_request():
     assert hardware.try_all_failures() == (0, 1, 0, 0)
 
 
+@pytest.mark.parametrize("name", ["n1:1/d1", "n1:1/d2"])
+def test_advice_leads_from_a_broken_mirror_to_its_survivor(name):
+    hardware = Hardware(1, 2, 1, 3)
+    hardware.offline.add(failed := hardware.id_of(name))
+    assert "--lost and run `holdfast layout set 1+0" in hardware.plan(advice.list_missing_room)[0]
+    with pytest.raises(ClientError, match=f"bring back {name}, or remove it with --lost"):
+        hardware.plan(changes.set_code, 1, 0)
+    hardware.change(changes.remove_drive, failed, lost=True)
+    hardware.change(changes.set_code, 1, 0)
+    assert not hardware.plan(advice.list_missing_room)
+
+
 def lose_half_of_a_mirror(stored_tb):
     hardware = Hardware(1, 2, 1, stored_tb)
     hardware.change(changes.remove_drive, hardware.id_of("n1:1/d2"), lost=True)
