@@ -59,17 +59,19 @@ def _list_limits(layout: DriveFormat, facts: Facts, found: Assessment) -> Iterat
         yield f"the size of {name_drives(layout, unknown)} is unknown, so the capacity may be lower"
     if lost or unknown:
         return
+    loads = measure_loads(layout.final_plan)
     unused = {
         drive: facts[drive].capacity_bytes - round(load * found.usable_bytes)
-        for drive, load in measure_loads(layout.final_plan).items()
-        if drive in facts and load * found.usable_bytes < facts[drive].capacity_bytes * _WELL_USED
+        for drive, load in loads.items()
+        if load * found.usable_bytes < facts[drive].capacity_bytes * _WELL_USED
     }
     if not unused:
         yield "the size of the drives, which fill evenly"
         return
+    # The planner fills several drives almost equally, and the very first one need not be the cause.
     yield (
-        f"{found.limiting_drive} fills first, and leaves {format_size(sum(unused.values()))} "
-        f"unused on {name_drives(layout, unused)}"
+        f"{name_drives(layout, loads.keys() - unused)} will fill first, and leave "
+        f"{format_size(sum(unused.values()))} unused on {name_drives(layout, unused)}"
     )
 
 

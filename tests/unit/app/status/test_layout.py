@@ -178,6 +178,12 @@ def test_a_relative_path_is_explained() -> None:
         names.parse_drive_location(LAYOUT, "mnt/b")
 
 
+def test_the_limit_names_the_full_and_the_unused_drives() -> None:
+    (limit,) = summarize(LAYOUT, [report(A, 3 * TB), report(B)]).limits
+    full, unused = (str(LAYOUT.drives_by_id[drive]) for drive in (B, A))
+    assert limit.startswith(f"{full} will fill first") and limit.endswith(f"unused on {unused}")
+
+
 def test_an_absent_drive_adds_no_capacity() -> None:
     known = [report(A, 3 * TB), report(B)]
     lost = changes.remove_drive(LAYOUT, {A: FACTS[A]}, B, lost=True)
