@@ -508,6 +508,7 @@ SEALED_RUNS: dict[str, tuple[tuple[Op, ...], int]] = {
     "sealed: 2 creates, get, mover": ((CREATE, Op("create", 8), GET, MOVER), 0),
     "shortcuts: put, get": ((QUICK_PUT, QUICK_GET), 1),
     "shortcuts: put, 2 gets, page": ((QUICK_PUT, QUICK_GET, GET, PAGE), RETURNING),
+    "shortcuts: put, delete, get": ((QUICK_PUT, DELETE, QUICK_GET), RETURNING),
     "shortcuts: put, create, get": ((QUICK_PUT, CREATE, QUICK_GET), 0),
     "shortcuts: delete, get, 2 pages": ((DELETE, QUICK_GET, PAGE, PAGE), 1),
     "shortcuts: delete, page, mover, sweep": ((DELETE, PAGE, MOVER, SWEEP), 1),
@@ -516,7 +517,7 @@ SEALED_RUNS: dict[str, tuple[tuple[Op, ...], int]] = {
 SHOWN_BY = {
     "see_fence": "shortcuts: put, get",
     "freeze_before_guess": "shortcuts: put, get",
-    "guess_above": "shortcuts: put, get",
+    "guess_above": "shortcuts: put, delete, get",
     "copy_on_beginning": "shortcuts: delete, page, mover, sweep",
     "seal": "sealed: put, get",
     "keep_seal": "sealed: put, get",

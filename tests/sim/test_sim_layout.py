@@ -171,3 +171,26 @@ def test_no_drive_is_given_up_while_its_set_has_no_write_quorum():
         assert operator.slot_paths == before
 
     operate(story, nodes=1, drives=4)
+
+
+@pytest.mark.parametrize(
+    ("nodes", "seed"),
+    [(1, 1), (2, 2), *(pytest.param(1 + n // 7, n, marks=pytest.mark.full) for n in range(3, 11))],
+)
+def test_the_survivor_of_a_mirror_drops_its_parity(nodes, seed):
+    async def story(operator):
+        lost = 1 + seed % 2
+        assert operator.layout.sets[0].is_mirror
+        await asyncio.sleep(5)
+        if nodes == 1:
+            operator.fail_drive(1, lost)
+            edit, name = remove_drive, operator.find_drive(f"/node1/disk{lost}")
+        else:
+            operator.switch_off(lost)
+            edit, name = remove_nodes, f"node{lost}:9002"
+        await asyncio.sleep(15)
+        await operator.begin(edit, name, lost=True)
+        await operator.change(set_code, 1, 0)
+        assert len(operator.layout.drives) == len(operator.layout.places_by_slot) == 1
+
+    operate(story, seed=seed, has_faults=True, nodes=nodes, drives=3 - nodes, workers=1 + seed % 3)
