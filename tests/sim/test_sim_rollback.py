@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from functools import partial
 
 import pytest
 
-from node.base.errors import ClientError
 from node.base.limits import BOOTSTRAP_REPORT_S, WATERMARK_INTERVAL_S
 from tests.sim.monitors import collect_tombstones
 from tests.sim.object_requests import get, keys, put
@@ -179,10 +177,7 @@ def test_no_forgotten_write_replaces_one_that_accepted_drives_acknowledged(
         await asyncio.sleep(10)
         for number, drive in chosen:
             exchange = world.boxes[number].node.status_exchange
-            with contextlib.suppress(ClientError):  # it is already being rebuilt
-                await world.on(
-                    number, exchange.put_drive_into_service(drive.disk.path, rebuild=False)
-                )
+            await world.on(number, exchange.put_drive_into_service(drive.disk.path, rebuild=False))
 
         async def overwrite(key: str) -> None:
             async with asyncio.timeout(60):
@@ -195,3 +190,36 @@ def test_no_forgotten_write_replaces_one_that_accepted_drives_acknowledged(
         assert [await get(world, 1, key) for key in keys] == [b"new"] * len(keys)
 
     assert simulate(scenario, seed=5, nodes=nodes, drives=drives).anomalies == []
+
+
+def test_accepting_a_drive_succeeds_while_its_rebuild_starts_automatically() -> None:
+    async def scenario(world: SimulatedCluster) -> None:
+        await world.start()
+        await world.client.request(1, "PUT", "/bucket")
+        await put(world, 1, "before", b"kept")
+        await asyncio.sleep(5)
+        drives = {number: world.boxes[number].drives[0] for number in (2, 3, 4)}
+        images = {number: drive.snapshot() for number, drive in drives.items()}
+        await put(world, 1, "after", b"only one shard remains")
+        await asyncio.sleep(5)
+        for number, drive in drives.items():
+            world.power_off(number)
+            drive.roll_back(images[number])
+        for number in drives:
+            world.power_on(number)
+        await asyncio.sleep(10)
+
+        async def accept(number: int) -> None:
+            activate = world.boxes[number].node.status_exchange.put_drive_into_service
+            await world.on(number, activate(drives[number].disk.path, rebuild=False))
+
+        await accept(2)
+        cluster = world.boxes[1].node.engine.cluster
+        async with asyncio.timeout(120):
+            while cluster.views[0].number < 2:  # noqa: ASYNC110
+                await asyncio.sleep(0.05)
+        for _ in range(20):
+            await asyncio.gather(accept(3), accept(4), asyncio.sleep(0.25))
+        assert await get(world, 1, "before") == b"kept"
+
+    assert simulate(scenario, seed=5, nodes=4, drives=1).anomalies == []

@@ -45,12 +45,17 @@ async def put_drive_into_service(
 
 
 async def _accept_rolled_back_drive(node: NodeStatusSource, drive: LocalDriveStatus) -> bool:
-    """Accepts a rolled-back drive with its current contents. Returns False if the drive is not rolled back."""
-    if drive.fault != DriveFault.ROLLED_BACK or node.maintenance is None:
+    """Accepts a rolled-back drive with its current contents. Returns False if the drive was not rolled back."""
+    if node.maintenance is None:
         return False
+    recovery = node.maintenance.rollback_recovery
+    if drive.fault != DriveFault.ROLLED_BACK:
+        is_empty = drive.index in node.formation.bootstrap.left_empty
+        return recovery.has_just_renewed(drive.path) and not is_empty
     known = node.maintenance.rollback_check.drive_watermarks(drive.drive_id)
     deadline = node.core.clock.monotonic() + BOOTSTRAP_TIMEOUT_S
-    if not await node.maintenance.rollback_recovery.is_needed_as_it_is(drive.drive_id):
+    is_needed = await recovery.is_needed_as_it_is(drive.drive_id)
+    if not is_needed or recovery.has_just_renewed(drive.path):
         return True  # its rebuild starts automatically
     try:
         await node.core.dispatcher.request_by_drive_index(

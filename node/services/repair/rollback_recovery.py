@@ -9,6 +9,7 @@ them holds every acknowledged write. With fewer the operator must decide, becaus
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Awaitable, Callable
 
 from node.base.errors import HoldfastError
@@ -26,6 +27,7 @@ from node.runtime.observe.log import Log
 REMEDY = "restore its current contents, or accept it as it is with `holdfast drive accept`"
 _PROBE = drive_ops.Read(catalog_key(SYSTEM_BUCKET, "probe"))
 _PROBE_TIMEOUT_S = 1.0  # another node may be waiting for the command
+_JUST_RENEWED_S = 600.0  # an operator may still be following the remedy
 
 
 class RollbackRecovery:
@@ -46,6 +48,7 @@ class RollbackRecovery:
         self._clock = clock
         self._log = log
         self._waits: dict[str, float] = {}  # by path: when the rebuild was first blocked
+        self._renewed_at: dict[str, float] = {}  # by path
         self.stuck: dict[str, str] = {}  # by path: reason and remedy for a long block
 
     async def run_once(self) -> None:
@@ -55,6 +58,7 @@ class RollbackRecovery:
                 self._waits.pop(drive.path, None)
                 self.stuck.pop(drive.path, None)
                 continue
+            self._renewed_at.pop(drive.path, None)
             since = self._waits.setdefault(drive.path, self._clock.monotonic())
             if self._clock.monotonic() - since < ROLLBACK_WARN_AFTER_S:
                 # Other nodes may still be starting, so it is too early to advise the operator.
@@ -67,6 +71,10 @@ class RollbackRecovery:
                     remedy=REMEDY,
                 )
             self.stuck[drive.path] = f"The rebuild is blocked because {why}: {REMEDY}"
+
+    def has_just_renewed(self, path: str) -> bool:
+        """Accepting one drive can start the rebuild of the next one that the operator was told to accept."""
+        return self._clock.monotonic() - self._renewed_at.get(path, -math.inf) < _JUST_RENEWED_S
 
     async def is_needed_as_it_is(self, drive_id: bytes) -> bool:
         """Returns False if, in each of its sets, the other drives are a write quorum and can rebuild this one.
@@ -107,6 +115,7 @@ class RollbackRecovery:
         why = self._reason_rebuild_is_blocked(drive)
         if not why:
             self._log.warning("drive lost acknowledged writes; rebuilding it", drive=drive.path)
+            self._renewed_at[drive.path] = self._clock.monotonic()
             try:
                 await self._renew(drive.path)
             except HoldfastError as error:
