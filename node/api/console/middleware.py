@@ -79,6 +79,8 @@ def select_request_limits_policy(method: str, path: str) -> str:
         return "layout"
     if path == "/admin/v1/alerts/test":
         return "alert_test"
+    if path == "/admin/v1/openapi.json":
+        return "schema"
     if path == "/admin/v1/heal/census" and method in _SAFE_METHODS:
         return "census"
     return "DEFAULT" if method in _SAFE_METHODS else "change"

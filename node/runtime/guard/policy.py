@@ -229,6 +229,8 @@ ADMIN: dict[str, RetryPolicy] = {
         idempotent=False,
     ),
     "alert_test": RetryPolicy(60.0, 60.0, max_running=1, max_waiting=4, idempotent=False),
+    # The first request builds the OpenAPI document, which takes seconds on a busy machine.
+    "schema": RetryPolicy(20.0, 20.0, max_running=16, max_waiting=64),
     "census": RetryPolicy(60.0, 60.0, max_running=2, max_waiting=4),
     "query": RetryPolicy(
         15.0, 15.0, max_running=256, max_waiting=256, idempotent=False, waits_for_quorum=True
