@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import queue
 import random
+import threading
 from collections import defaultdict
 from collections.abc import Collection, Iterable
 from itertools import count
@@ -124,4 +125,7 @@ def prepare(path: Path, serving: list[int], **more: Any) -> SlottedDrive:
     with SlottedDrive(path) as drive:
         drive.apply(1, serving, **more)
         drive.fill(serving)
+    for thread in threading.enumerate():  # otherwise files could vanish while a test copies them
+        if thread.name == "discard" and thread.is_alive():
+            thread.join(60)
     return SlottedDrive(path, drive.written)
