@@ -113,8 +113,8 @@ def _fail_objects(prefix: bytes, op: drive_ops.DriveOp) -> None:
         raise DriveError(drive_ops.DriveFault.CORRUPT, "planted")
 
 
-@pytest.mark.parametrize("seed", range(3))
-def test_every_node_agrees_with_a_dict_during_a_move(seed: int) -> None:
+@pytest.mark.parametrize(("seed", "code"), list(enumerate(["2+1", "2+1", "2+1", "1+1", "1+0"])))
+def test_every_node_agrees_with_a_dict_during_a_move(seed: int, code: str) -> None:
     rng = Random(seed)
 
     async def scenario(world: MixedPools) -> None:
@@ -137,7 +137,7 @@ def test_every_node_agrees_with_a_dict_during_a_move(seed: int) -> None:
         await finish_move(world)
         assert {key: await world.get(key) for key in await world.keys()} == data
 
-    run(scenario, seed=seed)
+    run(scenario, seed=seed, codes=(code, "2+2"))
 
 
 def test_few_hints_follow_a_scan(monkeypatch: pytest.MonkeyPatch) -> None:
