@@ -10,7 +10,6 @@ import io
 import os
 import signal
 import socket
-import subprocess
 import sys
 from collections.abc import Callable, Mapping
 from http.client import HTTPException
@@ -20,8 +19,8 @@ from unittest import mock
 
 from node.cli import main
 from node.cli.client import default_console_endpoint
-from node.cli.dev import NODE_COMMAND, Credentials, build_local_nodes, find_busy_ports
-from tests.servers.process import ROOT, Servers, aws_client, request, until
+from node.cli.dev import Credentials, build_local_nodes, find_busy_ports
+from tests.servers.process import ROOT, Process, Servers, aws_client, request, until
 
 CREDENTIALS = Credentials(
     user="dev-root", password="development-secret", cluster_secret="a-secret-of-this-test-cluster"
@@ -95,7 +94,7 @@ class DevCluster:
         # Changes to these two, and to `settings`, apply to the nodes that start afterwards.
         self.programs = dict.fromkeys(self.numbers, program)  # each node's source tree
         self.listed_pools = 1
-        self.processes: dict[int, subprocess.Popen[bytes]] = {}
+        self.processes: dict[int, Process] = {}
         for node in self.numbers:
             for drive in range(1, drives + 1):
                 self.drive(node, drive).mkdir(parents=True)
@@ -146,8 +145,8 @@ class DevCluster:
             **self.settings,
             **settings,
         }
-        self.processes[node] = self.servers.start(
-            member.name, NODE_COMMAND, PYTHONPATH=self.programs[node], **env
+        self.processes[node] = self.servers.start_node(
+            member.name, PYTHONPATH=self.programs[node], **env
         )
 
     def signal(self, node: int, number: signal.Signals) -> None:

@@ -9,7 +9,6 @@ from node.app.launch.folders import read_drive_format
 from node.base.config.env_files import read_env_file
 from node.cluster.drives.format_file import DriveFormat
 from tests.cluster.dev_cluster import run_cli, wait_for_console
-from tests.servers.holdfast import PROGRAM
 from tests.servers.process import Servers, aws_client, free_port, request, stop, until
 
 
@@ -31,8 +30,7 @@ class PlainNode:
         }
 
     def launch(self, *words: str, **env: Any) -> None:
-        command = [PROGRAM, "serve", self.path, *words]
-        self.process = self.servers.start(self.name, command, **self.env | env)
+        self.process = self.servers.start_node(self.name, self.path, *words, **self.env | env)
 
     def start(self, *words: str, **env: Any) -> PlainNode:
         self.launch(*words, **env)

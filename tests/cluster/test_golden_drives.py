@@ -17,7 +17,6 @@ import pytest
 
 from node.cli.dev import Credentials
 from node.cluster.drives.format_file import upgrade_format
-from tests.servers.holdfast import PROGRAM
 
 from .dev_cluster import ROOT, DevCluster
 from .golden_drives import SETTINGS, take_snapshot
@@ -67,9 +66,8 @@ class SingleDrive(DevCluster):
         ports = {
             k: member.environment[k] for k in ("HOLDFAST_S3_LISTEN", "HOLDFAST_CONSOLE_LISTEN")
         }
-        command = [PROGRAM, "serve", self.drive(node, 1)]
-        self.processes[node] = self.servers.start(
-            member.name, command, PYTHONPATH=self.programs[node], **ports
+        self.processes[node] = self.servers.start_node(
+            member.name, self.drive(node, 1), PYTHONPATH=self.programs[node], **ports
         )
 
 

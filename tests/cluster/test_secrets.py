@@ -6,7 +6,7 @@ import pytest
 
 from node.services.identity.directory_encryption import extract_document, read_kek_ids
 from tests.cluster.dev_cluster import run_cli
-from tests.servers.holdfast import PASSWORD, PROGRAM, ROOT_SETTINGS, USER, Holdfast
+from tests.servers.holdfast import PASSWORD, ROOT_SETTINGS, USER, Holdfast
 from tests.servers.process import Servers, until
 
 pytestmark = pytest.mark.light
@@ -41,7 +41,7 @@ def test_secrets_follow_a_replaced_drive_are_repaired_and_are_found_on_late_driv
     second.mkdir()
     node.dir.rename(servers.dir / "unmounted")
 
-    node.process = servers.start(node.name, [PROGRAM, "serve"], **node.env)
+    node.launch()
     until("the node to wait", lambda: "waiting for drives" in node.log())
     (servers.dir / "unmounted").rename(node.dir)
     until("the restart", lambda: "node serving" in node.log().partition("waiting for drives")[2])
@@ -85,7 +85,7 @@ def test_the_check_fails_for_as_long_as_the_previous_secret_is_needed(servers):
     node.stop()
     (servers.dir / "disk2").rename(servers.dir / "unmounted")
     node.env["HOLDFAST_CLUSTER_SECRET"] = "a-secret-that-no-drive-has"
-    node.process = servers.start(node.name, [PROGRAM, "serve", node.path], **node.env)
+    node.launch()
 
     def run_check():
         return run_cli(ROOT_SETTINGS, "status", "--check", "--endpoint", node.url)
@@ -109,7 +109,7 @@ def test_the_log_and_the_status_ask_for_a_lost_file(servers):
     node.stop()
     (node.path / "holdfast.env").rename(servers.dir / "saved")
     (node.path / "holdfast.env.copy").unlink()
-    node.process = servers.start(node.name, [PROGRAM, "serve", node.path], **node.env)
+    node.launch()
     until("the error", lambda: "IAM directory cannot be opened" in node.log())
     actions = node.command("status", "--check", code=1)
     assert "holdfast.env is missing" in actions and "not loaded yet" not in actions

@@ -50,10 +50,6 @@ def find_file(drive: Path, body: bytes) -> Path:
     return drive / name
 
 
-def start_without_waiting(node: Holdfast) -> None:
-    node.process = node.servers.start(node.name, node.process.args, **node.env)
-
-
 def test_damage_on_the_only_drive_stays_local(servers: Servers) -> None:
     node, rng = Holdfast(servers, "data"), random.Random(1)
     bodies = put_objects(node, *[900_000] * 3, *[30_000] * 3)
@@ -72,7 +68,7 @@ def test_damage_on_the_only_drive_stays_local(servers: Servers) -> None:
     name = json.loads(node.command("status", "--json"))["node"]
     node.stop()
     damage_file(min(node.path.glob("catalog/*.sst")), "short truncation", rng)
-    start_without_waiting(node)
+    node.launch()
     remedy = f"holdfast drive salvage {node.path}"
     until("the remedy", lambda: remedy in node.log())
     for command in (
@@ -98,7 +94,7 @@ def test_the_second_half_of_a_mirror_is_not_given_up(servers: Servers) -> None:
     (first / "catalog/CURRENT").unlink()
     unmounted = second.rename(node.dir / "unmounted")
     second.mkdir()
-    start_without_waiting(node)
+    node.launch()
     until("the remedy", lambda: "holdfast drive rebuild" in node.log())
     assert "only copy" in node.command("drive", "rebuild", f"{name}{first}", code=1)
     assert "only copy" in node.command("drive", "accept", f"{name}{second}", code=1)
@@ -132,7 +128,7 @@ def test_a_damaged_survivor_is_salvaged_and_rebuilds_the_lost_drive(
     def accept(drive: Path) -> bool:
         return f"accepted {drive}" in node.command("drive", "accept", f"{name}{drive}", code=None)
 
-    start_without_waiting(node)
+    node.launch()
     for drive in (first, second):
         until("the accepted drive", partial(accept, drive))
     node.wait_ready()
@@ -160,7 +156,7 @@ def test_the_old_drive_supplies_what_a_damaged_mirror_cannot(
     for body in (bodies["key1"], bodies["key2"]):
         file = find_file(second, body)
         file.write_bytes(file.read_bytes().replace(body[:64], bytes(64)))
-    start_without_waiting(node)
+    node.launch()
     replace = partial(node.command, "drive", command, f"{name}{first}", "--force", code=None)
     until("the rebuild", lambda: re.search("is rebuilding|; repair will restore", replace()))
     node.wait_ready()
@@ -189,7 +185,7 @@ def test_a_forced_rebuild_keeps_the_old_files_and_waits_for_a_source(servers: Se
     shards = [file.relative_to(first) for file in first.glob("shards/**/*") if file.is_file()]
     unmounted = second.rename(node.dir / "unmounted")
     second.mkdir()
-    start_without_waiting(node)
+    node.launch()
     until("the remedy", lambda: "holdfast drive rebuild" in node.log())
     node.command("drive", "rebuild", f"{node.env['HOLDFAST_NODE']}{first}", "--force")
     assert shards and all((first / "retired" / file).exists() for file in shards)
@@ -223,7 +219,7 @@ def test_a_drive_with_shards_that_another_has_missed_is_not_given_up(servers: Se
     shutil.rmtree(third)
     unmounted.rename(third)
     (first / "catalog/CURRENT").unlink()
-    start_without_waiting(node)
+    node.launch()
     until("the loss", lambda: "key1" in node.command("heal", "unreadable", code=None))
     rebuild = ("drive", "rebuild", f"{node.env['HOLDFAST_NODE']}{first}")
     assert "too few shards of" in " ".join(node.command(*rebuild, code=1).split())

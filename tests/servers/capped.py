@@ -41,6 +41,8 @@ def _peak_kib(pid: int) -> int:
 class CappedNode(Holdfast):
     """A node with four drives and the bucket `BUCKET`. Send it load inside `with node.survives():`."""
 
+    may_fork = False  # shared pages would hide a part of its memory
+
     def __init__(self, servers: Servers, *, tls: bool = False, **env: Any) -> None:
         self.ca = servers.tls.ca if tls else None
         if tls:

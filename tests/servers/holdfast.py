@@ -1,28 +1,26 @@
 """A real Holdfast node, started and operated through its command line.
 
-Unlike tests.cluster.dev_cluster, it runs the installed `holdfast serve` and shares its `Servers` with other programs.
+Unlike tests.cluster.dev_cluster, it uses the command's defaults and shares its `Servers` with other programs.
 """
 
 from __future__ import annotations
 
 import contextlib
-import sys
 from collections.abc import Sequence
-from pathlib import Path
 from typing import Any
 
 from tests.cluster.dev_cluster import CREDENTIALS, run_cli, wait_for_console
-from tests.servers.process import Servers, aws_client, free_port, request, stop
+from tests.servers.process import PROGRAM, Servers, aws_client, free_port, request, stop
 
 USER, PASSWORD = CREDENTIALS.user, CREDENTIALS.password
 ROOT_SETTINGS = {"HOLDFAST_ROOT_USER": USER, "HOLDFAST_ROOT_PASSWORD": PASSWORD}
-PROGRAM = Path(sys.executable).with_name("holdfast")
 
 
 class Holdfast:
     """A Holdfast node. `s3` and `iam` are the root's clients, and `target` is its URL with the root's keys."""
 
     ca: str | None = None
+    may_fork = True
 
     def __init__(self, servers: Servers, path: str = "", *, drives: int = 4, **env: Any) -> None:
         """Runs `holdfast serve PATH` below the servers' folder, or without a path, a volume list of `drives`."""
@@ -55,9 +53,16 @@ class Holdfast:
             "HOLDFAST_PEER_LISTEN": peer,
         }
 
+    def launch(self) -> None:
+        """Starts the node without waiting for it."""
+        arguments = [self.path] if self.path else []
+        if self.may_fork:
+            self.process = self.servers.start_node(self.name, *arguments, **self.env)
+        else:
+            self.process = self.servers.start(self.name, [PROGRAM, "serve", *arguments], **self.env)
+
     def start(self) -> None:
-        command = [PROGRAM, "serve", self.path] if self.path else [PROGRAM, "serve"]
-        self.process = self.servers.start(self.name, command, **self.env)
+        self.launch()
         self.wait_ready()
 
     def wait_ready(self) -> None:

@@ -11,6 +11,7 @@ import signal
 import socket
 import ssl
 import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -24,13 +25,17 @@ import pytest
 from botocore.config import Config
 
 from tests.servers.certificates import Certificates
+from tests.servers.forked_node import ForkedNode
 
 ROOT = Path(__file__).resolve().parents[2]
+PROGRAM = Path(sys.executable).with_name("holdfast")
 START_S = 120.0
 _FOLDERS = (ROOT / "var/tools/servers/bin", ROOT / "var/tools/bin", ROOT / "var/tools/clients/bin")
 # Below the ephemeral ports, which outgoing connections take, and below those of tests/cluster/dev_cluster.py.
 _PORT_BLOCKS = range(11_000, 20_900, 300)
 _reservations = contextlib.ExitStack()
+
+Process = subprocess.Popen[bytes] | ForkedNode
 
 
 def find_program(name: str) -> Path:
@@ -143,7 +148,7 @@ def aws_client(
     )
 
 
-def stop(process: subprocess.Popen[bytes]) -> None:
+def stop(process: Process) -> None:
     process.send_signal(signal.SIGCONT)  # the test may have frozen it
     process.terminate()
     try:
@@ -189,7 +194,17 @@ class Servers(contextlib.ExitStack):
         self.callback(stop, process)
         return process
 
-    def wait(self, name: str, process: subprocess.Popen[bytes], ready: Callable[[], Any]) -> None:
+    def start_node(self, name: str, *arguments: Any, **env: Any) -> Process:
+        """Starts `holdfast serve ARGUMENTS`, of the release in PYTHONPATH if that is not this checkout."""
+        command = [str(word) for word in (PROGRAM, "serve", *arguments)]
+        if env.get("PYTHONPATH") not in (None, ROOT):
+            return self.start(name, command, **env)
+        (log := self.dir / f"{name}.log").touch()
+        process = ForkedNode(command, self._environment(env), self.dir, log)
+        self.callback(stop, process)
+        return process
+
+    def wait(self, name: str, process: Process, ready: Callable[[], Any]) -> None:
         """Waits until the server is ready. A failure shows the end of its log."""
 
         def check() -> Any:

@@ -6,7 +6,7 @@ import json
 from typing import NamedTuple
 
 from tests.cluster.dev_cluster import run_cli, wait_for_console
-from tests.servers.holdfast import PROGRAM, USER
+from tests.servers.holdfast import USER
 from tests.servers.process import Servers, aws_client, free_port, request, stop
 
 from .disk import Disk
@@ -63,9 +63,9 @@ class Installation(Servers):
             "HOLDFAST_CONSOLE_LISTEN": f"127.0.0.1:{self.ports[node] + 1}",
             "HOLDFAST_WORKERS": 1,
         }
-        command = [PROGRAM, "serve"]
+        folders = []
         if self.layout.nodes == 1:
-            command += [disk.path for disk in self.disks]
+            folders = [disk.path for disk in self.disks]
         else:
             settings |= {
                 "HOLDFAST_VOLUMES": " ".join(map(self.name_of, self.disks)),
@@ -73,7 +73,7 @@ class Installation(Servers):
                 "HOLDFAST_PEER_LISTEN": self._peer(node),
                 "HOLDFAST_CLUSTER_SECRET": self.secret,
             }
-        self.processes[node] = self.start(f"node{node}", command, **settings, **self.settings)
+        self.processes[node] = self.start_node(f"node{node}", *folders, **settings, **self.settings)
 
     def start_nodes(self, nodes, state="ready"):
         for node in nodes:
