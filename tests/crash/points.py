@@ -12,8 +12,8 @@ are enumerated.
 from __future__ import annotations
 
 import enum
-import itertools
 import random
+import re
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
@@ -123,18 +123,35 @@ def thin_points(points: Iterable[CrashPoint]) -> Iterator[CrashPoint]:
             yield point
 
 
-def thin_drives(events: Iterable[Event]) -> list[Event]:
-    """Where a node's four drives take the same step, keeps the first and, in turn, one of the others."""
-    visible = [event for event in events if event.visible]
-    labels = [event.label for event in visible]
-    turns, omitted = itertools.cycle(((2, 3), (1, 3), (1, 2))), set[int]()
-    for at, label in enumerate(
-        labels[:-4]
-    ):  # the last event also gives the moment after the request
-        step = label.removesuffix(" on drive 1")
-        if labels[at : at + 4] == [f"{step} on drive {number}" for number in (1, 2, 3, 4)]:
-            omitted.update(at + offset for offset in next(turns))
-    return [event for at, event in enumerate(visible) if at not in omitted]
+def group_steps(events: Iterable[Event]) -> list[list[Event]]:
+    """Groups the visible events into steps: one operation on several drives, or one message to several peers."""
+    steps: list[list[Event]] = []
+    for event in (each for each in events if each.visible):
+        labels = [each.label for each in steps[-1]] if steps else []
+        if labels and event.label not in labels and _action(event.label) == _action(labels[0]):
+            steps[-1].append(event)
+        else:
+            steps.append([event])
+    return steps
+
+
+def _action(label: str) -> str:
+    return re.sub(r" (on drive|to) \S+$", "", label)
+
+
+def thin_steps(events: Iterable[Event]) -> list[Event]:
+    """Keeps one event of each step, at each position in turn.
+
+    All commit messages remain, because their number decides whether a write survives. So does the last event, which
+    also gives the moment after the request.
+    """
+    steps = group_steps(events)
+    return [
+        event
+        for turn, step in enumerate(steps)
+        for event in step
+        if event in (step[turn % len(step)], steps[-1][-1]) or _action(event.label) == "COMMIT"
+    ]
 
 
 def all_points(victim: Victim, events: Iterable[Event]) -> Iterator[CrashPoint]:

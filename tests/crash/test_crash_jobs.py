@@ -26,7 +26,9 @@ from tests.unit.services.repair.tombstone_collection import (
 pytestmark = pytest.mark.system
 
 
-@pytest.mark.parametrize("step", range(1, 60, 4))
+@pytest.mark.parametrize(
+    "step", [*range(1, 60, 8), *(pytest.param(n, marks=pytest.mark.full) for n in range(5, 60, 8))]
+)
 def test_power_off_at_any_step_of_the_collector(step: int) -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()

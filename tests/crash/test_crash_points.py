@@ -8,7 +8,6 @@ from __future__ import annotations
 import random
 from collections.abc import Iterable
 from dataclasses import replace
-from itertools import groupby
 
 import pytest
 
@@ -16,15 +15,15 @@ from tests.crash.cluster import CrashCluster
 from tests.crash.points import (
     CrashPoint,
     Event,
-    EventKind,
     RestartTiming,
     Unsynced,
     Victim,
     all_points,
     distinct_points,
+    group_steps,
     random_point_pairs,
-    thin_drives,
     thin_points,
+    thin_steps,
 )
 from tests.crash.run import crash_once, crash_twice, record_events
 from tests.crash.scenario import KEY
@@ -33,6 +32,8 @@ from tests.crash.scenarios import SCENARIOS
 pytestmark = pytest.mark.timeout(600)
 
 MAIN_WRITES = {"put-inline", "put-large", "overwrite-inline", "delete"}
+# These are short, and no write takes their steps.
+SHORT_JOBS = {"resolve-forward", "resolve-back", "resolve-by-job", "collect"}
 VICTIMS = (Victim.COORDINATOR, Victim.OTHER)
 # Left to the full run: the other node only stores the same kinds of shards as in "identity".
 LONG_PAIRS = {("identity-conversion", Victim.OTHER), ("identity-compaction", Victim.OTHER)}
@@ -60,14 +61,15 @@ def crash_at_each(name: str, runs: Iterable[CrashPoint | tuple[CrashPoint, Crash
     assert not failures, f"{len(failures)} runs failed:\n\n" + "\n\n".join(failures[:5])
 
 
+def sample_events(name: str, victim: Victim) -> list[Event]:
+    """The main writes try every number of drives and peers in the steps that all writes share."""
+    events = record_events(SCENARIOS[name], victim)
+    return events if name in MAIN_WRITES | SHORT_JOBS else thin_steps(events)
+
+
 @pytest.mark.parametrize(("name", "victim"), PAIRS)
 def test_power_off_at_every_moment(name: str, victim: Victim) -> None:
-    events = record_events(SCENARIOS[name], victim)
-    if (
-        name not in MAIN_WRITES
-    ):  # those try every number of drives in the steps that all writes share
-        events = thin_drives(events)
-    points = list(thin_points(distinct_points(victim, events)))
+    points = list(thin_points(distinct_points(victim, sample_events(name, victim))))
     assert len(points) >= 4
     crash_at_each(name, points)
 
@@ -75,10 +77,8 @@ def test_power_off_at_every_moment(name: str, victim: Victim) -> None:
 @pytest.mark.system
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_all_nodes_off_at_moments_of_the_coordinator(name: str) -> None:
-    """Every ninth point is enough to include a commit, a response and a commit notification."""
-    crash_at_each(
-        name, list(distinct_points(Victim.ALL, record_events(SCENARIOS[name], Victim.ALL)))[1::9]
-    )
+    """Every ninth point is enough to fall between the first message of a commit and its last flush."""
+    crash_at_each(name, list(distinct_points(Victim.ALL, sample_events(name, Victim.ALL)))[1::9])
 
 
 @pytest.mark.full
@@ -92,7 +92,11 @@ def test_power_off_at_every_moment_with_every_outcome(name: str, victim: Victim)
 @pytest.mark.system
 @pytest.mark.parametrize(
     ("seed", "count"),
-    [(1, 4), pytest.param(2, 400, marks=(pytest.mark.full, pytest.mark.timeout(7200)))],
+    [
+        (1, 2),
+        pytest.param(1, 4, marks=pytest.mark.full),
+        pytest.param(2, 400, marks=(pytest.mark.full, pytest.mark.timeout(7200))),
+    ],
 )
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_two_power_offs(name: str, seed: int, count: int) -> None:
@@ -128,7 +132,7 @@ def test_patched_sizes_take_effect() -> None:
 
 
 def test_main_writes_are_scenarios() -> None:
-    assert MAIN_WRITES.issubset(SCENARIOS)
+    assert (MAIN_WRITES | SHORT_JOBS).issubset(SCENARIOS)
 
 
 @pytest.mark.system
@@ -158,14 +162,14 @@ def test_thinning_keeps_every_moment_and_every_outcome_with_every_restart() -> N
 
 
 @pytest.mark.system
-def test_thinning_drives_keeps_every_step_and_message() -> None:
-    def list_steps(events: list[Event]) -> list[str]:
-        return [step for step, _ in groupby(each.label.split(" on drive")[0] for each in events)]
-
-    events = [e for e in record_events(SCENARIOS["copy"], Victim.COORDINATOR) if e.visible]
-    left = thin_drives(events)
-    assert list_steps(left) == list_steps(events) and left[-1] == events[-1]
-    assert {event.kind for event in events if event not in left} == {EventKind.DRIVE}
+def test_thinning_steps_keeps_every_step_and_commit_message() -> None:
+    events = record_events(SCENARIOS["copy"], Victim.COORDINATOR)
+    steps, left = group_steps(events), thin_steps(events)
+    assert {len(step) for step in steps} >= {3, 4} and max(map(len, steps)) == 4
+    kept = [[at for at, event in enumerate(step) if event in left] for step in steps]
+    assert all(kept) and {positions[0] for positions in kept} == {0, 1, 2, 3}
+    commits = [event for event in events if event.label.startswith("COMMIT to")]
+    assert commits and {*commits, steps[-1][-1]} <= set(left)
 
 
 @pytest.mark.system

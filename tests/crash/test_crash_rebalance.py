@@ -85,7 +85,7 @@ class Clients:
 
 
 @pytest.mark.parametrize(
-    "seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.full) for seed in range(2, 24))]
+    "seed", [0, *(pytest.param(seed, marks=pytest.mark.full) for seed in range(1, 24))]
 )
 def test_history_is_linearizable_during_rebalance(seed: int) -> None:
     """The nodes learn of the placement at different times, and one loses power meanwhile."""

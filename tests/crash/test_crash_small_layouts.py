@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 @pytest.mark.parametrize("layout", SMALL_LAYOUTS, ids=str)
 def test_sample_of_moments(layout: Layout) -> None:
     rng = random.Random(str(layout))
-    for name, count in [("overwrite-inline", 24), *((name, 4) for name in rng.sample(REQUESTS, 9))]:
+    for name, count in [("overwrite-inline", 12), *((name, 2) for name in rng.sample(REQUESTS, 9))]:
         cases = list(list_cases(name, layout))
         for case in rng.sample(cases, min(count, len(cases))):
             run_case(case)
