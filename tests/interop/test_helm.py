@@ -77,7 +77,7 @@ class Release:
         """The API server takes about a second to load a new admission policy."""
         name = next(iter(self.sets()))
         dry_run = ("set", "env", f"statefulset/{name}", "HOLDFAST_VOLUMES=x", "--dry-run=server")
-        until("the policy", lambda: DENIED in self.kubectl(*dry_run, code=None).stderr)
+        until("the policy", lambda: DENIED in self.kubectl(*dry_run, code=None).stderr, step_s=0.5)
 
     def administrator(self):
         """Returns Helm's options for a user who has rights in this namespace only."""
@@ -293,7 +293,11 @@ def run_job(release, job, folder: Path):
     )
 
 
-@pytest.mark.parametrize("options", [(), ("--server-side",)], ids=["client-side", "server-side"])
+@pytest.mark.parametrize(
+    "options",
+    [(), pytest.param(("--server-side",), marks=pytest.mark.full)],
+    ids=["client-side", "server-side"],
+)
 def test_rendering_and_applying_again_keeps_the_secret(release, options, tmp_path):
     release.apply(release.render(ONE), *options)
     release.pods(4 + 1)
@@ -372,9 +376,12 @@ def test_a_local_volume_moves_only_after_it_was_deleted(release):
     # The StatefulSet recreates the pod and its claims, and kubectl may wait for the new ones to disappear.
     doomed = [*claims, "pod/holdfast-local-2", *(f"pv/{each}" for each in volumes)]
     release.kubectl("delete", "--wait=false", *doomed)
-    until("the deletion of the volumes", lambda: not set(volumes) & set(release.get("pv")))
+    until(
+        "the deletion of the volumes",
+        lambda: not set(volumes) & set(release.get("persistentvolumes")),
+    )
     release.helm("upgrade", moved)
-    assert "m9" in str(release.get("pv")[volumes[0]]["spec"]["nodeAffinity"])
+    assert "m9" in str(release.get("persistentvolumes")[volumes[0]]["spec"]["nodeAffinity"])
 
 
 def test_pods_get_extra_volumes_and_leave_the_user_id_to_openshift(release):

@@ -10,12 +10,20 @@ import secrets
 import subprocess
 from typing import Any
 
-from tests.servers.process import Servers, find_program, free_port, request
+from tests.servers.process import Response, Servers, find_program, free_port, request
 
 _CONTROLLERS = (
     "statefulset,job,serviceaccount,garbagecollector,disruption,clusterrole-aggregation,"
     "pv-protection,pvc-protection"
 )
+# Where the API has the kinds that are not both in its core group and in a namespace.
+_PATHS = {
+    "certificates": "apis/cert-manager.io/v1/namespaces/{}",
+    "jobs": "apis/batch/v1/namespaces/{}",
+    "persistentvolumes": "api/v1",
+    "statefulsets": "apis/apps/v1/namespaces/{}",
+    "validatingadmissionpolicies": "apis/admissionregistration.k8s.io/v1",
+}
 
 
 def _start_etcd(servers: Servers) -> str:
@@ -29,6 +37,7 @@ def _start_etcd(servers: Servers) -> str:
         f"--listen-peer-urls={peer}",
         f"--initial-advertise-peer-urls={peer}",
         f"--initial-cluster=default={peer}",
+        "--unsafe-no-fsync",
     ]
     process = servers.start("etcd", command)
     servers.wait("etcd", process, lambda: request("GET", f"{url}/health").status == 200)
@@ -81,6 +90,7 @@ class Kubernetes:
             f"--cert-dir={self.dir}",
             f"--token-auth-file={self.dir}/tokens.csv",
             "--authorization-mode=RBAC",
+            "--enable-priority-and-fairness=false",
             f"--service-account-issuer={self.url}",
             f"--service-account-key-file={tls.key}",
             f"--service-account-signing-key-file={tls.key}",
@@ -88,12 +98,7 @@ class Kubernetes:
         process = servers.start("kube-apiserver", command)
         # A graceful shutdown waits for open watches, and nothing here outlives the test.
         servers.callback(process.kill)
-        admin = {"Authorization": f"Bearer {self.token}"}
-        servers.wait(
-            "kube-apiserver",
-            process,
-            lambda: request("GET", f"{self.url}/readyz", None, admin, tls.ca).status == 200,
-        )
+        servers.wait("kube-apiserver", process, lambda: self._request("readyz").status == 200)
 
     def _start_controllers(self) -> None:
         command = [
@@ -124,6 +129,12 @@ class Kubernetes:
         return self.servers.run(command, stdin=stdin, code=code, KUBECONFIG=self.config)
 
     def get(self, kind: str, namespace: str) -> dict[str, Any]:
-        """Returns the objects of a kind by name."""
-        found = json.loads(self.kubectl("get", kind, "-n", namespace, "-o", "json").stdout)
-        return {item["metadata"]["name"]: item for item in found["items"]}
+        """Returns the objects of a kind by name. Tests poll this, so it does without the cost of starting kubectl."""
+        path = _PATHS.get(kind, "api/v1/namespaces/{}").format(namespace)
+        response = self._request(f"{path}/{kind}")
+        assert response.status == 200, response.body
+        return {item["metadata"]["name"]: item for item in json.loads(response.body)["items"]}
+
+    def _request(self, path: str) -> Response:
+        admin = {"Authorization": f"Bearer {self.token}"}
+        return request("GET", f"{self.url}/{path}", None, admin, self.servers.tls.ca)
