@@ -124,7 +124,7 @@ def migrated(servers: Servers) -> Migrated:
         for fill in fills:
             fill.result()
     targets = " ".join(f"{name}={server.target}" for name, server in sources.items())
-    node = Holdfast(servers, HOLDFAST_REPLICATION_TARGETS=targets)
+    node = Holdfast(servers, drives=1, HOLDFAST_REPLICATION_TARGETS=targets)
     result, api = Migrated(node, sources, {}, {}, {}), MigrationApi(node)
     pairs = [(source, bucket) for source, buckets in BUCKETS.items() for bucket in buckets]
     copies = []
@@ -190,8 +190,6 @@ def test_the_comparer_finds_a_difference(migrated: Migrated) -> None:
 
 
 def test_no_drive_holds_the_plaintext_of_an_encrypted_object(migrated: Migrated) -> None:
-    """Each drive holds half of a small object, so the test looks for the first eight bytes."""
-
     def read_catalogs() -> bytes:
         files = [path for path in migrated.node.dir.rglob("*") if path.suffix in (".log", ".sst")]
         return b"".join(path.read_bytes() for path in files)
