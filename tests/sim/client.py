@@ -101,6 +101,7 @@ class Client:
         self._world = world
         self._access_key, self.secret = access_key, secret
         self.requests = 0
+        self._hashed_body, self._digest = None, ""  # loads send the same large body many times
 
     async def request(
         self,
@@ -173,7 +174,9 @@ class Client:
         if body or method in ("PUT", "POST"):
             named["content-length"] = str(len(body))
         now_s = self._world.true_wall_s()
-        digest = hashlib.sha256(body).hexdigest()
+        if body is not self._hashed_body:
+            self._hashed_body, self._digest = body, hashlib.sha256(body).hexdigest()
+        digest = self._digest
         key, secret = self._access_key, self.secret
         region = "" if path.startswith("/minio/admin/") else REGION  # as `mc admin` signs
         signed = service and sign_headers(

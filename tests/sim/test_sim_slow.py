@@ -6,7 +6,6 @@ The latencies are those of the simulated network and drives, so they are reprodu
 from __future__ import annotations
 
 import asyncio
-import functools
 from collections.abc import Callable
 
 import pytest
@@ -22,6 +21,7 @@ KNOWN_AFTER_S = 5.0
 MEASURED_S = 4.0
 LARGE_BYTES = 4 * 1024 * 1024
 Times = dict[str, list[float]]
+Fault = Callable[[SimulatedCluster, int], None]
 
 # name: (method, path, body size, pause between requests); "#" is replaced by a counter
 KINDS = {
@@ -74,30 +74,22 @@ def p99_ms(times: list[float]) -> float:
 
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize(
-    "fault",
+    ("node", "drive_of"),
     [
-        pytest.param(functools.partial(slow_node, number=2), id="the node asked first"),
-        pytest.param(functools.partial(slow_drive, number=HERE), id="a drive of its own"),
-        pytest.param(
-            functools.partial(slow_node, number=3), id="another node", marks=pytest.mark.full
-        ),
-        pytest.param(
-            functools.partial(slow_drive, number=4), id="another's drive", marks=pytest.mark.full
-        ),
+        pytest.param(2, HERE, id="the node asked first, a drive of its own"),
+        pytest.param(3, 4, id="another node, another's drive", marks=pytest.mark.full),
     ],
 )
-def test_slow_node_or_drive_at_most_doubles_p99(
-    fault: Callable[[SimulatedCluster], None],
-) -> None:
-    async def slowed(world: SimulatedCluster) -> Times:
-        fault(world)
+def test_slow_node_or_drive_at_most_doubles_p99(node: int, drive_of: int) -> None:
+    async def slowed(world: SimulatedCluster, fault: Fault, number: int) -> Times:
+        fault(world, number)
         await load(world, KNOWN_AFTER_S)
         shown = world.boxes[HERE].node
         assert shown is not None
         assert (
             sum(
-                node.slow
-                for node in ClusterAdminService(shown, shown.status_exchange).cluster_status().nodes
+                each.slow
+                for each in ClusterAdminService(shown, shown.status_exchange).cluster_status().nodes
             )
             == 1
         )
@@ -111,8 +103,11 @@ def test_slow_node_or_drive_at_most_doubles_p99(
             await world.client.request(HERE, "PUT", f"/bucket/{name}", body=body)
         await load(world, 1.0)
         healthy = await run_in_fork(load(world, MEASURED_S))
-        for kind, times in (await run_in_fork(slowed(world))).items():
-            ratio = p99_ms(times) / p99_ms(healthy[kind])
-            assert ratio <= 2.0, f"{kind}: {p99_ms(times):.1f} ms, {ratio:.1f} times the healthy"
+        for fault, number in ((slow_node, node), (slow_drive, drive_of)):
+            for kind, times in (await run_in_fork(slowed(world, fault, number))).items():
+                ratio = p99_ms(times) / p99_ms(healthy[kind])
+                assert ratio <= 2.0, (
+                    f"{fault.__name__}, {kind}: {p99_ms(times):.1f} ms, {ratio:.1f} times the healthy"
+                )
 
     assert simulate(scenario, seed=1).anomalies == []
