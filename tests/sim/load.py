@@ -12,6 +12,8 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 
+import pytest
+
 from node.base.limits import KIB, MIB
 from node.cluster.drives.monitored_drive import DriveState, LocalDriveStatus
 from node.cluster.state.membership import PeerStatus
@@ -200,6 +202,15 @@ class Load:
         chosen = self.select(prefix)
         slow = sorted((r for r in chosen if r.seconds > limit_s), key=lambda r: -r.seconds)
         assert chosen and not slow, f"requests took over {limit_s} s, {self.describe(slow)}"
+
+
+def parametrize_workers(*, in_ci: int) -> pytest.MarkDecorator:
+    """Runs a test with one process and with two workers. CI runs one of them, and the full run the other."""
+    return pytest.mark.parametrize(
+        "workers",
+        [pytest.param(n, marks=() if n == in_ci else pytest.mark.full) for n in (1, 2)],
+        ids=["one process", "workers"],
+    )
 
 
 def run_with_load(

@@ -145,7 +145,7 @@ def test_stopped_node_stays_down_and_blocks_further_stops() -> None:
     assert simulate(scenario, seed=1, drives=1, console=True).anomalies == []
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("seed", [1, *(pytest.param(n, marks=pytest.mark.full) for n in (2, 3))])
 def test_the_next_node_may_restart_as_soon_as_one_is_reported_back(seed: int) -> None:
     """As in `holdfast node restart A && holdfast node restart B`."""
 

@@ -71,8 +71,8 @@ def name_of(case):
 
 @pytest.mark.parametrize("case", [c for c in CASES if name_of(c) in IN_CI], ids=name_of)
 def test_frozen_coordinator_undoes_nothing(case):
-    """Takes every second message, because most steps send three."""
-    freeze_at_every_message(*case, stride=2)
+    """Most steps send three messages, so every fifth falls on each position in turn."""
+    freeze_at_every_message(*case, stride=5)
 
 
 @pytest.mark.full
@@ -88,5 +88,7 @@ def test_unfenced_write_is_found(monkeypatch):
         freeze_at_every_message("locked", "put", ["delete c"])
 
 
-def test_bulk_delete_that_a_bucket_change_overtakes_is_repeated():
-    freeze_at_every_message("null-current", "bulk-mark", ["versioning Enabled"])
+@pytest.mark.parametrize("stride", [4, pytest.param(1, marks=pytest.mark.full)])
+def test_bulk_delete_that_a_bucket_change_overtakes_is_repeated(stride):
+    """A freeze at any of five consecutive messages makes the commit meet the newer bucket."""
+    freeze_at_every_message("null-current", "bulk-mark", ["versioning Enabled"], stride=stride)

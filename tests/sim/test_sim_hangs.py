@@ -360,8 +360,11 @@ async def come_back(stage: IdleCluster) -> None:
     world.power_on(BACK)
 
 
-async def starts(stage: IdleCluster) -> list[Verdict]:
-    """Starts a node with each of its calls hanging. It may respond 503, and must serve when the hang ends."""
+async def starts(stage: IdleCluster, seed: int | None) -> list[Verdict]:
+    """Starts a node with each of its calls hanging. It may respond 503, and must serve when the hang ends.
+
+    With a `seed`, each call hangs either everywhere or at one target.
+    """
     world = stage.world
 
     async def healthy() -> None:
@@ -394,11 +397,20 @@ async def starts(stage: IdleCluster) -> list[Verdict]:
         return Verdict(f"a start while {describe(hang)}", world.now - began, wrong)
 
     _, seen = await run_in_fork(stage.listen(healthy))
-    return [await run_in_fork(play(hang)) for hang in hangs_of(seen, world)]
+    chosen = hangs_of(seen, world)
+    if seed is not None:
+        rng = random.Random(seed)
+        chosen = [
+            rng.choice([hang for hang in chosen if hang.call == call]) for call in sorted(seen)
+        ]
+    return [await run_in_fork(play(hang)) for hang in chosen]
 
 
-def test_node_starts_once_a_hung_call_returns() -> None:
-    verdicts = run(starts)
+@pytest.mark.parametrize(
+    "seed", [1, pytest.param(None, marks=pytest.mark.full)], ids=["sampled", "all"]
+)
+def test_node_starts_once_a_hung_call_returns(seed: int | None) -> None:
+    verdicts = run(partial(starts, seed=seed))
     assert len(verdicts) > 5
     assert violations(verdicts) == []
 

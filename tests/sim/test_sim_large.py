@@ -14,7 +14,7 @@ from tests.sim.world import SimulatedCluster, simulate
 pytestmark = pytest.mark.system
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(n, marks=pytest.mark.full) for n in (2, 3))])
 def test_direct_writes_survive_power_off_of_all_nodes(seed):
     rng = random.Random(seed)
     answered, in_flight = (rng.randbytes(rng.randrange(2 * MIB, 7 * MIB)) for _ in range(2))

@@ -32,7 +32,9 @@ async def check_objects(world: SimulatedCluster, number: int) -> None:
         assert await get(world, number, key) == body
 
 
-@pytest.mark.parametrize(("drives", "workers"), [(24, 2), (60, 1)])
+@pytest.mark.parametrize(
+    ("drives", "workers"), [(24, 2), pytest.param(60, 1, marks=pytest.mark.full)]
+)
 def test_four_large_nodes_bootstrap_and_survive_the_loss_of_one(drives: int, workers: int) -> None:
     async def scenario(world: SimulatedCluster) -> None:
         await world.start(30)

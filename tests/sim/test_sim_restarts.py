@@ -15,8 +15,10 @@ LARGE = bytes(1_200_000)
 SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.full) for seed in range(1, 12))]
 
 
-@pytest.mark.parametrize("seed", SEEDS)
-def test_restarted_lock_server_keeps_no_stale_lock(seed: int) -> None:
+@pytest.mark.parametrize(
+    ("seed", "drives"), [(0, 1), *(pytest.param(n, 4, marks=pytest.mark.full) for n in range(12))]
+)
+def test_restarted_lock_server_keeps_no_stale_lock(seed: int, drives: int) -> None:
     """A stale lock would go unnoticed until another node fails, and then block its key for a lease."""
 
     async def scenario(world: SimulatedCluster) -> None:
@@ -36,7 +38,7 @@ def test_restarted_lock_server_keeps_no_stale_lock(seed: int) -> None:
         await asyncio.sleep(1.0)
         assert table.snapshot(world.now) == []
 
-    assert simulate(scenario, seed=seed).anomalies == []
+    assert simulate(scenario, seed=seed, drives=drives).anomalies == []
 
 
 def failures_while_nodes_take_turns(seed: int) -> list[str]:

@@ -52,7 +52,7 @@ def test_returning_node_is_repaired_and_cluster_serves_soon_after_blackout() -> 
     assert simulate(scenario, seed=1).anomalies == []
 
 
-@pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.parametrize("seed", [1, pytest.param(2, marks=pytest.mark.full)])
 def test_replaced_drive_is_rebuilt_and_repaired_without_idle_waits(seed: int) -> None:
     async def scenario(world: SimulatedCluster) -> None:
         await world.start()

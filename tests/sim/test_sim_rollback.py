@@ -17,8 +17,16 @@ pytestmark = pytest.mark.system
 LARGE = bytes(range(256)) * 8192
 
 
-@pytest.mark.parametrize("drives", [1, 4, 8])
-@pytest.mark.parametrize("collected", [False, True])
+@pytest.mark.parametrize(
+    ("collected", "drives"),
+    [
+        *((True, 1), (False, 4), (True, 8)),
+        *(
+            pytest.param(*case, marks=pytest.mark.full)
+            for case in ((False, 1), (True, 4), (False, 8))
+        ),
+    ],
+)
 def test_rolled_back_drives_resurrect_nothing(drives: int, collected: bool) -> None:
     async def scenario(world: SimulatedCluster) -> None:
         await world.start()
@@ -71,7 +79,7 @@ def test_rolled_back_drives_resurrect_nothing(drives: int, collected: bool) -> N
     assert sum("lost acknowledged writes; rebuilding" in line for line in world.log) == drives
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("seed", [1, *(pytest.param(n, marks=pytest.mark.full) for n in (2, 3))])
 def test_half_of_the_drives_roll_back_during_writes(seed: int) -> None:
     """Earlier acknowledged writes survive, and the cluster accepts writes again."""
 

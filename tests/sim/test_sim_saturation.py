@@ -11,7 +11,7 @@ import pytest
 
 from node.base.limits import MIB
 from tests.sim.device import HARD_DISK, THROTTLED, DeviceModel
-from tests.sim.load import LARGE, SMALL, Load, run_with_load
+from tests.sim.load import LARGE, SMALL, Load, parametrize_workers, run_with_load
 from tests.sim.saturation import freeze_file_systems, hang_drive, limit_drives, list_drives
 from tests.sim.world import SimulatedCluster
 
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.system
 NO_PROGRESS_S = 15.0
 SKIP_S = 0.5  # what one hung drive or dead node may cost a request
 HEALTHY_S = 0.05  # the longest request on a healthy simulated cluster
-WORKERS = pytest.mark.parametrize("workers", [1, 2], ids=["one process", "workers"])
+FULL = pytest.mark.full
 
 # A 4 MiB upload writes a quarter as much per drive operation as a 64 MiB upload. At a quarter of the bandwidth, each
 # operation takes as long.
@@ -37,8 +37,8 @@ def count_queued_repairs(world: SimulatedCluster) -> int:
 @pytest.mark.parametrize(
     ("seconds", "drives", "stagger_s", "workers"),
     [
-        pytest.param(5.0, slice(None), 0.0, 1, id="5 s"),
-        pytest.param(10.0, slice(None), 0.0, 1, id="10 s"),
+        pytest.param(5.0, slice(None), 0.0, 1, id="5 s", marks=FULL),
+        pytest.param(10.0, slice(None), 0.0, 1, id="10 s", marks=FULL),
         pytest.param(10.0, slice(None), 0.0, 2, id="10 s with workers"),
         pytest.param(5.0, slice(None), 0.1, 1, id="5 s staggered"),
         pytest.param(5.0, slice(0, 8), 0.0, 1, id="5 s on two nodes"),
@@ -62,7 +62,7 @@ def test_frozen_file_systems_fail_no_request(
     run_with_load(scenario, workers)
 
 
-@WORKERS
+@parametrize_workers(in_ci=1)
 def test_requests_fail_after_15_s_without_progress_and_resume_after_the_thaw(workers: int) -> None:
     async def scenario(world: SimulatedCluster, load: Load) -> None:
         with freeze_file_systems(list_drives(world)):
@@ -91,12 +91,12 @@ def test_requests_fail_after_15_s_without_progress_and_resume_after_the_thaw(wor
 @pytest.mark.parametrize(
     ("model", "size", "seconds", "workers"),
     [
-        pytest.param(THROTTLED, MIB, 4.0, 1, id="throttled, 1 MiB"),
+        pytest.param(THROTTLED, MIB, 4.0, 1, id="throttled, 1 MiB", marks=FULL),
         pytest.param(THROTTLED, MIB, 4.0, 2, id="throttled, 1 MiB, workers"),
         pytest.param(SCALED_THROTTLED, 4 * MIB, 1.0, 1, id="throttled, large"),
-        pytest.param(SCALED_THROTTLED, 4 * MIB, 1.0, 2, id="throttled, large, workers"),
+        pytest.param(SCALED_THROTTLED, 4 * MIB, 1.0, 2, id="throttled, large, workers", marks=FULL),
         pytest.param(HARD_DISK, MIB, 0.6, 1, id="hard disk, 1 MiB"),
-        pytest.param(SCALED_HARD_DISK, 4 * MIB, 1.0, 1, id="hard disk, large"),
+        pytest.param(SCALED_HARD_DISK, 4 * MIB, 1.0, 1, id="hard disk, large", marks=FULL),
     ],
 )
 def test_saturated_drives_slow_uploads_down(
@@ -119,7 +119,7 @@ def test_saturated_drives_slow_uploads_down(
     run_with_load(scenario, workers)
 
 
-@WORKERS
+@parametrize_workers(in_ci=2)
 def test_one_hung_drive_costs_a_request_at_most_half_a_second(workers: int) -> None:
     async def scenario(world: SimulatedCluster, load: Load) -> None:
         with hang_drive(world.drive(2, 1)):
@@ -130,7 +130,7 @@ def test_one_hung_drive_costs_a_request_at_most_half_a_second(workers: int) -> N
     run_with_load(scenario, workers)
 
 
-@WORKERS
+@parametrize_workers(in_ci=1)
 def test_one_dead_node_costs_a_request_at_most_half_a_second(workers: int) -> None:
     async def scenario(world: SimulatedCluster, _load: Load) -> None:
         load = Load(world, nodes=(1, 3, 4))

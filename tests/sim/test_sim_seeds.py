@@ -10,9 +10,12 @@ from tests.sim.scenario import Plan, Result, run_seed
 
 pytestmark = pytest.mark.system
 
-SHORT = Plan(storm_s=12.0)
-# Seed 2 saturates the cluster, and seed 3 has workers. The regression seed has neither.
-SEEDS = [2, 3, *(pytest.param(seed, marks=pytest.mark.full) for seed in range(4, 28))]
+# Seed 2 saturates the cluster, and the replayed seed has workers. The regression seed has neither.
+SEEDS = [2, *(pytest.param(seed, marks=pytest.mark.full) for seed in range(3, 28))]
+REPLAYED = [
+    pytest.param(Plan(storm_s=12.0, clients=6, workers=2), id="workers"),
+    pytest.param(Plan(storm_s=12.0), id="one process", marks=pytest.mark.full),
+]
 
 
 @pytest.mark.timeout(900)
@@ -38,15 +41,16 @@ def test_budgets_have_units() -> None:
 
 
 @pytest.mark.timeout(600)
+@pytest.mark.parametrize("plan", REPLAYED)
 def test_seed_is_replayed_by_its_number_with_any_hash_seed(
-    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+    plan: Plan, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("tests.sim.__main__.run_seed", lambda seed: run_seed(seed, SHORT))
+    monkeypatch.setattr("tests.sim.__main__.run_seed", lambda seed: run_seed(seed, plan))
     status = main(["--seed", "11"])
     shown = capsys.readouterr().out
     assert status == 0, shown
     assert "node serving" in shown and "histories        10 checked" in shown
     trace = run_with_hash_seed(
-        "1", f"from tests.sim.scenario import Plan, run_seed; print(run_seed(11, {SHORT!r}).trace)"
+        "1", f"from tests.sim.scenario import Plan, run_seed; print(run_seed(11, {plan!r}).trace)"
     )
     assert f"seed 11: trace {trace}\n" in shown

@@ -13,7 +13,7 @@ from node.base.limits import MIB
 from node.cluster.rpc.methods import LINK_LANES
 from node.cluster.state.delay_history import CALM_S
 from node.cluster.state.membership import Membership
-from tests.sim.load import LARGE, SMALL, Load, run_with_load
+from tests.sim.load import LARGE, SMALL, Load, parametrize_workers, run_with_load
 from tests.sim.saturation import slow_network, starve_cpus
 from tests.sim.world import SimulatedCluster
 
@@ -23,7 +23,6 @@ Fault = Callable[[SimulatedCluster], contextlib.AbstractContextManager[None]]
 
 OFFLINE_S = 3.0
 SLOWEST_OFFLINE_S = 15.0
-WORKERS = pytest.mark.parametrize("workers", [1, 2], ids=["one process", "workers"])
 HIGH_LATENCY: Fault = functools.partial(slow_network, delay_s=0.6)
 
 
@@ -52,7 +51,9 @@ async def starve_increasingly(world: SimulatedCluster, seconds: float) -> None:
 
 
 @pytest.mark.parametrize(
-    ("size", "workers"), [(MIB, 1), (MIB, 2), (len(LARGE), 1)], ids=["1 MiB", "workers", "large"]
+    ("size", "workers"),
+    [pytest.param(MIB, 1, marks=pytest.mark.full), (MIB, 2), (len(LARGE), 1)],
+    ids=["1 MiB", "workers", "large"],
 )
 def test_10_mbit_per_node_slows_uploads_down(size: int, workers: int) -> None:
     async def scenario(world: SimulatedCluster, load: Load) -> None:
@@ -68,7 +69,7 @@ def test_10_mbit_per_node_slows_uploads_down(size: int, workers: int) -> None:
     run_with_load(scenario, workers)
 
 
-@WORKERS
+@parametrize_workers(in_ci=2)
 def test_sudden_high_latency_fails_no_request(workers: int) -> None:
     async def scenario(world: SimulatedCluster, load: Load) -> None:
         # A contended key takes one write in about four round trips, so more writers would outlast a DELETE's deadline.
@@ -88,7 +89,7 @@ def test_sudden_high_latency_fails_no_request(workers: int) -> None:
     run_with_load(scenario, workers)
 
 
-@WORKERS
+@parametrize_workers(in_ci=1)
 def test_starved_cpus_fail_no_request(workers: int) -> None:
     async def scenario(world: SimulatedCluster, load: Load) -> None:
         await asyncio.gather(starve_increasingly(world, 20.0), load.run_mixed(55.0, pause_s=2.0))
@@ -99,7 +100,7 @@ def test_starved_cpus_fail_no_request(workers: int) -> None:
     run_with_load(scenario, workers)
 
 
-@WORKERS
+@parametrize_workers(in_ci=2)
 def test_starved_cpus_take_no_node_or_worker_out_of_service(workers: int) -> None:
     async def scenario(world: SimulatedCluster, load: Load) -> None:
         await starve_increasingly(world, 60.0)

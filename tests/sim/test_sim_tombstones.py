@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from node.base.limits import DRIVE_RECALL_S
@@ -24,10 +26,11 @@ PLAN = Plan(
 
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize(
-    "seed", [1, *(pytest.param(seed, marks=pytest.mark.full) for seed in range(2, 8))]
+    ("seed", "drives"),
+    [(1, 1), *(pytest.param(seed, 4, marks=pytest.mark.full) for seed in range(1, 8))],
 )
 def test_histories_stay_linearizable_while_tombstones_are_collected(
-    seed: int, monkeypatch: pytest.MonkeyPatch
+    seed: int, drives: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     collector = "node.services.repair.tombstones.collector"
     monkeypatch.setattr("node.storage_engine.catalog.tombstone_ops.COLLECT_GRACE_S", GRACE_S)
@@ -41,5 +44,5 @@ def test_histories_stay_linearizable_while_tombstones_are_collected(
     monkeypatch.setattr(
         RepairMetrics, "count_collected_tombstones", lambda _, n: collected.append(n)
     )
-    assert run_seed(seed, PLAN).anomalies == []
+    assert run_seed(seed, replace(PLAN, drives=drives)).anomalies == []
     assert sum(collected) >= 10
