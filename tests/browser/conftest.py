@@ -1,6 +1,6 @@
 """Fixtures for testing the console in a browser.
 
-`console` is a page on which the root is logged in; `visit` opens more pages. The tests share one node, so each uses
+`console` is a blank page with the root's session; `visit` opens more pages. The tests share one node, so each uses
 bucket and user names of its own. The node and the browser stop after this folder's tests, because Playwright's event
 loop occupies the thread that other tests need for theirs.
 """
@@ -64,12 +64,15 @@ def browser() -> Iterator[Browser]:
 
 @pytest.fixture
 def visit(world: DevCluster, browser: Browser) -> Iterator[Visit]:
-    """Returns a function that logs in at a path, in a new browser context. Script errors fail the test."""
+    """Returns a function that logs in at a path, in a new browser context. Script errors fail the test.
+
+    Without a path it logs in through the API, which saves loading two pages.
+    """
     pages: list[Page] = []
     problems: list[str] = []
 
     def open_page(
-        path: str = "/",
+        path: str | None = "/",
         *,
         user: tuple[str, str] = (world.credentials.user, world.credentials.password),
         width: int = 1280,
@@ -84,12 +87,16 @@ def visit(world: DevCluster, browser: Browser) -> Iterator[Visit]:
         context.set_default_timeout(TIMEOUT_MS)
         page = context.new_page()
         page.on("pageerror", lambda error: problems.append(str(error)))
+        pages.append(page)
+        if path is None:
+            keys = {"access_key": user[0], "secret_key": user[1]}
+            assert context.request.post("/api/login", data=keys).ok
+            return page
         page.goto(path)
         page.get_by_label("Access key").fill(user[0])
         page.get_by_label("Secret key").fill(user[1])
         page.get_by_role("button", name="Log in", exact=True).click()
         page.locator("#menu").wait_for(state="attached")
-        pages.append(page)
         return page
 
     yield open_page
@@ -100,7 +107,7 @@ def visit(world: DevCluster, browser: Browser) -> Iterator[Visit]:
 
 @pytest.fixture
 def console(visit: Visit) -> Page:
-    return visit()
+    return visit(None)
 
 
 @pytest.fixture

@@ -46,7 +46,7 @@ def offline(world: DevCluster, node: int) -> Iterator[None]:
 
 @pytest.mark.parametrize(("width", "pages"), [(360, PAGES), (1280, PAGES[:3])])
 def test_pages_are_accessible(visit: Visit, width: int, pages: tuple[str, ...]) -> None:
-    page = visit("/cluster", width=width, dark_mode=width == 360)
+    page = visit(None, width=width, dark_mode=width == 360)
     for path in pages:
         page.goto(path)
         if path == "/load":

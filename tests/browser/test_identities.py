@@ -216,7 +216,7 @@ def test_a_member_of_200_groups_logs_in_and_downloads(browser: Browser) -> None:
 
 def test_pages_are_accessible(visit: Visit) -> None:
     """Checks a narrow screen in dark mode. The tests above check a wide one in light mode."""
-    page = visit("/users", width=360, dark_mode=True)
+    page = visit(None, width=360, dark_mode=True)
     for path in ("/users", "/groups", "/roles", "/policies", "/policies/edit", "/accounts"):
         page.goto(path)
         check_access(page)

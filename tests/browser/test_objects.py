@@ -277,7 +277,7 @@ def test_pages_are_accessible(
     visit: Visit, bucket: str, s3: Any, width: int, dark_mode: bool
 ) -> None:
     s3.put_object(Bucket=bucket, Key="a-very-long-name-of-a-key" * 5 + ".txt", Body=b"a")
-    page = visit(width=width, dark_mode=dark_mode)
+    page = visit(None, width=width, dark_mode=dark_mode)
     for path in ("", f"/{bucket}", f"/{bucket}/settings", f"/{bucket}/settings?view=access"):
         page.goto(f"/buckets{path}")
         expect(page.get_by_text("Loading…")).to_have_count(0)

@@ -202,6 +202,7 @@ class Api:
 def api(console: Page, s3: Any) -> Iterator[Api]:
     for bucket in (BUCKET, LOGS):
         s3.create_bucket(Bucket=bucket)
+    console.goto("/buckets")  # for its CSRF token
     yield Api(s3, console)
     s3.put_bucket_logging(Bucket=BUCKET, BucketLoggingStatus={})
     s3.delete_bucket(Bucket=BUCKET)
