@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import hashlib
+import json
 import os
 import subprocess
+from collections.abc import Sequence
 from pathlib import Path
 
 from tests import ROOT
@@ -12,6 +14,8 @@ from tests.cluster.dev_cluster import CREDENTIALS
 from tests.servers.process import find_program, report_missing
 
 MIB = 1024 * 1024
+LARGE = 11 * MIB  # more than one part for each client
+TIMEOUT_S = 120
 
 
 def make_data(size: int, seed: int) -> bytes:
@@ -25,16 +29,34 @@ class CliClient:
         self.argv, self.environ, self.directory = argv, environ, directory
 
     def __call__(self, *arguments: str, fails: bool = False) -> str:
+        code, out, err = self.run(arguments)
+        assert (code != 0) == fails, f"{arguments}: {out}\n{err}"
+        return out + (err if fails else "")
+
+    def run(self, arguments: Sequence[str]) -> tuple[int, str, str]:
         done = subprocess.run(
             [*self.argv, *arguments],
             env=self.environ,
             cwd=self.directory,
             capture_output=True,
             text=True,
-            timeout=120,
+            timeout=TIMEOUT_S,
         )
-        assert (done.returncode != 0) == fails, f"{arguments}: {done.stdout}\n{done.stderr}"
-        return done.stdout + (done.stderr if fails else "")
+        return done.returncode, done.stdout, done.stderr
+
+
+class AwsCli(CliClient):
+    """The AWS CLI without retries. `forker` is the process of the fixture `aws_forker`."""
+
+    def __init__(self, forker: subprocess.Popen[str], url: str, home: Path, **environ: str) -> None:
+        environ = {**aws_environ(home), "AWS_MAX_ATTEMPTS": "1", **environ}
+        super().__init__(["--endpoint-url", url], environ, home)
+        self.forker = forker
+
+    def run(self, arguments: Sequence[str]) -> tuple[int, str, str]:
+        command = [*self.argv, *arguments], self.environ, str(self.directory), TIMEOUT_S
+        print(json.dumps(command), file=self.forker.stdin, flush=True)
+        return tuple(json.loads(self.forker.stdout.readline()))
 
 
 def assert_same_files(one: Path, two: Path) -> None:

@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.cluster.dev_cluster import DevCluster
-from tests.compat.cli_client import MIB, make_data
+from tests.compat.cli_client import LARGE, base_environ, make_data
+from tests.servers.process import find_program
 
 
 @pytest.fixture(
-    scope="package",
+    scope="module",  # an idle cluster would cost CPU time during the other modules
     params=[
         "healthy",
         pytest.param("one node offline", marks=pytest.mark.full),
@@ -28,12 +30,20 @@ def world(request: pytest.FixtureRequest) -> Iterator[DevCluster]:
 
 
 @pytest.fixture
+def aws_forker(tmp_path: Path) -> Iterator[subprocess.Popen[str]]:
+    command = [find_program("aws").with_name("python"), Path(__file__).with_name("aws_forker.py")]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    with subprocess.Popen(command, env=base_environ(tmp_path), text=True, **pipes) as process:
+        yield process
+
+
+@pytest.fixture
 def files(tmp_path: Path) -> Path:
     """A directory with files of all kinds of sizes and names."""
     for name, size in (
         ("empty", 0),
         ("small.txt", 12),
-        ("sub/deep/large.bin", 21 * MIB),
+        ("sub/deep/large.bin", LARGE),
         ("sub/with space+plus", 70_000),
         ("sub/ümläut", 1),
     ):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import subprocess
 import urllib.error
 import urllib.request
 from pathlib import Path
@@ -12,10 +13,10 @@ import pytest
 
 from tests.cluster.dev_cluster import CREDENTIALS, DevCluster
 from tests.compat.cli_client import (
-    MIB,
+    LARGE,
+    AwsCli,
     CliClient,
     assert_same_files,
-    aws_environ,
     base_environ,
     make_data,
 )
@@ -24,16 +25,12 @@ from tests.servers.process import find_program, find_system_program
 pytestmark = pytest.mark.timeout(240)
 
 
-def aws_cli(world: DevCluster, files: Path) -> CliClient:
-    return CliClient(
-        [find_program("aws"), "--endpoint-url", world.s3_url(1)],
-        {**aws_environ(files), "AWS_MAX_ATTEMPTS": "1"},
-        files,
-    )
+@pytest.fixture
+def aws(aws_forker: subprocess.Popen[str], world: DevCluster, files: Path) -> AwsCli:
+    return AwsCli(aws_forker, world.s3_url(1), files)
 
 
-def test_aws_cli_makes_a_bucket_public(world: DevCluster, files: Path) -> None:
-    aws = aws_cli(world, files)
+def test_aws_cli_makes_a_bucket_public(world: DevCluster, aws: AwsCli) -> None:
     name = ("--bucket", "cli-open")
     aws("s3", "mb", "s3://cli-open")
     aws("s3", "cp", "from/small.txt", "s3://cli-open/one.txt")
@@ -56,8 +53,7 @@ def test_aws_cli_makes_a_bucket_public(world: DevCluster, files: Path) -> None:
         assert answer.read() == make_data(12, 12)
 
 
-def test_the_aws_cli(world: DevCluster, files: Path) -> None:
-    aws = aws_cli(world, files)
+def test_the_aws_cli(aws: AwsCli, files: Path) -> None:
     aws("s3", "mb", "s3://cli-bucket")
     assert "cli-bucket" in aws("s3", "ls")
     aws("s3", "cp", "from/small.txt", "s3://cli-bucket/one.txt")
@@ -72,12 +68,12 @@ def test_the_aws_cli(world: DevCluster, files: Path) -> None:
     assert_same_files(files / "from", files / "to")
     aws("s3", "mv", "s3://cli-bucket/tree/sub/deep/large.bin", "s3://cli-bucket/moved.bin")
     aws("s3", "cp", "s3://cli-bucket/moved.bin", "moved.bin")
-    assert (files / "moved.bin").read_bytes() == make_data(21 * MIB, 21 * MIB)
+    assert (files / "moved.bin").read_bytes() == make_data(LARGE, LARGE)
     url = aws("s3", "presign", "s3://cli-bucket/one.txt").strip()
     with urllib.request.urlopen(url, timeout=30) as answer:
         assert answer.read() == make_data(12, 12)
     head = aws("s3api", "head-object", "--bucket", "cli-bucket", "--key", "moved.bin")
-    assert f'"ContentLength": {21 * MIB}' in head
+    assert f'"ContentLength": {LARGE}' in head
     put = aws(
         "s3api", "put-object", "--bucket", "cli-bucket", "--key", "summed", "--body",
         "from/small.txt", "--checksum-algorithm", "SHA256",
@@ -92,9 +88,8 @@ def test_the_aws_cli(world: DevCluster, files: Path) -> None:
     assert "NoSuchBucket" in aws("s3", "ls", "s3://cli-bucket", fails=True)
 
 
-def test_the_aws_cli_on_a_versioned_bucket(world: DevCluster, files: Path) -> None:
+def test_the_aws_cli_on_a_versioned_bucket(aws: AwsCli, files: Path) -> None:
     """Objects that `sync --delete` removed can be restored from their versions."""
-    aws = aws_cli(world, files)
     name = ("--bucket", "cli-versions")
     aws("s3", "mb", "s3://cli-versions")
     enabled = ("--versioning-configuration", "Status=Enabled")
@@ -158,7 +153,7 @@ def test_s3cmd(world: DevCluster, files: Path) -> None:
     assert (files / "back.txt").read_bytes() == make_data(12, 12)
     s3cmd("put", "from/sub/deep/large.bin", "s3://cmd-bucket/large.bin")
     s3cmd("get", "s3://cmd-bucket/large.bin", "large.back")
-    assert (files / "large.back").read_bytes() == make_data(21 * MIB, 21 * MIB)
+    assert (files / "large.back").read_bytes() == make_data(LARGE, LARGE)
     s3cmd("sync", "from/", "s3://cmd-bucket/tree/")
     (files / "to").mkdir()
     s3cmd("sync", "s3://cmd-bucket/tree/", "to/")
@@ -215,7 +210,7 @@ def test_rclone(world: DevCluster, files: Path) -> None:
     rclone("copyto", large, "h:rclone-bucket/copied")
     rclone("moveto", "h:rclone-bucket/copied", "h:rclone-bucket/moved")
     rclone("copyto", "h:rclone-bucket/moved", "moved.bin")
-    assert (files / "moved.bin").read_bytes() == make_data(21 * MIB, 21 * MIB)
+    assert (files / "moved.bin").read_bytes() == make_data(LARGE, LARGE)
     listed = rclone("lsf", "-R", "--files-only", "h:rclone-bucket").splitlines()
     assert len(listed) == 106 and "moved" in listed
     url = rclone("link", "h:rclone-bucket/tree/small.txt").split()[-1]

@@ -10,10 +10,9 @@ from typing import Any
 
 import pytest
 
-from tests.compat.cli_client import base_environ
+from tests.compat.cli_client import AwsCli
 from tests.contract.api.iam.documents import document, trust
 from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, serve_s3
-from tests.servers.process import find_program
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -24,7 +23,9 @@ def world() -> Iterator[S3TestServer]:
         yield found
 
 
-def test_user_assumes_a_role(world: S3TestServer, tmp_path: Path) -> None:
+def test_user_assumes_a_role(
+    world: S3TestServer, aws_forker: subprocess.Popen[str], tmp_path: Path
+) -> None:
     def aws(
         *arguments: str,
         key: str = ROOT,
@@ -32,27 +33,11 @@ def test_user_assumes_a_role(world: S3TestServer, tmp_path: Path) -> None:
         token: str = "",
         fails: bool = False,
     ) -> Any:
-        done = subprocess.run(
-            [
-                find_program("aws"), "--endpoint-url", f"http://127.0.0.1:{world.port}",
-                "--output", "json", *arguments,
-            ],
-            env={
-                **base_environ(tmp_path),
-                "AWS_ACCESS_KEY_ID": key,
-                "AWS_SECRET_ACCESS_KEY": secret,
-                **({"AWS_SESSION_TOKEN": token} if token else {}),
-                "AWS_DEFAULT_REGION": "us-east-1",
-                "AWS_MAX_ATTEMPTS": "1",
-            },
-            capture_output=True,
-            text=True,
-            timeout=60,
-        )  # fmt: skip
-        assert (done.returncode != 0) == fails, (arguments, done.stdout, done.stderr)
-        if fails:
-            return done.stderr
-        return json.loads(done.stdout) if done.stdout.startswith("{") else done.stdout
+        keys = {"AWS_ACCESS_KEY_ID": key, "AWS_SECRET_ACCESS_KEY": secret}
+        keys |= {"AWS_SESSION_TOKEN": token} if token else {}
+        client = AwsCli(aws_forker, f"http://127.0.0.1:{world.port}", tmp_path, **keys)
+        output = client("--output", "json", *arguments, fails=fails)
+        return json.loads(output) if output.startswith("{") else output
 
     aws("iam", "create-user", "--user-name", "alice")
     policy = ("--policy-name", "jobs", "--policy-document", document("sts:AssumeRole"))

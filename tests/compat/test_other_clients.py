@@ -89,6 +89,8 @@ def test_duplicity(world: DevCluster, files: Path) -> None:
         [
             find_program("duplicity"),
             f"--s3-endpoint-url={world.s3_url(1)}", "--volsize=5",
+            # gpg would otherwise spend most of its time on the passphrase and on compressing random data.
+            "--gpg-options=--s2k-count=65536 --compress-algo=none",
         ],
         {**aws_environ(files), "PASSPHRASE": "a passphrase"},
         files,
@@ -111,6 +113,8 @@ def test_duplicity(world: DevCluster, files: Path) -> None:
 def test_s3fs_fuse(world: DevCluster, files: Path) -> None:
     if os.geteuid() != 0 or not Path("/dev/fuse").exists():
         pytest.skip("mounting needs root and /dev/fuse")
+    # s3fs uploads a smaller file in one part.
+    (files / "from/sub/deep/large.bin").write_bytes(make_data(21 * MIB, 1))
     (files / "passwd").write_text(":".join(KEYS))
     (files / "passwd").chmod(0o600)
     mounted = files / "mounted"
