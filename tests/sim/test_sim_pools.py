@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import gc
 import json
 from dataclasses import replace
 
@@ -92,14 +91,6 @@ class ListOperator(Operator):
         await self.world.until(has_slots, 120)
         await self.wait_for_end()
         await self.check_objects()
-
-
-@pytest.fixture(autouse=True)
-def short_collections():
-    """Each node collects garbage during a move, and here they share one heap."""
-    gc.freeze()
-    yield
-    gc.unfreeze()
 
 
 def run(scenario, *, seed: int = 1, drives: int = 1) -> None:

@@ -1,0 +1,1 @@
+from tests.fakes.short_collections import short_collections  # noqa: F401
