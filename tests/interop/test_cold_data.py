@@ -27,6 +27,7 @@ def started(servers):
     world.create_bucket("sse-s3", encryption="AES256")
     world.create_bucket("sse-kms", encryption="aws:kms")
     world.start(
+        drives=1,
         HOLDFAST_STORAGE_CLASSES=" ".join(f"{name}={at}" for name, at in CLASSES.items()),
         HOLDFAST_LIFECYCLE_DAY_S=2,
     )

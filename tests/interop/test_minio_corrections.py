@@ -58,7 +58,7 @@ def test_an_operator_finds_and_corrects_what_the_last_release_imported(servers):
 
     program = servers.dir / "release"
     program.mkdir()
-    node = ours.Holdfast(servers, PYTHONPATH=release.unpack_release(program, "ebd8a24"))
+    node = ours.Holdfast(servers, drives=1, PYTHONPATH=release.unpack_release(program, "ebd8a24"))
     server = ProbeClient(node.url, (ours.USER, ours.PASSWORD))
     made = section(
         node.command("iam", "import", export_archive(minio, "then.zip"), "--partial"), "created"

@@ -39,7 +39,7 @@ def started(servers):
     key = iam.create_access_key(UserName="limited")["AccessKey"]
     keys = key["AccessKeyId"], key["SecretAccessKey"]
     world.targets["holdfast"] = target_url(world.second.url, keys, "us-east-1")
-    world.start()
+    world.start(drives=1)
     return world
 
 
