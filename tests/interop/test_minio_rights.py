@@ -230,8 +230,10 @@ def test_key_without_permissions_in_minio_gets_none(pair, key):
     assert pair.compare(key, requests) == [DENIED] * 3
 
 
-def test_generated_identities(pair):
+@pytest.mark.parametrize("step", [3, pytest.param(1, marks=pytest.mark.full)])
+def test_generated_identities(pair, step):
     keys = [key for key in (*pair.identities.users, *pair.identities.keys) if "random" in key]
+    keys = keys[::step]
     outcomes = Counter(each for key in keys for each in pair.compare(key, pair.sample(key)))
     assert min(outcomes[ALLOWED], outcomes[DENIED]) > outcomes.total() / 5, outcomes
 
@@ -277,12 +279,14 @@ def test_a_second_export_changes_nothing(pair):
     assert first != second
 
 
-def test_policies_that_arrive_through_mc(pair):
+@pytest.mark.parametrize("count", [1, pytest.param(USERS // 6, marks=pytest.mark.full)])
+def test_policies_that_arrive_through_mc(pair, count):
     """With NotAction: MinIO cannot export such a policy, so this test comes after the exports."""
     servers, generator = pair.minio.servers, PolicyGenerator(SEED, pair.accepts)
     aliases = {"old": pair.minio.target, "new": pair.holdfast.target}
-    for number in range(USERS // 6):
-        user, key = f"direct{number}", f"key-of-direct{number}"
+    users = [f"direct{count}-{number}" for number in range(count)]
+    for user in users:
+        key = f"key-of-{user}"
         pair.identities.add_user(user, *generator.policy(not_action=True)["Statement"])
         pair.identities.keys[key] = (user, generator.policy())
         (servers.dir / "user.json").write_text(json.dumps(pair.identities.policies[user]))
@@ -299,6 +303,7 @@ def test_policies_that_arrive_through_mc(pair):
             pair.compare(each, pair.sample(each))
         _, text = pair.new.as_root(f"GET {ADMIN}info-canned-policy?name={user}")
         assert json.loads(text) == pair.identities.policies[user]
+    assert any("NotAction" in str(pair.identities.policies[user]) for user in users)
 
 
 def test_bucket_policies_concern_anonymous_requests_only(pair):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 import pytest
 
@@ -16,6 +16,7 @@ from tests.fakes.invalid_requests import (
     Case,
     RawClient,
     checksum_cases,
+    generate_cases,
     odd_path_cases,
     operation_id,
 )
@@ -43,8 +44,23 @@ def client(world: S3TestServer) -> Iterator[RawClient]:
     assert not unexpected, unexpected[:3]
 
 
+def sample_cases(row: Operation, upload: str) -> Iterator[Case]:
+    """Yields the valid request, every omission, and a third of the other cases, which varies with the operation."""
+    valid, *invalid = generate_cases(row, upload)
+    yield valid
+    for number, case in enumerate(invalid, start=OPERATIONS.index(row)):
+        if number % 3 == 0 or " without " in case.label or not row.implemented:
+            yield case
+
+
+@pytest.mark.parametrize(
+    "cases", [sample_cases, pytest.param(generate_cases, marks=pytest.mark.full)]
+)
 @pytest.mark.parametrize("row", OPERATIONS, ids=operation_id)
-def test_invalid_requests_cause_no_server_error(row: Operation, client: RawClient) -> None:
+def test_invalid_requests_cause_no_server_error(
+    row: Operation, cases: Callable, client: RawClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("tests.fakes.invalid_requests.generate_cases", cases)
     client.send_invalid_requests(row)
     assert not client.problems, "\n".join(client.problems[:20])
     assert client.sent > 20
