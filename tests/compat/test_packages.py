@@ -236,7 +236,7 @@ def node_from_pip(checkout: Path) -> Iterator[str]:
         yield start_and_use(servers, [home / "bin/holdfast", "serve", "disk{1...4}"])
 
 
-@pytest.mark.parametrize("tool", ["uv", pytest.param("pipx", marks=pytest.mark.full)])
+@pytest.mark.parametrize("tool", ["uv", "pipx"])
 def test_cli_from_a_tool_operates_a_node_from_pip(
     tool: str, checkout: Path, node_from_pip: str
 ) -> None:

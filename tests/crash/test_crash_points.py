@@ -34,11 +34,6 @@ pytestmark = pytest.mark.timeout(600)
 MAIN_WRITES = {"put-inline", "put-large", "overwrite-inline", "delete"}
 # These are short, and no write takes their steps.
 SHORT_JOBS = {"resolve-forward", "resolve-back", "resolve-by-job", "collect"}
-# Another node takes the steps of a main write several times in these.
-SEVERAL_COMMITS = {
-    *("overwrite-versioned", "delete-versioned", "delete-version", "complete", "abort"),
-    *("delete-many-versioned", "delete-many-versions", "delete-many-current"),
-}
 VICTIMS = (Victim.COORDINATOR, Victim.OTHER)
 # Left to the full run: the other node only stores the same kinds of shards as in "identity".
 LONG_PAIRS = {("identity-conversion", Victim.OTHER), ("identity-compaction", Victim.OTHER)}
@@ -69,8 +64,6 @@ def crash_at_each(name: str, runs: Iterable[CrashPoint | tuple[CrashPoint, Crash
 def sample_events(name: str, victim: Victim) -> list[Event]:
     """The main writes try every number of drives and peers in the steps that all writes share."""
     events = record_events(SCENARIOS[name], victim)
-    if name in SEVERAL_COMMITS and victim is Victim.OTHER:
-        return thin_steps(events)[::-2][::-1]  # keeps the last
     return events if name in MAIN_WRITES | SHORT_JOBS else thin_steps(events)
 
 
@@ -139,7 +132,7 @@ def test_patched_sizes_take_effect() -> None:
 
 
 def test_main_writes_are_scenarios() -> None:
-    assert (MAIN_WRITES | SHORT_JOBS | SEVERAL_COMMITS).issubset(SCENARIOS)
+    assert (MAIN_WRITES | SHORT_JOBS).issubset(SCENARIOS)
 
 
 @pytest.mark.system

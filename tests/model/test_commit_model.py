@@ -6,8 +6,8 @@ import pytest
 
 from tests.model.commit_model import FIXED, Model, list_runs, main, run_job
 
-QUICK_STATES = 1_500
-QUICK_STEPS = 300  # of random walks
+QUICK_STATES = 3_000
+QUICK_STEPS = 600  # of random walks
 # These counterexamples need more states than a quick run allows, so only the full run finds them.
 SLOW = {
     "AS WRITTEN: 2 if-match both acknowledged",

@@ -118,18 +118,9 @@ def overtake_at_every_step(setup, request, sequences, shape="one-drive"):
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("case", CASES, ids=lambda case: "/".join(case[:2]))
-def test_request_that_is_overtaken_by_sampled_requests_undoes_nothing(case):
-    """Requests that share a long list of sequences take turns with its halves."""
-    setup, request, sequences = case
-    if len(sequences) > 5:
-        sequences = sequences[CASES.index(case) % 2 :: 2]
-    overtake_at_every_step(setup, request, sequences)
-
-
-@pytest.mark.system
-@pytest.mark.full
-@pytest.mark.parametrize("shape", ["one-drive", "moving", "step"])
+@pytest.mark.parametrize(
+    "shape", ["one-drive", *(pytest.param(s, marks=pytest.mark.full) for s in ("moving", "step"))]
+)
 @pytest.mark.parametrize("case", CASES, ids=lambda case: "/".join(case[:2]))
 def test_request_that_is_overtaken_at_any_step_undoes_nothing(case, shape):
     overtake_at_every_step(*case, shape)
