@@ -43,7 +43,13 @@ def live_through(layout, seed, events):
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("name", LAYOUTS)
+@pytest.mark.parametrize(
+    "name",
+    [
+        pytest.param(name, marks=pytest.mark.light if layout.nodes == 1 else ())
+        for name, layout in LAYOUTS.items()
+    ],
+)
 def test_short_life(name):
     layout, rng = LAYOUTS[name], random.Random(name)
     events = rng.sample(EVENTS, 1) + EVENTS_WITH_PARITY[1:] if layout.m else EVENTS[1:]

@@ -414,7 +414,7 @@ class Load:
     def _run(self, node: int, lane: int) -> None:
         client = self.world.client(node)
         number = 0
-        while not self._stop.is_set():
+        while not self._stop.wait(0.3):
             key, number = f"load/{node}-{lane}-{number}", number + 1
             data = content(self.size, hash(key) & 0xFFFFFFFF)
             began = time.monotonic()
