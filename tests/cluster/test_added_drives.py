@@ -8,10 +8,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from botocore.exceptions import ClientError
 
 from node.cluster.drives.format_file import decode_format
 from tests.servers.holdfast import Holdfast
-from tests.servers.process import Servers
+from tests.servers.process import Servers, until
 
 pytestmark = pytest.mark.light
 
@@ -74,3 +75,26 @@ def test_node_moves_off_its_only_listed_drive(servers: Servers) -> None:
     assert [d.path for d in decode_format((second / "format.json").read_bytes()).spares] == [
         str(first)
     ]
+
+
+def test_a_locked_object_that_is_given_up_stays_unreadable_and_listed(servers: Servers) -> None:
+    node, at = Holdfast(servers, "first"), {"Bucket": "locked", "Key": "lost"}
+    node.s3.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
+    put = node.s3.put_object(**at, Body=os.urandom(2 << 20), ObjectLockLegalHoldStatus="ON")
+    (shard,) = node.path.glob("shards/*/*")
+    shard.unlink()
+    (second := servers.dir / "second").mkdir()
+    node.command("drive", "add", second, "--yes")
+    node.command("layout", "set", "1+1", "--yes")
+    until("the remedy", lambda: "heal give-up" in node.command("layout"), step_s=0.5)
+    node.command("heal", "give-up", "--yes")
+    node.command("layout", "--wait")
+
+    # No read comes first, because it would report the loss itself.
+    assert "locked/lost" in node.command("heal", "unreadable", code=1)
+    node.restart()
+    until("the list", lambda: "locked/lost" in node.command("heal", "unreadable", code=None))
+    with pytest.raises(ClientError, match="AccessDenied"):
+        node.s3.delete_object(**at, VersionId=put["VersionId"])
+    with pytest.raises(ClientError, match="DataCorrupt"):
+        node.s3.get_object(**at)["Body"].read()

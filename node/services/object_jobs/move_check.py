@@ -19,6 +19,7 @@ from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.group_commit import Name
 from node.cluster.quorum.lookup import LookupResult
 from node.cluster.quorum.lost_votes import count_holders_needed
+from node.cluster.quorum.slot_requests import run_ops_on_slots
 from node.cluster.shards.inline_reader import is_given_up
 from node.services.buckets.registry import BucketRegistry
 from node.services.objects.version_names import noncurrent_record_name
@@ -108,6 +109,7 @@ class MoveChecker:
         """Repairs the new copy if necessary. Raises QuorumLost if it is still less redundant than the old one."""
         cluster, view = self._cluster, new.view
         if is_given_up(new):
+            await self._record_loss(new)
             return
         intact = await verify_moved_version(cluster, old, new)
         if len(intact) == view.n:
@@ -133,6 +135,16 @@ class MoveChecker:
                 f"drive {slot.path} of {slot.node} awaits repair: see `holdfast heal status`"
             )
             raise QuorumLost(f"{len(intact)} new shards verified, {needed} needed; {reason}")
+
+    async def _record_loss(self, new: LookupResult) -> None:
+        """Queues a repair that cannot succeed. That entry is what lists the version as unreadable in its new set."""
+        assert new.record is not None
+        ops = (drive_ops.EnqueueRepair(new.key, new.record.epoch, tuple(new.view.occupied)),)
+        replies = await run_ops_on_slots(
+            self._cluster, new.view, dict.fromkeys(new.holders, ops), deadline=self._new_deadline()
+        )
+        if not any(isinstance(reply, drive_ops.Done) for (reply,) in replies.values()):
+            raise QuorumLost("no drive has recorded that the version's data was given up")
 
     async def _repair(
         self, old: LookupResult, new: LookupResult, intact: set[int], placed_by: Name

@@ -181,6 +181,12 @@ def test_objects_that_do_not_fit_hold_up_no_smaller_one(monkeypatch: pytest.Monk
     run(scenario)
 
 
+async def count_unreadable(world: MixedPools) -> int:
+    finder = world.node(1).maintenance.unreadable
+    page = await world.on(1, lambda _, deadline: finder.list_page(b"", 10, deadline=deadline))
+    return len(page.keys)
+
+
 @pytest.mark.parametrize("size", [1000, MIB])
 def test_a_locked_unreadable_version_moves_once_it_is_given_up(size: int) -> None:
     async def scenario(world: MixedPools) -> None:
@@ -200,9 +206,11 @@ def test_a_locked_unreadable_version_moves_once_it_is_given_up(size: int) -> Non
         assert "`holdfast heal scrub`" in problems and "`holdfast heal give-up`" in problems
         await give_up()
         await finish_move(world)
+        assert await count_unreadable(world) == 1
         await versioning.put(world, "k", b"restored")
         world.set_weights(0, 0, 1)  # which needs no further permission
         await finish_move(world)
+        assert await count_unreadable(world) == 1
         assert await world.get("degraded") == make_data(size)
         assert await world.get("k") == b"restored"
         with pytest.raises(DataCorrupt):
@@ -211,5 +219,6 @@ def test_a_locked_unreadable_version_moves_once_it_is_given_up(size: int) -> Non
             await versioning.delete(world, "k", version)
         await versioning.hold(world, version, on=False)
         await versioning.delete(world, "k", version)
+        assert await count_unreadable(world) == 0
 
     run(scenario)
