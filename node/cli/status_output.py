@@ -46,7 +46,7 @@ def print_status(answer: dict[str, Any], console: Console) -> None:
             console.print(f"layout: {line}")
     _print_lifecycle_progress(answer.get("lifecycle") or {}, console)
     if (upgrade := answer.get("upgrade")) and upgrade["finalized"] is not None:
-        console.print(format_upgrade_status(upgrade))
+        print_upgrade_status(upgrade, console)
 
 
 def format_action(action: dict[str, str]) -> str:
@@ -66,18 +66,17 @@ def _format_usage(usage: dict[str, Any]) -> str:
     )
 
 
-def format_upgrade_status(upgrade: dict[str, Any]) -> str:
-    """Formats a response of GET /admin/v1/upgrade."""
-    line = _format_segments_step(upgrade)
+def print_upgrade_status(upgrade: dict[str, Any], console: Console) -> None:
+    """Prints a response of GET /admin/v1/upgrade."""
+    console.print(_format_segments_step(upgrade))
     blockers = ", ".join(upgrade.get("layout_blockers", ()))
     if upgrade.get("layout") == "starting":
-        return f"{line}\nstored layout: starting" + (f", but {blockers}" if blockers else "")
-    if upgrade.get("layout") != "off":
-        return line
-    return (
-        f"{line}\nstored layout: not started; when you need no downgrade to 0.2.0, run "
-        "`holdfast upgrade finalize`" + (f". It cannot start while {blockers}" if blockers else "")
-    )
+        console.print("stored layout: starting" + (f", but {blockers}" if blockers else ""))
+    elif upgrade.get("layout") == "off":
+        console.print(
+            "stored layout: not started; when you need no downgrade to 0.2.0, run `holdfast upgrade finalize`"
+            + (f". It cannot start while {blockers}" if blockers else "")
+        )
 
 
 def _format_segments_step(upgrade: dict[str, Any]) -> str:

@@ -8,8 +8,8 @@ from typing import Annotated
 import typer
 
 from node.cli.admin_requests import AdminApi, AsJson, Command, print_json
-from node.cli.status_output import format_upgrade_status
-from node.cli.terminal_output import print_line
+from node.cli.status_output import print_upgrade_status
+from node.cli.terminal_output import make_plain_console, print_line
 
 _WARNING = (
     "Finalizing is irreversible: the drives are converted to a format that older versions cannot "
@@ -23,7 +23,7 @@ def _show_upgrade(api: AdminApi, as_json: AsJson = False) -> None:
     if as_json:
         print_json(response)
     else:
-        print_line(format_upgrade_status(response))
+        print_upgrade_status(response, make_plain_console())
 
 
 def _finalize_upgrade(
@@ -39,10 +39,10 @@ def _finalize_upgrade(
         before = api.request("GET", "/upgrade")
         can_start_layout = before.get("layout") == "off" and not before["layout_blockers"]
         if (before.get("finalized") or before.get("blockers")) and not can_start_layout:
-            print_line(format_upgrade_status(before), err=not before["finalized"])
+            print_upgrade_status(before, make_plain_console(err=not before["finalized"]))
             raise typer.Exit(0 if before["finalized"] else 1)
         _require_confirmation()
-    print_line(format_upgrade_status(api.request("POST", "/upgrade/finalize")))
+    print_upgrade_status(api.request("POST", "/upgrade/finalize"), make_plain_console())
 
 
 def _require_confirmation() -> None:
