@@ -81,7 +81,10 @@ def _replace_node(
     new: Annotated[str, typer.Argument(metavar="NEW", help="The replacement node, as host:port.")],
     force: ForceDataLoss = False,
 ) -> None:
-    """Replace a failed node with a new one, and rebuild its drives."""
+    """Replace a failed node with a new one, and rebuild its drives.
+
+    Once the upgrade is finalized, `node remove --lost` and `node invite` do this without editing HOLDFAST_VOLUMES.
+    """
     api.request(
         "POST", "/nodes/replace", {"old": old, "new": new} | ({"force": True} if force else {})
     )

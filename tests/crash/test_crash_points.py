@@ -1,4 +1,4 @@
-"""Cuts the power at every moment of every scenario, on the coordinator and on another node.
+"""Cuts the power during every scenario, on the coordinator and on another node. CI omits some moments.
 
 A failure names its scenario and point, and `python -m tests.crash SCENARIO@POINT` replays it.
 """

@@ -1,4 +1,7 @@
-"""Defines all periodic work: its name, schedule and timeout, and what operators see and control.
+"""Defines every job: its name, schedule and timeout, and what operators see and control.
+
+Jobs start once the node has joined its cluster. Monitors that must run earlier or in every process, such as those of
+drives, certificates, identities and alert targets, are loops of their own components.
 
 A name is the same in the log, the CLI, the console and the admin API. Stored settings and messages between nodes
 contain the names in JOB_SPECS, so those cannot change. node.app.jobs binds each name to the code that it runs.
