@@ -6,7 +6,7 @@ import inspect
 import json
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from functools import wraps
+from functools import cached_property, wraps
 from typing import Annotated, Any
 from urllib.parse import quote
 
@@ -27,19 +27,21 @@ _CONNECTION_OPTIONS = {
 }
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class AdminApi:
     """The admin API of the node that a command's --endpoint and --console options select."""
 
     endpoint: str | None
     console: str | None
 
-    def load_config(self) -> ClientConfig:
+    @cached_property
+    def config(self) -> ClientConfig:
+        """Read once, because the local node's credentials cannot be found while it restarts."""
         return load_client_config(get_os_environ(), endpoint=self.endpoint, console=self.console)
 
     def request(self, method: str, path: str, body: object = None, *, query: Query = ()) -> Any:
         """Returns the decoded response. Raises RequestFailed or InvalidConfig."""
-        client = AdminClient(self.load_config())
+        client = AdminClient(self.config)
         return client.request(method, f"/admin/v1{path}", query=query, body=body)
 
     def iter_pages(self, path: str) -> Iterator[dict[str, Any]]:

@@ -20,7 +20,7 @@ def _send_test_message(api: AdminApi, as_json: AsJson = False) -> None:
     the sender, so test each one with --endpoint. A failure stays in `holdfast status` until a message succeeds or the
     node restarts. A node that waits for its drives sends alerts, but cannot authenticate this command.
     """
-    client = AdminClient(replace(api.load_config(), timeout_s=_TIMEOUT_S))
+    client = AdminClient(replace(api.config, timeout_s=_TIMEOUT_S))
     response = client.request("POST", "/admin/v1/alerts/test")
     targets = get_response_list(response, "targets")
     if as_json:

@@ -75,7 +75,7 @@ def restore_backup(
         raise ConfigError(f"cannot restore {file}: {error}") from None
     created = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(backup.created_s))
     print_line(f"backup of {created}: {_format_counts(backup)}")
-    plan = plan_restore(backup, _fetch_backup(api), api.load_config().user)
+    plan = plan_restore(backup, _fetch_backup(api), api.config.user)
     if plan.conflicts:
         for conflict in plan.conflicts[:_MAX_CONFLICTS_SHOWN]:
             print_line(f"conflict: {conflict}", err=True)
@@ -106,7 +106,7 @@ def _fetch_backup(api: AdminApi) -> Backup:
 
 
 def _fetch_pages(api: AdminApi, what: str) -> Iterator[Backup]:
-    password, cursor = api.load_config().password.value, ""
+    password, cursor = api.config.password.value, ""
     while True:
         data = api.request("POST", f"/backup/{what}", query=(("cursor", cursor),))["data"]
         try:
@@ -119,7 +119,7 @@ def _fetch_pages(api: AdminApi, what: str) -> Iterator[Backup]:
 
 
 def _send_pages(api: AdminApi, plan: RestorePlan) -> None:
-    password, pages = api.load_config().password.value, list(plan.iter_pages())
+    password, pages = api.config.password.value, list(plan.iter_pages())
     with make_plain_console(err=True).status("", spinner="line") as line:
         for done, page in enumerate(pages):
             line.update(f"restoring: {done / len(pages):.0%}")

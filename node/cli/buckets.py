@@ -58,7 +58,7 @@ def _create_bucket(
     """Create a bucket. The command fails and changes nothing if the bucket exists."""
     _check_bucket_name(bucket)
     limits = _parse_quota(quota, objects)
-    client = BucketClient(api.load_config())
+    client = BucketClient(api.config)
     # In us-east-1, CreateBucket succeeds for an existing bucket, whose settings must stay as they are.
     if client.has_bucket(bucket):
         raise RequestFailed(f"bucket {bucket} already exists")
@@ -87,7 +87,7 @@ def _delete_bucket(
 ) -> None:
     """Delete an empty bucket, or with --force a bucket and its contents. Object lock is never bypassed."""
     _check_bucket_name(bucket)
-    client = BucketClient(api.load_config())
+    client = BucketClient(api.config)
     if not client.delete_bucket_if_empty(bucket):
         if not force:
             raise RequestFailed(

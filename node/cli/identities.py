@@ -50,7 +50,7 @@ def _fix_imported_policies(
     """
     data = read_archive(archive)
     if (policies := extract_bucket_policies(data)) is not None:
-        found = fix_imported_bucket_policies(api.load_config(), policies, dry_run=dry_run)
+        found = fix_imported_bucket_policies(api.config, policies, dry_run=dry_run)
     else:
         query = (("root", root), ("dry_run", str(dry_run).lower()))
         found = api.request("POST", "/identities/correct", data, query=query)

@@ -44,7 +44,7 @@ def adopt_node(
     # Unlike ListBuckets, the admin API also lists the buckets of additional accounts.
     names = [bucket["name"] for bucket in old.fetch_all_pages("buckets")]
     if "acl" not in split_accept_loss_options(accept_loss):
-        _refuse_object_acls(BucketClient(old.load_config()), names)
+        _refuse_object_acls(BucketClient(old.config), names)
     start_buckets(api, source, names, accept_loss, paused=True, keep_owner=True)
 
 

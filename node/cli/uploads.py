@@ -44,6 +44,6 @@ def abort_upload(
     if found is None:
         raise RequestFailed(f"there is no incomplete upload {upload_id}")
     path = f"{bucket_path(found['bucket'])}/{quote(found['key'])}"
-    BucketClient(api.load_config()).request("DELETE", path, (("uploadId", upload_id),))
+    BucketClient(api.config).request("DELETE", path, (("uploadId", upload_id),))
     size = format_bytes(found["size_bytes"])
     print_line(f"aborted the upload of {found['bucket']}/{found['key']} ({size})")

@@ -116,6 +116,8 @@ def test_commands_find_generated_credentials_only_for_their_running_node(servers
     s3, password = paste_example(servers, output)
     servers.run([PROGRAM, "bucket", "create", "found", "--endpoint", url])
     assert [bucket["Name"] for bucket in s3.list_buckets()["Buckets"]] == ["found"]
+    # The command polls the node while it is down, when the credentials cannot be found.
+    servers.run([PROGRAM, "node", "restart", "--all", "--force", "--endpoint", url])
 
     (servers.dir / "disk1" / "holdfast.env").unlink()
     found = load_client_config({}, endpoint=f"http://localhost:{port}")

@@ -68,7 +68,7 @@ def plan_changes(api: AdminApi, wanted: DesiredState, file: Path) -> list[Planne
             f"the users of this one: replace that number with {current.account} in the whole file"
         )
     identities = plan_identity_changes(api, wanted.identities, current.declarations, file)
-    client = BucketClient(api.load_config())
+    client = BucketClient(api.config)
     names = set(client.list_buckets())
     has_quotas = any(bucket.limits != DeclaredQuota() for bucket in wanted.buckets.values())
     quotas = {each["name"]: each for each in api.fetch_all_pages("buckets")} if has_quotas else {}

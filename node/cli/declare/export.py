@@ -77,7 +77,7 @@ def _fetch_complete_identities(api: AdminApi, with_secrets: bool) -> CurrentIden
 
 def _export_buckets(api: AdminApi, account: str) -> dict[str, Table]:
     """Root also lists the buckets of other accounts, which a restore would hand to the users of this one."""
-    client = BucketClient(api.load_config())
+    client = BucketClient(api.config)
     rows = api.fetch_all_pages("buckets") if account == ACCOUNT_ID else []  # only it manages quotas
     quotas, found = {each["name"]: each for each in rows}, {}
     for name in client.list_buckets():

@@ -51,7 +51,7 @@ def _show_layout(
     api: AdminApi, context: typer.Context, wait: Wait = False, as_json: AsJson = False
 ) -> None:
     if context.invoked_subcommand is None:
-        layout = LayoutWatcher(api.load_config()).wait() if wait else api.request("GET", "/layout")
+        layout = LayoutWatcher(api.config).wait() if wait else api.request("GET", "/layout")
         (print_json if as_json else print_layout)(layout)
     elif api.endpoint or api.console or wait or as_json:
         raise typer.BadParameter(f"put the options after `{context.invoked_subcommand}`")

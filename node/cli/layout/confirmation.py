@@ -28,8 +28,7 @@ class ChangeOptions:
 
 
 def run_change(api: AdminApi, route: str, body: Json, options: ChangeOptions) -> None:
-    # Read once, because the local node's credentials cannot be found while it restarts.
-    config = api.load_config()
+    config = api.config
     client = AdminClient(replace(config, timeout_s=LAYOUT_REQUEST_TIMEOUT_S + TIMEOUT_S))
     watcher = LayoutWatcher(config) if options.wait and not options.dry_run else None
     plan = _plan_and_apply(client, f"/admin/v1/layout/{route}", body, options)

@@ -56,7 +56,7 @@ def rewind_bucket(
     if prefix.encode(errors="replace").decode() != prefix:
         raise ConfigError("--prefix is not valid UTF-8")
     moment = _parse_moment(to)
-    with BucketSession(api.load_config(), bucket) as session:
+    with BucketSession(api.config, bucket) as session:
         rewinder = Rewinder(session, prefix, moment, dry_run=dry_run, force=force)
         try:
             rewinder.run()
