@@ -36,7 +36,7 @@ def test_power_off_at_any_step_of_the_collector(step: int) -> None:
         await deleted(world, *KEYS[:6])
         await run_collector(world)
         await asyncio.sleep(COLLECT_GRACE_S + 1)
-        victim = step % 4 + 1
+        victim = step // 8 % 4 + 1
         sent = 0
 
         def count(sender: str, target: str, what: str) -> None:
