@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from node.base.config.env_files import read_env_file
 from node.services.identity.directory_encryption import extract_document, read_kek_ids
-from tests.cluster.dev_cluster import run_cli
+from tests.cluster.dev_cluster import DevCluster, run_cli
 from tests.servers.holdfast import PASSWORD, ROOT_SETTINGS, USER, Holdfast
-from tests.servers.process import Servers, until
+from tests.servers.process import Servers, aws_client, until
 
 pytestmark = pytest.mark.light
 
@@ -77,6 +78,31 @@ def test_a_secret_is_separated_from_the_password_and_then_moved_off_the_drive(se
     node.restart()
     check(node)
     assert not list(node.path.glob("holdfast.env*"))
+
+
+def test_a_cluster_separates_its_secret_in_an_env_file(tmp_path):
+    file = tmp_path / "holdfast.env"
+    file.write_text(f"HOLDFAST_ROOT_PASSWORD={PASSWORD}\n")
+    with DevCluster(nodes=3, drives=1, HOLDFAST_CLUSTER_SECRET="") as world:
+
+        def restart_each():
+            for node in world.numbers:
+                assert world.stop(node) == 0
+                world.start(node)
+                world.wait_ready(*world.numbers)
+
+        at = {"Bucket": "data", "Key": "key"}
+        world.client().create_bucket(Bucket="data")
+        world.client().put_object(**at, Body=b"text", ServerSideEncryption="AES256")
+        world.command("secrets", "separate", "--env-file", str(file))
+        world.settings = read_env_file(file)
+        restart_each()
+        world.until(lambda: world.run("status", "--check").returncode == 0, "the check", step_s=0.5)
+        del world.settings["HOLDFAST_CLUSTER_SECRET_PREVIOUS"]
+        world.settings["HOLDFAST_ROOT_PASSWORD"] = "new-password"
+        restart_each()
+        s3 = aws_client("s3", world.s3_url(2), (USER, "new-password"))
+        assert s3.get_object(**at)["Body"].read() == b"text"
 
 
 def test_the_check_fails_for_as_long_as_the_previous_secret_is_needed(servers):

@@ -94,9 +94,8 @@ def world(tmp_path: Path):
         yield LabPods(lab, tmp_path)
 
 
-@pytest.mark.full
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("event", ["lost volume", "removal"])
+@pytest.mark.parametrize("event", ["removal", pytest.param("lost volume", marks=pytest.mark.full)])
 def test_added_pod_gets_data(world: LabPods, event: str) -> None:
     world.start(1, 2, 3)
     s3, bodies = world.client(1), {f"key{n}": os.urandom(1 << 20) for n in range(10)}
