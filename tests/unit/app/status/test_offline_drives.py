@@ -16,7 +16,6 @@ from node.app.status.reports import (
 from node.cli.heal import print_redundancy_scan
 from node.cli.status_output import print_upgrade_status
 from node.cli.terminal_output import make_plain_console
-from node.cli.terminal_output import make_plain_console
 from tests.fakes.console_server import healthy_status
 
 FULL = "catalog open: No space left on device"
