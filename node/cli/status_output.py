@@ -46,7 +46,8 @@ def print_status(answer: dict[str, Any], console: Console) -> None:
             console.print(f"layout: {line}")
     _print_lifecycle_progress(answer.get("lifecycle") or {}, console)
     if (upgrade := answer.get("upgrade")) and upgrade["finalized"] is not None:
-        print_upgrade_status(upgrade, console)
+        for line in format_upgrade_status(upgrade):
+            console.print(line)
 
 
 def format_action(action: dict[str, str]) -> str:
@@ -66,17 +67,18 @@ def _format_usage(usage: dict[str, Any]) -> str:
     )
 
 
-def print_upgrade_status(upgrade: dict[str, Any], console: Console) -> None:
-    """Prints a response of GET /admin/v1/upgrade."""
-    console.print(_format_segments_step(upgrade))
+def format_upgrade_status(upgrade: dict[str, Any]) -> list[str]:
+    """Returns a line for each step in a response of GET /admin/v1/upgrade."""
+    lines = [_format_segments_step(upgrade)]
     blockers = ", ".join(upgrade.get("layout_blockers", ()))
     if upgrade.get("layout") == "starting":
-        console.print("stored layout: starting" + (f", but {blockers}" if blockers else ""))
+        lines.append("stored layout: starting" + (f", but {blockers}" if blockers else ""))
     elif upgrade.get("layout") == "off":
-        console.print(
+        lines.append(
             "stored layout: not started; when you need no downgrade to 0.2.0, run `holdfast upgrade finalize`"
             + (f". It cannot start while {blockers}" if blockers else "")
         )
+    return lines
 
 
 def _format_segments_step(upgrade: dict[str, Any]) -> str:

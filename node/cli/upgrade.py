@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import sys
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
 from node.cli.admin_requests import AdminApi, AsJson, Command, print_json
-from node.cli.status_output import print_upgrade_status
-from node.cli.terminal_output import make_plain_console, print_line
+from node.cli.status_output import format_upgrade_status
+from node.cli.terminal_output import print_line
 
 _WARNING = (
     "Finalizing is irreversible: the drives are converted to a format that older versions cannot "
@@ -23,7 +23,7 @@ def _show_upgrade(api: AdminApi, as_json: AsJson = False) -> None:
     if as_json:
         print_json(response)
     else:
-        print_upgrade_status(response, make_plain_console())
+        _print_steps(response)
 
 
 def _finalize_upgrade(
@@ -39,10 +39,15 @@ def _finalize_upgrade(
         before = api.request("GET", "/upgrade")
         can_start_layout = before.get("layout") == "off" and not before["layout_blockers"]
         if (before.get("finalized") or before.get("blockers")) and not can_start_layout:
-            print_upgrade_status(before, make_plain_console(err=not before["finalized"]))
+            _print_steps(before, err=not before["finalized"])
             raise typer.Exit(0 if before["finalized"] else 1)
         _require_confirmation()
-    print_upgrade_status(api.request("POST", "/upgrade/finalize"), make_plain_console())
+    _print_steps(api.request("POST", "/upgrade/finalize"))
+
+
+def _print_steps(upgrade: dict[str, Any], *, err: bool = False) -> None:
+    for line in format_upgrade_status(upgrade):
+        print_line(line, err=err)
 
 
 def _require_confirmation() -> None:

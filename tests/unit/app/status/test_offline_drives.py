@@ -14,7 +14,7 @@ from node.app.status.reports import (
     RedundancyScanReport,
 )
 from node.cli.heal import print_redundancy_scan
-from node.cli.status_output import print_upgrade_status
+from node.cli.status_output import format_upgrade_status
 from node.cli.terminal_output import make_plain_console
 from tests.fakes.console_server import healthy_status
 
@@ -43,15 +43,13 @@ def test_a_full_file_system_is_not_blamed_on_the_hardware() -> None:
     assert "enlarge" in action.remedy
 
 
-def test_a_drive_without_a_report_is_not_called_unconverted(capsys) -> None:
+def test_a_drive_without_a_report_is_not_called_unconverted() -> None:
     upgrade = models.Upgrade(finalized=True, drives=2, converted_drives=1, layout="started")
-    print_upgrade_status(upgrade.model_dump(), make_plain_console())
-    assert capsys.readouterr().out == "upgrade: finalized\n"
+    assert format_upgrade_status(upgrade.model_dump()) == ["upgrade: finalized"]
 
 
 @pytest.mark.parametrize("layout", ["off", "starting"])
-def test_each_step_of_an_upgrade_has_its_own_line(layout: str, capsys) -> None:
+def test_each_step_of_an_upgrade_has_its_own_line(layout: str) -> None:
     upgrade = models.Upgrade(finalized=False, drives=2, converted_drives=0, layout=layout)
-    print_upgrade_status(upgrade.model_dump(), make_plain_console())
-    steps = [line.partition(":")[0] for line in capsys.readouterr().out.splitlines()]
+    steps = [line.partition(":")[0] for line in format_upgrade_status(upgrade.model_dump())]
     assert steps == ["upgrade", "stored layout"]
