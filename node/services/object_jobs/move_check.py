@@ -137,7 +137,10 @@ class MoveChecker:
             raise QuorumLost(f"{len(intact)} new shards verified, {needed} needed; {reason}")
 
     async def _record_loss(self, new: LookupResult) -> None:
-        """Queues a repair that cannot succeed. That entry is what lists the version as unreadable in its new set."""
+        """Queues a repair that cannot succeed. That entry is what lists the version as unreadable in its new set.
+
+        Like any repair entry, it is synced shortly after the reply. A read or a scrub queues a lost one again.
+        """
         assert new.record is not None
         ops = (drive_ops.EnqueueRepair(new.key, new.record.epoch, tuple(new.view.occupied)),)
         replies = await run_ops_on_slots(
