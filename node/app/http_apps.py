@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from node.migration.admin import MigrationAdmin
 
 CONSOLE_LOAD_S = 30.0  # delay before the console is loaded without a request
+_START_WAIT_S, _START_POLL_S = 5.0, 0.05  # a command waits 10 s for its response
 
 
 def build_s3_app(
@@ -76,7 +77,14 @@ class HttpApps:
         )
         self._minio_admin = LazyConsole(self._build_minio_admin, core.cpu)
         self.s3 = build_s3_app(core, node.require_engine, iam, self._minio_admin, node.health)
-        self.console = LazyConsole(self.build_console, core.cpu)
+        self.console = LazyConsole(self.build_console, core.cpu, self._wait_while_starting)
+
+    async def _wait_while_starting(self) -> None:
+        """A starting node logs commands for its damaged drives before it can authenticate them."""
+        node, clock = self._node, self._node.core.clock
+        until = clock.monotonic() + _START_WAIT_S
+        while not (node.engine or node.formation.bootstrap.blockers) and clock.monotonic() < until:
+            await clock.sleep(_START_POLL_S)
 
     async def preload_after_delay(self) -> None:
         await self._node.core.clock.sleep(CONSOLE_LOAD_S)

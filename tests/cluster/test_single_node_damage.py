@@ -45,6 +45,14 @@ def find_errors(node: Holdfast, bodies: dict[str, bytes]) -> dict[str, str]:
     return errors
 
 
+def start_damaged(node: Holdfast, remedy: str) -> None:
+    """On a busy machine, the rest of the start can take longer than a command waits for it."""
+    starts = node.log().count("node serving")
+    node.launch()
+    until("the remedy", lambda: remedy in node.log())
+    until("the start", lambda: node.log().count("node serving") > starts)
+
+
 def find_file(drive: Path, body: bytes) -> Path:
     (name,) = (name for name, data in read_files(drive).items() if body[:64] in data)
     return drive / name
@@ -68,9 +76,8 @@ def test_damage_on_the_only_drive_stays_local(servers: Servers) -> None:
     name = json.loads(node.command("status", "--json"))["node"]
     node.stop()
     damage_file(min(node.path.glob("catalog/*.sst")), "short truncation", rng)
-    node.launch()
     remedy = f"holdfast drive salvage {node.path}"
-    until("the remedy", lambda: remedy in node.log())
+    start_damaged(node, remedy)
     for command in (
         ["status"],
         ["heal", "--scan"],
@@ -94,8 +101,7 @@ def test_the_second_half_of_a_mirror_is_not_given_up(servers: Servers) -> None:
     (first / "catalog/CURRENT").unlink()
     unmounted = second.rename(node.dir / "unmounted")
     second.mkdir()
-    node.launch()
-    until("the remedy", lambda: "holdfast drive rebuild" in node.log())
+    start_damaged(node, "holdfast drive rebuild")
     assert "only copy" in node.command("drive", "rebuild", f"{name}{first}", code=1)
     assert "only copy" in node.command("drive", "accept", f"{name}{second}", code=1)
     assert not (first / "retired").exists() and not (second / "format.json").exists()
@@ -185,8 +191,7 @@ def test_a_forced_rebuild_keeps_the_old_files_and_waits_for_a_source(servers: Se
     shards = [file.relative_to(first) for file in first.glob("shards/**/*") if file.is_file()]
     unmounted = second.rename(node.dir / "unmounted")
     second.mkdir()
-    node.launch()
-    until("the remedy", lambda: "holdfast drive rebuild" in node.log())
+    start_damaged(node, "holdfast drive rebuild")
     node.command("drive", "rebuild", f"{node.env['HOLDFAST_NODE']}{first}", "--force")
     assert shards and all((first / "retired" / file).exists() for file in shards)
 

@@ -9,6 +9,8 @@ from typing import Any
 import pytest
 
 from locks.messages import LockMode
+from node.app import storage_node
+from node.services.identity.service import derive_node_keks
 from tests.sim.branch import run_in_fork
 from tests.sim.client import Response
 from tests.sim.hangs import Call, Hang, intercept_calls
@@ -62,6 +64,24 @@ def test_console_responds_within_a_second_after_node_loss() -> None:
         assert late == []
 
     assert simulate(scenario, seed=1, console=True).anomalies == []
+
+
+def test_command_that_arrives_during_the_start_waits_for_it(monkeypatch) -> None:
+    async def derive_slowly(*arguments: Any) -> Any:
+        await asyncio.sleep(2)
+        return await derive_node_keks(*arguments)
+
+    async def scenario(world: SimulatedCluster) -> None:
+        await world.start()
+        world.power_off(HERE)
+        monkeypatch.setattr(storage_node, "derive_node_keks", derive_slowly)
+        world.power_on(HERE)
+        await asyncio.sleep(1.5)
+        assert world.boxes[HERE].node.engine is None
+        response = await world.client.request(HERE, "GET", "/admin/v1/cluster", port=CONSOLE_PORT)
+        assert response.status == 200
+
+    assert simulate(scenario, seed=1, nodes=1, drives=2, console=True).anomalies == []
 
 
 async def locks(world: SimulatedCluster, number: int) -> list[dict[str, Any]]:

@@ -7,7 +7,7 @@ request, because the disk that holds the program may fail before the first one a
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
 from node.runtime.interfaces import CpuExecutor
@@ -19,13 +19,20 @@ if TYPE_CHECKING:
 class LazyConsole:
     """An ASGI application that forwards to the real one, which `make` imports and builds in a thread."""
 
-    def __init__(self, make: Callable[[], ASGIApp], cpu: CpuExecutor) -> None:
-        self._make = make
+    def __init__(
+        self,
+        make: Callable[[], ASGIApp],
+        cpu: CpuExecutor,
+        wait_for_node: Callable[[], Awaitable[None]] | None = None,
+    ) -> None:
+        self._make, self._wait_for_node = make, wait_for_node
         self._cpu = cpu
         self._making: asyncio.Future[ASGIApp] | None = None
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         application = await self.load_app()
+        if self._wait_for_node is not None:
+            await self._wait_for_node()
         await application(scope, receive, send)
 
     async def load_app(self) -> ASGIApp:

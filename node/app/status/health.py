@@ -31,7 +31,7 @@ def build_health_snapshot(node: NodeStatusSource) -> ClusterSnapshot:
         not_ready = f"configuration mismatch with {peer}: {'; '.join(why)}"
     if engine is None:
         faults = node.certificate_monitor.faults.values() if node.certificate_monitor else ()
-        awaited = (*too_old, *faults, *node.formation.bootstrap.waiting_for)
+        awaited = (*too_old, *faults, *node.formation.bootstrap.blockers)
         not_ready = f"waiting for the cluster: {awaited[0]}" if awaited else "starting"
         return ClusterSnapshot(me=me, nodes=names, alive=alive, sets=(), not_ready_reason=not_ready)
     if me not in members:

@@ -139,6 +139,11 @@ class ClusterBootstrap:
         self.finder.probes = probes
 
     @property
+    def blockers(self) -> tuple[str, ...]:
+        """Why the cluster is not known yet. Afterwards, `waiting_for` lists only excluded drives."""
+        return () if self.cluster else self.waiting_for
+
+    @property
     def local_drive_count(self) -> int:
         return len(self._local_drives)
 

@@ -23,6 +23,7 @@ async def test_every_api_responds_with_503_before_bootstrap(tmp_path: Path) -> N
         "HOLDFAST_WORKERS": "1",
     }
     node = Node(load_settings({}, environment))  # never started, so it opens no port and no drive
+    node.formation.bootstrap.waiting_for = ("node2 does not respond",)
 
     async def send(
         app: App, method: str, path: str, body: bytes = b"", kind: str = "", **signing: str
@@ -56,6 +57,7 @@ async def test_every_api_responds_with_503_before_bootstrap(tmp_path: Path) -> N
         for name, response in responses.items():
             assert response.status_code == 503, (name, response.text)
             assert "ServiceUnavailable" in response.text, name
+        assert "node2 does not respond" in responses["admin"].text
         assert "<ErrorResponse" in responses["IAM"].text
         assert (await send(node.apps.s3, "GET", "/health/ready")).status_code == 503
         assert (await send(node.apps.s3, "GET", "/health/live")).status_code == 200
