@@ -2,7 +2,8 @@
 
 The steps are those of node.services.repair.relocate (decision 0013), and use the same drive operations:
 
-    copy      fence the source on a majority; read k shards; lock; check the target on a read quorum; commit
+    copy      fence the source on a majority, which returns small shards; read the others; lock; check the target on
+              a read quorum; commit
     delete    verify all n new shards; commit tombstones in the source
 
 A key stays in the page only while every drive that responds holds the same committed version of it, or none, so no
@@ -44,6 +45,7 @@ class _AgreedKey(msgspec.Struct, gc=False):
 
     record: Record | None
     highest: bytes
+    shards: dict[int, drive_ops.Shard] = {}  # by slot, where the replies had them
 
 
 class PageMover:
@@ -87,17 +89,14 @@ class PageMover:
         responses = await self._ask(view, slots, ops)
         agreed = {}
         for op, *replies in zip(ops, *responses.values(), strict=True):
-            states = [reply for reply in replies if type(reply) is drive_ops.KeyState]
-            if len(states) < needed:
-                continue
-            entries, highest = states[0].entries, max([state.highest for state in states])
-            if highest >= view.horizon or any(state.entries != entries for state in states):
-                continue
-            if not entries:
-                agreed[op.key] = _AgreedKey(None, highest)
-            elif len(entries) == 1 and entries[0].decided:
-                with suppress(records.RecordError):
-                    agreed[op.key] = _AgreedKey(records.decode(entries[0].record), highest)
+            states = {
+                slot: reply
+                for slot, reply in zip(responses, replies, strict=True)
+                if type(reply) is drive_ops.KeyState
+            }
+            one = _find_agreement(states) if len(states) >= needed else None
+            if one is not None and one.highest < view.horizon:
+                agreed[op.key] = one
         return agreed
 
     # ---- copying ----
@@ -106,16 +105,15 @@ class PageMover:
     ) -> dict[bytes, int]:
         """Returns the bytes copied for each catalog key that `target` now has a record of."""
         horizon = ep.first_epoch_of_revision(source.revision)
-        fences = [drive_ops.Fence(key, horizon) for key in placed_by]
+        fences = [drive_ops.Fence(key, horizon, embedded=True) for key in placed_by]
         majority = source.n // 2 + 1
-        frozen = await self._find_agreed(
-            source, self._choose_slots(source, majority), fences, majority
-        )
+        slots = self._choose_slots(source, max(majority, source.geometry.k))
+        frozen = await self._find_agreed(source, slots, fences, majority)
         small = {key: r for key, one in frozen.items() if (r := one.record) and _is_small(r)}
         copied: dict[bytes, int] = {}
         for batch in _split_by_size(small, _BATCH_BYTES * target.geometry.k // target.n):
             with suppress(HoldfastError):  # a single move retries, and reports the error
-                data = await self._read_data(source, batch)
+                data = await self._read_data(source, batch, frozen)
                 writes = {}
                 for number, key in enumerate(data):
                     if not number % _KEYS_PER_YIELD:
@@ -128,22 +126,26 @@ class PageMover:
         return copied
 
     async def _read_data(
-        self, source: SetView, versions: Mapping[bytes, Record]
+        self, source: SetView, versions: Mapping[bytes, Record], frozen: Mapping[bytes, _AgreedKey]
     ) -> dict[bytes, bytes]:
         """Returns the data of the versions whose nearest k shards are intact and match the digest."""
         found = {key: b"" for key, record in versions.items() if not record.size}
-        reads = [drive_ops.Read(key, True) for key in versions if key not in found]
-        responses = await self._ask(source, self._choose_slots(source, source.geometry.k), reads)
-        for read, *replies in zip(reads, *responses.values(), strict=True):
-            record = versions[read.key]
+        shards = {key: frozen[key].shards for key in versions if key not in found}
+        if reads := [drive_ops.Read(key, True) for key in shards if not shards[key]]:
+            slots = self._choose_slots(source, source.geometry.k)
+            responses = await self._ask(source, slots, reads)
+            for read, *replies in zip(reads, *responses.values(), strict=True):
+                shards[read.key] = {
+                    slot: entry.shard
+                    for slot, reply in zip(responses, replies, strict=True)
+                    if type(reply) is drive_ops.KeyState
+                    for entry in reply.entries
+                    if entry.epoch == versions[read.key].epoch
+                }
+        for key, by_slot in shards.items():
+            record = versions[key]
             part, shard_at = record.parts[0], source.shards[record.rotation % source.n]
-            frames = {
-                shard_at[slot]: entry.shard
-                for slot, reply in zip(responses, replies, strict=True)
-                if type(reply) is drive_ops.KeyState
-                for entry in reply.entries
-                if entry.epoch == record.epoch
-            }
+            frames = {shard_at[slot]: shard for slot, shard in by_slot.items()}
             good = verify_frames(frames, data_id=part.data_id, block=0)
             if len(good) < record.k:
                 continue
@@ -151,7 +153,7 @@ class PageMover:
             # The ETag of encrypted data is not the digest of its ciphertext.
             has_digest = part.etag and SEALS not in record.system
             if not has_digest or hashlib.md5(data, usedforsecurity=False).hexdigest() == part.etag:
-                found[read.key] = data
+                found[key] = data
         return found
 
     async def _plan_copy(
@@ -208,12 +210,13 @@ class PageMover:
     ) -> set[bytes]:
         """Deletes from `source` the versions that are intact on every drive of `target`. Returns their keys."""
         complete = await self._find_complete_copies(target, sorted(keys))
-        slots = self._choose_slots(source, source.read_quorum)
+        # One drive suffices: a version that both sets have was copied after the fence, so it is the source's last.
         reads = [drive_ops.Read(key) for key in complete]
+        previous = await self._find_agreed(source, self._choose_slots(source, 1), reads, 1)
         make = tombstone_factory(int(self._clock.now() * 1e9), MOVED_GENERATION)
-        previous = await self._find_agreed(source, slots, reads, source.read_quorum)
+        fence = ep.first_epoch_of_revision(source.revision)  # which that drive may lack
         writes = {
-            key: PlannedWrite(records.split_catalog_key(key), make, one.highest)
+            key: PlannedWrite(records.split_catalog_key(key), make, max(one.highest, fence))
             for key, one in previous.items()
             if is_object_or_delete_marker(one.record)
             and sort_key_of(one.record) == sort_key_of(complete[key])
@@ -241,6 +244,24 @@ class PageMover:
             end = min((page.keys[-1] for page in pages if page.more), default=keys[-1])
             keys = [key for key in keys if key > end]
         return complete
+
+
+def _find_agreement(states: Mapping[int, drive_ops.KeyState]) -> _AgreedKey | None:
+    """Returns None unless all slots hold the same committed version and no other, or none at all."""
+    highest = max([state.highest for state in states.values()])
+    if not any(state.entries for state in states.values()):
+        return _AgreedKey(None, highest)
+    entries = {slot: s.entries[0] for slot, s in states.items() if len(s.entries) == 1}
+    versions = {(e.record, e.decided, e.bare) for e in entries.values()}
+    if len(entries) < len(states) or len(versions) > 1:
+        return None
+    ((encoded, is_decided, _),) = versions
+    try:
+        record = records.decode(encoded)
+    except records.RecordError:
+        return None
+    shards = {slot: entry.shard for slot, entry in entries.items() if entry.shard}
+    return _AgreedKey(record, highest, shards) if is_decided else None
 
 
 def _select_intact_versions(

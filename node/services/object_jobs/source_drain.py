@@ -33,7 +33,7 @@ from node.services.object_jobs.key_mover import DeleteRequest, MisplacedKey, Mov
 # With a stored layout, listings scan previous sets first and need no grace. This covers commit notifications.
 DELETE_DELAY_S = 0.25
 RESCAN_S = 60.0  # after a scan that found nothing, while earlier requests may still add keys
-DELETE_RANGE_KEYS = 256
+DELETE_RANGE_KEYS = REDUNDANCY_SCAN_PAGE
 CURSOR_DEADLINE_S = 10.0
 CURSOR_PREFIX = "rebalance/set-"
 MAX_PENDING_BYTES = 16 * GIB

@@ -52,14 +52,16 @@ class KeyOps:
 
     # ---- reading ---------------------------------------------------------------------------------
     def read(self, op: drive_ops.Read) -> OpResult:
-        catalog, key = self._catalog, op.key
-        register = catalog.load_key_state(key)
-        if catalog.rebuilding and not register.entries:
+        register = self._catalog.load_key_state(op.key)
+        if self._catalog.rebuilding and not register.entries:
             raise _rebuilding_error()
-        entries = []
+        return self._report_state(op.key, register, op.inline)
+
+    def _report_state(self, key: bytes, register: KeyRegister, inline: bool) -> OpResult:
+        catalog, entries = self._catalog, []
         for entry in register.entries:
             row = entry.payload
-            shard = catalog.read_inline_shard(key, entry) if op.inline else b""
+            shard = catalog.read_inline_shard(key, entry) if inline else b""
             bare = row.shard == row_format.SHARD_LOST or (
                 bool(catalog.segments.missing) and catalog.is_in_missing_segment(row.shard)
             )
@@ -85,7 +87,10 @@ class KeyOps:
         if fenced is not register:
             catalog.store_key_state(op.key, fenced)
             catalog.mark_unsynced(row_format.REGISTER + op.key)
-        return self.read(drive_ops.Read(op.key))
+        inline = op.embedded and all(
+            row_format.is_embedded(e.payload.shard) for e in fenced.entries
+        )
+        return self._report_state(op.key, fenced, inline)
 
     def _load_state_or_raise(self, key: bytes) -> KeyRegister:
         """Returns a key's register. Raises REBUILDING if a replacement drive has not recovered it.

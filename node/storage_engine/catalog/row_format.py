@@ -325,6 +325,10 @@ def encode_inline_shard_field(shard: bytes | memoryview) -> bytes:
     return SHARD_APART if len(shard) > DRIVE_EMBEDDED_SHARD_BYTES else _EMBEDDED + shard
 
 
+def is_embedded(field: bytes) -> bool:
+    return field[:1] == _EMBEDDED
+
+
 def decode_inline_shard_field(field: bytes) -> bytes:
     """Returns the shard embedded in an entry's shard field, or no bytes if it is stored elsewhere or not at all."""
     return field[1:] if field[:1] == _EMBEDDED else b""

@@ -22,13 +22,17 @@ async def put_small_keys(world: InProcessCluster, count: int) -> dict[str, bytes
     return data
 
 
-async def move_range(world: InProcessCluster) -> None:
+async def move_range(world: InProcessCluster, deleter: int = 1) -> None:
     """Copies the bucket's keys out of the first set and deletes them there. It must run in node 1."""
-    run_range = world.node(1).engine.scheduler.executor.handlers["rebalance"]
+    copy, delete = (
+        world.node(number).engine.scheduler.executor.handlers["rebalance"]
+        for number in (1, deleter)
+    )
     request = key_mover.MoveRequest(world.revision, 0, 0.0, b"bucket", None, 500)
-    moved = key_mover.decode_move_result(await run_range(key_mover.encode(request))).moved
+    moved = key_mover.decode_move_result(await copy(key_mover.encode(request))).moved
     await asyncio.sleep(0.1)
-    await run_range(key_mover.encode(key_mover.DeleteRequest(world.revision, 0, moved)))
+    deletion = key_mover.encode(key_mover.DeleteRequest(world.revision, 0, moved))
+    await world.spawn(world.node(deleter).process, delete(deletion))
 
 
 def list_intact_shards(world: MixedPools, pool: int, key: str) -> list[tuple[MemoryDisk, bytes]]:

@@ -19,7 +19,7 @@ from tests.unit.services.object_jobs.rebalancing import live_keys, move
 CODES = ("2+1", "2+2")
 
 
-def count_messages(keys: int, size: int) -> int:
+def count_messages(keys: int, size: int, deleter: int = 1) -> int:
     counts = []
 
     async def scenario(world: MixedPools) -> None:
@@ -30,7 +30,7 @@ def count_messages(keys: int, size: int) -> int:
         await asyncio.sleep(1)
         world.set_weights(0, 1)
         with count_work(world) as work:
-            await world.spawn(world.node(1).process, move_range(world))
+            await world.spawn(world.node(1).process, move_range(world, deleter))
         counts.append(work.messages)
         assert not live_keys(world, 0)
         assert {key: await world.get(key) for key in data} == data
@@ -42,7 +42,33 @@ def count_messages(keys: int, size: int) -> int:
 def test_messages_grow_with_pages_and_bytes_but_not_with_keys() -> None:
     few = count_messages(3, 1000)
     assert count_messages(30, 1000) == few
-    assert few < count_messages(30, 100_000) < 3 * few
+    assert few < count_messages(3, 10_000) < count_messages(30, 100_000) < 3 * few
+
+
+def test_a_page_is_deleted_through_a_drive_without_the_fence() -> None:
+    assert count_messages(3, 1000, deleter=3) == count_messages(30, 1000, deleter=3)
+
+
+@pytest.mark.parametrize("missed", ["put", "delete"])
+def test_a_page_is_deleted_through_a_drive_that_missed_a_write(missed: str) -> None:
+    async def scenario(world: MixedPools) -> None:
+        await world.bucket()
+        data = await put_small_keys(world, 3)
+        world.power_off(3)
+        await world.detect_failures()
+        await world.delete("k0")
+        del data["k0"]
+        if missed == "put":
+            data["k0"] = b"new"
+            await world.put("k0", b"new")
+        await world.power_on(3)
+        world.set_weights(0, 1)
+        await world.spawn(world.node(1).process, move_range(world, deleter=3))
+        assert {key: await world.get(key) for key in await world.keys()} == data
+        await move(world)
+        assert {key: await world.get(key) for key in await world.keys()} == data
+
+    simulate_with(MixedPools, scenario, codes=CODES)
 
 
 def test_client_wins_before_each_round_of_a_page(monkeypatch: pytest.MonkeyPatch) -> None:
