@@ -194,12 +194,13 @@ def measure_window(
 
 def measure_latency(objects: int, op: str) -> dict[str, float]:
     """Alternates between a changing and an unchanged cluster. Each figure is the median of the rounds."""
-    samples: dict[str, list[float]] = defaultdict(list, {"keys moved": [objects]})
+    samples: dict[str, list[float]] = defaultdict(list)
     with start_cluster() as changing, start_cluster() as unchanged:
         for cluster in (changing, unchanged):
             cluster.create_bucket(BUCKET)
             with cluster.fill() as filler:
                 filler.add_objects(BUCKET, map(name_key, range(objects)), size=OBJECT_BYTES)
+        before = read_layout(changing)
         prepare_move(changing)
         for number in range(LATENCY_ROUNDS):
             keys, prefix = (objects, "") if op == "get" else (NEW_KEYS, f"new{number}/")
@@ -211,6 +212,8 @@ def measure_latency(objects: int, op: str) -> dict[str, float]:
             samples["p99 / unchanged"].append(p99 / usual_p99)
             samples["rate / unchanged"].append(rate / usual_rate)
             if not (move := changing.call_admin("GET", "/admin/v1/pools").get("move")):
+                share = measure_moves(before.ranges, read_layout(changing).ranges).total() / POINTS
+                samples["keys moved"] = [objects * share]
                 break
             samples["keys moved"] = [move["moved"]]
     return {name: statistics.median(values) for name, values in samples.items()}

@@ -125,7 +125,7 @@ def print_pools(answer: dict[str, Any], console: Console) -> None:
             f"{100 * pool.get('share', 0):.0f} %",
             format_bytes(pool.get("free_bytes")),
             format_bytes(pool.get("total_bytes")),
-            f"{len(nodes)} x {pool.get('drives_per_node', '?')}",
+            str(pool.get("drives") or f"{len(nodes)} x {pool.get('drives_per_node', '?')}"),
             "" if pool.get("parity") is None else str(pool["parity"]),
             " ".join(nodes),
         )

@@ -44,10 +44,12 @@ def _describe_label(layout: DriveFormat, number: int) -> models.Pool:
     sets = (*layout.final_plan, *(each.with_share(0) for each in layout.sets))
     original = layout.pools[number].parity if number < len(layout.pools) else None
     is_starting = current_rebalance_phase(layout) == "starting"
+    counts = [len(layout.drives_of(node)) for node in nodes]
     return models.Pool(
         number=number + 1,
         nodes=nodes,
-        drives_per_node=max(len(layout.drives_of(node)) for node in nodes),
+        drives_per_node=max(counts),
+        drives=sum(counts) if len(set(counts)) > 1 else None,
         parity=min((s.parity for s in sets if drives.intersection(s.drives)), default=original),
         state=pools.find_pool_state(layout, number),
         share=pools.measure_share(

@@ -27,7 +27,9 @@ Weaker = Annotated[bool, typer.Option("--weaker", help="Accept a lower fault tol
 Lost = Annotated[
     bool,
     typer.Option(
-        "--lost", help="It has failed for good: give it up, and rebuild its data elsewhere."
+        "--lost",
+        help="It has failed for good: give it up, and rebuild its data elsewhere. "
+        "With --wait, exits with code 1 if that data fits nowhere.",
     ),
 ]
 Force = Annotated[

@@ -41,6 +41,9 @@ def run_change(api: AdminApi, route: str, body: Json, options: ChangeOptions) ->
         if not options.as_json:
             print_line("The change has ended.")
             print_summary(layout)
+        if body.get("lost") and (lost := ", ".join(layout["lost"])):
+            print_line(f"Redundancy is not restored: the data of {lost} fits nowhere.", err=True)
+            raise typer.Exit(1)
 
 
 def _plan_and_apply(client: AdminClient, path: str, body: Json, options: ChangeOptions) -> Json:

@@ -92,6 +92,13 @@ def test_wait_ignores_nodes_that_cannot_know_the_end(api: ScriptedApi) -> None:
     assert api.hosts[3:] == [FIRST, SECOND] * 3 + [SECOND]
 
 
+@pytest.mark.parametrize("lost", [(), ("node3",)])
+def test_wait_fails_if_lost_data_is_not_rebuilt(api: ScriptedApi, lost: tuple[str, ...]) -> None:
+    responses = make_layout(), make_plan(), make_plan(applied=True), make_layout(lost=lost)
+    done = api.run("node remove node3 --lost --yes --wait", *responses)
+    assert done.returncode == len(lost) == done.stderr.count("node3 fits nowhere")
+
+
 def test_wait_fails_if_no_node_responds(api: ScriptedApi, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(progress, "NODE_RESTART_TIMEOUT_S", 0)
     assert api.run("layout --wait", make_layout(SECOND), 0, 0).returncode == 1

@@ -130,12 +130,13 @@ ChangeName = Literal["", "starting", "moving"]
 class Pool(ApiModel):
     """The status of a pool of nodes. `number` starts at 1 and is None until the pool is added.
 
-    `share` is its fraction of the keys.
+    `share` is its fraction of the keys. If its nodes differ, `drives_per_node` is the most and `drives` the total.
     """
 
     number: int | None = None
     nodes: tuple[str, ...]
     drives_per_node: int
+    drives: int | None = None
     parity: int | None = None
     state: PoolState
     share: float = 0.0

@@ -72,7 +72,8 @@ class Layout(ApiModel):
     """The layout as the node `node` knows it.
 
     `pending` lists what is still to be done, and is empty when every change has ended. `problems` lists what is
-    missing for full redundancy. `progress` covers the whole change, and `move` its running step.
+    missing for full redundancy, and `lost` the lost nodes and drives whose data fits nowhere. `progress` covers the
+    whole change, and `move` its running step.
     """
 
     cluster_id: str
@@ -85,6 +86,7 @@ class Layout(ApiModel):
     rebuilds: tuple[DriveRebuild, ...] = ()
     progress: ChangeProgress | None = None
     move: RebalanceProgress | None = None
+    lost: tuple[str, ...] = ()
     problems: tuple[str, ...] = ()
     advice: tuple[str, ...] = ()
 

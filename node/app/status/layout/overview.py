@@ -78,6 +78,7 @@ class LayoutOverview:
                 for name, report in reports.items()
                 for run in report.list_runs("rebuild")
             ),
+            lost=notes.lost,
             problems=notes.problems,
             advice=(*notes.notes, *advice),
         )
