@@ -54,7 +54,10 @@ async def run_topology_sync_loop(
             usages = [drive.usage for drive in core.dispatcher.local_drives() if drive.usage]
             total_bytes = sum(usage.total_bytes for usage in usages)
             free_bytes = sum(usage.free_bytes for usage in usages)
-            core.membership.set_heartbeat_value(CAPACITY, total_bytes // GIB)
+            # 0 means unknown.
+            core.membership.set_heartbeat_value(
+                CAPACITY, total_bytes and max(total_bytes // GIB, 1)
+            )
             core.membership.set_heartbeat_value(FREE, free_bytes // GIB)
         await core.clock.sleep(align_delay_to_tick(core.clock.monotonic(), REVISION_INTERVAL_S))
 

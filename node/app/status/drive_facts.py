@@ -31,9 +31,11 @@ def derive_facts(
     for drive in drives:
         stored_bytes = drive.live_bytes or 0
         sharers = sharing[drive.location.file_system] or 1
-        # Deleted data is freed when space is needed, and must not make the drive look smaller.
-        free_bytes = drive.free_bytes + (drive.reclaimable_bytes or 0) * sharers
-        room_bytes = measure_room(replace(drive, free_bytes=free_bytes), sharers)
+        # Deleted data is freed when space is needed, and must not make the drive look smaller. While it is being
+        # freed, it may be reported as free too.
+        freed_bytes = drive.free_bytes + (drive.reclaimable_bytes or 0) * sharers
+        free_bytes = max(min(freed_bytes, drive.total_bytes - stored_bytes), drive.free_bytes)
+        room_bytes = measure_room(replace(drive, free_bytes=free_bytes, full=False), sharers)
         found[drive.drive_id] = DriveFacts(
             capacity_bytes=stored_bytes + room_bytes,
             stored_bytes=stored_bytes,

@@ -45,7 +45,8 @@ def print_summary(layout: Json) -> None:
 def format_progress(layout: Json) -> list[str]:
     lines = list(layout["pending"])
     if progress := layout["progress"]:
-        done = "" if progress["done"] is None else f"{progress['done']:.0%} done; "
+        # The final scans follow the last byte.
+        done = "" if progress["done"] is None else f"{min(progress['done'], 0.99):.0%} done; "
         size, share = format_bytes(progress["bytes_left"]), progress["share_left"]
         lines.append(f"{done}about {size} left to move, in {share:.0%} of the objects")
     if (move := layout["move"]) and move["problem"]:

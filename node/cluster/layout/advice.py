@@ -12,7 +12,7 @@ from node.base.config.sizes import format_size
 from node.base.errors import ClientError
 from node.cluster.drives.format_file import DriveFormat
 from node.cluster.drives.members import MemberState
-from node.cluster.layout import recovery
+from node.cluster.layout import changes, recovery
 from node.cluster.layout.assessment import (
     Assessment,
     Facts,
@@ -20,7 +20,7 @@ from node.cluster.layout.assessment import (
     measure_intended_spread,
     measure_slot_bytes,
 )
-from node.cluster.layout.planning import choose_for_code, plan_code
+from node.cluster.layout.planning import choose_for_code
 
 _AMPLE_DRIVES = 2  # beyond this many failures, capacity is worth more
 _WORTHWHILE_GAIN = 1.1
@@ -46,7 +46,10 @@ def suggest_code(layout: DriveFormat, facts: Facts) -> Assessment | None:
                 ):
                     best, best_rank = code, rank
     with suppress(ClientError):
-        if best and (planned := plan_code(layout, facts, best)).plan != layout.plan:
+        if (
+            best
+            and (planned := changes.set_code(layout, facts, best.k, best.m)).plan != layout.plan
+        ):
             return assess(planned, facts)
     return None
 
@@ -70,10 +73,10 @@ def list_missing_room(
         if not is_moving and not facts.keys().isdisjoint(erasure_set.drives):
             sizes = needed.setdefault(layout.drives_by_id[slot.drive].node, Counter())
             sizes[slot.drive] += measure_slot_bytes(erasure_set, facts)
-    return [_describe_missing(layout, node, sizes) for node, sizes in needed.items()]
+    return [_describe_missing(layout, facts, node, sizes) for node, sizes in needed.items()]
 
 
-def _describe_missing(layout: DriveFormat, node: str, sizes: Counter[str]) -> str:
+def _describe_missing(layout: DriveFormat, facts: Facts, node: str, sizes: Counter[str]) -> str:
     places = [f"on {node} (`holdfast drive add`)"] if node in layout.nodes else []
     if not places or measure_intended_spread(layout).read_nodes:
         places.append("on a new node (`holdfast node invite`)")
@@ -87,4 +90,8 @@ def _describe_missing(layout: DriveFormat, node: str, sizes: Counter[str]) -> st
     )
     if not is_shrinking and all(each.is_mirror for each in layout.sets_with_keys):
         otherwise = "; to go on without a mirror, remove it with --lost and run `holdfast layout set 1+0 --weaker`"
+    elif node not in layout.nodes and not all(
+        recovery.has_write_quorum(layout, facts, each) for each in layout.sets_with_keys
+    ):
+        otherwise += "; to write with fewer nodes, add a drive to any node and run `holdfast layout set K+M --weaker`"
     return f"rebuilding {names} needs {drives} {' or '.join(places)}{otherwise}"

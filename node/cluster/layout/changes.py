@@ -11,13 +11,20 @@ from collections.abc import Collection
 from msgspec.structs import replace
 
 from erasure.errors import GeometryError
-from erasure.geometry import Geometry
+from erasure.geometry import MAX_SET_DRIVES, Geometry
+from node.base.config.sizes import format_size
 from node.base.errors import ClientError
 from node.cluster.drives.format_file import DriveFormat
 from node.cluster.drives.layout_edits import drop_departed_members, put_node, set_drive_states
 from node.cluster.drives.members import MemberState
 from node.cluster.layout import move_steps, planning, recovery
-from node.cluster.layout.assessment import Facts, assess, format_code, is_slot_complete
+from node.cluster.layout.assessment import (
+    Facts,
+    assess,
+    format_code,
+    is_slot_complete,
+    measure_slot_bytes,
+)
 
 
 def use_new_drives(layout: DriveFormat, facts: Facts, failed: Collection[str] = ()) -> DriveFormat:
@@ -94,6 +101,10 @@ def cancel(layout: DriveFormat, facts: Facts) -> DriveFormat:
 
 
 def _require_code(k: int, m: int) -> Geometry:
+    if k < 1 or k + m > MAX_SET_DRIVES:
+        raise ClientError(
+            f"{k}+{m} is not a valid code: it needs a data shard, and at most {MAX_SET_DRIVES} shards in all"
+        )
     if m == 0 and k > 1:
         raise ClientError(f"{k}+0 would lose every object with any one drive: use a parity")
     try:
@@ -146,14 +157,16 @@ def _evacuate(layout: DriveFormat, facts: Facts, ids: set[str]) -> DriveFormat:
 
 
 def _require_write_quorums(layout: DriveFormat, facts: Facts) -> DriveFormat:
-    for each in layout.sets_with_keys if layout.plan else ():
-        if not recovery.has_write_quorum(layout, facts, each):
-            remedy = "first add the drive that `holdfast status` asks for"
-            for drive in sorted(
-                set(each.drives) - facts.keys() - recovery.list_lost_drives(layout)
-            ):
-                remedy = f"bring back {layout.drives_by_id[drive]}, or remove it with --lost"
-            raise ClientError(
-                f"objects cannot leave an erasure set that accepts no writes: {remedy}"
-            )
-    return layout
+    stuck = [s for s in layout.sets_with_keys if not recovery.has_write_quorum(layout, facts, s)]
+    if not (layout.plan and stuck):
+        return layout
+    used = {drive for each in stuck for drive in each.drives}
+    if offline := used - facts.keys() - recovery.list_lost_drives(layout):
+        remedy = f"bring back {layout.drives_by_id[min(offline)]}, or remove it with --lost"
+    else:  # a readable set lacks only one drive for a write quorum
+        needed_bytes = sum(measure_slot_bytes(each, facts) for each in stuck) / recovery.MAX_FILL
+        remedy = (
+            f"add a drive with room for {format_size(int(needed_bytes))} to any node (`holdfast drive add`), "
+            "and then run `holdfast layout set K+M --weaker`. You can remove that drive again afterwards"
+        )
+    raise ClientError(f"objects cannot leave an erasure set that accepts no writes: {remedy}")

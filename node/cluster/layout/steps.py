@@ -125,7 +125,8 @@ def _describe_obstacle(
         if drive.id in lost:
             return f"{drive} is lost: add a drive, or choose a code that fits (`holdfast layout set K+M`)"
         if drive.id not in facts:
-            return f"{drive} is not online: bring it back, remove it with --lost, or run `holdfast layout cancel`"
+            cancel = "; `holdfast layout cancel` reverses the change" if layout.undo_plan else ""
+            return f"{drive} is not online yet: if it has failed, remove it with --lost{cancel}"
     if not has_write_quorum(layout, facts, source):
         return f"erasure set {source.index} accepts no writes, so its objects cannot leave: see `holdfast status`"
     return ""

@@ -14,7 +14,7 @@ from node.app.status.interfaces import NodeStatusSource
 from node.app.status.job_progress import describe_rebuild
 from node.app.status.layout.advisor import LayoutAdvisor
 from node.app.status.layout.changer import require_layout
-from node.app.status.layout.progress import describe_progress, measure_progress
+from node.app.status.layout.progress import describe_progress, list_space_problems, measure_progress
 from node.app.status.layout.summary import summarize
 from node.app.status.nodes import describe_drives
 from node.app.status.pools import describe_rebalance_progress
@@ -79,7 +79,7 @@ class LayoutOverview:
                 for run in report.list_runs("rebuild")
             ),
             lost=notes.lost,
-            problems=notes.problems,
+            problems=(*notes.problems, *list_space_problems(layout, reports)),
             advice=(*notes.notes, *advice),
         )
 

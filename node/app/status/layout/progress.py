@@ -143,6 +143,21 @@ def _list_starting_spares(layout: DriveFormat, reports: Mapping[str, NodeReport]
             yield f"{drive} is starting"
 
 
+def list_space_problems(layout: DriveFormat, reports: Mapping[str, NodeReport]) -> Iterator[str]:
+    """A write that a full drive refuses is acknowledged with fewer shards than the layout's tolerance assumes."""
+    full = {drive.drive_id for report in reports.values() for drive in report.drives if drive.full}
+    blocking = {
+        drive
+        for each in layout.sets_with_keys
+        for report in reports.values()
+        if report.fewest_shards.get(each.index, each.geometry.n) < each.geometry.n
+        for drive in full.intersection(each.drives)
+    }
+    if blocking:
+        names = name_drives(layout, blocking)
+        yield f"some objects tolerate fewer failures until there is space on {names}: see `holdfast status`"
+
+
 def list_closing_drives(layout: DriveFormat, reports: Mapping[str, NodeReport]) -> Iterator[str]:
     """A report from before the removal still lists the drive as online."""
     for node in filter(reports.__contains__, layout.nodes):
@@ -172,8 +187,8 @@ def _list_rebuilding_drives(
 def _list_coming_recoveries(
     layout: DriveFormat, watch: DriveWatch, reports: Mapping[str, NodeReport], outlook: Outlook
 ) -> Iterator[str]:
-    delays_s = {}
-    for drive in layout.drives:
+    delays_s, holders = {}, {drive for each in layout.sets_with_keys for drive in each.drives}
+    for drive in (each for each in layout.drives if each.id in holders):
         is_coming = drive.id in outlook.recoverable and drive.state is not MemberState.LOST
         if is_coming and (delay_s := watch.seconds_until_recovery(drive.id)):
             member = ("drive", str(drive)) if drive.node in reports else ("node", drive.node)

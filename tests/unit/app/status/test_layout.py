@@ -17,7 +17,11 @@ from node.api.admin import models
 from node.app.status.drive_facts import derive_facts
 from node.app.status.layout import names, plans, suggestions
 from node.app.status.layout.advisor import CachedResult, LayoutAdvisor
-from node.app.status.layout.progress import list_closing_drives, measure_progress
+from node.app.status.layout.progress import (
+    list_closing_drives,
+    list_space_problems,
+    measure_progress,
+)
 from node.app.status.layout.summary import summarize
 from node.app.status.reports import DriveReport, NodeReport, SlotReport
 from node.base.config.volumes import Volume
@@ -127,6 +131,22 @@ def test_only_the_used_folders_divide_a_file_system() -> None:
     sizes = plan.before.capacity_bytes, plan.after.capacity_bytes
     assert sizes == pytest.approx((TB / 2, TB / 2), rel=0.05) and len(plan.warnings) == 1
     assert not suggestions.suggest_spreading(LAYOUT, drives)
+
+
+def test_capacity_stays_while_a_full_drive_frees_deleted_data() -> None:
+    full = replace(
+        DRIVES[0], free_bytes=0, live_bytes=TB // 4, reclaimable_bytes=TB * 3 // 4, full=True
+    )
+    for freed in (0, TB // 2):
+        facts = derive_facts([replace(full, free_bytes=freed)])
+        assert facts[A].capacity_bytes == FACTS[A].capacity_bytes
+
+
+@pytest.mark.parametrize(("full", "shards"), [(True, 1), (True, 2), (False, 1)])
+def test_shards_that_a_full_drive_refused_are_a_problem(full, shards) -> None:
+    own = SimpleNamespace(drives=[report(A, full=full)], fewest_shards={0: shards})
+    problems = list(list_space_problems(LAYOUT, {"a:1": own}))
+    assert ["space on a:1/d" in each for each in problems] == [True] * (full and shards == 1)
 
 
 def test_progress_covers_all_steps() -> None:

@@ -114,3 +114,23 @@ def test_a_survivor_without_room_for_two_copies_borrows_a_drive(borrowed_tb):
     hardware.change(changes.set_code, 1, 0)
     hardware.change(changes.remove_drive, borrowed)
     assert [drive.path for drive in hardware.layout.drives] == ["/d1"]
+
+
+@pytest.mark.parametrize(("nodes", "drives"), [(1, 4), (4, 1), (4, 2)])
+def test_half_of_a_set_accepts_writes_again_with_a_borrowed_drive(nodes, drives):
+    hardware = Hardware(nodes, drives, nodes * drives // 2)
+    if nodes > 1:
+        hardware.change(changes.remove_nodes, "n3:1", "n4:1", lost=True)
+        assert "add a drive to any node" in hardware.plan(advice.list_missing_room)[0]
+    for name in ("n1:1/d3", "n1:1/d4") if nodes == 1 else ():
+        hardware.change(changes.remove_drive, hardware.id_of(name), lost=True)
+    assert hardware.plan(advice.suggest_code) is None
+    with pytest.raises(ClientError, match=r"add a drive with room for .* to any node"):
+        hardware.plan(changes.set_code, 1, 1)
+
+    borrowed = hardware.add("n1:1", 0.6)
+    hardware.change(changes.use_new_drives)
+    hardware.change(changes.set_code, 1, 1)
+    hardware.change(changes.remove_drive, borrowed)
+    assert len(hardware.layout.drives) == nodes * drives // 2
+    assert hardware.try_all_failures()[1] == 1
