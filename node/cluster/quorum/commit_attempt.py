@@ -60,7 +60,7 @@ class CommitAttempt:
         self.yes: set[int] = set()
         self.accepted = False
         self.is_found_aborted = False  # a lookup showed that more than n - W drives would refuse it
-        self.is_unanimous = True  # every response so far was a lock grant and all yes
+        self.is_unanimous = True  # every member so far has granted the lock and voted yes
         self.has_met_seal = False
         self.no: set[int] = set()
         self.gone: set[int] = set()  # refused because of the bucket generation
@@ -304,7 +304,8 @@ class CommitAttempt:
                         self.skipped.append(member)
                     else:
                         self._send_to_member(member, slots, b"", self._regardless_until)
-            self.count_votes(slots, response.replies)
+            if slots:  # a lock server need not be a member of the set
+                self.count_votes(slots, response.replies)
         if self._round is not None:
             for node, raw in self._locks:
                 self._round.on_reply(node, decode_lock(raw))  # type: ignore[arg-type]

@@ -47,7 +47,7 @@ from node.services.repair.key_repair import KeyRepairer
 from node.services.repair.relocate import KeyRelocator
 
 PAGE_KEYS = 128
-BUSY_PAGE_KEYS = 32  # a client's request waits behind a whole page on each drive
+BUSY_PAGE_KEYS = 16  # a client's request waits behind a whole page on each drive
 MOVE_CONCURRENCY = 4  # keys per range
 MAX_MOVE_RANGES = 2  # per process, however many sets are rebalancing: each key holds stripe buffers
 
