@@ -49,7 +49,7 @@ class Read(msgspec.Struct, array_like=True, frozen=True, tag=1):
     inline: bool = False
 
 
-class Fence(msgspec.Struct, array_like=True, frozen=True, tag=2, omit_defaults=True):
+class Fence(msgspec.Struct, array_like=True, frozen=True, tag=2):
     """Makes the drive refuse writes to a key based on an older epoch. Synced. Returns KeyState.
 
     It has no shards, except with `embedded` those that are stored in the key's row. 0.2.0 ignores that field.
