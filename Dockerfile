@@ -30,9 +30,10 @@ LABEL org.opencontainers.image.title="Holdfast" org.opencontainers.image.license
 RUN python -m compileall -q -x '/(tests?|lib2to3|site-packages)/' \
     "$(python -c 'import sysconfig; print(sysconfig.get_path("stdlib"))')"
 COPY --from=build /opt/holdfast /opt/holdfast
-# Compose files for MinIO use curl and these names in health checks and commands. `mc cp` needs the media types.
+# Compose files for MinIO use curl and these names in health checks and commands. `mc cp` needs the media types, and
+# a takeover of MinIO's drives their hash function.
 RUN apt-get update \
- && apt-get install --yes --no-install-recommends curl media-types \
+ && apt-get install --yes --no-install-recommends curl media-types libhighwayhash0 \
  && rm -rf /var/lib/apt/lists/*
 COPY deploy/image /usr/bin
 RUN ln -s minio /usr/bin/docker-entrypoint.sh && mkdir -p /opt/bin && ln -s /usr/bin/minio /opt/bin/minio

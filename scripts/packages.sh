@@ -63,6 +63,7 @@ Version: $version
 Architecture: $architecture
 Maintainer: Holdfast maintainers
 Depends: python3 (>= 3.$minor), python3 (<< 3.$((minor + 1))), passwd
+Recommends: libhighwayhash0
 Section: net
 Priority: optional
 Description: S3-compatible, erasure-coded storage cluster
@@ -83,6 +84,7 @@ Release: 1
 Summary: S3-compatible, erasure-coded storage cluster
 License: Apache-2.0
 Requires: python(abi) = 3.$minor, shadow-utils
+Recommends: highwayhash
 AutoReqProv: no
 %description
 S3-compatible, erasure-coded storage cluster.

@@ -35,7 +35,7 @@ if ! cmp -s scripts/test-engine-setup.sh "$engine/installed-by"; then
   # shellcheck disable=SC2016
   mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Codename: bookworm' 'Origin: Debian' | sed -n 1p)
   timeout 1200 unshare --mount debootstrap --variant=minbase \
-    --include=python3,python3-venv,ca-certificates,gcc,libc6-dev,curl,media-types \
+    --include=python3,python3-venv,ca-certificates,gcc,libc6-dev,curl,media-types,libhighwayhash0 \
     bookworm python "$mirror" >debootstrap.log || { tail debootstrap.log >&2 && exit 1; }
   : >python/etc/apt/sources.list
   rm -rf python/var/cache/apt/archives/*.deb python/var/lib/apt/lists/*

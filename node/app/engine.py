@@ -30,6 +30,7 @@ from node.app.job_runner import JobRunner, PeriodicJob
 from node.app.siblings import Siblings
 from node.base.config.feature_levels import SCALE
 from node.base.limits import UNLOCK_FLUSH_S
+from node.cluster.drives.monitored_drive import DriveState
 from node.cluster.drives.startup_classification import DriveClassification
 from node.cluster.quorum.cluster import SetMember
 from node.cluster.quorum.fan_out import FanOut
@@ -38,6 +39,7 @@ from node.cluster.rpc.server import CallContext, Handler
 from node.cluster.state.heartbeat_fields import nodes_below_feature_level
 from node.cluster.state.lock_server import LOCKS_RECOVERING
 from node.cluster.state.topology import Topology
+from node.migration.minio_drives.drives import MinioDrives
 from node.migration.service import MigrationService
 from node.runtime.observe.log import get_logger
 from node.services.events.event_listeners import EventListeners
@@ -104,10 +106,20 @@ class NodeEngine:
             objects,
             path.documents,
             endpoints,
+            MinioDrives(
+                core.settings.local_drive_paths,
+                self._list_hung_drives,
+                core.machine.files,
+                core.clock,
+            ),
             lambda name, deadline: self.identity.directory_writer.create_master_key(
                 name, deadline=deadline
             ),
         )
+
+    def _list_hung_drives(self) -> list[str]:
+        drives = self._core.dispatcher.local_drives()
+        return [drive.path for drive in drives if drive.state is DriveState.HUNG]
 
     def _build_identity_service(
         self, siblings: Siblings, keks: KeyEncryptionKeys

@@ -15,7 +15,7 @@ from node.api.iam.api import IamApi
 from node.api.iam.local_client import LocalIamClient
 from node.api.minio.dispatch import MinioAdminDispatcher
 from node.api.s3.app import S3App, SharedPortApi, create_app
-from node.app.core import ProcessCore
+from node.app.core import NodeNotReady, ProcessCore
 from node.app.engine import NodeEngine
 from node.app.machine import App
 from node.app.status.exchange import StatusExchange
@@ -61,7 +61,7 @@ class HttpApps:
 
     def __init__(self, node: NodeStatusSource, exchange: StatusExchange) -> None:
         self._node, self._exchange, core = node, exchange, node.core
-        self._get_identity = lambda: node.require_engine().identity
+        self._get_identity = lambda: self._require_engine().identity
         self._issuers = IdTokenVerifier(core.machine.http.get, core.guard, core.clock)
         iam = IamApi(
             self._get_identity,
@@ -76,8 +76,13 @@ class HttpApps:
             log=get_logger("holdfast.query"),
         )
         self._minio_admin = LazyConsole(self._build_minio_admin, core.cpu)
-        self.s3 = build_s3_app(core, node.require_engine, iam, self._minio_admin, node.health)
+        self.s3 = build_s3_app(core, self._require_engine, iam, self._minio_admin, node.health)
         self.console = LazyConsole(self.build_console, core.cpu, self._wait_while_starting)
+
+    def _require_engine(self, *, explain: bool = False) -> NodeEngine:
+        if reason := self._node.takeover.not_ready_reason:
+            raise NodeNotReady(f"the node is {reason if explain else 'starting'}")
+        return self._node.require_engine(explain=explain)
 
     async def _wait_while_starting(self) -> None:
         """A starting node logs commands for its damaged drives before it can authenticate them."""
@@ -106,7 +111,7 @@ class HttpApps:
         )
         return create_console(
             lambda: node.require_engine().migration.store,
-            lambda: node.require_engine(explain=True).identity,
+            lambda: self._require_engine(explain=True).identity,
             self.s3.local_client,
             self._build_iam_client(login_flow),
             lambda: node.require_engine().data_path.documents,

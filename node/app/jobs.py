@@ -155,7 +155,11 @@ def build_main_process_jobs(
             "replication", replication.run_once, once_serving(replication.should_poll_now)
         ),
         make_periodic_job("resync", maintenance.resync.run_once, once_serving()),
-        make_periodic_job("migration", maintenance.migration.run_once, has_settings),
+        make_periodic_job(
+            "migration",
+            maintenance.migration.run_once,
+            lambda: has_settings() and not node.takeover.not_ready_reason,
+        ),
         PeriodicJob("principal-ids", backfill.run_once, once_serving(backfill.is_due)),
         *_build_per_process_jobs(engine),
     )

@@ -130,7 +130,9 @@ class Maintenance:
             cluster, objects, engine.resync_scans, lister, self.replication, job("resync"), log
         )
         self.replication_backlog = ReplicationBacklogCounter(documents, lister)
-        self.migration = engine.migration.build_worker(sender.copy_version_to, job("migration"))
+        self.migration = engine.migration.build_worker(
+            sender.copy_version_to, job("migration"), core.settings.drive_reserve
+        )
 
         vault, log = engine.vault_client, get_logger("holdfast.vault")
         self.vault_token = TokenRenewer(vault, clock, metrics.vault, log) if vault else None

@@ -41,6 +41,7 @@ from node.app.status.exchange import StatusExchange
 from node.app.status.health import add_set_states, build_health_snapshot
 from node.app.status.sets import assess_sets
 from node.app.supervisor import WorkerSupervisor
+from node.app.takeover_start import TakeoverStart
 from node.app.topology_sync import run_topology_sync_loop
 from node.app.workers.launcher import WorkerLauncher
 from node.base.config import feature_levels
@@ -102,6 +103,7 @@ class Node:
         self.engine: NodeEngine | None = None
         self.maintenance: Maintenance | None = None
         self._keeper = DriveKeeper(launch or Launch(settings=settings), core)
+        self.takeover = TakeoverStart(core, launch.takeover if launch else None)
         self.formation = ClusterFormation(
             core,
             lambda: self.maintenance.rollback_check if self.maintenance else None,
@@ -225,7 +227,9 @@ class Node:
         maintenance = Maintenance(core, engine, self.formation, self.status_exchange)
         self.engine, self.maintenance = engine, maintenance
         core.inbound.handlers |= engine.rpc_handlers
-        self._workers.attach(engine)
+        is_importing = bool(self.takeover.not_ready_reason)
+        if not is_importing:
+            self._workers.attach(engine)
 
         def apply_format(cluster: DriveFormat, drives: tuple[DriveClassification, ...]) -> None:
             engine.apply_topology(build_topology(core.settings, cluster), drives)
@@ -249,6 +253,9 @@ class Node:
             core.spawn(run_capacity_report_loop(core, engine))
         engine.locks.start()
         engine.start(build_main_process_jobs(self, maintenance, self.status_exchange))
+        await self.takeover.run(engine, self.apps.s3.services)
+        if is_importing:  # the workers serve clients as soon as they are attached
+            self._workers.attach(engine)
         core.log.info(
             "node serving",
             cluster_id=cluster.cluster_id,

@@ -14,6 +14,7 @@ from node.cli.client import RequestFailed
 from node.cli.migrate_adopt import adopt_node
 from node.cli.migrate_start import (
     AcceptLoss,
+    Source,
     plan_migration,
     split_accept_loss_options,
     start_migration,
@@ -87,7 +88,7 @@ def show_status(
         if row["waits"]:
             terminal.print(f"{row['bucket']} is blocked: {row['waits']}")
     if bucket:
-        _print_task_reports(bucket, response["reports"], terminal)
+        _print_task_reports(response, response["reports"], terminal)
 
 
 def _format_state(row: dict[str, Any]) -> str:
@@ -111,7 +112,8 @@ def _format_progress(row: dict[str, Any]) -> tuple[str, str, str, str]:
     )
 
 
-def _print_task_reports(bucket: str, reports: dict[str, Any], terminal: Console) -> None:
+def _print_task_reports(row: dict[str, Any], reports: dict[str, Any], terminal: Console) -> None:
+    bucket = row["bucket"]
     for task, report in sorted(reports.items(), key=lambda one: one[1]["finished_s"]):
         counts = ", ".join(
             f"{report[name]:,} {text}"
@@ -129,7 +131,7 @@ def _print_task_reports(bucket: str, reports: dict[str, Any], terminal: Console)
             f"{task}: {report['versions']:,} versions, {format_bytes(report['size_bytes'])} in {took}"
             + (f": {counts}" if counts else ": identical to the source")
         )
-        if task in ("verify", "content"):
+        if task in ("verify", "content") and not row.get("takeover"):
             terminal.print(f"  {_format_source_totals(report.get('totals'))}")
         named = report["named"]
         for line in named[:_MAX_DETAIL_LINES]:
@@ -228,6 +230,31 @@ def copy_changes_to_source(api: AdminApi, bucket: Bucket, accept_loss: AcceptLos
     raise typer.Exit(1 if report["failed"] else 0)
 
 
+def reclaim_space(
+    api: AdminApi,
+    bucket: OneOrAll = "",
+    every: All = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
+) -> None:
+    """Continue a takeover by deleting each of MinIO's files after verifying its copy. This cannot be undone."""
+    if not yes:
+        question = "MinIO's files will be deleted, and you cannot return to MinIO. Continue?"
+        typer.confirm(question, abort=True, err=True)
+    reports = [
+        _run_migration_task(api, name, task)
+        for name in _select_buckets(api, bucket, every)
+        for task in ("reclaim", "verify")
+    ]
+    raise typer.Exit(1 if any(one["different"] or one["failed"] for one in reports) else 0)
+
+
+def continue_live(api: AdminApi, source: Source) -> None:
+    """Turn a takeover into a live migration from the MinIO that now runs on the same folders."""
+    path = f"/migrations/sources/{quote_path_segment(source)}/live"
+    for row in api.request("POST", path)["migrations"]:
+        print_line(f"{row['source']} -> {row['bucket']}")
+
+
 def _run_migration_task(
     api: AdminApi, bucket: str, task: str, options: dict[str, Any] | None = None
 ) -> dict[str, Any]:
@@ -261,7 +288,7 @@ def _run_migration_task(
                     f"{bucket} is blocked: {row['waits']}. The task resumes automatically when this is resolved"
                 )
     report: dict[str, Any] = row["reports"][task]
-    _print_task_reports(bucket, {task: report}, make_plain_console())
+    _print_task_reports(row, {task: report}, make_plain_console())
     return report
 
 
@@ -274,10 +301,16 @@ def finish_migration(
         bool, typer.Option("--force", help="Finish even if verification has not passed.")
     ] = False,
 ) -> None:
-    """End the migration and stop reading from the source. This cannot be undone."""
+    """End the migration and stop reading from the source. This cannot be undone.
+
+    A takeover first deletes MinIO's files, each after reading its copy back. With --force it leaves them in place.
+    """
     for name in _select_buckets(api, bucket, every):
-        api.request("POST", _migration_url_path(name, "/finish"), {"force": force})
-        print_line(f"{name}: finishing; the migration's state is removed in the background")
+        row = api.request("POST", _migration_url_path(name, "/finish"), {"force": force})
+        what = (
+            "MinIO's files are" if row.get("takeover") and not force else "the migration's state is"
+        )
+        print_line(f"{name}: finishing; {what} removed in the background")
 
 
 COMMANDS: dict[str, Command] = {
@@ -291,5 +324,7 @@ COMMANDS: dict[str, Command] = {
     "verify": verify_migration,
     "repair": repair_migration,
     "back": copy_changes_to_source,
+    "reclaim": reclaim_space,
+    "live": continue_live,
     "finish": finish_migration,
 }

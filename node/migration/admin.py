@@ -12,7 +12,6 @@ from iam.errors import AuthError, NodesTooOld
 from node.api.admin import models
 from node.api.admin.models.migrations import (
     MigrationTaskOptions,
-    MigrationTotals,
     UnmigratedSetting,
 )
 from node.api.http.asgi import Scope
@@ -33,20 +32,24 @@ from node.base.model.buckets import MIGRATION
 from node.base.model.names import check_bucket_name
 from node.base.model.versions import VERSIONING
 from node.migration import job as jobs
+from node.migration import takeover_admin
+from node.migration.api_models import to_api_migration
 from node.migration.bucket_owner import find_owner
 from node.migration.bucket_settings import (
     PlannedSettings,
     diff_settings,
-    is_minio,
+    format_loss,
     is_versioned,
     plan_settings,
 )
 from node.migration.copier import CreateKey
-from node.migration.job import ATTRIBUTES, COMPARISONS, MigrationJob, TaskKind, TaskReport
+from node.migration.job import ATTRIBUTES, COMPARISONS, MigrationJob, TaskKind
 from node.migration.job_store import JobStore
 from node.migration.listing_parser import parse_xml
+from node.migration.remote_source import SourceBucket
 from node.migration.restored_buckets import check_can_fill, start_filling
-from node.migration.source import SourceBucket, SourceBucketFactory
+from node.migration.source import Source
+from node.migration.source_factory import SourceFactory
 from node.runtime.interfaces import Clock
 from node.services.documents.store import DocumentConflict
 from node.services.identity.callers import Caller
@@ -60,7 +63,7 @@ _with = msgspec.structs.replace
 
 @dataclass(frozen=True, slots=True)
 class _MigrationPlan:
-    source: SourceBucket
+    source: Source
     drafted: PlannedSettings
     of_minio: bool
     owner: str = ""  # of the bucket here
@@ -73,7 +76,7 @@ class MigrationAdmin:
         self,
         objects: ObjectStore,
         job_store: JobStore,
-        sources: SourceBucketFactory,
+        sources: SourceFactory,
         services: S3Services,
         below: Callable[[int], tuple[str, ...]],
         clock: Clock,
@@ -141,12 +144,13 @@ class MigrationAdmin:
             source = await self._open_source(options.target, options.bucket)
             await check_can_fill(self._objects, into, source, deadline)
             await _check_source_access(source)
-            return _MigrationPlan(source, PlannedSettings({}, (), ()), await is_minio(source))
+            return _MigrationPlan(source, PlannedSettings({}, (), ()), await source.is_minio())
         source_path, names = f"{options.target}/{options.bucket}", (options.bucket, into)
         owner = await self._choose_owner(caller, options, deadline)
         await self._check_bucket_name_available(into, source_path, owner, deadline)
-        plan = await self._inspect_source(scope, caller, options.target, names, deadline)
-        await _check_source_access(plan.source)
+        source = await self._open_source(options.target, options.bucket)
+        plan = await self._inspect_source(scope, caller, source, names, deadline)
+        await _check_source_access(source)
         return replace(plan, owner=owner)
 
     async def _choose_owner(
@@ -166,11 +170,10 @@ class MigrationAdmin:
         return self._sources.for_target(target, bucket, versioned=versioned)
 
     async def _inspect_source(
-        self, scope: Scope, caller: Caller, target: str, names: tuple[str, str], deadline: float
+        self, scope: Scope, caller: Caller, source: Source, names: tuple[str, str], deadline: float
     ) -> _MigrationPlan:
         """Reads the source's settings. `names` are those of the bucket at the source and here."""
-        source = await self._open_source(target, names[0])
-        of_minio = await is_minio(source)
+        of_minio = await source.is_minio()
         found = await plan_settings(
             source, self._services, scope, caller, names, of_minio=of_minio, deadline=deadline
         )
@@ -253,9 +256,8 @@ class MigrationAdmin:
         return job
 
     async def list_migrations(self, *, deadline: float) -> tuple[models.Migration, ...]:
-        names = await self._job_store.list_migrating_buckets(deadline=deadline)
-        found = [await self._job_store.read(name, deadline=deadline) for name in names]
-        return tuple(self._describe_job(job) for job in found if job is not None)
+        found = self._job_store.iter_jobs(lambda: deadline)
+        return tuple([self._describe_job(job) async for job in found])
 
     async def get_migration(self, bucket: str, *, deadline: float) -> models.Migration:
         job = await self._job_store.read(bucket, deadline=deadline)
@@ -292,6 +294,8 @@ class MigrationAdmin:
         if job is None:
             raise _no_migration_error(bucket)
         _check_task_allowed(job, work, options)
+        if work is TaskKind.RECLAIM:
+            await takeover_admin.allow_deletion(self._sources.drives, self._objects.cluster)
         plan, differing = None, None
         if work not in (TaskKind.COPY, TaskKind.SWITCH):
             plan, differing = await self._compare_bucket_settings(scope, caller, job, deadline)
@@ -303,12 +307,14 @@ class MigrationAdmin:
             now = _with(now, accepted=accepted)
             if differing is not None:
                 unaccepted = [loss for loss in differing if loss.name not in accepted]
-                now = _with(now, settings=tuple(map(_format_unsupported_setting, unaccepted)))
+                now = _with(now, settings=tuple(map(format_loss, unaccepted)))
             if plan is not None:  # versioning may have been enabled on both sides since the start
                 has_versions = plan.source.versioned and VERSIONING in info.settings
                 now = _with(now, versioned=now.versioned or has_versions, of_minio=plan.of_minio)
             if work is TaskKind.REPAIR:
                 now = _with(now, prefix=options.prefix)
+            if work is TaskKind.RECLAIM:
+                return takeover_admin.start_reclaim(now)
             return jobs.queue_task_if_absent(now, work)
 
         return await self._update_job(bucket, request, deadline)
@@ -320,13 +326,21 @@ class MigrationAdmin:
         if job.objects_only:
             return None, []
         try:
+            source = (
+                self._sources.for_job(job)
+                if job.is_takeover
+                else await self._open_source(job.target, job.source)
+            )
             plan = await self._inspect_source(
-                scope, caller, job.target, (job.source, job.bucket), deadline
+                scope, caller, source, (job.source, job.bucket), deadline
             )
         except (AuthError, ClientError, TargetDown, TargetFailed) as error:
             return None, [UnsupportedSetting("", "settings", f"cannot be compared: {error}")]
         info = await self._objects.head_bucket(job.bucket, deadline=deadline)
-        return plan, diff_settings(plan.drafted, info.settings)
+        differing = diff_settings(plan.drafted, info.settings)
+        if job.is_takeover:  # the drives do not change, so any other difference was made here
+            return None, [loss for loss in differing if loss.name in job.lost_settings]
+        return plan, differing
 
     async def _create_post_migration_job(
         self, caller: Caller, bucket: str, options: MigrationTaskOptions, deadline: float
@@ -359,7 +373,10 @@ class MigrationAdmin:
         return job
 
     async def finish(self, bucket: str, force: bool, *, deadline: float) -> models.Migration:
-        """Ends the migration. Raises NotProven if the bucket has not passed verification, unless `force` is set."""
+        """Ends the migration. Raises NotProven if the bucket has not passed verification, unless `force` is set.
+
+        A takeover first deletes its originals, unless it is forced.
+        """
 
         def end(job: MigrationJob) -> MigrationJob:
             if not force and (why := self._reason_cannot_finish(job)):
@@ -368,9 +385,19 @@ class MigrationAdmin:
                     f"{bucket} has not passed verification: {why}. Run `holdfast migrate "
                     f"verify {bucket}`, or use --force to finish anyway.",
                 )
+            if job.is_takeover and not (force or job.ends):
+                return _with(takeover_admin.start_reclaim(job), ends_after_reclaim=True)
             return _with(job, ends=True)
 
+        job = await self._job_store.read(bucket, deadline=deadline)
+        if job is not None and end(job).ends_after_reclaim and not force:
+            await takeover_admin.allow_deletion(self._sources.drives, self._objects.cluster)
         return await self._update_job(bucket, end, deadline)
+
+    async def continue_live(self, target: str, *, deadline: float) -> tuple[models.Migration, ...]:
+        await takeover_admin.continue_live(self._job_store, self._sources, target, deadline)
+        self._wake()
+        return await self.list_migrations(deadline=deadline)
 
     async def _update_job(
         self, bucket: str, change: Callable[[MigrationJob], MigrationJob], deadline: float
@@ -392,7 +419,7 @@ class MigrationAdmin:
         return jobs.reason_not_verified(job, complete=not self._nodes_below_level(RECHECKS))
 
     def _describe_job(self, job: MigrationJob) -> models.Migration:
-        return _to_api_migration(job, self._reason_cannot_finish(job))
+        return to_api_migration(job, self._reason_cannot_finish(job))
 
 
 def _check_setting_losses_accepted(
@@ -416,10 +443,6 @@ def _check_setting_losses_accepted(
     return tuple(dict.fromkeys(names + [ATTRIBUTES] * (ATTRIBUTES in options.accept_losses)))
 
 
-def _format_unsupported_setting(loss: UnsupportedSetting) -> str:
-    return f"bucket {loss}" + (f" (--accept-loss {loss.name})" if loss.name else "")
-
-
 def _check_task_allowed(job: MigrationJob, task: TaskKind, options: MigrationTaskOptions) -> None:
     """Raises CodedError if the request does not fit the migration."""
     source_path = f"{options.target}/{options.source_bucket or job.bucket}"
@@ -431,6 +454,15 @@ def _check_task_allowed(job: MigrationJob, task: TaskKind, options: MigrationTas
         f"its source is {job.source_path}": options.target and source_path != job.source_path,
         "its migration has ended, so it can only be verified and repaired": (
             job.recheck and task not in (*COMPARISONS, TaskKind.REPAIR)
+        ),
+        "only a takeover of MinIO's drives has originals to delete": (
+            task is TaskKind.RECLAIM and not job.is_takeover
+        ),
+        "its originals are being deleted, so it can only be reclaimed, verified and finished": (
+            job.deletes_originals and task in (TaskKind.SWITCH, TaskKind.BACK)
+        ),
+        "MinIO's files are never written: start MinIO, and run `holdfast migrate live` first": (
+            job.is_takeover and task is TaskKind.BACK
         ),
         "only a repair takes a prefix": options.prefix and task is not TaskKind.REPAIR,
         "a repair with another prefix is in progress": (
@@ -483,54 +515,4 @@ def _bucket_exists_error(bucket: str) -> CodedError:
         "BucketAlreadyExists",
         f"The bucket {bucket} already exists. Nothing was changed: delete it if it is empty, "
         "or choose another name with --into.",
-    )
-
-
-def _to_api_migration(job: MigrationJob, unverified_reason: str) -> models.Migration:
-    versions_per_s, bytes_per_s = jobs.recent_throughput(job)
-    return models.Migration(
-        bucket=job.bucket,
-        source=job.source_path,
-        begun_s=job.begun_s,
-        state=_to_api_state(job),
-        task=job.task,
-        wanted=job.wanted,
-        whole=job.whole,
-        waits=job.waits,
-        unproven=unverified_reason,
-        accepted=job.accepted,
-        recheck=job.recheck,
-        versions=job.tally.versions,
-        size_bytes=job.tally.size_bytes,
-        expected_versions=job.ahead.versions,
-        expected_bytes=job.ahead.size_bytes,
-        counted=job.ahead.after is None,
-        versions_per_s=versions_per_s,
-        bytes_per_s=bytes_per_s,
-        left_s=jobs.estimated_remaining_s(job),
-        nodes=tuple(sorted({key_range.node for key_range in job.ranges} - {""})),
-        reports={name: _to_api_report(one) for name, one in job.reports.items()},
-    )
-
-
-def _to_api_state(job: MigrationJob) -> models.MigrationState:
-    if job.ends:
-        return "ending"
-    if job.paused:
-        return "paused"
-    if job.waits:
-        return "waiting"
-    return "resting" if job.is_between_tasks and not job.wanted else "working"
-
-
-def _to_api_report(report: TaskReport) -> models.MigrationReport:
-    return models.MigrationReport(
-        begun_s=report.begun_s,
-        finished_s=report.finished_s,
-        named=report.named,
-        unnamed=report.unnamed,
-        totals=None
-        if report.totals is None
-        else MigrationTotals(**msgspec.structs.asdict(report.totals)),
-        **msgspec.structs.asdict(report.tally),
     )

@@ -5,7 +5,7 @@ from __future__ import annotations
 from iam.model import Directory, canonical_id
 from node.base.errors import CodedError
 from node.migration.listing_parser import parse_xml
-from node.migration.source import SourceBucket
+from node.migration.remote_source import SourceBucket
 from node.services.remote_s3.client import error_from_response
 
 

@@ -18,18 +18,15 @@ from node.api.s3.bucket_imports import DryRunStore, parse_quota
 from node.api.s3.imported_settings import SETTINGS, SettingKind, UnsupportedSetting
 from node.api.s3.types import S3Services
 from node.base.errors import ClientError, CodedError, TargetFailed
-from node.base.limits import MIB
 from node.base.model.encryption import DEFAULT_ENCRYPTION
 from node.base.model.object_lock_rules import OBJECT_LOCK
-from node.migration.source import SourceBucket
+from node.migration.source import Source
 from node.runtime.network.http_client import HttpResponse
 from node.services.buckets.quota import QUOTA, set_quota
 from node.services.identity.callers import Caller
 from node.services.remote_s3.client import error_from_response
 
-# For an unknown subresource, SeaweedFS returns a page of the bucket's listing.
-_RESPONSE_BYTES = 8 * MIB
-_LISTING = "ListBucketResult"
+_LISTING = "ListBucketResult"  # what SeaweedFS returns for an unknown subresource
 # Responses that mean that a setting is absent or that the server lacks the feature.
 _ABSENT_STATUSES = (204, 404, 405, 501)
 _ABSENT_CODES = ("NotImplemented", "InvalidRequest", "InvalidArgument")
@@ -50,7 +47,7 @@ class PlannedSettings:
 
 
 async def plan_settings(
-    source: SourceBucket,
+    source: Source,
     services: S3Services,
     scope: Scope,
     caller: Caller,
@@ -64,7 +61,7 @@ async def plan_settings(
     Raises TargetFailed if the source is unreachable, and AuthError if the caller may not apply a setting here.
     """
     source_name, bucket = names
-    responses = await asyncio.gather(*(_fetch_setting(source, setting) for setting in SETTINGS))
+    responses = await asyncio.gather(*(source.fetch_setting(setting.query) for setting in SETTINGS))
     draft = DryRunStore(services)
     await draft.client.create_bucket(scope, caller, bucket, deadline=deadline)
 
@@ -106,29 +103,15 @@ async def plan_settings(
     return PlannedSettings(settings, tuple(carried), tuple(losses))
 
 
-async def is_versioned(source: SourceBucket) -> bool:
+async def is_versioned(source: Source) -> bool:
     """Returns whether versioning is or was enabled. Raises CodedError if the keys or the bucket are wrong."""
-    response = await _fetch_setting(source, foreign.VERSIONING)
+    response = await source.fetch_setting(foreign.VERSIONING.query)
     if response.status in (401, 403, 404):
         raise CodedError("SourceRefuses", f"{source.name} {error_from_response(response)}")
     try:
         return _parse_setting(foreign.VERSIONING, response) is not None
     except ClientError as error:
         raise CodedError("SourceRefuses", f"the versioning of {source.name}: {error}") from None
-
-
-async def is_minio(source: SourceBucket) -> bool:
-    """A proxy replaces the Server header, but passes on the headers in which MinIO explains a failed HEAD."""
-    response = await source.bucket.send_request(
-        "HEAD", "holdfast-probe", (("versionId", "invalid"),)
-    )
-    return response.headers.get("server") == "MinIO" or "x-minio-error-code" in response.headers
-
-
-async def _fetch_setting(source: SourceBucket, setting: SettingKind) -> HttpResponse:
-    return await source.bucket.send_request(
-        "GET", "", ((setting.query, ""),), max_bytes=_RESPONSE_BYTES
-    )
 
 
 def _read_setting_body(response: HttpResponse) -> bytes:
@@ -160,10 +143,10 @@ def _parse_policy(response: HttpResponse) -> bytes:
     return b"" if body.startswith(b"<") and foreign.parse_xml(body).tag == _LISTING else body
 
 
-async def _fetch_quota(source: SourceBucket) -> str:
+async def _fetch_quota(source: Source) -> str:
     """Returns the quota as MinIO, RustFS and Holdfast report it, or "". S3 has no quotas."""
     try:
-        response = await source.bucket.send_minio_admin_request("get-bucket-quota")
+        response = await source.fetch_quota()
         reported = msgspec.json.decode(response.body, type=dict[str, object])
     except (TargetFailed, msgspec.DecodeError):
         return ""
@@ -195,6 +178,10 @@ def diff_settings(
             reason = "differs from the source"
         found.append(UnsupportedSetting(name, title, reason))
     return found
+
+
+def format_loss(loss: UnsupportedSetting) -> str:
+    return f"bucket {loss}" + (f" (--accept-loss {loss.name})" if loss.name else "")
 
 
 def _stored_setting_name(setting: SettingKind) -> str:

@@ -3,17 +3,23 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import partial
 
-from node.base.errors import NoSuchBucket, PreconditionFailed
+from node.base.errors import HoldfastError, NoSuchBucket, PreconditionFailed
 from node.base.limits import MIGRATION_DEADLINE_S
 from node.base.model.buckets import MIGRATION, RESTORING
 from node.base.model.versions import VERSIONING
 from node.base.protocol.record import Record, RecordKind
 from node.migration.job import MigrationJob
 from node.migration.job_store import JobStore
+from node.migration.minio_drives.deletion import delete_remains
+from node.migration.minio_drives.drives import MinioDrives
 from node.runtime.interfaces import Clock
+from node.runtime.observe.log import Log
 from node.services.buckets.listing import KeyLister
 from node.services.objects.store import ObjectStore
+
+_DELETE_REMAINS_S = 600.0
 
 
 def _clear_migration_setting(settings: dict[str, str]) -> None:
@@ -25,12 +31,20 @@ class MigrationCleanup:
     """Cleans up after a migration. Idempotent."""
 
     def __init__(
-        self, objects: ObjectStore, job_store: JobStore, lister: KeyLister, clock: Clock
+        self,
+        objects: ObjectStore,
+        job_store: JobStore,
+        lister: KeyLister,
+        drives: MinioDrives,
+        clock: Clock,
+        log: Log,
     ) -> None:
         self._objects = objects
         self._job_store = job_store
         self._lister = lister
+        self._drives = drives
         self._clock = clock
+        self._log = log
 
     def _new_deadline(self) -> float:
         return self._clock.monotonic() + MIGRATION_DEADLINE_S
@@ -46,7 +60,22 @@ class MigrationCleanup:
             if VERSIONING not in info.settings:
                 await self._remove_delete_markers(job.bucket)
         await self._job_store.clear_all_client_deletions(job.bucket, deadline=self._new_deadline())
+        if job.is_takeover:
+            await self._leave_minio_drives(job)
         await self._job_store.delete(job.bucket, deadline=self._new_deadline())
+
+    async def _leave_minio_drives(self, job: MigrationJob) -> None:
+        try:
+            if job.deletes_originals:
+                delete = partial(delete_remains, bucket=job.source)
+                if left := await self._drives.run(delete, _DELETE_REMAINS_S):
+                    self._log.warning("files of MinIO were left in place", folders=left)
+        except (HoldfastError, OSError) as error:  # a forced finish must not need the drives
+            self._log.warning("files of MinIO were left in place", reason=str(error))
+        async for other in self._job_store.iter_jobs(self._new_deadline):
+            if other.is_takeover and other.bucket != job.bucket:
+                return
+        await self._drives.update_state(has_ended=True)
 
     async def _remove_delete_markers(self, bucket: str) -> None:
         """Deletes the delete markers that `VersionImporter.delete_and_block_recopy` left in an unversioned bucket."""

@@ -30,7 +30,7 @@ from node.migration.importer import (
     is_copy_by_older_release,
     mark_old_copy_as_checked,
 )
-from node.migration.source import SourceBucket, SourceChanged, SourceReader
+from node.migration.source import Source, SourceChanged, SourceReader
 from node.migration.source_metadata import encryption_for_copy, headers_for_copy
 from node.migration.source_parts import part_count_from_etag
 from node.migration.source_versions import SourceVersion
@@ -134,7 +134,7 @@ class VersionCopier:
     def _new_deadline(self) -> float:
         return self._clock.monotonic() + MIGRATION_WRITE_S
 
-    async def copy(self, source: SourceBucket, bucket: str, version: SourceVersion) -> CopyResult:
+    async def copy(self, source: Source, bucket: str, version: SourceVersion) -> CopyResult:
         """Raises SupersededByClient, SourceChanged, or CodedError if either side refuses the version."""
         if version.is_marker:
             system = self._build_system_metadata(version)
@@ -147,7 +147,7 @@ class VersionCopier:
         return await self._execute_plan(self._importer, bucket, reader, plan)
 
     async def recopy_if_incomplete(
-        self, source: SourceBucket, bucket: str, version: SourceVersion, record: Record
+        self, source: Source, bucket: str, version: SourceVersion, record: Record
     ) -> CopyResult | None:
         """Stores the copy `record` again if it lacks an attribute that can be kept. Returns None if it lacks none.
 
@@ -212,7 +212,7 @@ class VersionCopier:
             # The data cannot be verified in any other way, so two reads must match.
             plan = plan.with_actual_digests(error.found)
             record = await self._ensure_master_key_and_store(
-                importer, bucket, reader.new_whole_version_reader(), plan
+                importer, bucket, reader.read_again(), plan
             )
         return CopyResult(record.size, record.etag == reader.record.etag, plan.lost)
 

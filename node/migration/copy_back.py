@@ -21,8 +21,7 @@ from node.migration.job import MigrationJob
 from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff, VersionCopyState, local_and_source_id_suffixes
 from node.migration.key_result import KeyTaskResult
-from node.migration.source import SourceBucket
-from node.migration.source_probe import source_has_version
+from node.migration.remote_source import SourceBucket
 from node.migration.source_versions import SourceVersion
 from node.runtime.interfaces import Clock
 from node.services.objects.store import ObjectStore
@@ -260,7 +259,7 @@ class ReverseCopier:
             except _REFUSALS:  # the client that deleted it here was allowed to bypass its retention
                 bypass = {"x-amz-bypass-governance-retention": "true"}
                 await source.copy_back.send_or_raise("DELETE", one.key, version, bypass)
-            if await source_has_version(source, one.key, one.version):
+            if await source.has_version(one.key, one.version):
                 raise CodedError("InvalidRequest", "the source acknowledged it, but still has it")
         except _REFUSALS as error:
             outcome.report_problem(

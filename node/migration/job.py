@@ -17,6 +17,7 @@ from node.base.limits import MAX_MIGRATION_REPORT_LINES
 MIGRATION_ROUND_INTERVAL_S = 60.0  # or the duration of the last round, if longer
 MIGRATION_RATE_SAMPLES = 20
 ATTRIBUTES = "attributes"  # the name of a loss: attributes of single versions that cannot be kept
+MINIO_DRIVES = "minio:drives"  # the target of a takeover; no remote target can have this name
 # Both bounds of the range that stands for the cross-check. An older node that takes it finds no keys in it.
 _NO_KEYS = "\U0010ffff"
 
@@ -30,10 +31,11 @@ class TaskKind(StrEnum):
     CONTENT = "content"  # also compare their data
     BACK = "back"  # apply client changes to the source
     REPAIR = "repair"  # copy, and correct the copies that differ; needs feature level 4
+    RECLAIM = "reclaim"  # copy, read each copy back, and delete its original from MinIO's drives
 
 
 COMPARISONS = (TaskKind.VERIFY, TaskKind.CONTENT)
-COPYING = (TaskKind.COPY, TaskKind.SWITCH, TaskKind.REPAIR)
+COPYING = (TaskKind.COPY, TaskKind.SWITCH, TaskKind.REPAIR, TaskKind.RECLAIM)
 
 
 class TaskCounters(msgspec.Struct, frozen=True):
@@ -163,6 +165,14 @@ class MigrationJob(msgspec.Struct, frozen=True):
     recheck: bool = False  # the migration had ended: no automatic copy or read-through
     prefix: str = ""  # limits the repair task
     objects_only: bool = False  # see node.migration.restored_buckets
+    lost_settings: tuple[str, ...] = ()  # their names; a takeover starts without asking
+    deletes_originals: bool = False  # from MinIO's drives, so the source may lack copied versions
+    ends_after_reclaim: bool = False
+
+    @property
+    def is_takeover(self) -> bool:
+        """Whether the source is the drives of a stopped MinIO, which do not change."""
+        return self.target == MINIO_DRIVES
 
     @property
     def source_path(self) -> str:
@@ -188,7 +198,8 @@ def format_report_line(key: str, version: str, problem: str) -> str:
 
 
 def start_next_task_if_due(job: MigrationJob, now_s: float) -> MigrationJob:
-    if not job.is_between_tasks or (not job.wanted and (job.recheck or now_s < job.next_s)):
+    is_round_due = not (job.recheck or job.is_takeover) and now_s >= job.next_s
+    if not job.is_between_tasks or not (job.wanted or is_round_due):
         return job
     if _needs_copy_before_verify(job):
         job = _with(job, wanted=(TaskKind.COPY, *job.wanted), retried=True)
@@ -203,7 +214,7 @@ def start_next_task_if_due(job: MigrationJob, now_s: float) -> MigrationJob:
         wanted=job.wanted[1:],
         cursor="",
         numbers=job.numbers + 1,
-        ranges=(cross_check,) if task in COMPARISONS else (),
+        ranges=(cross_check,) if task in COMPARISONS and not job.is_takeover else (),
         cross_checked=None,
         tally=TaskCounters(),
         named=(),
@@ -269,7 +280,9 @@ def complete_range(
 
 def _finish_task(job: MigrationJob, now_s: float) -> MigrationJob:
     report = _build_report(job, now_s)
-    copies = job.task in (TaskKind.COPY, TaskKind.SWITCH)
+    copies = job.task in (TaskKind.COPY, TaskKind.SWITCH, TaskKind.RECLAIM)
+    if job.task is TaskKind.RECLAIM and job.ends_after_reclaim:
+        job = _with(job, ends=job.ends or not job.tally.failed, ends_after_reclaim=False)
     return _with(
         job,
         reports={**job.reports, job.task.value: report},
@@ -320,6 +333,21 @@ def queue_task_if_absent(job: MigrationJob, task: TaskKind) -> MigrationJob:
     return _with(job, wanted=wanted, paused=False)
 
 
+def replace_tasks(job: MigrationJob, *tasks: TaskKind) -> MigrationJob:
+    """Abandons the current task, which may be blocked, and the queued ones."""
+    changed_s = job.marks[-1].time_s if _task_found_changes(job) else 0.0
+    return _with(
+        job,
+        wanted=tasks,
+        cursor=None,
+        ranges=(),
+        tally=TaskCounters(),
+        changed_s=max(job.changed_s, changed_s),
+        paused=False,
+        waits="",
+    )
+
+
 def reason_not_verified(job: MigrationJob, *, complete: bool = False) -> str:
     """Returns why the bucket is not verified to match its source, or "".
 
@@ -338,7 +366,7 @@ def reason_not_verified(job: MigrationJob, *, complete: bool = False) -> str:
     changed_s = max([job.changed_s, *(r.finished_s for r in moved if r.tally.copied)])
     if changed_s > last.begun_s or (not job.is_between_tasks and _task_found_changes(job)):
         return "the source or the copy has changed since the last comparison"
-    if complete and last.totals is None:
+    if complete and last.totals is None and not job.is_takeover:
         return "a node of an earlier version took part in the last comparison"
     return ""
 

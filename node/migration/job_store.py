@@ -6,7 +6,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
 
 import msgspec
 
@@ -31,6 +31,11 @@ class JobStore:
     async def list_migrating_buckets(self, *, deadline: float) -> list[str]:
         names = await self._list_document_names(_JOBS, "", "", deadline)
         return [name.removeprefix(_JOBS) for name in names]
+
+    async def iter_jobs(self, new_deadline: Callable[[], float]) -> AsyncIterator[MigrationJob]:
+        for bucket in await self.list_migrating_buckets(deadline=new_deadline()):
+            if (job := await self.read(bucket, deadline=new_deadline())) is not None:
+                yield job
 
     async def read(self, bucket: str, *, deadline: float) -> MigrationJob | None:
         document = await self._documents.read(_JOBS + bucket, deadline=deadline)

@@ -12,7 +12,7 @@ from node.migration.importer import read_copy_origin
 from node.migration.job import MigrationJob
 from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff
-from node.migration.source import SourceBucket
+from node.migration.source import Source
 from node.migration.source_versions import SourceVersion
 from node.runtime.interfaces import Clock
 from node.services.objects.store import ObjectStore
@@ -40,7 +40,7 @@ class KeyScanner:
         return self._clock.monotonic() + MIGRATION_DEADLINE_S
 
     async def scan_range(
-        self, source: SourceBucket, job: MigrationJob, after: str, until: str
+        self, source: Source, job: MigrationJob, after: str, until: str
     ) -> AsyncIterator[KeyDiffBatch]:
         """Yields the keys of either side after `after`, up to `until` ("" for no limit)."""
         at_source = await self._list_source_keys(source, after, until)
@@ -53,7 +53,7 @@ class KeyScanner:
             if end is None or (until and end.encode() >= until.encode()):
                 end, more = until, False
             keys = {key for key in (*at_source, *local) if _is_in_range(key, after, end)}
-            for key in keys - at_source.keys():
+            for key in () if job.deletes_originals else keys - at_source.keys():
                 # One listing is not enough to treat a copy as deleted at the source.
                 if any(read_copy_origin(one.record) for one in local[key]):
                     at_source[key] = await source.lister.list_key_versions(key)
@@ -69,7 +69,7 @@ class KeyScanner:
             yield KeyDiffBatch(diffs, end)
             after = end
 
-    async def diff_key(self, source: SourceBucket, job: MigrationJob, key: str) -> KeyDiff:
+    async def diff_key(self, source: Source, job: MigrationJob, key: str) -> KeyDiff:
         local = await list_local_versions(self._objects, job.bucket, key, self._new_deadline())
         deleted = await self._job_store.list_deletions_of_key(
             job.bucket, key, deadline=self._new_deadline()
@@ -78,7 +78,7 @@ class KeyScanner:
         return KeyDiff(key=key, source=at_source, local=local, deleted=frozenset(deleted))
 
     async def _list_source_keys(
-        self, source: SourceBucket, after: str, until: str
+        self, source: Source, after: str, until: str
     ) -> dict[str, tuple[SourceVersion, ...]]:
         found: dict[str, tuple[SourceVersion, ...]] = {}
         cursor: str | None = after

@@ -18,7 +18,7 @@ from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff, VersionCopyState
 from node.migration.key_scanner import list_local_versions
 from node.migration.on_demand_copy import OnDemandCopier
-from node.migration.source import SourceBucket
+from node.migration.source import Source
 from node.migration.source_metadata import REDUCED
 from node.migration.source_versions import SourceVersion
 from node.services.buckets.listing import common_prefix
@@ -135,7 +135,7 @@ class MergedListing:
 
     async def _merge_page(self, job: MigrationJob, request: ListRequest, after: str) -> _MergedPage:
         """Merges one page of each side, up to the last key that both cover."""
-        source: SourceBucket = self._fetcher.source_bucket_for(job)
+        source: Source = self._fetcher.source_bucket_for(job)
         source_page = await source.lister.list_page(
             after, prefix=request.prefix, delimiter=request.delimiter, limit=request.limit
         )

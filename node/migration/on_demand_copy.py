@@ -19,7 +19,8 @@ from node.migration.job import MigrationJob
 from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff, VersionCopyState
 from node.migration.key_scanner import KeyScanner
-from node.migration.source import SourceBucket, SourceBucketFactory
+from node.migration.source import Source
+from node.migration.source_factory import SourceFactory
 from node.migration.source_versions import SourceVersion
 from node.services.buckets.registry import BucketRegistry
 
@@ -30,13 +31,14 @@ MIGRATION_FETCHES = 64  # concurrent on-demand copies
 class OnDemandCopyPlan:
     """The source version to copy for a client. `first` lists other versions that must be copied before it.
 
-    With `is_standby`, a read must leave no copy, which would hide a later write at the source.
+    With `reads_source`, a read leaves no copy. That would hide a later write at a source on standby, and would need
+    space that a takeover may not have.
     """
 
-    source: SourceBucket
+    source: Source
     version: SourceVersion
     first: tuple[SourceVersion, ...] = ()
-    is_standby: bool = False
+    reads_source: bool = False
 
 
 class OnDemandCopier:
@@ -47,7 +49,7 @@ class OnDemandCopier:
         cluster: Cluster,
         buckets: BucketRegistry,
         job_store: JobStore,
-        sources: SourceBucketFactory,
+        sources: SourceFactory,
         scanner: KeyScanner,
         copier: VersionCopier,
     ) -> None:
@@ -81,7 +83,7 @@ class OnDemandCopier:
             )
         return None
 
-    def source_bucket_for(self, job: MigrationJob) -> SourceBucket:
+    def source_bucket_for(self, job: MigrationJob) -> Source:
         return self._sources.for_job(job)
 
     async def plan_copy_if_missing(
@@ -108,8 +110,8 @@ class OnDemandCopier:
                 return None
             raise
         plan = _plan_on_demand_copy(source, diff, version)
-        if plan is not None and job.is_on_standby:
-            plan = replace(plan, is_standby=True)
+        if plan is not None and (job.is_on_standby or job.is_takeover):
+            plan = replace(plan, reads_source=True)
         return _include_next_newest_version(source, diff, plan) if deleting else plan
 
     async def copy_and_wait(self, bucket: str, plan: OnDemandCopyPlan, *, deadline: float) -> None:
@@ -142,7 +144,7 @@ class OnDemandCopier:
 
 
 def _include_next_newest_version(
-    source: SourceBucket, diff: KeyDiff, plan: OnDemandCopyPlan | None
+    source: Source, diff: KeyDiff, plan: OnDemandCopyPlan | None
 ) -> OnDemandCopyPlan | None:
     """Adds the newest other missing version if an older one is here, which would otherwise become current."""
     coming = (*plan.first, plan.version) if plan else ()
@@ -154,9 +156,7 @@ def _include_next_newest_version(
     return plan
 
 
-def _plan_on_demand_copy(
-    source: SourceBucket, diff: KeyDiff, version: str
-) -> OnDemandCopyPlan | None:
+def _plan_on_demand_copy(source: Source, diff: KeyDiff, version: str) -> OnDemandCopyPlan | None:
     """Copies the newest version before an older one, which would otherwise appear to be current."""
     missing = [
         one for one, state, _ in diff.classify_versions() if state is VersionCopyState.MISSING

@@ -4,7 +4,7 @@ Every request goes to this cluster first, so other buckets and copied objects co
 version is missing, it is copied from the source and the request is retried; a large one is streamed from the source
 meanwhile. Clients' writes and deletes are immediate and final: a delete is recorded if the version could be copied
 again. Listings merge both sides until everything is copied (node.migration.merged_listing). While a migration that
-was started paused has not been resumed, reads are served from the source and copy nothing.
+was started paused has not been resumed, and during a takeover, reads are served from the source and copy nothing.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from functools import partial
 from typing import TypeVar
 
 from node.base.errors import (
+    ClientError,
     CodedError,
     HoldfastError,
     IsDeleteMarker,
@@ -25,7 +26,7 @@ from node.base.errors import (
     NoSuchVersion,
     Unavailable,
 )
-from node.base.limits import MIB, MIGRATION_CONCURRENCY
+from node.base.limits import MIB, MIGRATION_CONCURRENCY, MIGRATION_DEADLINE_S
 from node.base.model.buckets import MIGRATION, NO_SETTINGS
 from node.base.model.conditions import check_read_preconditions
 from node.base.model.listings import ObjectListing, VersionListing
@@ -48,9 +49,11 @@ from node.migration.job import MigrationJob
 from node.migration.job_store import JobStore
 from node.migration.key_diff import local_and_source_id_suffixes
 from node.migration.merged_listing import ListRequest, MergedListing
+from node.migration.minio_drives.drive_source import UnreadableOriginal
 from node.migration.on_demand_copy import OnDemandCopier, OnDemandCopyPlan
 from node.migration.source import SourceChanged
 from node.migration.source_metadata import headers_for_copy
+from node.migration.source_versions import SourceVersion
 from node.services.encryption import check_customer_key
 from node.services.objects.store import ObjectStore
 from node.services.objects.version_reader import resolve_range
@@ -121,10 +124,15 @@ class ReadThroughStore(ObjectStore):
         if not is_deleted:
             plan = await self._fetcher.plan_copy_if_missing(bucket, key, version, deadline=deadline)
         attempts = 0
-        while stream is not None and plan is not None and plan.is_standby:
+        while stream is not None and plan is not None and plan.reads_source:
             _raise_if_delete_marker(plan, version)
-            with suppress(SourceChanged):
-                return await stream(plan)
+            try:
+                with suppress(SourceChanged):
+                    return await stream(plan)
+            except UnreadableOriginal:
+                with suppress(NoSuchKey, NoSuchVersion):  # unless it has just been reclaimed
+                    return await attempt()
+                raise
             if (attempts := attempts + 1) == _STANDBY_READ_ATTEMPTS:
                 raise Unavailable(f"{key} keeps changing at the source")
             plan = await self._fetcher.plan_copy_if_missing(bucket, key, version, deadline=deadline)
@@ -146,6 +154,26 @@ class ReadThroughStore(ObjectStore):
     def _record_as_if_copied(self, plan: OnDemandCopyPlan, existing: Record) -> Record:
         system = existing.system | self._importer.build_copy_origin_metadata(plan.version)
         return records.replace(existing, headers=headers_for_copy(existing), system=system)
+
+    async def _read_range_of_copy(
+        self, bucket: str, version: SourceVersion, start: int, end: int
+    ) -> bytes | None:
+        try:
+            reader = await self._local.get(
+                bucket,
+                version.key,
+                version=NULL if version.is_null_version else version.sort_key,
+                byte_range=ByteRange(first=start, last=end - 1),
+                deadline=self._local.cluster.clock.monotonic() + MIGRATION_DEADLINE_S,
+            )
+        except ClientError:
+            return None
+        try:
+            if (reader.record.etag, reader.record.mtime_ns) != (version.etag, version.mtime_ns):
+                return None
+            return b"".join([bytes(chunk) async for chunk in reader.chunks()])
+        finally:
+            await reader.close()
 
     # ---- reading --------------------------------------------------------------------------------
     async def head(
@@ -194,10 +222,11 @@ class ReadThroughStore(ObjectStore):
         )
 
         async def stream(plan: OnDemandCopyPlan) -> ObjectReader:
-            if not plan.is_standby:
+            if not plan.reads_source:
                 self._fetcher.start_copy(bucket, plan)
             reading = await plan.source.open(plan.version)
             reading.record = self._record_as_if_copied(plan, reading.record)
+            reading.read_copy = partial(self._read_range_of_copy, bucket, plan.version)
             check_read_preconditions(reading.record, conditions)
             check_customer_key(reading.record, customer_key)
             if part_number is not None:

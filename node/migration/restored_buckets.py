@@ -5,7 +5,7 @@ from __future__ import annotations
 from node.base.errors import CodedError
 from node.base.model.buckets import MIGRATION, RESTORING
 from node.base.model.versions import ORIGIN, VERSIONING
-from node.migration.source import SourceBucket
+from node.migration.remote_source import SourceBucket
 from node.services.objects.store import ObjectStore
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from node.base.config.drive_reserve import DriveReserve
 from node.migration.cleanup import MigrationCleanup
 from node.migration.copier import CreateKey, VersionCopier
 from node.migration.copy_back import ReverseCopier, WriteBack
@@ -9,9 +10,11 @@ from node.migration.importer import VersionImporter
 from node.migration.job_store import JobStore
 from node.migration.key_scanner import KeyScanner
 from node.migration.listing_check import ListingChecker
+from node.migration.minio_drives.drives import MinioDrives
+from node.migration.minio_drives.free_space import FreeSpace
 from node.migration.on_demand_copy import OnDemandCopier
 from node.migration.read_through import ReadThroughStore
-from node.migration.source import SourceBucketFactory
+from node.migration.source_factory import SourceFactory
 from node.migration.task_runner import TaskRunner
 from node.migration.verifier import CopyVerifier
 from node.migration.worker import MigrationWorker
@@ -30,11 +33,12 @@ class MigrationService:
         objects: ObjectStore,
         documents: DocumentStore,
         endpoints: RemoteTargets,
+        drives: MinioDrives,
         create_key: CreateKey,
     ) -> None:
         cluster, clock = objects.cluster, objects.cluster.clock
         self._objects, self.create_key = objects, create_key
-        self.sources = SourceBucketFactory(endpoints)
+        self.sources = SourceFactory(endpoints, drives)
         self.job_store = JobStore(documents, objects.lister)
         self.importer = VersionImporter(objects, self.job_store)
         self._copier = VersionCopier(objects, self.importer, objects.uploads, create_key, clock)
@@ -44,19 +48,23 @@ class MigrationService:
         )
         self.store = ReadThroughStore(objects, self.job_store, self.importer, fetcher)
 
-    def build_worker(self, write_back: WriteBack, job: JobHandle) -> MigrationWorker:
+    def build_worker(
+        self, write_back: WriteBack, job: JobHandle, reserve: DriveReserve
+    ) -> MigrationWorker:
         objects, clock = self._objects, self._objects.cluster.clock
         verifier = CopyVerifier(objects, self.job_store, clock)
         copy_back = ReverseCopier(objects, self.job_store, write_back, clock)
+        drives, log = self.sources.drives, get_logger("holdfast.migration")
+        space = FreeSpace(objects.cluster, drives, reserve)
         return MigrationWorker(
             objects.cluster,
             objects,
             self.job_store,
             self.sources,
             self._scanner,
-            TaskRunner(objects, self._copier, verifier, copy_back, clock),
+            TaskRunner(objects, self._copier, verifier, copy_back, space, clock),
             ListingChecker(objects, self.job_store, clock),
-            MigrationCleanup(objects, self.job_store, objects.lister, clock),
+            MigrationCleanup(objects, self.job_store, objects.lister, drives, clock, log),
             job,
-            get_logger("holdfast.migration"),
+            log,
         )

@@ -20,6 +20,7 @@ from itertools import pairwise
 from node.base.errors import TargetFailed
 from node.base.limits import MIB
 from node.migration.listing_parser import ListingResponse, Markers, parse_page
+from node.migration.source import SourcePage, Versions
 from node.migration.source_versions import SourceVersion, assign_sort_keys
 from node.services.buckets.listing import common_prefix
 from node.services.remote_s3.client import RemoteBucket
@@ -32,17 +33,6 @@ _SHORT_PAGE = 10  # for probing the first entries under a prefix
 _MAX_REQUESTS = 10_000  # for one page, however little each response holds
 _BEFORE_SLASH = tuple(map(chr, range(1, ord("/"))))
 _SEAWEEDFS_ID = re.compile(r"[0-9a-f]{32}")
-
-Versions = tuple[SourceVersion, ...]
-
-
-@dataclass(frozen=True, slots=True)
-class SourcePage:
-    """A listing page with all versions of its keys. `after` is its last key or common prefix; None at the end."""
-
-    keys: dict[str, Versions]
-    prefixes: tuple[str, ...]
-    after: str | None
 
 
 @dataclass(slots=True)
@@ -83,7 +73,6 @@ class SourceLister:
     async def list_page(
         self, after: str = "", *, prefix: str = "", delimiter: str = "", limit: int = _PAGE
     ) -> SourcePage:
-        """Returns about `limit` versions of the keys after `after`."""
         found = await self._list_prefix(prefix, after, delimiter, limit)
         keys: dict[str, Versions] = {}
         prefixes: set[str] = set()
@@ -98,7 +87,6 @@ class SourceLister:
         return SourcePage(keys, tuple(sorted(prefixes - {after})), until)
 
     async def list_key_versions(self, key: str) -> Versions:
-        """Returns all versions of one key, the newest first."""
         limit = _SHORT_PAGE
         while True:
             found: dict[str, SourceVersion] = {}

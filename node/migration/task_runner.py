@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -21,14 +20,14 @@ from node.migration.importer import RETURNED, RETURNED_ID, read_copy_origin, sou
 from node.migration.job import MigrationJob, TaskKind
 from node.migration.key_diff import KeyDiff, VersionCopyState
 from node.migration.key_result import KeyTaskResult
-from node.migration.source import SourceBucket, SourceChanged
-from node.migration.source_probe import source_has_version
+from node.migration.minio_drives.free_space import FreeSpace
+from node.migration.reclaimer import KeyWork, Reclaimer
+from node.migration.remote_source import SourceBucket
+from node.migration.source import Source, SourceChanged
 from node.migration.source_versions import SourceVersion
 from node.migration.verifier import CopyVerifier, diff_attributes_needing_recopy, is_migrated_copy
 from node.runtime.interfaces import Clock
 from node.services.objects.store import ObjectStore
-
-_Work = Callable[[MigrationJob, SourceBucket, KeyDiff, KeyTaskResult], Awaitable[None]]
 
 
 class TaskRunner:
@@ -40,33 +39,52 @@ class TaskRunner:
         copier: VersionCopier,
         verifier: CopyVerifier,
         copy_back: ReverseCopier,
+        space: FreeSpace,
         clock: Clock,
     ) -> None:
         self._objects = objects
         self._copier = copier
         self._verifier = verifier
+        self._copy_back = copy_back
+        self._space = space
         self._clock = clock
-        self._work: dict[TaskKind, _Work] = {
+        reclaimer = Reclaimer(objects.cluster, self._copy_key, verifier)
+        self._work: dict[TaskKind, KeyWork] = {
             TaskKind.COPY: self._copy_key,
             TaskKind.SWITCH: self._copy_and_mirror_deletes,
             TaskKind.VERIFY: verifier.verify_key,
             TaskKind.CONTENT: verifier.verify_key,
-            TaskKind.BACK: copy_back.copy_key_back,
+            TaskKind.BACK: self._copy_key_back,
             TaskKind.REPAIR: self._repair_key,
+            TaskKind.RECLAIM: reclaimer.reclaim_key,
         }
 
     def _new_deadline(self) -> float:
         return self._clock.monotonic() + MIGRATION_DEADLINE_S
 
-    async def run(self, job: MigrationJob, source: SourceBucket, diff: KeyDiff) -> KeyTaskResult:
+    async def run(self, job: MigrationJob, source: Source, diff: KeyDiff) -> KeyTaskResult:
         """A problem with one version is part of the outcome."""
         outcome = KeyTaskResult(diff.key)
         if job.task is not TaskKind.REPAIR or diff.key.startswith(job.prefix):
             await self._work[job.task](job, source, diff, outcome)
         return outcome
 
+    async def check_room(self, job: MigrationJob) -> None:
+        """Stops the first copy of a takeover that cannot fit, before it takes the space that clients need."""
+        if job.is_takeover and job.task is TaskKind.COPY and not (job.reports or job.ranges):
+            async with self._space.reserve(
+                job, max(job.ahead.size_bytes - job.tally.size_bytes, 0)
+            ):
+                pass
+
+    async def _copy_key_back(
+        self, job: MigrationJob, source: Source, diff: KeyDiff, outcome: KeyTaskResult
+    ) -> None:
+        assert isinstance(source, SourceBucket)
+        await self._copy_back.copy_key_back(job, source, diff, outcome)
+
     async def _copy_key(
-        self, job: MigrationJob, source: SourceBucket, diff: KeyDiff, outcome: KeyTaskResult
+        self, job: MigrationJob, source: Source, diff: KeyDiff, outcome: KeyTaskResult
     ) -> None:
         """Copies the newest version first, so that clients get the right one soonest.
 
@@ -84,7 +102,8 @@ class TaskRunner:
                 if state is VersionCopyState.CHANGED and source.versioned:
                     await self._delete_null_version(job, source, diff, version)
                 if state in (VersionCopyState.MISSING, VersionCopyState.CHANGED):
-                    copied = await self._copier.copy(source, job.bucket, version)
+                    async with self._space.reserve(job, version.size if job.is_takeover else 0):
+                        copied = await self._copier.copy(source, job.bucket, version)
                     _record_copy_result(outcome, version, copied)
                     covered = True
             except SourceChanged:
@@ -95,19 +114,19 @@ class TaskRunner:
             blocked = not covered and outcome.counters.failed > failed
 
     async def _delete_null_version(
-        self, job: MigrationJob, source: SourceBucket, diff: KeyDiff, new: SourceVersion
+        self, job: MigrationJob, source: Source, diff: KeyDiff, new: SourceVersion
     ) -> None:
         """Deletes the local null version once the source confirms that it has replaced it."""
         if not new.is_marker:
             await source.fetch_metadata(new)  # raises SourceChanged unless it has the listed ETag
-        elif await source_has_version(source, diff.key, "") and new is diff.source[0]:
+        elif await source.has_version(diff.key, "") and new is diff.source[0]:
             raise SourceChanged()
         for version in diff.local:
             if version.version_id == NULL:
                 await self._delete_local_copy(job.bucket, diff.key, version.record)
 
     async def _copy_and_mirror_deletes(
-        self, job: MigrationJob, source: SourceBucket, diff: KeyDiff, outcome: KeyTaskResult
+        self, job: MigrationJob, source: Source, diff: KeyDiff, outcome: KeyTaskResult
     ) -> None:
         await self._copy_key(job, source, diff, outcome)
         for version in diff.find_deleted_at_source():
@@ -135,7 +154,7 @@ class TaskRunner:
         )
 
     async def _repair_key(
-        self, job: MigrationJob, source: SourceBucket, diff: KeyDiff, outcome: KeyTaskResult
+        self, job: MigrationJob, source: Source, diff: KeyDiff, outcome: KeyTaskResult
     ) -> None:
         await self._copy_key(job, source, diff, outcome)
         for version, state, record in diff.classify_versions():
@@ -205,22 +224,22 @@ def _record_copy_result(outcome: KeyTaskResult, version: SourceVersion, copied: 
         outcome.report_problem(version.version, "; ".join(copied.lost))
 
 
-async def _source_has_original(source: SourceBucket, key: str, record: Record) -> bool:
+async def _source_has_original(source: Source, key: str, record: Record) -> bool:
     """Returns whether the source still has a copy's original. Raises CodedError if that is inconclusive."""
     origin = read_copy_origin(record)
     assert origin is not None
     if not source.versioned:
-        return await source_has_version(source, key, "")
+        return await source.has_version(key, "")
     source_id = source_version_id(record) or NULL
     is_known = (
         RETURNED_ID in record.system if RETURNED in record.system else record.system.get(SOURCE_ID)
     )
     if is_known or source_id == NULL:
-        return await source_has_version(source, key, source_id)
+        return await source.has_version(key, source_id)
     # A copy by an earlier release keeps only an id suffix, which gives the id only at MinIO or Holdfast.
     for version in (source_id, version_id_or_null(record)):
         with suppress(CodedError):
-            if await source_has_version(source, key, version):
+            if await source.has_version(key, version):
                 return True
     return any(one.id_suffix == origin.mark for one in await source.lister.list_key_versions(key))
 

@@ -20,7 +20,8 @@ from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff, VersionCopyState
 from node.migration.key_result import KeyTaskResult
 from node.migration.key_scanner import list_local_versions
-from node.migration.source import SourceBucket
+from node.migration.source import Source
+from node.migration.source_parts import part_count_from_etag
 from node.migration.source_versions import SourceVersion
 from node.runtime.interfaces import Clock
 from node.services.objects.store import ObjectStore
@@ -38,10 +39,10 @@ class CopyVerifier:
         return self._clock.monotonic() + MIGRATION_DEADLINE_S
 
     async def verify_key(
-        self, job: MigrationJob, source: SourceBucket, diff: KeyDiff, outcome: KeyTaskResult
+        self, job: MigrationJob, source: Source, diff: KeyDiff, outcome: KeyTaskResult
     ) -> None:
         if any(state not in _SETTLED for _, state, _ in diff.classify_versions()):
-            diff = await self._reload_local_versions(job, diff)
+            diff = await self.reload_local_versions(job, diff)
         order: list[str] = []
         for version, state, record in diff.classify_versions():
             outcome.add_counts(versions=1, size_bytes=version.size)
@@ -62,7 +63,7 @@ class CopyVerifier:
                 if not compared.problems or not await self._is_superseded_now(job, diff, version):
                     outcome.counters += compared.counters
                     outcome.problems += compared.problems
-        for gone in diff.find_deleted_at_source():
+        for gone in () if job.deletes_originals else diff.find_deleted_at_source():
             outcome.report_problem(gone.version_id, "was deleted at the source", different=1)
         if order != sorted(order):
             outcome.report_problem("", "its versions are in a different order", different=1)
@@ -71,11 +72,11 @@ class CopyVerifier:
         self, job: MigrationJob, diff: KeyDiff, version: SourceVersion
     ) -> bool:
         """Returns whether a client has deleted or overwritten the copy while it was being compared."""
-        reloaded = await self._reload_local_versions(job, replace(diff, source=(version,)))
+        reloaded = await self.reload_local_versions(job, replace(diff, source=(version,)))
         ((_, state, record),) = reloaded.classify_versions()
         return state is VersionCopyState.SUPERSEDED and (record is None or version.is_null_version)
 
-    async def _reload_local_versions(self, job: MigrationJob, diff: KeyDiff) -> KeyDiff:
+    async def reload_local_versions(self, job: MigrationJob, diff: KeyDiff) -> KeyDiff:
         """Reads this side again: a client may have fetched or deleted a version since the range was listed.
 
         The notes are read last, because a client's delete writes its note first.
@@ -89,7 +90,7 @@ class CopyVerifier:
     async def _compare_version(
         self,
         job: MigrationJob,
-        source: SourceBucket,
+        source: Source,
         version: SourceVersion,
         record: Record,
         outcome: KeyTaskResult,
@@ -109,6 +110,8 @@ class CopyVerifier:
         if job.task is TaskKind.CONTENT and not await self._has_same_data(
             job, source, version, record
         ):
+            names.append("data")
+        if job.task is TaskKind.RECLAIM and not await self._has_data_of_etag(job, version, record):
             names.append("data")
         found_lines = [f"differs in {', '.join(names)}"] if names else []
         if ATTRIBUTES not in job.accepted:
@@ -132,14 +135,33 @@ class CopyVerifier:
         return not attribute_diff.is_same_lock_state(theirs, ours, now_s)
 
     async def _has_same_data(
-        self, job: MigrationJob, source: SourceBucket, version: SourceVersion, record: Record
+        self, job: MigrationJob, source: Source, version: SourceVersion, record: Record
     ) -> bool:
-        theirs = await _sha256_of_stream(await source.open(version))
+        theirs = await _hash_stream(await source.open(version), "sha256")
         version_id = version_id_or_null(record)
         here = await self._objects.get(
             job.bucket, version.key, version=version_id, deadline=self._new_deadline()
         )
-        return theirs == await _sha256_of_stream(here)
+        return theirs == await _hash_stream(here, "sha256")
+
+    async def _has_data_of_etag(
+        self, job: MigrationJob, version: SourceVersion, record: Record
+    ) -> bool:
+        """Reads the copy back. It needs no data of the source, which an interrupted deletion may have taken."""
+        is_multipart, digests = bool(part_count_from_etag(record.etag)), []
+        for number in [part.number for part in record.parts] if is_multipart else (None,):
+            reader = await self._objects.get(
+                job.bucket,
+                version.key,
+                version=version_id_or_null(record),
+                part_number=number,
+                deadline=self._new_deadline(),
+            )
+            digests.append(await _hash_stream(reader, "md5"))
+        if not is_multipart:
+            return digests[0].hex() == record.etag
+        combined = hashlib.md5(b"".join(digests), usedforsecurity=False).hexdigest()
+        return f"{combined}-{len(digests)}" == record.etag
 
 
 def is_migrated_copy(version: SourceVersion, state: VersionCopyState) -> bool:
@@ -172,11 +194,11 @@ def _diff_listing_entry(version: SourceVersion, record: Record) -> str:
     return ""
 
 
-async def _sha256_of_stream(reader: ObjectReader) -> str:
-    digest = hashlib.sha256()
+async def _hash_stream(reader: ObjectReader, algorithm: str) -> bytes:
+    digest = hashlib.new(algorithm, usedforsecurity=False)
     try:
         async for chunk in reader.chunks():
             digest.update(chunk)
     finally:
         await reader.close()
-    return digest.hexdigest()
+    return digest.digest()

@@ -35,12 +35,22 @@ from node.base.model.versions import VERSIONING
 from node.cluster.quorum.cluster import Cluster
 from node.migration import job as jobs
 from node.migration.cleanup import MigrationCleanup
-from node.migration.job import COPYING, KeyRange, MigrationJob, SourceSize, TaskCounters, TaskKind
+from node.migration.job import (
+    COPYING,
+    MINIO_DRIVES,
+    KeyRange,
+    MigrationJob,
+    SourceSize,
+    TaskCounters,
+    TaskKind,
+)
 from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff
 from node.migration.key_scanner import KeyScanner
 from node.migration.listing_check import ListingChecker, ListingCheckProgress
-from node.migration.source import MIGRATION_RANGE_BYTES, SourceBucket, SourceBucketFactory
+from node.migration.remote_source import SourceBucket
+from node.migration.source import MIGRATION_RANGE_BYTES, Source
+from node.migration.source_factory import SourceFactory
 from node.migration.task_runner import TaskRunner, error_text
 from node.runtime.observe.log import Log
 from node.services.jobs.job import JobHandle
@@ -78,7 +88,7 @@ class MigrationWorker:
         cluster: Cluster,
         objects: ObjectStore,
         job_store: JobStore,
-        sources: SourceBucketFactory,
+        sources: SourceFactory,
         scanner: KeyScanner,
         tasks: TaskRunner,
         cross_check: ListingChecker,
@@ -165,7 +175,8 @@ class MigrationWorker:
         began = self._clock.monotonic()
         try:
             source = self._sources.for_job(job, nullcontext)
-            await self._count_source_versions(job, source)
+            job = await self._count_source_versions(job, source)
+            await self._tasks.check_room(job)
             key_range = await self._claim_range(job, source)
             if key_range is None:
                 return False
@@ -190,7 +201,10 @@ class MigrationWorker:
         progress.blocked = "the migration is paused" if job.paused else job.waits
 
     async def _confirm_bucket_or_drop_job(self, job: MigrationJob) -> bool:
-        """Returns whether the job's bucket exists. Deletes a job whose start was interrupted before creating it."""
+        """Returns whether the job's bucket exists. Deletes a job whose start was interrupted before creating it.
+
+        The bucket of a takeover that continues as a live migration still names MinIO's drives.
+        """
         try:
             info = await self._objects.head_bucket(job.bucket, deadline=self._new_deadline())
         except NoSuchBucket:
@@ -198,7 +212,7 @@ class MigrationWorker:
         if info is not None and (
             info.created_s <= job.begun_s
             if job.recheck
-            else info.settings.get(MIGRATION) == job.source_path
+            else info.settings.get(MIGRATION) in (job.source_path, f"{MINIO_DRIVES}/{job.source}")
         ):
             if job.versioned and job.task in COPYING and VERSIONING not in info.settings:
                 raise CodedError(
@@ -220,15 +234,14 @@ class MigrationWorker:
         except HoldfastError as error:  # the next failure tries to record it again
             self._log.warning("migration state write failed", reason=error_text(error))
 
-    async def _claim_range(self, job: MigrationJob, source: SourceBucket) -> KeyRange | None:
+    async def _claim_range(self, job: MigrationJob, source: Source) -> KeyRange | None:
         """Claims an abandoned range, or else the next keys of the listing."""
         me, alive = self._cluster.me, {self._cluster.me, *self._cluster.membership.online_peers()}
         found: list[KeyRange] = []
 
         def is_current(now: MigrationJob) -> bool:
             """Other nodes may have finished the task and begun the next while this one waited for the source."""
-            is_same_task = now.begun_s == job.begun_s and now.task_begun_s == job.task_begun_s
-            return is_same_task and not now.paused
+            return _is_same_task(now, job) and not now.paused
 
         def inherit(now: MigrationJob) -> MigrationJob | None:
             found.clear()
@@ -257,9 +270,7 @@ class MigrationWorker:
             stored = await self._job_store.update(job.bucket, take, deadline=self._new_deadline())
         return found[0] if found else None
 
-    async def _run_range(
-        self, job: MigrationJob, source: SourceBucket, key_range: KeyRange
-    ) -> None:
+    async def _run_range(self, job: MigrationJob, source: Source, key_range: KeyRange) -> None:
         progress = self._progress.get(job.bucket)
         if progress is None or (progress.begun_s, progress.key_range) != (job.begun_s, key_range):
             progress = _RangeProgress(job.begun_s, key_range, key_range.after)
@@ -268,6 +279,7 @@ class MigrationWorker:
         if key_range.is_listing_check_placeholder:
             progress.scan = progress.scan or ListingCheckProgress.for_job(job)
             if progress.scan.result is None:
+                assert isinstance(source, SourceBucket)
                 async with self._handle.step():
                     await self._cross_check.check_next_page(job, source.bucket, progress.scan)
             if (checked := progress.scan.result) is None:
@@ -285,11 +297,11 @@ class MigrationWorker:
         del self._progress[job.bucket]
 
     async def _process_keys(
-        self, job: MigrationJob, source: SourceBucket, progress: _RangeProgress
+        self, job: MigrationJob, source: Source, progress: _RangeProgress
     ) -> None:
         check_at = self._clock.monotonic() + MIGRATION_POLL_INTERVAL_S
 
-        async def one(diff: KeyDiff, source: SourceBucket = source) -> None:
+        async def one(diff: KeyDiff, source: Source = source) -> None:
             nonlocal check_at
             if self._clock.monotonic() >= check_at:
                 check_at = self._clock.monotonic() + MIGRATION_POLL_INTERVAL_S
@@ -327,13 +339,13 @@ class MigrationWorker:
 
     async def _raise_if_stopped(self, job: MigrationJob) -> None:
         now = await self._job_store.read(job.bucket, deadline=self._new_deadline())
-        if now is None or now.paused or now.ends or now.begun_s != job.begun_s:
+        if now is None or now.paused or now.ends or not _is_same_task(now, job):
             raise MigrationStopped()
 
-    async def _count_source_versions(self, job: MigrationJob, source: SourceBucket) -> None:
+    async def _count_source_versions(self, job: MigrationJob, source: Source) -> MigrationJob:
         """Counts more of the source's versions for the time estimate. Only the leader node does this."""
         if job.ahead.after is None or not self._cluster.is_leader():
-            return
+            return job
         ahead = job.ahead
         for _page in range(MIGRATION_AHEAD_PAGES):
             if ahead.after is None:
@@ -347,6 +359,12 @@ class MigrationWorker:
             return msgspec.structs.replace(now, ahead=ahead) if now.ahead == job.ahead else None
 
         await self._job_store.update(job.bucket, advance, deadline=self._new_deadline())
+        return msgspec.structs.replace(job, ahead=ahead)
+
+
+def _is_same_task(now: MigrationJob, job: MigrationJob) -> bool:
+    is_same = now.begun_s == job.begun_s and now.task_begun_s == job.task_begun_s
+    return is_same and not now.is_between_tasks
 
 
 def _has_large_version(diff: KeyDiff) -> bool:

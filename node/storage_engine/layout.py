@@ -17,6 +17,7 @@ import msgspec
 
 from node.base.config.drive_reserve import KEPT_FROM_MOVES, DriveReserve
 from node.base.config.file_modes import make_private
+from node.base.config.minio_names import TAKEOVER_NAME
 from node.base.limits import DRIVE_MESSAGE_BYTES, MIB
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
@@ -57,6 +58,7 @@ CREDENTIAL_FILES = frozenset(
 )
 _OWN_FILES = CREDENTIAL_FILES | {FORMAT_TEMPORARY, CHECK_NAME, RETIRED, f"{SECRETS_NAME}.new"}
 _OWN_FILES |= {VOTES_NAME, f"{VOTES_NAME}.new", SLOT_RECORD_NAME, f"{SLOT_RECORD_NAME}.new"}
+_OWN_FILES |= {TAKEOVER_NAME, f"{TAKEOVER_NAME}.new"}
 _FILE_NAMES = frozenset({FORMAT_NAME, IDENTITY_NAME})  # a folder of this name would be in the way
 OWN_NAMES = _OWN_FILES | _FILE_NAMES | {CATALOG, SHARDS, SEGMENTS, QUARANTINE, IDENTITY_LOG}
 OWN_NAMES |= {JOURNAL, SALVAGED, DISCARDED, SLOTS}

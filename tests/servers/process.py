@@ -194,9 +194,9 @@ class Servers(contextlib.ExitStack):
         self.callback(stop, process)
         return process
 
-    def start_node(self, name: str, *arguments: Any, **env: Any) -> Process:
+    def start_node(self, name: str, *arguments: Any, verb: str = "serve", **env: Any) -> Process:
         """Starts `holdfast serve ARGUMENTS`, of the release in PYTHONPATH if that is not this checkout."""
-        command = [str(word) for word in (PROGRAM, "serve", *arguments)]
+        command = [str(word) for word in (PROGRAM, verb, *arguments)]
         if env.get("PYTHONPATH") not in (None, ROOT):
             return self.start(name, command, **env)
         (log := self.dir / f"{name}.log").touch()

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from node.app.launch.secrets_file import SecretsCopy, read_copies
+from node.base.config.minio_names import BESIDE_MINIO, MINIO_SYSTEM
 from node.base.errors import ConfigError
 from node.base.model.names import is_valid_bucket_name
 from node.cluster.drives.format_file import (
@@ -26,7 +27,11 @@ from node.storage_engine import format_copy, layout
 _T = TypeVar("_T")
 
 INSPECTION_TIMEOUT_S = 5.0
-_OTHER_SERVERS = {".minio.sys": "MinIO", ".rustfs.sys": "RustFS"}
+_OTHER_SERVERS = {MINIO_SYSTEM: "MinIO", ".rustfs.sys": "RustFS"}
+_TAKEOVER = (
+    "To take over a single node, stop it and give `holdfast server` the same folders "
+    "(docs/minio/takeover.md). For a distributed MinIO, keep"
+)
 _SEARCHED_ENTRIES = 64  # subfolders in which to look for those markers
 _IMAGE_FOLDERS = frozenset(f"disk{number}" for number in range(1, 5))  # mount points in the image
 
@@ -171,9 +176,9 @@ def _inspect(path: str) -> Folder:
     try:
         if not os.path.lexists(path):
             parent = next(each for each in Path(path).parents if os.path.lexists(each))
-            return Folder(
-                path=path, problem=_describe_other_server(parent) or _check_access(parent)
-            )
+            is_takeover = Path(path) == parent / BESIDE_MINIO
+            other = "" if is_takeover else _describe_other_server(parent)
+            return Folder(path=path, problem=other or _check_access(parent))
         if not os.path.isdir(path):
             return Folder(path=path, problem=f"{path} is not a folder: name a new or empty folder")
         if _is_drive(Path(path)):
@@ -221,10 +226,11 @@ def _describe_contents(path: Path) -> str:
 def _describe_other_server(path: Path) -> str:
     for marker, server in _OTHER_SERVERS.items():
         if os.path.isdir(path / marker):
+            takeover = _TAKEOVER if marker == MINIO_SYSTEM else "Keep"
             return (
-                f"{path} holds {server}'s data and was left untouched. Holdfast cannot read {server}'s "
-                f"format: keep {server} running on it, start Holdfast on an empty folder or volume, and copy "
-                "the buckets with `holdfast migrate` (docs/minio/migration.md)"
+                f"{path} holds {server}'s data and was left untouched. {takeover} {server} running on it, start "
+                "Holdfast on an empty folder or volume, and copy the buckets with `holdfast migrate` "
+                "(docs/minio/migration.md)"
             )
     return ""
 

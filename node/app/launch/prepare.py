@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
+from typing import TYPE_CHECKING
 
 from node.app.launch import mount_checks, stored_secrets
 from node.app.launch.credential_history import check_fallback, choose_record
@@ -20,14 +22,20 @@ from node.app.launch.folders import (
 )
 from node.app.launch.join_record import has_traces_of_join, require_seed_format
 from node.app.launch.memory import fit_to_available_memory
+from node.app.launch.minio_folders import locate_drives
 from node.app.launch.stored_secrets import StoredSecrets
+from node.base.config.minio_names import BESIDE_MINIO
 from node.base.config.settings import Settings, build_settings, parse_setting_values
 from node.base.config.sources import ResolvedSettings, SettingValue
 from node.base.config.volumes import node_names
 from node.base.errors import ConfigError
 from node.cluster.drives.format_file import encode_format
 from node.cluster.state.node_identity import assume_identity, identify_node
+from node.migration.minio_drives.state import has_minio_data
 from node.storage_engine.layout import SECRETS_NAME
+
+if TYPE_CHECKING:
+    from node.app.launch.minio_takeover import TakeoverLaunch
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -44,6 +52,7 @@ class Launch:
     credentials_file: str = ""
     drive_files: DriveFiles = field(default_factory=DriveFiles)
     values: Mapping[str, SettingValue] = field(default_factory=dict, repr=False)  # with stored ones
+    takeover: TakeoverLaunch | None = None
     awaited_drives: tuple[str, ...] = ()
     recheck_drives: Callable[[Sequence[Folder]], tuple[str, ...]] = lambda _: ()
 
@@ -54,6 +63,7 @@ def prepare_launch(resolved: ResolvedSettings) -> Launch:
     Only drives that are named on the command line or the MinIO way are created. A missing folder of
     HOLDFAST_VOLUMES is a drive that is not mounted yet, and the node waits for it.
     """
+    resolved = locate_drives(resolved)
     creates_folders = _creates_folders(resolved)
     parsed = parse_setting_values(resolved, [])
     volumes = parsed["volumes"] or ()
@@ -95,6 +105,9 @@ def prepare_launch(resolved: ResolvedSettings) -> Launch:
             "are lost, run `holdfast node remove NODE --lost` and `holdfast node invite` in the cluster. "
             "To create a new, empty store, omit --node and HOLDFAST_NODE"
         )
+    takeover = _check_takeover(listed, settings, is_new=is_new)
+    if takeover is not None and is_new and settings.parity is None:
+        settings = replace(settings, parity=takeover.parity)
     uses_file = not has_password and "root_password" in stored.values
     if not has_password:
         check_fallback(settings, stored, folders)
@@ -105,6 +118,8 @@ def prepare_launch(resolved: ResolvedSettings) -> Launch:
     )
     if creates_folders:
         create_missing_folders(folders)
+    if takeover is not None:
+        takeover.record()
     warnings = (
         *settings.warnings,
         *_write_drive_files(files, folders),
@@ -126,7 +141,19 @@ def prepare_launch(resolved: ResolvedSettings) -> Launch:
         is_minio_start=resolved.is_minio_start,
         credentials_file=stored.path if uses_file else "",
         drive_files=files,
+        takeover=takeover,
     )
+
+
+def _check_takeover(
+    paths: Sequence[str], settings: Settings, *, is_new: bool
+) -> TakeoverLaunch | None:
+    folders = [os.path.dirname(path) for path in paths if os.path.basename(path) == BESIDE_MINIO]
+    if not folders or (is_new and not any(map(has_minio_data, folders))):
+        return None
+    from node.app.launch.minio_takeover import check_takeover  # loads the admin API's models
+
+    return check_takeover(folders, settings, is_new=is_new)
 
 
 def _creates_folders(resolved: ResolvedSettings) -> bool:

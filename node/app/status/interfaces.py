@@ -11,6 +11,7 @@ from node.app.formation import ClusterFormation
 from node.app.joining.inviter import Inviter
 from node.app.maintenance import Maintenance
 from node.app.notifications.notifier import AlertNotifier
+from node.app.takeover_start import TakeoverStart
 from node.runtime.observe.alerts import AlertMonitor
 from node.runtime.observe.health import HealthChecks
 from node.runtime.observe.metrics_history import MetricsHistory
@@ -25,6 +26,7 @@ class NodeStatusSource(Protocol):
     inviter: Inviter
     engine: NodeEngine | None
     maintenance: Maintenance | None
+    takeover: TakeoverStart
     shutdown: ShutdownSignal
     health: HealthChecks
     history: MetricsHistory

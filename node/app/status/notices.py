@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from node.app.status.interfaces import NodeStatusSource
+from node.app.takeover_start import list_takeover_notices
 from node.cluster.drives.startup_classification import find_node_replacements
 from node.cluster.state.heartbeat_fields import LISTED
 from node.cluster.state.membership import PeerStatus
@@ -43,6 +44,7 @@ def collect_operator_notices(
             "users and keys are not yet encrypted with the new cluster secret, which needs a cluster that "
             "accepts writes: keep the previous secret and every holdfast.env until then"
         )
+    found += list_takeover_notices(node.engine) if node.engine else ()
     token = None if node.maintenance is None else node.maintenance.vault_token
     if token is not None and token.notice:
         found.append(token.notice)

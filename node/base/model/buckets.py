@@ -11,7 +11,7 @@ from typing import Generic, NamedTuple, TypeVar
 T = TypeVar("T")
 
 MIGRATION = "migration"  # bucket setting during a migration: TARGET/BUCKET
-RESTORING = "migration-restore"  # beside it, if the migration fills a bucket from a backup
+RESTORING = "migration-restore"  # beside it for a backup or a takeover; suspends lifecycle rules
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

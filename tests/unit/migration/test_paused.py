@@ -9,7 +9,7 @@ import pytest
 
 from node.base.errors import NoSuchKey
 from node.migration.job import TaskKind, reason_not_verified
-from node.migration.source import SourceBucket
+from node.migration.remote_source import SourceBucket
 from tests.fakes.in_process_cluster import simulate_with
 from tests.fakes.migrating_cluster import HERE, SOURCE, MigratingCluster
 

@@ -100,7 +100,8 @@ class Migration(ApiModel):
 
     `counted` means that the expected totals are final, and `whole` that everything has been copied. `waits` is why
     the task is blocked, and `unproven` why the migration cannot be finished yet. `accepted` names the accepted
-    losses. `recheck` means that a finished migration is being verified again.
+    losses. `recheck` means that a finished migration is being verified again, and `takeover` that the source is the
+    drives of a stopped MinIO.
     """
 
     bucket: str
@@ -122,6 +123,7 @@ class Migration(ApiModel):
     left_s: float | None = None
     accepted: tuple[str, ...] = ()
     recheck: bool = False
+    takeover: bool = False
     nodes: tuple[str, ...] = ()
     reports: dict[str, MigrationReport] = Field(default_factory=dict)
 

@@ -33,6 +33,13 @@ def add_migration_routes(router: APIRouter, services: RouteServices, access: Acc
         """Lists the buckets at a configured remote target."""
         return models.SourceBuckets(buckets=await services.migrations.list_source_buckets(target))
 
+    @router.post("/migrations/sources/{target}/live", dependencies=may_start)
+    async def continue_live(request: Request, target: str) -> models.Migrations:
+        """Continues a takeover as a live migration from the MinIO that runs on the same drives."""
+        deadline = get_request_deadline(request)
+        found = await services.migrations.continue_live(target, deadline=deadline)
+        return models.Migrations(migrations=found)
+
     @router.post("/migrations/plan", dependencies=may_start)
     async def plan_migration(request: Request, wanted: models.NewMigration) -> models.MigrationPlan:
         """Returns which settings a migration would copy or lose, without changing anything."""
@@ -69,7 +76,9 @@ def add_migration_routes(router: APIRouter, services: RouteServices, access: Acc
     async def start_task(
         request: Request, bucket: str, task: str, wanted: MigrationTaskOptions | None = None
     ) -> models.Migration:
-        """Starts a task without waiting for it: copy, switch, verify, content, repair or back."""
+        """Starts a task without waiting for it: copy, switch, verify, content, repair, back or reclaim."""
+        if task == "reclaim":  # like finishing, it cannot be undone
+            await access.make_permission_dependency("FinishMigration")(request)
         requester = await access.authenticate(request)
         options, deadline = wanted or MigrationTaskOptions(), get_request_deadline(request)
         return await services.migrations.request_task(

@@ -1,0 +1,186 @@
+"""Checks at each start whether MinIO's drives may be taken over, and records that before the node formats its own."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import msgspec
+
+from iam.imports import IamExport, plan_import
+from iam.model import Directory
+from node.api.minio.policy_names import PolicyNames
+from node.api.minio.root_keys import HOLDER
+from node.app.launch.folders import run_on_each_folder
+from node.base.config.minio_names import BESIDE_MINIO
+from node.base.config.settings import Settings
+from node.base.config.volumes import make_entry_absolute, parse_volume_entries
+from node.base.errors import ConfigError, HoldfastError, Unavailable
+from node.migration.minio_drives import stored_settings
+from node.migration.minio_drives.installation import Installation, MinioDrive, read_drive
+from node.migration.minio_drives.state import (
+    TakeoverState,
+    read_state,
+    take_stamps,
+    to_drive_path,
+    write_state,
+)
+from node.migration.minio_drives.stored_identities import read_identities
+from node.migration.minio_drives.stored_settings import UnreadableSetting
+from node.storage_engine import layout
+
+_LIVE_MIGRATION = (
+    "It was left untouched. Keep MinIO running on it, start Holdfast on an empty folder or volume, and "
+    "copy the buckets with `holdfast migrate` (docs/minio/migration.md)"
+)
+_LARGEST_DEFAULT_PARITY = 4  # of MinIO
+_with = msgspec.structs.replace
+
+
+@dataclass(frozen=True, slots=True)
+class TakeoverLaunch:
+    """`identities` are still to be imported, and `parity` gives a new store the capacity that MinIO had."""
+
+    folders: tuple[str, ...]
+    state: TakeoverState
+    identities: IamExport | None = field(default=None, repr=False)
+    parity: int | None = None
+
+    def record(self) -> None:
+        """Also creates the drive in a folder that is new, such as a replacement. Raises ConfigError."""
+        for folder in self.folders:
+            with contextlib.suppress(OSError):  # the node reports the drive as offline
+                os.mkdir(to_drive_path(folder), 0o700)
+                layout.sync_directory(folder)
+        try:
+            write_state(self.folders, self.state)
+        except Unavailable as error:
+            if self.state.needs_import:
+                raise ConfigError(str(error)) from None
+
+
+def check_takeover(folders: Sequence[str], settings: Settings, *, is_new: bool) -> TakeoverLaunch:
+    """Raises ConfigError if the node must not start. Changes nothing."""
+    read = run_on_each_folder(folders, read_drive)
+    responsive = tuple(folder for folder in folders if folder in read)
+    drives = [drive for drive in read.values() if drive is not None]
+    state = read_state(responsive)
+    if not is_new and ((state and state.has_ended) or not drives):
+        return TakeoverLaunch(
+            responsive, state or TakeoverState(needs_import=False, has_ended=True)
+        )
+    if pid := _find_running_minio(responsive):
+        raise ConfigError(f"MinIO is running on {folders[0]} (process {pid}): stop it first")
+    if is_new and state is not None and state.deletes_originals:
+        raise ConfigError(f"{to_drive_path(folders[0])} has lost its data: mount the other drives")
+    try:
+        if is_new or (state is not None and state.buckets is None):
+            return _check_first_start(responsive, len(folders), drives, settings, state)
+        return _check_restart(responsive, drives, settings, state)
+    except (Unavailable, UnreadableSetting) as error:
+        raise ConfigError(
+            f"{folders[0]} cannot be taken over: {error}. {_LIVE_MIGRATION}"
+        ) from None
+
+
+def _check_first_start(
+    folders: tuple[str, ...],
+    named: int,
+    drives: Sequence[MinioDrive],
+    settings: Settings,
+    earlier: TakeoverState | None,
+) -> TakeoverLaunch:
+    installation = Installation(drives)
+    if not installation.drives:
+        kind = (
+            f"the older format {drives[0].format.format!r}" if drives else "no intact format.json"
+        )
+        raise UnreadableSetting(f"its MinIO has {kind}")
+    if len(deployments := {drive.format.id for drive in drives}) > 1:
+        raise UnreadableSetting("the folders belong to different MinIO installations")
+    if installation.drive_count != named:
+        raise UnreadableSetting(
+            f"its MinIO has {installation.drive_count} drives, and the command names {named}. Name them all; "
+            "a distributed MinIO needs a live migration"
+        )
+    installation.require_enough_drives()
+    stamps = take_stamps(installation.drives.values())
+    names = PolicyNames(minio_compatible=True)
+    identities = read_identities(installation, settings.root_user, names)
+    plan = plan_import(Directory(), identities, root=HOLDER, root_key=settings.root_user, now_s=0)
+    if plan.conflicts:
+        raise UnreadableSetting("; ".join(plan.conflicts[:10]))
+    try:
+        server = stored_settings.read_server_settings(installation)
+        notes = [
+            f"the server setting {name}" for name in stored_settings.list_used_subsystems(server)
+        ]
+    except UnreadableSetting as error:
+        server, notes = {}, [f"the server settings, because {error}"]
+    stored = re.fullmatch(r"EC:(\d+)", server.get("storage_class", {}).get("standard", ""))
+    parity = int(stored[1]) if stored else _LARGEST_DEFAULT_PARITY
+    state = TakeoverState(
+        revision=earlier.revision if earlier else 0,
+        deployment_id=deployments.pop(),
+        stamps=stamps,
+        notes=tuple(notes),
+    )
+    largest = min(size for size, _ in installation.sets) // 2
+    return TakeoverLaunch(folders, state, identities, min(parity, largest))
+
+
+def _check_restart(
+    folders: tuple[str, ...],
+    drives: Sequence[MinioDrive],
+    settings: Settings,
+    state: TakeoverState | None,
+) -> TakeoverLaunch:
+    """Without its state, a node cannot know what MinIO did, nor whether originals were deleted."""
+    changed = state.find_changed_drive(drives) if state else folders[0]
+    if changed and not settings.merges_minio_changes:
+        afresh = (
+            f". To start again from MinIO's data alone, rename {BESIDE_MINIO} in each folder"
+            if state and not state.deletes_originals
+            else ""
+        )
+        raise ConfigError(
+            f"MinIO has run on {changed} since Holdfast took it over, or the folder was copied, so Holdfast's "
+            f"copies may be outdated. To keep the writes of both, start once with HOLDFAST_MINIO_CHANGES=merge{afresh}"
+        )
+    if state is None:
+        state = TakeoverState(deployment_id=drives[0].format.id, buckets=(), deletes_originals=True)
+    own = [drive for drive in drives if drive.format.id == state.deployment_id]
+    stamps = state.stamps | take_stamps(own)
+    state = _with(state, stamps=stamps, needs_import=state.needs_import or bool(changed))
+    return TakeoverLaunch(folders, state)
+
+
+def _find_running_minio(folders: Sequence[str]) -> int:
+    """Returns a process id, or 0. A MinIO in another container is invisible here, and is noticed at its next write."""
+    for process in Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(OSError, HoldfastError, ValueError):
+            if not (process / "comm").read_text().startswith("minio"):
+                continue
+            for path in _iter_named_paths(process):
+                if os.path.isdir(path) and any(os.path.samefile(path, each) for each in folders):
+                    return int(process.name)
+    return 0
+
+
+def _iter_named_paths(process: Path) -> Iterator[str]:
+    words = os.fsdecode((process / "cmdline").read_bytes()).split("\0")
+    if "server" not in words or int(process.name) in (os.getpid(), os.getppid()):
+        return
+    for variable in os.fsdecode((process / "environ").read_bytes()).split("\0"):
+        if variable.startswith("MINIO_VOLUMES="):
+            words += variable.partition("=")[2].split()
+    for word in words[words.index("server") + 1 :]:
+        base = process / ("root" if word.startswith("/") else "cwd")
+        with contextlib.suppress(HoldfastError, ValueError):
+            if word and not word.startswith("-"):
+                entry = make_entry_absolute(f"{base}/{word.lstrip('/')}")
+                yield from (volume.path for volume in parse_volume_entries([entry]))

@@ -1,0 +1,79 @@
+"""Keeps clients waiting until a node that takes over MinIO's drives has all buckets and identities."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from iam.errors import IamError
+from node.api.s3.types import S3Services
+from node.app.core import ProcessCore
+from node.app.engine import NodeEngine
+from node.base.errors import HoldfastError
+from node.migration.minio_drives import highwayhash
+
+if TYPE_CHECKING:
+    from node.app.launch.minio_takeover import TakeoverLaunch
+
+_IMPORTING = "importing MinIO's buckets and users"
+_FIRST_RETRY_S, _LAST_RETRY_S = 0.1, 10.0
+_NOTES_SHOWN = 10
+
+
+class TakeoverStart:
+    """`not_ready_reason` is set for as long as a client would be told that its bucket or key does not exist."""
+
+    def __init__(self, core: ProcessCore, launch: TakeoverLaunch | None) -> None:
+        self._core = core
+        self._launch = launch
+        self.not_ready_reason = _IMPORTING if launch and launch.state.needs_import else ""
+
+    async def run(self, engine: NodeEngine, services: S3Services) -> None:
+        """Tries for as long as it takes, as the node does for its drives."""
+        if self._launch is None or self._launch.state.has_ended:
+            return
+        from node.api.minio.root_keys import HOLDER  # loads the admin API's models
+        from node.migration.takeover import Takeover
+
+        core, drives, pause_s = self._core, engine.migration.sources.drives, _FIRST_RETRY_S
+        ungated = replace(
+            services, get_store=lambda: engine.objects, get_identity=lambda: engine.identity
+        )
+        takeover = Takeover(engine.migration, ungated, core.settings.root_user)
+        while self.not_ready_reason:
+            try:
+                await takeover.run(self._launch.identities, HOLDER)
+                self.not_ready_reason = ""
+            except (HoldfastError, IamError) as error:
+                self.not_ready_reason = f"{_IMPORTING}: {error}"
+                if pause_s == _LAST_RETRY_S:
+                    core.log.warning("takeover blocked", reason=str(error))
+                await core.clock.sleep(pause_s)
+                pause_s = min(pause_s * 1.5, _LAST_RETRY_S)
+        drives.state = drives.state or self._launch.state
+        self._launch = None  # frees the identities
+        core.log.info("taking over MinIO's drives", folders=drives.folders)
+        for note in drives.state.notes:
+            core.log.warning("not taken over from MinIO", what=note)
+        if highwayhash.load_library() is None:
+            core.log.warning("takeover is slow", reason=_SLOW)
+
+
+_SLOW = (
+    f"{highwayhash.LIBRARY} is missing, so MinIO's files are read at about 4 MB/s: install the package "
+    "libhighwayhash0 or highwayhash, and restart the node"
+)
+
+
+def list_takeover_notices(engine: NodeEngine) -> list[str]:
+    state = engine.migration.sources.drives.state
+    if state is None or state.has_ended or not state.buckets:
+        return []
+    found = [
+        "MinIO's drives are being taken over, and lifecycle rules wait until that is finished: see "
+        "`holdfast migrate status`",
+        *(f"not taken over from MinIO: {note}" for note in state.notes[:_NOTES_SHOWN]),
+    ]
+    if more := len(state.notes[_NOTES_SHOWN:]):
+        found.append(f"not taken over from MinIO: {more:,} more items, which the log names")
+    return found if highwayhash.load_library() else [*found, _SLOW]
