@@ -11,7 +11,7 @@ from node.base.limits import MIGRATION_DEADLINE_S
 from node.base.model import cold_storage
 from node.base.model.object_lock_rules import initial_lock_state
 from node.base.model.objects import ObjectReader
-from node.base.model.versions import version_id_or_null
+from node.base.model.versions import SOURCE_ID, version_id_or_null
 from node.base.protocol.record import Record, RecordKind
 from node.migration import attribute_diff
 from node.migration.importer import RETURNED, attributes_lost_in_copy, read_copy_origin
@@ -51,7 +51,9 @@ class CopyVerifier:
                 report("is missing in this cluster", different=1)
             elif state is VersionCopyState.CHANGED:
                 report("was overwritten at the source", different=1)
-            elif record is not None and is_migrated_copy(version, state):
+            elif record is not None and (
+                is_migrated_copy(version, state) or _is_retagged_copy(job, version, record)
+            ):
                 order += [record.version_id] if record.version_id else []
                 compared = KeyTaskResult(diff.key)
                 try:
@@ -74,6 +76,8 @@ class CopyVerifier:
         """Returns whether a client has deleted or overwritten the copy while it was being compared."""
         reloaded = await self.reload_local_versions(job, replace(diff, source=(version,)))
         ((_, state, record),) = reloaded.classify_versions()
+        if record is not None and _is_retagged_copy(job, version, record):
+            return False
         return state is VersionCopyState.SUPERSEDED and (record is None or version.is_null_version)
 
     async def reload_local_versions(self, job: MigrationJob, diff: KeyDiff) -> KeyDiff:
@@ -169,6 +173,12 @@ def is_migrated_copy(version: SourceVersion, state: VersionCopyState) -> bool:
     return state is VersionCopyState.PRESENT or (
         state is VersionCopyState.SUPERSEDED and not version.is_null_version
     )
+
+
+def _is_retagged_copy(job: MigrationJob, version: SourceVersion, record: Record) -> bool:
+    """A null version that a client has only tagged still has the data for which the original is about to be deleted."""
+    is_copy = SOURCE_ID in record.system and record.mtime_ns == version.mtime_ns
+    return job.task is TaskKind.RECLAIM and is_copy
 
 
 def diff_attributes_needing_recopy(original: Record, record: Record) -> list[str]:

@@ -311,3 +311,45 @@ def test_drives_that_cannot_be_taken_over_are_refused_and_left_untouched(servers
     refusal = node.start_refused()
     assert "older format 'fs'" in refusal
     assert "holdfast migrate" in refusal
+
+
+def test_an_original_is_deleted_only_if_its_copy_can_be_read(servers):
+    """Also: a download outlives its original, and a half-done deletion is completed."""
+    minio, data = MinioFolders(servers, servers.dir, 4), os.urandom(60 * MIB)
+    node = Successor(minio)
+    with minio:
+        pass
+    pause_before_the_copy(node)
+    with minio:
+        minio.mc("mb", "old/large", "old/data")
+        minio.s3.put_object(Bucket="large", Key="download", Body=data)
+        for key in ("half", "corrupt"):
+            minio.s3.put_object(
+                Bucket="data", Key=key, Body=data[: 3 * MIB], StorageClass="REDUCED_REDUNDANCY"
+            )
+    with node:
+        body = node.s3.get_object(Bucket="large", Key="download")["Body"]
+        start = body.read(MIB)
+        node.command("migrate", "pause", "data")
+        node.command("jobs", "resume", "migration")
+        node.command("migrate", "reclaim", "large", "--yes")
+        assert not any(minio.drives[0].glob("large/*"))
+        assert start + body.read() == data
+
+        def list_shards() -> set[Any]:
+            return {file for drive in minio.drives for file in drive.glob(".holdfast/shards/*/*")}
+
+        before = list_shards()
+        tags = {"TagSet": [{"Key": "copied", "Value": "now"}]}
+        node.s3.put_object_tagging(Bucket="data", Key="corrupt", Tagging=tags)
+        assert len(copy := list_shards() - before) == 4
+        for file in copy:
+            file.write_bytes(bytes(file.stat().st_size))
+        node.s3.put_object_tagging(Bucket="data", Key="half", Tagging=tags)
+        for drive in minio.drives[:2]:
+            shutil.rmtree(drive / "data/half")
+        assert "corrupt: " in node.command("migrate", "reclaim", "data", "--yes", code=1)
+        assert [path.name for drive in minio.drives for path in drive.glob("data/*")] == [
+            "corrupt"
+        ] * 4
+        assert read(node.s3, "data", "half") == data[: 3 * MIB]

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import hashlib
 import json
+import os
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
-from tests.servers.holdfast import PASSWORD, USER, Holdfast
+from node.cli.admin_requests import AdminApi
+from tests.servers.holdfast import PASSWORD, ROOT_SETTINGS, USER, Holdfast
 from tests.servers.minio import mc
 from tests.servers.process import Servers, aws_client, find_program, free_port, request, stop, until
 
@@ -95,6 +98,11 @@ class Successor(Holdfast):
         self.launch()
         assert self.process.wait(60) == 2, self.log()
         return " ".join(self.log()[before:].split())
+
+    def call_admin(self, method: str, path: str) -> Any:
+        """For a task that the command would wait for."""
+        with mock.patch.dict(os.environ, ROOT_SETTINGS):
+            return AdminApi(self.url, self.console).request(method, path)
 
     def migrations(self) -> dict[str, dict[str, Any]]:
         listed = json.loads(self.command("migrate", "status", "--json"))["migrations"]
