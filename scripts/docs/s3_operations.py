@@ -42,7 +42,7 @@ A header in the first table requests a feature that Holdfast lacks, so the reque
 The value in the second column does not request the feature and is accepted. For example, `x-amz-write-offset-bytes`
 asks to append data to an existing object: every byte offset is rejected, and only the word `false` is accepted. An
 unknown header with the prefix of a checksum, condition, copy source, encryption, grant or Object Lock header is
-rejected too.
+rejected too, as is every other `x-minio-*` header except `x-minio-force-delete` on DeleteObject and DeleteBucket.
 
 | rejected header | accepted value |
 | --- | --- |

@@ -11,6 +11,8 @@ from botocore import UNSIGNED
 
 from iam import directory, policies
 from iam.model import Directory
+from node.base.config.feature_levels import NEWEST, SCALE
+from node.cluster.state.heartbeat_fields import LEVEL
 from tests.fakes.in_process_cluster import InProcessCluster
 from tests.fakes.s3_server import FakeSettings, S3TestServer, error_of, make_s3_client, serve_s3
 
@@ -50,6 +52,19 @@ class OneNode:
 
     def client(self, account: str, **config: Any) -> Any:
         return make_s3_client(self.server, *self.keys[account], **config)
+
+    @contextmanager
+    def beside_an_older_node(self) -> Iterator[None]:
+        """Holds the cluster at the feature level of release 0.2.0."""
+
+        async def announce(level: int) -> None:
+            self.cluster.node(1).membership.set_heartbeat_value(LEVEL, level)
+
+        self.server.in_loop(announce(SCALE))
+        try:
+            yield
+        finally:
+            self.server.in_loop(announce(NEWEST))
 
     def new_name(self) -> str:
         """Returns an unused bucket name."""

@@ -21,7 +21,7 @@ from iam.document import PolicyKind, parse
 from iam.errors import AuthError, MalformedPolicy
 from iam.evaluate import compile_policy
 from iam.sigv4 import PayloadKind
-from node.api.s3.handlers import bucket_configuration, website
+from node.api.s3.handlers import bucket_configuration, bucket_encryption, website
 from node.api.s3.handlers.bucket_configuration import BucketSubresource
 from node.api.s3.messages import xml_bodies, xml_schema
 from node.api.s3.messages.forms import FormParser
@@ -41,7 +41,7 @@ _CONFIGURATIONS = (
     bucket_configuration.LIFECYCLE,
     bucket_configuration.LOGGING,
     bucket_configuration.NOTIFICATION,
-    bucket_configuration.ENCRYPTION,
+    bucket_encryption.ENCRYPTION,
     bucket_configuration.REPLICATION,
     website.CONFIGURATION,
 )

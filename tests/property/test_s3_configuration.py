@@ -12,7 +12,13 @@ from botocore.serialize import create_serializer
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.api.s3.handlers import bucket_configuration, inventory, object_lock, website
+from node.api.s3.handlers import (
+    bucket_configuration,
+    bucket_encryption,
+    inventory,
+    object_lock,
+    website,
+)
 from node.api.s3.handlers.bucket_configuration import BucketSubresource
 from node.api.s3.messages import xml_schema
 
@@ -33,8 +39,8 @@ EACH = pytest.mark.parametrize("name", KEPT)
 # The root and grammar of the documents that accept less than the model allows.
 NARROWER = {
     "PutBucketEncryption": (
-        bucket_configuration.ENCRYPTION.root,
-        bucket_configuration.ENCRYPTION.grammar,
+        bucket_encryption.ENCRYPTION.root,
+        bucket_encryption.ENCRYPTION.grammar,
     ),
     "PutBucketLogging": (bucket_configuration.LOGGING.root, bucket_configuration.LOGGING.grammar),
     "PutBucketInventoryConfiguration": (inventory.ROOT, inventory.GRAMMAR),

@@ -67,7 +67,7 @@ def classify_request(operation: Operation, body_bytes: int) -> tuple[TrafficClas
     takes_data = operation.body is BodyKind.PAYLOAD
     if (takes_data and body_bytes > limits.MIB) or "x-amz-copy-source" in operation.headers:
         return TrafficClass.UPLOAD, limits.UPLOAD_BYTES
-    if operation.name.startswith("List"):
+    if operation.name.startswith(("List", "ForceDelete")):
         return TrafficClass.LIST, LIST_BYTES
     if operation.method in ("GET", "HEAD", "OPTIONS"):
         return TrafficClass.READ, limits.REQUEST_BYTES

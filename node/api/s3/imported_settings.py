@@ -89,7 +89,7 @@ ENCRYPTION = SettingKind(
     "encryption",
     "PutBucketEncryption",
     "ServerSideEncryptionConfiguration",
-    "Rule/*/SSEAlgorithm",
+    "Rule/*/*",
 )
 NOTIFICATIONS = SettingKind(
     "notifications",

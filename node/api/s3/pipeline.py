@@ -30,7 +30,7 @@ from node.api.http.asgi import (
     with_receive_timeout,
 )
 from node.api.http.proxies import resolve_client_origin
-from node.api.s3 import errors
+from node.api.s3 import errors, key_spellings
 from node.api.s3.access_log import format_log_line
 from node.api.s3.admission import (
     AdmissionController,
@@ -274,6 +274,10 @@ class S3Pipeline:
         caller = request.caller = request.auth.caller
         if not caller.is_root and (share := get_caller_share(self._services.identity, caller)):
             await self.admission.charge_to_share(client, share)
+        if request.key[:1] == "/":
+            await key_spellings.resolve_key(request)
+        if key_spellings.COPY_SOURCE in operation.headers:
+            await key_spellings.resolve_copy_source(request)
         if operation.conditions is not None:  # policy conditions may refer to the body
             request.document = await self._read_xml_body(request, operation)
         await authorize_operation(request, operation)

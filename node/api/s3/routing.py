@@ -154,6 +154,8 @@ class Router:
                 _copy_presigned_query_to_headers(request.query, request.headers)
                 for name in sigv2.FIELDS:
                     request.query.pop(name, None)
+        if header_support.FORCE_DELETE in request.headers:
+            _keep_flag_only_if_true(request.headers, header_support.FORCE_DELETE)
         if request.key:
             level = ResourceLevel.OBJECT
         else:
@@ -166,7 +168,7 @@ class Router:
             if used or name in self._defined or name.lower().startswith("x-amz-"):
                 raise error
         if not header_support.are_all_basic(request.headers):
-            header_support.reject_unsupported_headers(request.headers)
+            header_support.reject_unsupported_headers(request.headers, row.headers)
         if request.bucket:
             check_bucket_name(request.bucket)
             check_object_key(request.key)
@@ -265,6 +267,14 @@ class Router:
                     or f"The query parameter {name} implies functionality that is not implemented",
                     ArgumentName=name,
                 )
+
+
+def _keep_flag_only_if_true(headers: dict[str, str], name: str) -> None:
+    value = headers[name].lower()
+    if value in ("false", "f", "0", ""):
+        del headers[name]
+    elif value not in ("true", "t", "1"):
+        raise CodedError("InvalidArgument", f"{name} must be true or false", ArgumentName=name)
 
 
 def _require_leading_slash(raw_path: bytes) -> bytes:

@@ -18,6 +18,7 @@ SEALS = "sse-parts"
 ORIGINAL_ENCRYPTION = "x-holdfast-original-encryption"
 
 DEFAULT_ENCRYPTION = "encryption-default"  # the bucket's setting
+CUSTOMER_KEYS_BLOCKED = "encryption-sse-c-blocked"  # present if the bucket refuses new SSE-C data
 VAULT_PREFIX = "vault/"  # prefix of the ids of master keys in Vault
 
 

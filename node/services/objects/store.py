@@ -41,9 +41,12 @@ class ObjectStore(
 
     access_log: AccessLog
 
+    def supports_feature_level(self, level: int) -> bool:
+        return self.cluster.supports_feature_level(level)
+
     async def require_feature_level(self, level: int, *, deadline: float) -> None:
         """Raises CodedError unless every node supports the feature level."""
-        if not self.cluster.supports_feature_level(level):
+        if not self.supports_feature_level(level):
             raise CodedError(
                 "InvalidRequest",
                 f"This operation requires feature level {level} on every node. Upgrade all nodes first.",

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
+from functools import partial
 from xml.etree.ElementTree import Element
 
 from node.api.s3 import bucket_access_rules as rules
@@ -23,7 +24,6 @@ from node.base import limits
 from node.base.config.feature_levels import COLD, SCALE
 from node.base.errors import CodedError, NoSuchBucket
 from node.base.model import lifecycle_rules, notifications, replication
-from node.base.model.encryption import DEFAULT_ENCRYPTION, SseMethod, master_key_name
 from node.base.model.grants import ACL
 from node.base.model.versions import ENABLED, VERSIONING
 from node.base.xml_writer import Xml, element, elements
@@ -68,7 +68,7 @@ class BucketSubresource:
     missing: tuple[str, str] = ("", "")
     default: Xml | None = None
     check_conflicts: Callable[[Mapping[str, str]], None] = lambda settings: None
-    put_status: int = 200
+    put_status: int = 200  # MinIO always answers 200, and minio-js accepts nothing else
     at_once: bool = False  # no node may keep using cached settings
     derived: Callable[[Element], dict[str, str]] = lambda document: {}  # related settings
 
@@ -92,6 +92,7 @@ class BucketSubresource:
         text, derived = xml_schema.serialize_document(document), self.derived(document)
 
         def change(settings: dict[str, str]) -> None:
+            _remove_with_derived(settings, self.setting)
             settings[self.setting] = text
             settings.update(derived)
             self.check_conflicts(settings)
@@ -99,7 +100,7 @@ class BucketSubresource:
         await request.store.configure_bucket(
             request.bucket, change, at_once=self.at_once, deadline=request.deadline
         )
-        return Reply(status=self.put_status)
+        return Reply(status=200 if request.services.minio_compatible else self.put_status)
 
     async def delete(self, request: Request) -> Reply:
         def clear(settings: dict[str, str]) -> None:
@@ -112,13 +113,14 @@ class BucketSubresource:
         return Reply(status=204)
 
 
+def _remove_with_derived(settings: dict[str, str], setting: str) -> None:
+    for name in [n for n in settings if n == setting or n.startswith(f"{setting}-")]:
+        del settings[name]
+
+
 async def remove_bucket_setting(request: Request, setting: str) -> None:
     """Removes a bucket setting and those derived from it, which are named SETTING-*."""
-
-    def change(settings: dict[str, str]) -> None:
-        for name in [n for n in settings if n == setting or n.startswith(f"{setting}-")]:
-            del settings[name]
-
+    change = partial(_remove_with_derived, setting=setting)
     info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
     if setting in info.settings:
         await request.store.configure_bucket(request.bucket, change, deadline=request.deadline)
@@ -396,38 +398,6 @@ async def put_notification(request: Request) -> Reply:
     notifications.remove_repeated_rules(document)
     request.document = xml_schema.serialize_document(document).encode()
     return await NOTIFICATION.put(request)
-
-
-def _parse_default_encryption(document: Element) -> dict[str, str]:
-    for blocked in document.iterfind("{*}Rule/{*}BlockedEncryptionTypes/{*}EncryptionType"):
-        if blocked.text != "NONE":
-            raise CodedError("NotImplemented", "BlockedEncryptionTypes is not implemented")
-    default = document.find("{*}Rule/{*}ApplyServerSideEncryptionByDefault")
-    if default is None:
-        raise malformed_xml_error()
-    method = xml_schema.first_child_text(default, "SSEAlgorithm")
-    key = default.findtext("{*}KMSMasterKeyID", "").strip()
-    if method not in (SseMethod.S3, SseMethod.KMS) or (key and method != SseMethod.KMS):
-        raise malformed_xml_error()
-    return {DEFAULT_ENCRYPTION: f"{method} {master_key_name(key)}".strip()}
-
-
-ENCRYPTION = BucketSubresource(
-    setting="encryption",
-    root="ServerSideEncryptionConfiguration",
-    grammar={
-        "ServerSideEncryptionConfiguration": "Rule",
-        "Rule": "ApplyServerSideEncryptionByDefault BlockedEncryptionTypes? BucketKeyEnabled?",
-        "BlockedEncryptionTypes": "EncryptionType*",
-        "ApplyServerSideEncryptionByDefault": "SSEAlgorithm KMSMasterKeyID?",
-    },
-    check=_parse_default_encryption,
-    derived=_parse_default_encryption,
-    missing=(
-        "ServerSideEncryptionConfigurationNotFoundError",
-        "The server side encryption configuration was not found",
-    ),
-)
 
 
 # ---- replication -------------------------------------------------------------------------------------

@@ -120,15 +120,17 @@ async def get_versioning(request: Request) -> Reply:
 
 async def put_versioning(request: Request) -> Reply:
     root = "VersioningConfiguration"
-    document = xml_schema.parse_and_validate(request.document, root, {root: "Status? MfaDelete?"})
+    grammar = {root: "Status? MfaDelete? MFADelete?"}  # the last is minio-py's spelling
+    document = xml_schema.parse_and_validate(request.document, root, grammar)
     state = xml_schema.first_child_text(document, "Status").strip()
     if state not in (ENABLED, SUSPENDED):
         raise CodedError(
             "IllegalVersioningConfigurationException",
             "The Versioning element must be specified, as Enabled or Suspended",
         )
-    if xml_schema.first_child_text(document, "MfaDelete", "Disabled").strip() != "Disabled":
-        raise CodedError("NotImplemented", "MFA delete is not implemented.")
+    for name in ("MfaDelete", "MFADelete"):
+        if xml_schema.first_child_text(document, name, "Disabled").strip() != "Disabled":
+            raise CodedError("NotImplemented", "MFA delete is not implemented.")
 
     def change(settings: dict[str, str]) -> None:
         if state == SUSPENDED and OBJECT_LOCK in settings:

@@ -6,6 +6,7 @@ from iam.errors import AuthError
 from node.api.s3 import errors
 from node.api.s3.handlers import object_lock
 from node.api.s3.handlers.steps.events import queue_removal_events
+from node.api.s3.key_spellings import find_meant_key
 from node.api.s3.messages import xml_bodies
 from node.api.s3.response_fields import parse_version_id
 from node.api.s3.types import Reply, Request, xml_reply
@@ -37,8 +38,8 @@ async def delete_objects(request: Request) -> Reply:
     events = {}
     for number, outcome in outcomes.items():
         if isinstance(outcome, Record):
-            entry = entries[number]
-            events[number] = entry.key, removal_event_name(outcome, entry.version_id), outcome
+            name = removal_event_name(outcome, entries[number].version_id)
+            events[number] = allowed[number].key, name, outcome
     outcomes |= await queue_removal_events(request, events)
     results = [
         _render_result(entry, outcomes[number], quiet) for number, entry in enumerate(entries)
@@ -52,12 +53,13 @@ async def _authorize_deletion(
     names.check_object_key(entry.key)
     action = "s3:DeleteObjectVersion" if entry.version_id else "s3:DeleteObject"
     version = parse_version_id(entry.version_id or None)
-    await request.authorize(action, request.bucket, entry.key, version)
+    key = await find_meant_key(request, request.bucket, entry.key)
+    await request.authorize(action, request.bucket, key, version)
     return DeleteRequest(
-        key=entry.key,
+        key=key,
         version=version,
         conditions=Conditions(if_match=(entry.etag,) if entry.etag else ()),
-        bypass_governance=await object_lock.bypasses_governance(request, entry.key),
+        bypass_governance=await object_lock.bypasses_governance(request, key),
     )
 
 

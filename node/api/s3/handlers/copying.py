@@ -139,6 +139,8 @@ async def copy_part(request: Request) -> Reply:
     query = request.query
     number = codec.parse_integer(query["partNumber"], "partNumber", 1, limits.MAX_PARTS)
     bucket, key, version = await _authorize_copy_source(request)
+    info = await request.load_bucket_info()
+    encryption.reject_blocked_customer_key(request.headers, info.settings)
     text = request.headers.get("x-amz-copy-source-range")
     conditions = wire.parse_conditional_headers(request.headers, _SOURCE)
     try:

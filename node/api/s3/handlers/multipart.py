@@ -49,6 +49,7 @@ async def upload_part(request: Request) -> Reply:
     headers, query = request.headers, request.query
     number = codec.parse_integer(query["partNumber"], "partNumber", 1, limits.MAX_PARTS)
     parse_storage_class(headers, request.services.storage_classes)
+    encryption.reject_blocked_customer_key(headers, (await request.load_bucket_info()).settings)
     wanted = wire.parse_checksum_algorithm(headers, "x-amz-sdk-checksum-algorithm")
     body = open_body(
         request.receive,
@@ -76,12 +77,13 @@ async def upload_part(request: Request) -> Reply:
 async def complete_upload(request: Request) -> Reply:
     parts = xml_bodies.parse_completed_parts(request.document)
     headers = request.headers
+    expected = _parse_object_checksums(headers)
     record = await request.store.complete_upload(
         request.bucket,
         request.key,
         request.query["uploadId"],
         parts,
-        checksums=_parse_object_checksums(headers),
+        checksums=expected,
         kind=wire.parse_checksum_type(headers),
         size=_parse_expected_object_size(headers),
         customer_key=encryption.parse_customer_key(headers),
@@ -89,11 +91,14 @@ async def complete_upload(request: Request) -> Reply:
         deadline=request.deadline,
     )
     await queue_event_notification(request, "ObjectCreated:CompleteMultipartUpload", record)
+    # minio-java discards a result with a checksum, and so loses the ETag. It never sends a checksum itself.
+    uses_checksums = expected or any(part.checksums for part in parts)
+    omits_checksums = request.services.minio_compatible and not uses_checksums
     reply = xml_reply(
         "CompleteMultipartUploadResult",
         elements(Location=object_url(request), Bucket=request.bucket, Key=request.key),
         elements(ETag=f'"{record.etag}"'),
-        render_checksum_values(record.checksums),
+        EMPTY if omits_checksums else render_checksum_values(record.checksums),
     )
     reply.headers += version_and_encryption_headers(record)
     if request.services.minio_compatible:

@@ -42,6 +42,7 @@ async def parse_new_object_attributes(request: Request) -> NewObjectMetadata:
     if request.services.minio_compatible and headers.get(_AUTO_EXTRACT) == "true":
         # MinIO unpacks such an archive. Storing it as one object would look like success.
         raise CodedError("NotImplemented", "Archives are not extracted.", Header=_AUTO_EXTRACT)
+    encryption.reject_blocked_customer_key(headers, (await request.load_bucket_info()).settings)
     tagging = headers.get("x-amz-tagging")
     tags = wire.parse_tagging_header(tagging) if tagging else {}
     if tags:

@@ -20,6 +20,7 @@ from node.api.s3.authorization.reauthorization import check_upload
 from node.api.s3.handlers.bucket_configuration import TAGGING_GRAMMAR, parse_tags
 from node.api.s3.handlers.objects import parse_new_object_attributes
 from node.api.s3.handlers.steps.events import queue_event_notification
+from node.api.s3.key_spellings import resolve_key
 from node.api.s3.messages import encryption, header_support, xml_schema
 from node.api.s3.messages import headers as wire
 from node.api.s3.messages.body import RequestBody, open_body, verify_checksums
@@ -95,6 +96,7 @@ async def _authorize_form(
     headers = {name: value for name, value in request.headers.items() if name in kept}
     request.headers = headers | _form_to_put_headers(fields)
     header_support.reject_unsupported_headers(request.headers)
+    await resolve_key(request)
     if not request.caller.is_root:
         request.context = build_condition_keys(request)
     await request.authorize("s3:PutObject", request.bucket, request.key)
@@ -105,7 +107,7 @@ def _form_to_put_headers(fields: dict[str, str]) -> dict[str, str]:
     headers = {
         name: value
         for name, value in fields.items()
-        if name in wire.STORED_HEADERS or name.startswith("x-amz-")
+        if name in wire.STORED_HEADERS or name.startswith(("x-amz-", "x-minio-"))
     }
     for name in headers:
         if not _HEADER_NAME.fullmatch(name):

@@ -7,9 +7,11 @@ import binascii
 import hmac
 from collections.abc import Mapping
 
+from iam.errors import AuthError
 from iam.secrets import KEY_BYTES
 from node.base.errors import CodedError
 from node.base.model.encryption import (
+    CUSTOMER_KEYS_BLOCKED,
     KEY_ID,
     KEY_MD5,
     METHOD,
@@ -53,6 +55,12 @@ def parse_encryption_headers(headers: Mapping[str, str]) -> EncryptionSettings |
             _SSE, "This encryption method does not accept a key id or an encryption context"
         )
     return EncryptionSettings(method=method, key_id=master_key_name(key_id), context=context)
+
+
+def reject_blocked_customer_key(headers: Mapping[str, str], settings: Mapping[str, str]) -> None:
+    """Raises AuthError if a write uses SSE-C, and the bucket with these settings blocks it."""
+    if CUSTOMER_KEYS_BLOCKED in settings and parse_customer_key(headers):
+        raise AuthError("AccessDenied", "This bucket blocks uploads that use SSE-C.")
 
 
 def reject_sse_header_on_read(headers: Mapping[str, str]) -> None:

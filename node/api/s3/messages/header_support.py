@@ -1,8 +1,8 @@
 """Classifies every S3 request header as supported, rejected or safely ignored.
 
 A contract test compares these tables with botocore's model, so every header of a new SDK must be classified here.
-Unknown headers that look like conditions or data protection settings are rejected, because the client would rely on
-them taking effect.
+Unknown headers that look like conditions, data protection settings or MinIO's extensions are rejected, because the
+client would rely on them taking effect.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from node.api.s3.messages.headers import CHECKSUM_HEADERS
 from node.base.errors import CodedError
 
+FORCE_DELETE = "x-minio-force-delete"  # selects an operation; any other operation rejects it
 # Rejected unless they have this no-op value.
 REFUSED: Mapping[str, str] = {
     "x-amz-bucket-namespace": "global",
@@ -22,6 +23,10 @@ REFUSED: Mapping[str, str] = {
     "x-amz-object-lock-event-hold-duration-days": "",
     "x-amz-object-lock-event-hold-duration-years": "",
     "x-amz-write-offset-bytes": "false",
+    "x-minio-extract": "false",
+    "x-minio-force-create": "false",
+    "x-minio-source-etag": "",
+    "x-minio-source-mtime": "",
 }
 # Accepted without effect, with the reason why that is correct.
 IGNORED: Mapping[str, str] = {
@@ -32,6 +37,7 @@ IGNORED: Mapping[str, str] = {
     "x-amz-optional-object-attributes": "listings do not report restore status",
     "x-amz-server-side-encryption-bucket-key-enabled": "it only reduces the number of requests to AWS KMS",
     "x-amz-skip-destination-validation": "destinations are not contacted when they are configured",
+    "x-minio-source-proxy-request": "a request is never forwarded to a replica",
 }
 # Accepted without effect in one operation only.
 IGNORED_IN: Mapping[str, Mapping[str, str]] = {
@@ -70,6 +76,7 @@ FAMILIES = (
     "x-amz-if-",
     "x-amz-object-lock-",
     "x-amz-server-side-encryption-",
+    "x-minio-",
 )
 # Common HTTP and SDK headers, so that most requests pass with one set comparison.
 _OF_HTTP = """
@@ -89,11 +96,12 @@ _ROUTINE = frozenset(
 are_all_basic = _ROUTINE.issuperset
 
 
-def reject_unsupported_headers(headers: Mapping[str, str]) -> None:
+def reject_unsupported_headers(headers: Mapping[str, str], used: tuple[str, ...] = ()) -> None:
+    """Raises NotImplemented for a header that would be ignored. `used` are those that selected the operation."""
     if _PASSED.issuperset(headers):
         return
     for name, value in headers.items():
-        if name in _PASSED:
+        if name in _PASSED or name in used:
             continue
         nothing = REFUSED.get(name)
         if nothing is None and not name.startswith(FAMILIES):

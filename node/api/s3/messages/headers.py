@@ -240,7 +240,7 @@ def parse_multipart_checksum(headers: Mapping[str, str]) -> tuple[str, str]:
 
 
 def parse_copy_source(text: str) -> tuple[str, str, str]:
-    """Returns the bucket, key and version id (or "") in x-amz-copy-source. '+' is not decoded."""
+    """Returns the bucket, key and version id (or "") in x-amz-copy-source. See key_spellings for '+'."""
     path, question, query = text.partition("?")
     version = ""
     if question:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from node.api.s3.handlers import (
     acl,
     bucket_configuration,
+    bucket_encryption,
     inventory,
     object_lock,
     policy,
@@ -97,7 +98,9 @@ BUCKET_SUBRESOURCES: tuple[Operation, ...] = (
         "BucketEncryption",
         "encryption",
         "s3:%sEncryptionConfiguration",
-        *bucket_configuration.ENCRYPTION.get_put_delete_handlers,
+        bucket_encryption.ENCRYPTION.get,
+        bucket_encryption.put_encryption,
+        bucket_encryption.ENCRYPTION.delete,
     ),
     *define_get_put_delete(
         "BucketReplication",

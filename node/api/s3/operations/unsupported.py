@@ -56,6 +56,7 @@ FOREIGN_SUBRESOURCES = {
     "replication-check": _REPLICATION % "status",
     "replication-metrics": _REPLICATION % "status",
     "replication-reset": _REPLICATION % "resync",
+    "replication-reset-cancel": _REPLICATION % "resync",
     "replication-reset-status": _REPLICATION % "status",
 }
 

@@ -53,6 +53,8 @@ _ALIASES = {
 # Operations that botocore does not model.
 _NOT_IN_BOTOCORE = {
     "PostObject",
+    "ForceDeleteBucket",
+    "ForceDeleteObject",
     "ListenBucketNotification",
     "ListenNotification",
     "OptionsService",

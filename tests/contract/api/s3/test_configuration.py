@@ -386,19 +386,6 @@ def test_access_log_target_requires_write_permission(
         guest.put_bucket_logging(**setting())
 
 
-def test_blocked_encryption_types_are_not_implemented(s3: Any, bucket: str) -> None:
-    def rule(blocked: str) -> dict[str, Any]:
-        default = {"SSEAlgorithm": "AES256"}
-        types = {"EncryptionType": [blocked]}
-        rule = {"ApplyServerSideEncryptionByDefault": default, "BlockedEncryptionTypes": types}
-        return {"Bucket": bucket, "ServerSideEncryptionConfiguration": {"Rules": [rule]}}
-
-    s3.put_bucket_encryption(**rule("NONE"))
-    found = s3.get_bucket_encryption(Bucket=bucket)["ServerSideEncryptionConfiguration"]
-    assert found == rule("NONE")["ServerSideEncryptionConfiguration"]
-    assert error_of(s3.put_bucket_encryption, **rule("SSE-C")) == ("NotImplemented", 501)
-
-
 def test_unimplemented_settings_are_rejected(s3: Any, bucket: str) -> None:
     name = {"Bucket": bucket}
     assert "Status" not in s3.get_bucket_accelerate_configuration(**name)
