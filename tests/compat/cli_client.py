@@ -92,7 +92,7 @@ def find_node_modules() -> Path:
 
 def load_scenario(name: str, home: Path) -> CliClient:
     """Returns a Python or JavaScript program of this folder, with an interpreter that has its client library."""
-    script = Path(__file__).with_name(name)
+    script = Path(__file__).parent / name
     if script.suffix == ".mjs":
         return CliClient([find_program("node"), script], base_environ(home), find_node_modules())
     return CliClient([find_program("aws").with_name("python"), script], base_environ(home), home)

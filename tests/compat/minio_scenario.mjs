@@ -43,5 +43,7 @@ await assert.rejects(client.statObject(bucket, "none"), { code: "NotFound" });
 const names = [];
 for await (const found of client.listObjectsV2(bucket, "", true)) names.push(found.name);
 assert.deepEqual(names, ["copied", "large", "posted", "signed", "small ü+x"]);
+await client.putObject(bucket, "folder/a", "x");
+await client.removeObject(bucket, "folder/", { forceDelete: true });
 await client.removeObjects(bucket, names);
 await client.removeBucket(bucket);

@@ -7,18 +7,20 @@ MinIO's response has and what only Holdfast's has.
 from __future__ import annotations
 
 _UNKNOWN_XML = ("200", "400 MalformedXML")
+_REFUSED = ("200", "501 NotImplemented")
 _DURATION = ("400 InvalidParameterValue", "400 ValidationError")
 
 DIFFERENCES: dict[str, dict[str, tuple[str, str]]] = {
     "S3 Select": {"select": ("200", "501 NotImplemented")},
-    "`x-minio-extract` (a file in a ZIP archive)": {
-        "get a file in a ZIP archive": ("200", "404 NoSuchKey"),
+    "any other `x-minio-*` header, such as `extract`, `source-mtime` or `force-create`": {
+        "get a file in a ZIP archive": _REFUSED,
+        "force the creation of a bucket": _REFUSED,
+        "put with source-mtime": _REFUSED,
+        "put with source-etag": _REFUSED,
+        "force DeleteObjects": _REFUSED,
     },
     "`x-amz-meta-snowball-auto-extract` (unpack a tar archive)": {
         "extract a tar archive": ("200", "501 NotImplemented"),
-    },
-    "`x-minio-force-delete` on a bucket with objects": {
-        "force the deletion of a bucket": ("204", "409 BucketNotEmpty"),
     },
     "versioning with excluded prefixes or folders": {
         "exclude folders from versioning": _UNKNOWN_XML
@@ -38,6 +40,7 @@ DIFFERENCES: dict[str, dict[str, tuple[str, str]]] = {
         ),
     },
     "a range that ends before it starts": {"get the range 4-2": ("416 InvalidRange", "200")},
+    "forced deletion of a missing bucket": {"force a missing bucket": ("204", "404 NoSuchBucket")},
     "SOSAPI objects of a missing bucket": {
         "get system.xml of a missing bucket": ("200", "404 NoSuchBucket"),
     },
@@ -52,6 +55,7 @@ DIFFERENCES: dict[str, dict[str, tuple[str, str]]] = {
     },
     "PutBucketCors": {"put CORS rules": ("501 NotImplemented", "200")},
     "ListMultipartUploads with a prefix": {
+        "list uploads with a leading slash": ("value=/up/d", "value="),
         "list uploads by prefix": (
             "MaxUploads=10000",
             "MaxUploads=1000; Upload/Initiated=*; Upload/Key=key; Upload/StorageClass=STANDARD; Upload/UploadId=*",
@@ -87,7 +91,12 @@ DIFFERENCES: dict[str, dict[str, tuple[str, str]]] = {
         "assume for 1 s": _DURATION,
         "assume for 31536001 s": _DURATION,
     },
-    "PutBucketTagging": {"put bucket tags": ("200", "204")},
+    "forced deletion of a key under Object Lock": {
+        "force a key under Object Lock": ("400 XMinioAdminInvalidArgument", "400 InvalidRequest"),
+    },
+    "`/a` in the result of DeleteObjects": {
+        "delete several with a leading slash": ("Deleted/Key=up/a", "Deleted/Key=/up/a"),
+    },
     "a space in a listing with `encoding-type=url`": {
         "list ?encoding-type=url&list-type=2&prefix=c": (
             "Contents/Key=c+d%2Be",

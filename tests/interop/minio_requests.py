@@ -51,7 +51,6 @@ def buckets(s3: Recorder) -> None:
     s3.send("put malformed bucket tags", "PUT /basic?tagging", body="<Tagging>")
     s3.send("", "PUT /basic/key", body="x")
     s3.send("delete a bucket with objects", "DELETE /basic")
-    s3.send("force the deletion of a bucket", "DELETE /basic", {"x-minio-force-delete": "true"})
     s3.send("", "PUT /empty")
     s3.send("delete a bucket", "DELETE /empty")
 

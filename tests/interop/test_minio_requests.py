@@ -7,6 +7,9 @@ import shutil
 
 import pytest
 
+from tests.compat.minio_sdks.differences import SDK_DIFFERENCES
+from tests.interop import minio_extensions
+from tests.interop.migration_api import MigrationApi
 from tests.interop.minio_differences import DIFFERENCES
 from tests.interop.minio_requests import SCENARIOS, SOSAPI, USER, assume_role, session_keys
 from tests.interop.request_recorder import Recorder, describe_difference
@@ -38,7 +41,7 @@ def run_scenarios(server, keys):
     mc("user", "add", "it", *USER)
     mc("policy", "attach", "it", "readonly", "--user", USER[0])
     recorder = Recorder(server.url, keys)
-    for scenario in SCENARIOS:
+    for scenario in (*SCENARIOS, *minio_extensions.SCENARIOS):
         scenario(recorder)
     return recorder.summaries
 
@@ -58,7 +61,7 @@ def test_the_manual_lists_exactly_the_known_differences():
         (ROOT / "docs/minio/compatibility.md").read_text().split("## Remaining differences")[1]
     )
     topics = set(re.findall(r"^\| (.+?) \|", section, re.MULTILINE)) - {"request", "---"}
-    assert topics == DIFFERENCES.keys()
+    assert topics == DIFFERENCES.keys() | SDK_DIFFERENCES.keys()
 
 
 def test_capacity_is_that_of_the_drives_or_the_quota(new):
@@ -93,6 +96,28 @@ def test_a_rule_that_keeps_newer_versions_is_accepted_from_mc_and_migrated(old, 
     assert rule["NoncurrentVersionExpiration"] == {"NewerNoncurrentVersions": 2}
     plan = new.command("migrate", "plan", "old", "kept")  # exits with 1 if a setting would be lost
     assert "lifecycle" in plan
+
+
+def test_slashes_and_forced_deletion_work_while_reads_fall_through(old, new):
+    old.s3.create_bucket(Bucket="moving")
+    old.s3.put_bucket_versioning(Bucket="moving", VersioningConfiguration={"Status": "Enabled"})
+    for key in ("/up/a", "/up/b", "/up/c", "/up/d", "gone/a", "gone/a", "gone/b"):
+        old.s3.put_object(Bucket="moving", Key=key, Body=key.encode())
+    new.command("migrate", "start", "old", "moving", "--paused")
+    s3 = Recorder(new.url, (holdfast.USER, holdfast.PASSWORD))
+    for path in ("/up/a", "up/a", "//up/a"):
+        assert s3.send("", f"GET /moving/{path}").body == b"/up/a"
+    s3.send("", "PUT /moving//up/b", body="new")
+    s3.send("", "PUT /moving/copy", {"x-amz-copy-source": "/moving//up/c"})
+    s3.send("", "DELETE /moving//up/d")
+    assert s3.attempt("DELETE /moving", minio_extensions.FORCE).outcome == "409 OperationAborted"
+    s3.send("", "DELETE /moving/gone", minio_extensions.FORCE)
+    new.command("migrate", "resume", "moving")
+    MigrationApi(new).run(["moving"], "copy")
+    keys = [one["Key"] for one in new.s3.list_objects_v2(Bucket="moving")["Contents"]]
+    found = {key: s3.send("", f"GET /moving//{key}").body for key in keys}
+    assert found == {"copy": b"/up/c", "up/a": b"/up/a", "up/b": b"new", "up/c": b"/up/c"}
+    assert "Versions" not in new.s3.list_object_versions(Bucket="moving", Prefix="gone")
 
 
 def test_a_session_ends_when_its_user_is_disabled(new):
