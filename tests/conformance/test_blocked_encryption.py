@@ -62,7 +62,7 @@ def test_a_new_configuration_replaces_the_default_and_the_block(s3, bucket, rule
     assert ("ServerSideEncryption" in s3.put_object(Bucket=bucket, Key="k")) == (rule == DEFAULT)
 
 
-@pytest.mark.parametrize("rule", [{}, blocking("SSE-S3"), blocking("NONE", "SSE-C")])
+@pytest.mark.parametrize("rule", [{}, DEFAULT | blocking("SSE-S3"), blocking("NONE", "SSE-C")])
 def test_an_invalid_rule_is_refused(s3, bucket, rule):
     refused = expect_error(s3.put_bucket_encryption, **configuration(bucket, rule))
     assert refused == (400, "MalformedXML")

@@ -81,7 +81,7 @@ WRONG_FRAMING: tuple[tuple[bytes, ...], ...] = (
 )  # fmt: skip
 # Values that some operations need for a valid request.
 _GOOD_QUERY = {"partNumber": "1", "uploadId": "{upload}", "events": "s3:ObjectCreated:*"}
-_GOOD_HEADERS = {"x-amz-copy-source": f"/{BUCKET}/another-key"}
+_GOOD_HEADERS = {"x-amz-copy-source": f"/{BUCKET}/another-key", "x-minio-force-delete": "true"}
 _NEEDED_QUERY = dict.fromkeys(
     (f"{op}BucketInventoryConfiguration" for op in ("Get", "Put", "Delete")), (("id", "i"),)
 )
@@ -97,7 +97,11 @@ _EXPECTED_ERRORS = {
     "RestoreObject": "InvalidObjectState",  # the object is not in cold storage
     "OptionsService": "AccessForbidden",  # the server is not in MinIO mode
 }
-_TARGETS = {"DeleteBucket": f"/{EMPTY_BUCKET}"}
+_TARGETS = {
+    "DeleteBucket": f"/{EMPTY_BUCKET}",
+    "ForceDeleteBucket": f"/{EMPTY_BUCKET}",  # the other bucket has Object Lock
+    "ForceDeleteObject": f"/{EMPTY_BUCKET}/{KEY}",
+}
 GOOD_DOCUMENTS = {
     "CreateBucket": b"",
     "PutBucketEncryption": b"<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault>"

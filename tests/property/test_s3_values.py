@@ -177,7 +177,7 @@ PATHS = {"service": "/", "bucket": "/some-bucket", "object": "/some-bucket/k"}
 @pytest.mark.parametrize("row", OPERATIONS, ids=lambda row: row.name)
 def test_every_row_is_reached_by_its_own_keys(row: Operation) -> None:
     query = "&".join(item if "=" in item else f"{item}=" for item in row.query)
-    headers = tuple((name.encode(), b"x") for name in row.headers)
+    headers = tuple((name.encode(), b"true") for name in row.headers)
     found, _ = routed(row.method, PATHS[row.level], query, headers)
     assert found is row
 
@@ -195,7 +195,7 @@ def test_an_unknown_query_parameter_does_not_change_the_operation(
     if name.lower() in known or name.lower().startswith("x-"):
         return
     query = "&".join([*row.query, quote(name, safe=""), quote(name, safe="")])
-    headers = tuple((each.encode(), b"x") for each in row.headers)
+    headers = tuple((each.encode(), b"true") for each in row.headers)
     assert routed(row.method, PATHS[row.level], query, headers)[0] is row
 
 

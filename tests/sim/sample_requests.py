@@ -31,10 +31,16 @@ _PATHS = {
 _OTHER_PATHS = {
     "CreateBucket": "/another",
     "DeleteBucket": "/empty",
+    "ForceDeleteBucket": "/empty",
+    "ForceDeleteObject": "/bucket/folder",
     "CopyObject": "/bucket/copy",
 }
 _QUERY = {"partNumber": "1"}
-_HEADERS = {"GetObjectAttributes": {"x-amz-object-attributes": "ETag,ObjectSize"}}
+_HEADERS = {
+    "GetObjectAttributes": {"x-amz-object-attributes": "ETag,ObjectSize"},
+    "ForceDeleteBucket": {"x-minio-force-delete": "true"},
+    "ForceDeleteObject": {"x-minio-force-delete": "true"},
+}
 _DOCUMENTS = {
     "DeleteObjects": "<Delete><Object><Key>small</Key></Object><Object><Key>large</Key></Object></Delete>",
     "CompleteMultipartUpload": (

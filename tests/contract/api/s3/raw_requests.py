@@ -50,12 +50,13 @@ class Setup:
 
     def link(self, case: Case, *, age_s: float) -> Case:
         """Converts the case to a presigned URL that is valid for a minute, moving its headers to the query."""
-        query = (*case.query, *case.headers)
+        kept = tuple(one for one in case.headers if one[0].startswith("x-minio-"))  # never moved
+        query = (*case.query, *(one for one in case.headers if one not in kept))
         now_s = time.time() - age_s
         target = presign(
             case.method, self.host, quote(case.path), query, ROOT, ROOT_SECRET, "us-east-1", now_s, 60
         )  # fmt: skip
-        return replace(case, path=target, query=(), headers=(), secret="")
+        return replace(case, path=target, query=(), headers=kept, secret="")
 
     @property
     def host(self) -> str:

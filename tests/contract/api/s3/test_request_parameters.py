@@ -195,9 +195,8 @@ def test_header_tables_are_disjoint_and_in_the_model() -> None:
     )
     assert sum(map(len, tables)) == len(frozenset[str]().union(*tables))
     known = {name.lower() for row in IMPLEMENTED for name in parameters_of(row.name)}
-    assert header_support.REFUSED.keys() | header_support.IGNORED.keys() <= known, (
-        "S3 has no such header"
-    )
+    unknown = (header_support.REFUSED.keys() | header_support.IGNORED.keys()) - known
+    assert all(name.startswith("x-minio-") for name in unknown), "S3 has no such header"
 
 
 @pytest.mark.parametrize("name", header_support.REFUSED)
