@@ -16,7 +16,7 @@ fi
 java=$PWD/var/tools/java
 pom=tests/compat/minio_sdks/pom.xml
 if ! cmp -s "$pom" "$java/installed-for"; then
-  rm -rf "$java/lib"
+  rm -rf "${java:?}/lib"
   mkdir -p "$java"
   cp "$pom" "$java/pom.xml"
   timeout 600 mvn --batch-mode --quiet --file "$java/pom.xml" -DoutputDirectory="$java/lib" \
