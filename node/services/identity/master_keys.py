@@ -43,8 +43,8 @@ class MasterKeyRing:
         return name, version.to_bytes(2, "big") + wrapped
 
     async def unwrap(self, key_id: str, wrapped: bytes, context: str) -> bytes:
-        master = await self._find_master_key(key_id)
         version = int.from_bytes(wrapped[:2], "big")
+        master = await self._find_master_key(key_id, version)
         if master is None:
             raise _key_not_found_error(key_id)
         if version >= len(master.versions):
@@ -67,9 +67,14 @@ class MasterKeyRing:
             # Another node, which has HOLDFAST_VAULT, began this upload.
             raise _key_not_found_error(key_id)
 
-    async def _find_master_key(self, name: str) -> MasterKey | None:
-        directory = await self._identity().get_directory(deadline=self._new_deadline())
-        return find(directory, name)
+    async def _find_master_key(self, name: str, version: int = 0) -> MasterKey | None:
+        identity, deadline = self._identity(), self._new_deadline()
+        master = find(await identity.get_directory(deadline=deadline), name)
+        if master is None or version >= len(master.versions):
+            # Another process may have just created or rotated the key, so only a fresh read can reject it.
+            snapshot = await identity.replica.read_fresh_snapshot(deadline=deadline)
+            master = find(snapshot.directory, name)
+        return master
 
     def _new_deadline(self) -> float:
         return self._clock.monotonic() + ADMIN["change"].total_s

@@ -13,16 +13,31 @@ from node.runtime.system.system_resources import SystemClock, SystemRng
 from node.services.identity.master_keys import MasterKeyRing
 
 KEY = bytes(range(32))
+CREATED = master_keys.create(Directory(), "k", b"1" * 32)
+ROTATED = master_keys.rotate(CREATED, "k", b"2" * 32)
+
+
+def make_ring(cached):
+    async def directory(*, deadline):
+        return cached
+
+    async def fresh(*, deadline):
+        return SimpleNamespace(directory=ROTATED)
+
+    replica = SimpleNamespace(read_fresh_snapshot=fresh)
+    identity = SimpleNamespace(get_directory=directory, replica=replica)
+    return MasterKeyRing(lambda: identity, SystemClock(), SystemRng())
 
 
 @pytest.fixture
 def ring():
-    async def directory(*, deadline):
-        return master_keys.rotate(master_keys.create(Directory(), "k", b"1" * 32), "k", b"2" * 32)
+    return make_ring(ROTATED)
 
-    return MasterKeyRing(
-        lambda: SimpleNamespace(get_directory=directory), SystemClock(), SystemRng()
-    )
+
+@pytest.mark.parametrize("cached", [Directory(), CREATED])
+async def test_a_key_that_another_process_has_just_changed_is_found(ring, cached):
+    _, wrapped = await ring.wrap("k", KEY, "")
+    assert await make_ring(cached).unwrap("k", wrapped, "") == KEY
 
 
 async def test_a_damaged_wrapped_key_is_corrupt(ring):
