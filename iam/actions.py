@@ -37,7 +37,7 @@ _ACTIONS = {
     GetObjectVersionAttributes GetObjectVersionForReplication GetObjectVersionTagging GetObjectVersionTorrent
     GetReplicationConfiguration InitiateReplication ListAccessPoints ListAllMyBuckets ListBucket
     ListBucketMultipartUploads ListBucketVersions ListJobs ListMultipartUploadParts ListTagsForResource
-    ListenBucketNotification ListenNotification
+    ForceDeleteBucket ListenBucketNotification ListenNotification
     ObjectOwnerOverrideToBucketOwner PauseReplication PutAccelerateConfiguration PutAccessPointPolicy
     PutAccountPublicAccessBlock PutAnalyticsConfiguration PutBucketAcl PutBucketCORS PutBucketLogging
     PutBucketNotification PutBucketObjectLockConfiguration PutBucketOwnershipControls PutBucketPolicy

@@ -18,7 +18,6 @@ from .strict_validation import parse_submitted_policy
 
 _MARK = f'"{DIALECT}":"{MINIO}",'
 _NOT_SERVED = (
-    "s3:ForceDeleteBucket",
     "s3:PutObjectFanOut",
     "s3:ResetBucketReplicationState",
 )
