@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 from .document import DIALECT, MINIO, VERSIONS, Document, Effect, PolicyKind, parse
 from .errors import MalformedPolicy
 from .minio.actions import is_admin_action_supported, is_administrative
+from .minio.grammar import correct_element_case
 from .minio.requests import S3_ARN
 from .minio.statements import VARIABLE, allows_only_some_kms_keys, is_minio_policy_variable
 from .strict_validation import parse_submitted_policy
@@ -60,11 +61,13 @@ def as_list(value: Any) -> list[Any]:
 
 
 def is_empty_policy(document: Any) -> bool:
+    document = correct_element_case(document)
     return not document or (isinstance(document, dict) and not document.get("Statement"))
 
 
 def inherits_user_policy(document: Any) -> bool:
     """Returns whether a new key with this policy has its user's rights. With a version and no statement it has none."""
+    document = correct_element_case(document)
     return is_empty_policy(document) and not (document and document.get("Version"))
 
 
@@ -72,11 +75,16 @@ def translate_policy(document: Any) -> TranslatedPolicy:
     """Returns the stored form of a user's, a group's or a key's policy. Raises MalformedPolicy."""
     if not isinstance(document, dict):
         raise MalformedPolicy("a policy is a JSON object")
+    document = correct_element_case(document)
     if document.get("Version") and not document.get("Statement"):
         # MinIO allows nothing by such a policy. A document here needs a statement.
         nothing = {"Effect": "Allow", "NotAction": ["*"], "Resource": [f"{S3_ARN}*"]}
         document = {**document, "Statement": [nothing]}
-    text = _add_dialect_marker(drop_empty_fields(document))
+    document = drop_empty_fields(document)
+    for statement in document["Statement"]:
+        if isinstance(statement, dict):
+            statement.pop("Principal", None)  # MinIO ignores it: the policy is its holder's
+    text = _add_dialect_marker(document)
     return TranslatedPolicy(
         text, tuple(dict.fromkeys(_describe_unsupported_parts(parse_submitted_policy(text))))
     )
@@ -122,11 +130,12 @@ def translate_bucket_policy(
 
     As at MinIO, the result applies to anonymous requests only. Its text is "" if no statement concerns them.
     """
-    document = drop_empty_fields(_parse_json(source))
+    document = drop_empty_fields(correct_element_case(_parse_json(source)))
     if not isinstance(document, dict):
         raise MalformedPolicy("a policy is a JSON object")
     statements, lost = [], []
-    for number, statement in enumerate(document["Statement"], 1):
+    listed = [] if document["Statement"] == [None] else document["Statement"]
+    for number, statement in enumerate(listed, 1):
         if not isinstance(statement, dict):
             raise MalformedPolicy("must be an object", "Statement")
         principal = statement.get("Principal")

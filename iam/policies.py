@@ -5,6 +5,7 @@ As in ``directory``, each returns a new directory or raises an IamError.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from itertools import islice
 
@@ -19,6 +20,7 @@ from .directory import (
     remove_name,
     update_holder,
 )
+from .document import parse
 from .errors import (
     NoSuchInlinePolicy,
     NoSuchPolicy,
@@ -36,6 +38,14 @@ MAX_VERSIONS = 5  # per policy
 MAX_ATTACHED = 20
 MAX_INLINE = 20  # per user, group or role
 MAX_HOLDERS_REPORTED = 1_000  # in PolicyInUse
+# Not "/", which separates the path in an ARN, and no wildcards.
+_MINIO_POLICY_NAME = re.compile(r"(?! )[\w+=,.@:\- ]{1,128}(?<! )")
+
+
+def check_policy_name(name: str, document: str) -> None:
+    """A policy in MinIO's dialect may also have colons, spaces and letters of any script in its name."""
+    is_minio = not OTHER_NAME.fullmatch(name) and parse(document).minio
+    check_name(_MINIO_POLICY_NAME if is_minio else OTHER_NAME, "policy", name)
 
 
 def put_policy(directory: Directory, name: str, document: str | bytes) -> Directory:
@@ -49,7 +59,7 @@ def put_policy(directory: Directory, name: str, document: str | bytes) -> Direct
 
 
 def add_policy(directory: Directory, policy: Policy) -> Directory:
-    check_name(OTHER_NAME, "policy", policy.name)
+    check_policy_name(policy.name, policy.document)
     if policy.name in directory.policy_index:
         raise PolicyExists(policy.name)
     check_limit("policy", policy.name, len(directory.custom_policy_index), MAX_POLICIES)
