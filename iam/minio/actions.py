@@ -92,6 +92,7 @@ CALLS: Mapping[str, tuple[str, ...]] = {
         "background-heal/status": "Heal",
         "service": "ServiceRestart",
         "trace": "ServerTrace",
+        "prometheus": "Prometheus",  # the metrics of buckets
         "log": "ConsoleLog",
         "export-bucket-metadata": "ExportBucketMetadata",
         "get-bucket-quota": "GetBucketQuota",
@@ -125,8 +126,7 @@ CALLS: Mapping[str, tuple[str, ...]] = {
         "import-iam-v2": "ImportIAM",
     }.items()
 }
-# Metrics need no permission here.
-_SERVED = frozenset({"admin:prometheus", *(a.lower() for each in CALLS.values() for a in each)})
+_SERVED = frozenset(action.lower() for each in CALLS.values() for action in each)
 
 
 def service_prefix(action: str) -> str:

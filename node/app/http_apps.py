@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from node.api.console.lazy_loading import LazyConsole
 from node.api.iam.api import IamApi
 from node.api.iam.local_client import LocalIamClient
+from node.api.minio.bucket_metrics import BucketSeries
 from node.api.minio.dispatch import MinioAdminDispatcher
 from node.api.s3.app import S3App, SharedPortApi, create_app
 from node.app.core import NodeNotReady, ProcessCore
@@ -77,6 +78,14 @@ class HttpApps:
         )
         self._minio_admin = LazyConsole(self._build_minio_admin, core.cpu)
         self.s3 = build_s3_app(core, self._require_engine, iam, self._minio_admin, node.health)
+        self.s3.render_bucket_series = BucketSeries(
+            lambda: node.require_engine().migration.store,
+            self._get_identity,
+            self._build_iam_client(),
+            core.metrics.buckets,
+            core.clock,
+            is_public=core.settings.public_bucket_metrics,
+        ).render
         self.console = LazyConsole(self.build_console, core.cpu, self._wait_while_starting)
 
     def _require_engine(self, *, explain: bool = False) -> NodeEngine:

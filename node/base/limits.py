@@ -311,6 +311,7 @@ REPAIR_STATUS_DELAY_S = 5.0  # time for a node to learn the repair backlog of al
 BOOTSTRAP_REPORT_S = 5.0  # between log lines that report what bootstrap is waiting for
 
 # ---- observability -------------------------------------------------------------------------------
+METRIC_BUCKETS = 1_000  # that have series of their own
 METRIC_CHILDREN = 4096  # series per family; further ones are merged as "other"
 LOG_VALUE_CHARACTERS = 4096  # longer values in a log line are truncated
 RECENT_LOG_LINES = 5000  # kept in memory for `holdfast logs`

@@ -15,7 +15,7 @@ This page lists every metric. `make docs` generates it from `node/runtime/observ
 
 Each node serves its own metrics at `/metrics` on the S3 port, without authentication, so
 [Prometheus](../operate/monitoring.md#prometheus) must scrape every node. A histogram has series with the suffixes
-`_bucket`, `_sum` and `_count`. Labels never contain names that clients choose, such as buckets or keys. The
+`_bucket`, `_sum` and `_count`. Their labels never contain names that clients choose, such as buckets or keys. The
 [alerts](../ALERTS.md) are built on these metrics.
 
 """

@@ -7,7 +7,7 @@ decoded paths with regular expressions that fail on keys with line breaks.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Any, Protocol
 
 from fastapi import FastAPI, Request, Response
@@ -17,6 +17,7 @@ from node.api.http.asgi import RELAYED, App, Receive, Scope, Send
 from node.api.http.middleware_adapter import ADAPTER, MiddlewareAdapter
 from node.api.s3.authorization.authorizer import S3Authorizer
 from node.api.s3.local_client import LocalS3Client
+from node.api.s3.metrics_paths import BUCKET_PREFIX, METRICS_PATHS, select_bucket_series
 from node.api.s3.operations.table import CONTROL, OPERATIONS, PAGES, timeout_policy_names
 from node.api.s3.pipeline import S3Pipeline, make_host_id
 from node.api.s3.routing import Router, bucket_from_host
@@ -44,11 +45,8 @@ _NO = frozenset({"", "0", "false", "no", "off"})
 
 HealthResult = tuple[bool, dict[str, Any]]
 
-# The /minio/ paths keep existing MinIO probes and scrape configurations working.
-_METRICS_PATHS = (
-    "/metrics",
-    *(f"/minio/v2/metrics/{kind}" for kind in ("cluster", "node", "bucket", "resource")),
-)
+_BUCKET_PREFIX_LENGTH = len(BUCKET_PREFIX)
+# The /minio/ paths keep existing MinIO probes working.
 _HEALTH_PATHS = {
     prefix + check: check
     for prefix in ("/health", "/minio/health")
@@ -83,13 +81,15 @@ class S3App(FastAPI):
         self._domains = domains
         self.query, self.madmin = query, madmin
         self._metrics = metrics
+        # Takes a request and the result of `select_bucket_series`. Only the main process has it.
+        self.render_bucket_series: Callable[[Scope, int, str], Awaitable[bytes]] | None = None
         self._rendering: asyncio.Future[bytes] | None = None
         self._next_rendering_at = 0.0
-        self.own_paths = frozenset((*_METRICS_PATHS, *_HEALTH_PATHS))
+        self.own_paths = frozenset((*METRICS_PATHS, *_HEALTH_PATHS))
         self._relay = health if callable(health) else None
         if not callable(health):
             _add_health_routes(self, health)
-            for path in _METRICS_PATHS:
+            for path in (*METRICS_PATHS, BUCKET_PREFIX + "{rest:path}"):
                 self.add_api_route(path, self._serve_metrics)
         self.mount("/", pipeline)
         self._match_route = self.router.middleware_stack
@@ -97,7 +97,11 @@ class S3App(FastAPI):
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] != "http" or (
-            scope["path"] in self.own_paths and self._is_monitoring_request(scope)
+            (
+                scope["path"] in self.own_paths
+                or scope["path"][:_BUCKET_PREFIX_LENGTH] == BUCKET_PREFIX
+            )
+            and self._is_monitoring_request(scope)
         ):
             await (self._relay or super().__call__)(scope, receive, send)
         elif self.user_middleware and RELAYED not in scope.get("extensions", {}):
@@ -122,11 +126,18 @@ class S3App(FastAPI):
                     return api
         return self.pipeline
 
-    async def _serve_metrics(self) -> Response:
+    async def _serve_metrics(self, request: Request) -> Response:
+        if "list" in request.query_params:
+            return Response(
+                "the HELP lines of /metrics list the metrics\n", 501, None, "text/plain"
+            )
+        buckets = b""
+        if self.render_bucket_series and (wanted := select_bucket_series(request.scope["path"])):
+            buckets = await self.render_bucket_series(request.scope, *wanted)
         # Anyone can request them, so requests that arrive together share one rendering.
         if self._rendering is None:
             self._rendering = asyncio.ensure_future(self._render_metrics())
-        return Response(await asyncio.shield(self._rendering), media_type=METRICS_TYPE)
+        return Response(await asyncio.shield(self._rendering) + buckets, media_type=METRICS_TYPE)
 
     async def _render_metrics(self) -> bytes:
         """Spends at most a quarter of the time on metrics. It delays a rendering, so the values are never stale."""

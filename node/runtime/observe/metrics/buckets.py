@@ -17,6 +17,11 @@ class BucketMetrics:
         self._bytes = GaugeFamily(
             r, "holdfast_object_bytes", "Size of all objects, without parity."
         )
+        self._without_series = GaugeFamily(
+            r,
+            "holdfast_buckets_without_series",
+            "Buckets beyond the limit of the series per bucket.",
+        )
         self._corrected = CounterFamily(
             r, "holdfast_tallies_mended", "Bucket usage counters that a recount corrected."
         )
@@ -36,6 +41,9 @@ class BucketMetrics:
     def set_usage(self, objects: int, size_bytes: int) -> None:
         self._objects.cell().value = float(objects)
         self._bytes.cell().value = float(size_bytes)
+
+    def set_buckets_without_series(self, n: int) -> None:
+        self._without_series.cell().value = float(n)
 
     def count_usage_corrections(self, n: int) -> None:
         self._corrected.cell().value += n
