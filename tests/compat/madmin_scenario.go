@@ -159,6 +159,18 @@ func cluster(ctx context.Context, root *madmin.AdminClient) {
 	families, err := metrics.GetMetrics(ctx, "cluster")
 	must("metrics", err)
 	want("metrics", len(families) > 10, len(families))
+	account, err := root.AccountInfo(ctx, madmin.AccountOpts{})
+	must("account info", err)
+	want("account info", len(account.Buckets) > 0 && account.Buckets[0].Access.Write, account)
+	scraper, err := madmin.NewMetricsClient(os.Getenv("ENDPOINT"), os.Getenv("ACCESS_KEY"), os.Getenv("SECRET_KEY"), false)
+	must("scraper", err)
+	withBuckets, err := scraper.BucketMetrics(ctx)
+	must("bucket metrics", err)
+	named := false
+	for _, family := range withBuckets {
+		named = named || family.Name == "minio_bucket_usage_total_bytes"
+	}
+	want("bucket metrics", named, len(withBuckets))
 }
 
 func archives(ctx context.Context, root *madmin.AdminClient) {

@@ -30,6 +30,7 @@ def scenario(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def test_madmin_go_scenario(world: DevCluster, scenario: Path, tmp_path: Path) -> None:
+    world.client(1).create_bucket(Bucket="counted")
     archive = tmp_path / "old-iam-info.zip"
     archive.write_bytes(iam_archive())
     environ = {

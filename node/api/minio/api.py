@@ -28,6 +28,7 @@ from node.api.minio.routes import EARLY_CHECKS, ROUTES
 from node.api.minio.streams import OpenStream, RecordStream
 from node.api.minio.types import (
     HandlerDependencies,
+    MinioAdminError,
     MinioAdminRequest,
     Route,
     invalid_argument_error,
@@ -132,6 +133,10 @@ class MinioAdminApi:
     async def _handle_request(
         self, scope: Connection, receive: Receive, path: str, route: Route | None, until: float
     ) -> tuple[int, bytes | OpenStream]:
+        if path.startswith("/minio/admin/"):  # its status makes newer clients try version 3
+            raise MinioAdminError(
+                "XMinioAdminVersionMismatch", "only version v3 of the admin API is served"
+            )
         parts = RequestParts(
             scope["method"], scope["raw_path"], scope["query_string"], scope["headers"]
         )

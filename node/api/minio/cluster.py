@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Mapping
 from itertools import takewhile
-from typing import Any
+from typing import Annotated, Any, Literal
 
 import msgspec
 
@@ -17,13 +18,15 @@ from node.base.model.names import check_bucket_name
 from node.services.buckets.quota import get_quota, set_quota
 
 _ONLINE = "online"
+_Size = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
 
 
 class _Quota(msgspec.Struct):
     """A bucket quota. `quota` is the older name of `size`."""
 
-    quota: int = 0
-    size: int = 0
+    quota: _Size = 0
+    size: _Size = 0
+    quotatype: Literal["", "hard"] = ""
     rate: int = 0
     requests: int = 0
 
@@ -142,14 +145,24 @@ async def get_storage_info(call: MinioAdminRequest) -> Any:
     return {
         "Disks": [drive for there in drives.values() for drive in there],
         "Backend": {
-            "Type": 2,
+            **render_backend(status),
             "OnlineDisks": count("ok"),
             "OfflineDisks": count("offline"),
-            "StandardSCParity": status.parity,
-            "RRSCParity": status.parity,
-            "TotalSets": [len(status.sets)],
-            "DrivesPerSet": [status.sets[0].n if status.sets else 0],
         },
+    }
+
+
+def render_backend(status: models.ClusterStatus) -> dict[str, Any]:
+    width = status.sets[0].n if status.sets else 0
+    data = [max(0, width - (status.parity or 0))]
+    return {
+        "Type": 2,
+        "StandardSCData": data,
+        "StandardSCParity": status.parity,
+        "RRSCData": data,
+        "RRSCParity": status.parity,
+        "TotalSets": [len(status.sets)],
+        "DrivesPerSet": [width],
     }
 
 
@@ -170,7 +183,8 @@ async def get_data_usage(call: MinioAdminRequest) -> Any:
     return {
         "lastUpdate": format_iso_date(call.services.clock.now()),
         "objectsCount": sum(each.objects for each in found.values()),
-        "objectsTotalSize": sum(each.size_bytes for each in found.values()),
+        "versionsCount": sum(each.objects + each.older_versions for each in found.values()),
+        "objectsTotalSize": sum(each.size_bytes + each.older_bytes for each in found.values()),
         "bucketsCount": len(names),
         "bucketsUsageInfo": {
             name: {
@@ -180,7 +194,7 @@ async def get_data_usage(call: MinioAdminRequest) -> Any:
             }
             for name, each in found.items()
         },
-        "bucketsSizes": {name: each.size_bytes for name, each in found.items()},
+        "bucketsSizes": {name: each.size_bytes + each.older_bytes for name, each in found.items()},
         "capacity": total,
         "freeCapacity": free,
         "usedCapacity": total - free,
@@ -244,7 +258,11 @@ async def get_bucket_quota(call: MinioAdminRequest) -> Any:
         found = await call.services.store.head_bucket(bucket, deadline=call.deadline)
     except ClientError:
         raise MinioAdminError("NoSuchBucket", "The specified bucket does not exist") from None
-    size = get_quota(found.settings).size_bytes
+    return render_quota(found.settings)
+
+
+def render_quota(settings: Mapping[str, str]) -> dict[str, Any]:
+    size = get_quota(settings).size_bytes
     kind = "hard" if size else ""
     return {"quota": size, "size": size, "rate": 0, "requests": 0, "quotatype": kind}
 

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Awaitable, Callable
 
 from node.api.http.asgi import Receive, Scope, Send
 
 PREFIX = b"/minio/admin/v3/"
-_KMS_PREFIX = b"/minio/kms/v1/"  # recognized only to explain that it is not served
+# Other versions and the KMS API are recognized only to explain that they are not served.
+_PATH = re.compile(rb"/minio/(admin/v\d+|kms/v1)/")
 # Admin clients sign with an empty region and S3 clients never do, so a bucket can still be named "minio".
 _SIGNED = b"//s3/aws4_request"
+# The exception: these SDKs' admin clients take a region.
+_WITH_REGION = re.compile(rb" minio-(py|java)/")
 
 
 class MinioAdminDispatcher:
@@ -20,9 +24,11 @@ class MinioAdminDispatcher:
 
     @staticmethod
     def handles(scope: Scope) -> bool:
-        return scope["raw_path"].startswith((PREFIX, _KMS_PREFIX)) and any(
-            name == b"authorization" and _SIGNED in value for name, value in scope["headers"]
-        )
+        if not _PATH.match(scope["raw_path"]):
+            return False
+        headers = dict(scope["headers"])
+        signature, agent = headers.get(b"authorization", b""), headers.get(b"user-agent", b"")
+        return _SIGNED in signature or bool(signature and _WITH_REGION.search(agent))
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         await self._inner(scope, receive, send)

@@ -12,6 +12,7 @@ from node.base.errors import ClientError
 _STATUS = {
     "ImportRefused": 409,
     "NodeNeeded": 409,
+    "XMinioAdminVersionMismatch": 426,
     "XMinioAdminNoSuchUser": 404,
     "XMinioAdminNoSuchGroup": 404,
     "XMinioAdminNoSuchPolicy": 404,

@@ -96,7 +96,12 @@ async def put_policy(call: MinioAdminRequest) -> None:
 async def remove_policy(call: MinioAdminRequest) -> None:
     name = call.policy_names.from_minio(call["name"])
     allowed = await call.authorize_iam_action("iam:DeletePolicy", PolicyName=name)
-    await allowed.update(lambda directory: ops.remove_policy(directory, name))
+
+    def remove(directory: Directory) -> Directory:
+        is_gone = call.policy_names.find_policy(directory, name) is None  # no error at MinIO
+        return directory if is_gone else ops.remove_policy(directory, name)
+
+    await allowed.update(remove)
 
 
 # ---- attachments ---------------------------------------------------------------------------------

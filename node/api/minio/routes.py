@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 from node.api.minio import (
     access_keys,
+    account,
     bucket_archives,
     cluster,
     iam_archives,
@@ -28,6 +29,7 @@ EARLY_CHECKS: Mapping[str, Handler] = {
 
 ROUTES: Mapping[tuple[str, str], Route] = {
     ("GET", "info"): Route(cluster.get_server_info),
+    ("GET", "accountinfo"): Route(account.get_account_info),
     ("GET", "storageinfo"): Route(cluster.get_storage_info),
     ("GET", "datausageinfo"): Route(cluster.get_data_usage),
     ("POST", "background-heal/status"): Route(cluster.get_heal_status),

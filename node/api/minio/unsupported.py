@@ -36,7 +36,6 @@ _ALTERNATIVES: tuple[tuple[tuple[str, ...], str], ...] = (
     (("speedtest",), "use an S3 benchmark such as `warp`"),
     (("metrics", "scanner"), "read /metrics, or use `holdfast status` and `holdfast jobs`"),
     (("healthinfo", "inspect", "profil"), "use `holdfast support`"),
-    (("accountinfo",), "use `mc ls`, `mc du` and `holdfast bucket`"),
 )
 _OTHERWISE = "`holdfast --help` lists the administration commands"
 

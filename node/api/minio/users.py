@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Any
 
 import msgspec
 
 from iam import directory as ops
 from iam.canonical import format_iso_date
+from iam.errors import NotAMember
 from iam.model import Directory, User
 from node.api.iam.local_client import AuthorizedDirectory
 from node.api.minio.types import MinioAdminError, MinioAdminRequest, invalid_argument_error
@@ -74,6 +76,16 @@ async def authorize_put_user(call: MinioAdminRequest) -> AuthorizedDirectory:
     )
 
 
+def _check_lengths(name: str, secret: str) -> None:
+    """Clients know these two mistakes by their codes."""
+    if len(name) < 3:
+        raise MinioAdminError("XMinioAdminInvalidAccessKey", "a name needs at least 3 characters")
+    if len(secret) < 8:
+        raise MinioAdminError(
+            "XMinioAdminInvalidSecretKey", "a secret key needs 8 to 128 characters"
+        )
+
+
 async def put_user(call: MinioAdminRequest) -> None:
     """Creates a user, or updates an existing user's secret, status or policies."""
     name, wanted = call["accessKey"], call.parse_body(_AddUserRequest)
@@ -82,6 +94,8 @@ async def put_user(call: MinioAdminRequest) -> None:
     before = allowed.directory.user_index.get(name)
     if before is None and not wanted.secret_key:
         raise invalid_argument_error("a new user needs a secret key")
+    if wanted.secret_key:
+        _check_lengths(name, wanted.secret_key)
     key = allowed.new_access_key(name, wanted.secret_key)
     if wanted.secret_key:
         allowed.require_allowed("iam:CreateAccessKey", UserName=name)
@@ -175,7 +189,9 @@ async def _remove_group_members(call: MinioAdminRequest, name: str, members: lis
         if not members:
             return ops.remove_group(directory, name)
         for member in members:
-            directory = ops.remove_member(directory, name, member)
+            ops.get_user(directory, member)
+            with suppress(NotAMember):  # so that a script can run again
+                directory = ops.remove_member(directory, name, member)
         return directory
 
     await allowed.update(take_out)

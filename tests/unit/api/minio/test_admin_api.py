@@ -15,6 +15,7 @@ from node.api.minio.body_encryption import DecryptionFailed, decrypt_body, encry
 from node.api.minio.rolling_restart import RollingRestart
 from node.api.minio.routes import ROUTES
 from node.base.errors import CodedError, Unavailable
+from tests.fakes import minio_admin_server
 from tests.fakes.console_server import FakeClusterView
 from tests.fakes.minio_admin_server import ROOT, MinioAdminServer, status_and_code
 from tests.fakes.minio_archives import allow_policy, iam_archive, iam_export
@@ -314,7 +315,9 @@ async def test_user_without_permissions_is_denied_on_every_route() -> None:
         answer = await world.ask(method, path, body, who=ANN, sealed=sealed, **query)
         assert status_and_code(answer) == (403, "AccessDenied"), path
     asked = {(method, path) for method, path, _ in READS} | {(b[0], b[1]) for b in bodies}
-    assert asked == ROUTES.keys()
+    own = (await world.ask("GET", "accountinfo", who=ANN)).json()
+    assert (own["AccountName"], own["Policy"], own["Buckets"]) == ("ann", None, None)
+    assert asked | {("GET", "accountinfo")} == ROUTES.keys()
 
 
 async def test_invalid_request_error_names_the_problem() -> None:
@@ -345,6 +348,15 @@ async def test_a_bucket_may_be_called_minio() -> None:
     assert dispatcher.handles(scope(b"/s3"))
     assert not dispatcher.handles(scope(b"us-east-1/s3"))
     assert not dispatcher.handles({"raw_path": path, "headers": []})
+
+
+@pytest.mark.parametrize("version", ["v2", "v4"])
+async def test_other_versions_get_the_status_that_makes_clients_fall_back(
+    version: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(minio_admin_server, "PREFIX", f"/minio/admin/{version}/".encode())
+    answer = await MinioAdminServer().ask("GET", "info")
+    assert status_and_code(answer) == (426, "XMinioAdminVersionMismatch")
 
 
 # ---- encryption ----------------------------------------------------------------------------------------
