@@ -147,6 +147,12 @@ def has_minio_policy(directory: Directory, principal: Principal) -> bool:
     return found is not None and _any_policy_is_minio(principal, found)
 
 
+def list_identity_policies(directory: Directory, principal: Principal) -> list[str]:
+    """Returns the documents that grant the principal's permissions, without those that only limit them."""
+    found = _get_cached_policies(directory, principal)
+    return [] if found is None else [policy.text for policy in found.policies]
+
+
 def _any_policy_is_minio(principal: Principal, own: PrincipalPolicies) -> bool:
     return any(policy.minio for policy in (*_load_credential_policies(principal), *own.policies))
 

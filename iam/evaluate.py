@@ -167,11 +167,11 @@ class CompiledStatement:
 
 
 class CompiledPolicy:
-    __slots__ = ("_allows", "_denies", "minio", "size_bytes")
+    __slots__ = ("_allows", "_denies", "minio", "size_bytes", "text")
 
     def __init__(self, document: Document) -> None:
         trust = document.kind is PolicyKind.TRUST
-        self.minio = document.minio
+        self.minio, self.text = document.minio, document.text
         self.size_bytes = estimate_policy_bytes(document.text)
         allows: list[CompiledStatement | MinioStatement] = []
         denies: list[CompiledStatement | MinioStatement] = []

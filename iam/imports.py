@@ -38,7 +38,7 @@ from .foreign_policies import (
 )
 from .legacy_translation import reproduce_legacy_translation
 from .model import BUILT_IN_POLICIES, AccessKey, Directory, Group, KeyStatus, Policy, User
-from .policies import MAX_ATTACHED, MAX_POLICIES
+from .policies import MAX_ATTACHED, MAX_POLICIES, check_policy_name
 from .row_map import Steps, run_steps
 from .rows import Entity
 from .tables import Overlay
@@ -244,9 +244,7 @@ class _ImportPlanner:
             self._local_names[name] = name
             return
         ours = _PREFIX + name if built_in or name in SAME else name
-        if not self._passes_check(
-            f"the policy {name!r}", lambda: check_name(OTHER_NAME, "policy", ours)
-        ):
+        if not self._passes_check(f"the policy {name!r}", lambda: check_policy_name(ours, text)):
             return
         lost = (*lost, *policy_text_warnings(text))
         self.lost += [f"a part of the policy {name!r}: {each}" for each in lost]

@@ -88,6 +88,10 @@ class LocalIamClient:
         """Returns whether the caller may perform a cluster-wide action. Does no I/O: root needs no directory."""
         return self._identity().is_allowed(caller, action, "*", self._condition_keys(scope))
 
+    def list_own_policies(self, caller: Caller) -> list[str]:
+        """Returns the documents of the caller's identity policies, which MinIO shows without a permission."""
+        return self._identity().list_own_policies(caller)
+
     async def authorize(
         self,
         scope: Scope,

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 from iam.claim import Authentication, AuthKind
 from iam.errors import AuthError
@@ -28,7 +28,7 @@ from node.api.s3.messages import header_support
 from node.api.s3.operations.table import OPERATIONS
 from node.api.s3.routing import headers_to_dict
 from node.api.s3.types import BodyKind, Operation, Reply, Request, ResourceLevel, S3Services
-from node.base.errors import CodedError, HoldfastError
+from node.base.errors import CodedError, HoldfastError, NoSuchBucket
 from node.base.limits import CONSOLE_PAGE
 from node.base.model.buckets import BucketInfo, BucketPage
 from node.base.model.encryption import master_key_name
@@ -53,6 +53,12 @@ _NOTHING: Mapping[str, str] = {}
 
 T = TypeVar("T")
 RequestHandler = Callable[[Request], Awaitable[T]]
+
+
+class BucketAccess(NamedTuple):
+    info: BucketInfo
+    can_read: bool
+    can_write: bool
 
 
 class LocalS3Client:
@@ -89,6 +95,31 @@ class LocalS3Client:
         until = bucket_listing.compute_page_time_limit(request)
         return await bucket_listing.select_account_buckets(
             request, select, after, CONSOLE_PAGE, until=until
+        )
+
+    async def list_bucket_access(
+        self, scope: Scope, caller: Caller, after: str, *, deadline: float
+    ) -> BucketPage[BucketAccess]:
+        """Returns a page of the buckets of the caller's account that the caller may list.
+
+        With MinIO compatibility, it suffices to read a bucket's location or to write to its top level.
+        """
+        request = self._build_request("ListBuckets", scope, caller, deadline=deadline)
+        await authorize_operation(request, _OPERATIONS["ListBuckets"])
+        request.context = {**request.context, "s3:prefix": "", "s3:delimiter": "/"}
+        authorizer, as_minio = self.services.authorizer, self.services.minio_compatible
+        may_read = authorizer.is_bucket_visible if as_minio else authorizer.may_list_objects
+
+        async def select(info: BucketInfo) -> BucketAccess | None:
+            can_read, can_write = caller.is_root or await may_read(request, info), False
+            with suppress(AuthError, CodedError, NoSuchBucket):
+                await authorizer.authorize(request, "s3:PutObject", info.name, "", "")
+                can_write = True
+            is_shown = can_read or (as_minio and can_write)
+            return BucketAccess(info, can_read, can_write) if is_shown else None
+
+        return await bucket_listing.select_account_buckets(
+            request, select, after, CONSOLE_PAGE, until=deadline
         )
 
     async def create_bucket(

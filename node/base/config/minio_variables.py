@@ -150,6 +150,8 @@ def translate_minio_variables(
                 result.values[setting] = (unread.pop(name), f"environment {name}")
     _take_domains(unread, result)
     _take_parity(unread, result)
+    if unread.get("MINIO_PROMETHEUS_AUTH_TYPE", "").lower() == "public":
+        result.values["bucket_metrics"] = ("public", "environment MINIO_PROMETHEUS_AUTH_TYPE")
     _take_webhooks(unread, result)
     if origins := unread.pop("MINIO_API_CORS_ALLOW_ORIGIN", None):
         result.values["cors_origins"] = (origins, "environment MINIO_API_CORS_ALLOW_ORIGIN")

@@ -427,6 +427,8 @@ OPTIONS: tuple[Option, ...] = (
            help="aws or minio: whose behaviour applies where the two differ"),
     Option(name="cors_origins", parse=_parse_cors_origins, default="*",
            help="with minio compatibility: the origins that may use buckets without CORS rules; * is a wildcard"),
+    Option(name="bucket_metrics", parse=_make_choice_parser("token", "public"), default="token",
+           help="token or public: whether the metrics that name buckets need a bearer token"),
     Option(name="domain", parse=_parse_domains,
            help="domains for virtual-hosted-style bucket addresses, separated by commas"),
     Option(name="website_domain", parse=_parse_domain,

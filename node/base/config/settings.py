@@ -103,6 +103,7 @@ class Settings:
     any_region: bool = True  # no region is configured, so signatures for any region are accepted
     minio_compatible: bool = False  # behave like MinIO where it differs from AWS
     cors_origins: tuple[str, ...] = ("*",)  # for buckets without rules, if `minio_compatible`
+    public_bucket_metrics: bool = False
     domains: tuple[str, ...] = ()
     website_domain: str | None = None
     s3_url: str | None = None
@@ -256,6 +257,7 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
         any_region=resolved.values["region"].origin == "default",
         minio_compatible=parsed["compatibility"] == "minio",
         cors_origins=parsed["cors_origins"] or (),
+        public_bucket_metrics=parsed["bucket_metrics"] == "public",
         domains=parsed["domain"] or (),
         website_domain=parsed["website_domain"],
         s3_url=parsed["s3_url"],

@@ -255,6 +255,9 @@ class IdentityService:
     def has_minio_policy(self, caller: Caller) -> bool:
         return decide.has_minio_policy(self._directory, caller.principal)
 
+    def list_own_policies(self, caller: Caller) -> list[str]:
+        return decide.list_identity_policies(self._directory, caller.principal)
+
     def require_minio_policy_support(self) -> None:
         """Raises NodesTooOld unless every node can read policies in MinIO's dialect."""
         self.replica.committer.require_feature_level(MINIO_POLICIES)

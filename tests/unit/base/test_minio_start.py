@@ -161,6 +161,12 @@ def test_every_unsupported_variable_is_named_without_its_value():
     assert "private" not in str(warnings)
 
 
+def test_bucket_metrics_are_public_only_if_minios_were():
+    assert server(env={"MINIO_PROMETHEUS_AUTH_TYPE": "public"}).public_bucket_metrics
+    assert not server(env={"MINIO_PROMETHEUS_AUTH_TYPE": "jwt"}).public_bucket_metrics
+    assert not server().public_bucket_metrics
+
+
 def test_the_standard_storage_class_sets_the_parity():
     assert server("/d{1...8}", env={"MINIO_STORAGE_CLASS_STANDARD": "EC:3"}).parity == 3
     assert "PARITY" in refusal("/d{1...4}", env={"MINIO_STORAGE_CLASS_STANDARD": "EC:3"})
