@@ -34,7 +34,11 @@ MAX_ACCOUNTS = 100_000
 MAX_PROVIDERS = 100
 MAX_CLIENTS = 100
 
-_URL = re.compile(r"https?://[A-Za-z0-9.\-]+(:[0-9]{1,5})?(/[A-Za-z0-9._~\-]+)*")
+# RFC 3986 without user, query and fragment, and without "*", which is a wildcard in the provider's ARN.
+_URL = re.compile(
+    r"https?://([\w.\-]+|\[[0-9A-Fa-f:.]+\])(:[0-9]{1,5})?(/([\w.~!$&'()+,;=:@\-]|%[0-9A-Fa-f]{2})*)*",
+    re.ASCII,
+)
 
 
 def derive_account_id(name: str) -> str:

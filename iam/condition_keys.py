@@ -68,6 +68,14 @@ WRITTEN = tuple(
 # Claims of a web identity token, named "<issuer>:<claim>"; an issuer is a host name, maybe with
 # a path.
 CLAIMS = ("sub", "aud", "oaud", "azp", "amr", "email", "groups")
+# Those of a `SignIn`, named "jwt:<claim>" as at MinIO.
+_SIGN_IN = """
+    sub iss aud azp amr upn name groups given_name family_name middle_name nickname preferred_username profile picture
+    website email gender birthdate phone_number address scope client_id
+"""
+SIGN_IN_CLAIMS = tuple(_SIGN_IN.split())
+# Any other prefix can be an issuer, because a host name such as "keycloak" needs no dot.
+_NOT_ISSUERS = ("", "aws", "s3", "iam", "sts", "kms", "ldap", "saml", "holdfast")
 
 
 def is_known_key(key: str) -> bool:
@@ -82,7 +90,9 @@ def find_key_source(key: str) -> KeySource | None:
         if found is not None:
             return found
     issuer, colon, claim = key.rpartition(":")
-    is_claim = bool(colon) and claim in CLAIMS and ("." in issuer or issuer.lower() == "jwt")
+    if issuer.lower() == "jwt" and claim in SIGN_IN_CLAIMS:
+        return KeySource.DECISION
+    is_claim = bool(colon) and claim in CLAIMS and issuer.lower() not in _NOT_ISSUERS
     return KeySource.STS if is_claim else None
 
 

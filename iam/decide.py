@@ -9,6 +9,8 @@
     an access key's own policy                 must always allow too
     the policy of a session without a role     likewise, even for root
 
+A signed-in person has the policies of their `SignIn`, and those of the user who holds their keys (``own_keys``).
+
 Temporary credentials from GetSessionToken need MFA for IAM actions, even root's, because they could otherwise
 create keys that outlive them.
 
@@ -53,9 +55,10 @@ from .model import (
     iam_arn,
     principal_id,
 )
+from .own_keys import SELF_SERVICE_POLICY, may_manage_own_keys
 from .patterns import ContextValue
 from .public import ANONYMOUS_ACCOUNT
-from .session import Session
+from .session import Session, SignIn
 
 OWN_KEPT = 4096  # principals whose policies and condition keys are cached per directory
 CLUSTER_ACTIONS = ("admin:", "organizations:", "kms:")  # for the default account only
@@ -82,6 +85,7 @@ _PRINCIPAL_KEYS = frozenset(
 
 
 _EMPTY = Directory()
+_HOLDER_ID = "holdfast:holder-id"  # by which a resource policy names a signed-in person
 _PRINCIPAL_TAG = "aws:principaltag/"
 # No AWS service makes requests on a user's behalf here.
 _BY_NO_SERVICE: dict[str, ContextValue] = {
@@ -278,7 +282,7 @@ def _add_principal_condition_keys(
         context["aws:MultiFactorAuthPresent"] = "true" if principal.mfa_s else "false"
     if principal.mfa_s and isinstance(now_s := request.context.get("aws:EpochTime"), str):
         context["aws:MultiFactorAuthAge"] = str(max(0, int(now_s) - int(principal.mfa_s)))
-    identifier = str(own.get("aws:userid", ""))
+    identifier = str(own.get(_HOLDER_ID) or own.get("aws:userid", ""))
     of_role = principal.kind is PrincipalKind.ROLE
     return Request(
         request.action,
@@ -307,6 +311,9 @@ def _get_cached_policies(directory: Directory, principal: Principal) -> Principa
     """
     session = principal.session
     name = principal.arn if session is None else session.access_key_id
+    if (sign_in := principal.sign_in) is not None:
+        # A person's keys can carry different sign-ins, and a request may outlast the one that it began with.
+        name += f" {sign_in.provider} {sign_in.issued_s} {sign_in.verified_s}"
     found: PrincipalPolicies | None = directory.principal_policies_cache.get(name)
     if found is None:
         found = _collect_policies(directory, principal)
@@ -332,6 +339,8 @@ def _collect_policies(directory: Directory, principal: Principal) -> PrincipalPo
     }
     if principal.session is not None:
         keys["aws:TokenIssueTime"] = format_iso_date(principal.session.issued_s)
+    if principal.sign_in is not None:
+        return _collect_sign_in_policies(identities, principal, principal.sign_in, keys)
     if kind is PrincipalKind.USER:
         user = identities.user_index.get(principal.name)
         if user is None or not user.enabled:
@@ -356,6 +365,32 @@ def _collect_policies(directory: Directory, principal: Principal) -> PrincipalPo
     }
     boundary = _load_permissions_boundary(identities, role)
     return PrincipalPolicies(identities.compiled_policies(role), keys, boundary)
+
+
+def _collect_sign_in_policies(
+    identities: Directory, principal: Principal, sign_in: SignIn, keys: dict[str, ContextValue]
+) -> PrincipalPolicies | None:
+    named = (
+        identities.policy_index.get(name) or principal.default_policies.get(name)
+        for name in sign_in.policies
+    )
+    policies = tuple(load_policy(policy.document) for policy in named if policy is not None)
+    if may_manage_own_keys(principal):
+        policies += (load_policy(SELF_SERVICE_POLICY),)
+    keys |= {**sign_in.claims, "aws:username": sign_in.user, "aws:userid": sign_in.user}
+    if groups := sign_in.claims.get("jwt:groups"):
+        keys["aws:groups"] = groups  # as at MinIO
+    holder = identities.user_index.get(sign_in.user)
+    if holder is None:
+        return PrincipalPolicies(policies, keys)
+    if not holder.enabled:
+        return None
+    keys |= {
+        **_tag_condition_keys(holder.tags),
+        _HOLDER_ID: principal_id(principal.account, holder),
+    }
+    boundary = _load_permissions_boundary(identities, holder)
+    return PrincipalPolicies(policies + identities.compiled_policies(holder), keys, boundary)
 
 
 def _load_permissions_boundary(
@@ -398,7 +433,7 @@ def _load_credential_policies(principal: Principal) -> list[CompiledPolicy]:
 
 def _policy_of_own_session(principal: Principal) -> str:
     session = principal.session
-    return session.policy if session is not None and session.parent else ""
+    return session.policy if session is not None and not session.role else ""
 
 
 def _collect_restricting_policies(

@@ -148,7 +148,9 @@ def set_access_key_status(directory: Directory, access_key_id: str, status: KeyS
     return _replace_access_key(directory, msgspec.structs.replace(key, status=status))
 
 
-def set_tags(directory: Directory, holder: User | Role | Policy, tags: Tags) -> Directory:
+def set_tags(
+    directory: Directory, holder: User | Role | Policy | Provider, tags: Tags
+) -> Directory:
     check_limit("tag", holder.name, len(tags) - 1, MAX_TAGS)
     return directory.with_changes(msgspec.structs.replace(holder, tags=tags))
 

@@ -16,7 +16,7 @@ from typing import TypeAlias
 
 import msgspec
 
-from .session import Session
+from .session import Session, SignIn
 
 ACCOUNT_ID = "000000000000"  # the default account
 _OWNER_SEPARATOR = "#"  # separates user name and suffix in an owner name; not valid in user names
@@ -42,6 +42,7 @@ class AccessKey(msgspec.Struct, frozen=True, kw_only=True):
     expires_s: float = 0.0  # 0: never
     title: str = ""  # display name
     description: str = ""
+    sign_in: SignIn | None = None  # of the person who created it; see `iam.own_keys`
 
     def __repr__(self) -> str:
         return f"AccessKey(id={self.id!r}, status={self.status.value})"
@@ -168,6 +169,7 @@ class Provider(msgspec.Struct, frozen=True, kw_only=True):
     clients: tuple[str, ...] = ()
     thumbprints: tuple[str, ...] = ()  # kept for tools that read back what they wrote
     created_s: float
+    tags: Tags = ()
 
     @property
     def name(self) -> str:
@@ -211,6 +213,7 @@ class PrincipalKind(StrEnum):
     OWNER = "Owner"  # an account's owner, with full access to that account
     USER = "User"
     ROLE = "AssumedRole"
+    SIGNED_IN = "FederatedUser"  # a person with a `SignIn`, by a session or by their own key
     ANONYMOUS = "Anonymous"
 
 
@@ -240,6 +243,10 @@ class Principal(msgspec.Struct, frozen=True, kw_only=True):
     mfa_s: float = 0.0  # when it authenticated with MFA, or 0
     session: Session | None = None  # set for temporary credentials
     key_policy: str = ""  # the policy of the access key that it used
+    sign_in: SignIn | None = None
+    default_policies: Mapping[
+        str, Policy
+    ] = {}  # those that `sign_in` can name without being stored
 
     @property
     def is_root(self) -> bool:
@@ -259,6 +266,18 @@ ROOT = Principal(
     kind=PrincipalKind.ROOT, name="root", arn=f"arn:aws:iam::{ACCOUNT_ID}:root", owner="root"
 )
 ANONYMOUS = Principal(kind=PrincipalKind.ANONYMOUS)
+
+
+def build_signed_in_principal(sign_in: SignIn, key_policy: str = "") -> Principal:
+    """Like a role, the person creates buckets and objects for the account, and so gains no rights as their owner."""
+    return Principal(
+        kind=PrincipalKind.SIGNED_IN,
+        name=sign_in.user,
+        arn=iam_arn(ACCOUNT_ID, "user", sign_in.user),
+        owner=ROOT.owner,
+        key_policy=key_policy,
+        sign_in=sign_in,
+    )
 
 
 class Credential(msgspec.Struct, frozen=True, kw_only=True):

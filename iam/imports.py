@@ -8,6 +8,7 @@ conflict for the operator to resolve, so that no user receives permissions meant
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
@@ -159,6 +160,16 @@ def plan_import_in_steps(
     )
 
 
+def get_imported_policy_name(name: str) -> str:
+    return _PREFIX + name if name in BUILT_IN_POLICIES or name in SAME else name
+
+
+def _is_restricted(document: Any) -> bool:
+    """Returns whether one of MinIO's built-in policies was edited to have a Deny, a condition or named resources."""
+    text = json.dumps(document)
+    return bool(re.search(r'"Deny"|"Condition": \{"|"arn:aws:s3:::(?!\*")', text))
+
+
 class _ImportPlanner:
     def __init__(
         self, directory: Directory, export: IamExport, root: str, root_key: str, now_s: float
@@ -224,7 +235,8 @@ class _ImportPlanner:
             for name in names
         }
         for name, document in export.policies.items():
-            if name in used or name not in _MINIO_BUILT_IN:
+            # The claim of an OpenID user can name a policy that nobody has attached.
+            if name in used or name not in _MINIO_BUILT_IN or _is_restricted(document):
                 self._import_policy(name, document)
                 yield
         for name in sorted(used - export.policies.keys()):
@@ -243,7 +255,7 @@ class _ImportPlanner:
         if built_in and self._export.ours:
             self._local_names[name] = name
             return
-        ours = _PREFIX + name if built_in or name in SAME else name
+        ours = get_imported_policy_name(name)
         if not self._passes_check(f"the policy {name!r}", lambda: check_policy_name(ours, text)):
             return
         lost = (*lost, *policy_text_warnings(text))

@@ -20,6 +20,18 @@ MAX_TOKEN_BYTES = 12 * 1024  # in a header of a request, or twice as long in a p
 _AAD = b"holdfast session token 1"
 
 
+class SignIn(msgspec.Struct, frozen=True, kw_only=True):
+    """What an OpenID provider has confirmed about a person who gets policies without a role."""
+
+    provider: str  # the id of its configuration
+    user: str  # derived from the issuer and the subject
+    name: str  # for display
+    policies: tuple[str, ...]  # names of managed policies
+    claims: Mapping[str, str | tuple[str, ...]]  # as condition keys
+    issued_s: float  # of the token, by the provider's clock, which orders sign-ins
+    verified_s: float  # when the token was presented
+
+
 class Session(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The contents of a session token. Times are Unix time."""
 
@@ -42,6 +54,7 @@ class Session(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     policies: tuple[str, ...] = ()
     claims: Mapping[str, str | tuple[str, ...]] = {}  # condition keys of a web identity, and tags
     transitive: tuple[str, ...] = ()  # names of tags that persist through role chaining
+    sign_in: SignIn | None = None  # instead of a parent or a role
 
     @property
     def has_session_policies(self) -> bool:

@@ -2,8 +2,8 @@
 
 A directory is written in the oldest format that can represent it, so older nodes keep working during an upgrade.
 They reject newer formats, because ignoring a field could turn a deny into an allow or lose a key. Format 2 adds
-roles, accounts, inline policies, master keys and more; format 3 access keys with an expiry or their own policy; and
-format 4 policies in MinIO's dialect.
+roles, accounts, inline policies, master keys and more; format 3 access keys with an expiry or their own policy;
+format 4 policies in MinIO's dialect; and format 5 keys of OpenID users and tags of providers.
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ from .document import DIALECT, PolicyKind
 from .entities import DirectoryDocument
 from .errors import CorruptDirectory, MalformedPolicy
 from .evaluate import load_policy
-from .model import Directory, Group, Holder, MfaDevice, Policy, Role, User
+from .model import Directory, Group, Holder, MfaDevice, Policy, Provider, Role, User
 from .row_documents import write_document
 from .row_map import RowMap, Steps, run_steps
-from .rows import ATTACHED, BOUNDARY, EntityChange, iter_entity_changes
+from .rows import ATTACHED, BOUNDARY, Entity, EntityChange, iter_entity_changes
 
-FORMAT = 4
-_READ = (1, 2, 3, FORMAT)
+FORMAT = 5
+_READ = (1, 2, 3, 4, FORMAT)
 _SINCE_2 = {  # fields that format 1 lacks
     "User": ("path", "inline", "tags", "boundary", "made_as"),
     "Group": ("path", "inline", "made_as"),
@@ -59,6 +59,9 @@ def _list_holders(document: DirectoryDocument) -> tuple[Holder, ...]:
 
 
 def _find_format(directory: DirectoryDocument) -> int:
+    for each in _list_account_documents(directory):
+        if any(map(needs_format_5, each.users)) or any(map(needs_format_5, each.providers)):
+            return 5
     if any(map(_has_minio_policies, _list_account_documents(directory))):
         return 4
     if any(map(_uses_format_3_key_fields, _list_account_documents(directory))):
@@ -74,6 +77,12 @@ def _find_format(directory: DirectoryDocument) -> int:
         for field in _SINCE_2[type(item).__name__]
     )
     return 2 if new else 1
+
+
+def needs_format_5(entity: Entity | None) -> bool:
+    if isinstance(entity, User):
+        return any(key.sign_in for key in entity.access_keys)
+    return isinstance(entity, Provider) and bool(entity.tags)
 
 
 def _has_minio_policies(directory: DirectoryDocument) -> bool:

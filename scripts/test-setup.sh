@@ -47,19 +47,20 @@ if ! cmp -s "$packages" "$servers/installed-for"; then
   fi
 fi
 
-javascript=var/tools/javascript
-lock=tests/compat/javascript/package-lock.json
-if ! cmp -s "$lock" "$javascript/installed-for"; then
-  echo "test-setup: installing the JavaScript clients in $lock"
-  mkdir -p "$javascript"
-  cp tests/compat/javascript/package*.json "$javascript"
-  if PATH="$PWD/$servers/bin:$PATH" timeout 1200 "$servers/bin/npm" ci --prefix "$javascript" --loglevel=error \
+install_npm_packages() { # SOURCE DESTINATION
+  if cmp -s "$1/package-lock.json" "$2/installed-for"; then return; fi
+  echo "test-setup: installing the npm packages in $1/package-lock.json"
+  mkdir -p "$2"
+  cp "$1"/package*.json "$2"
+  if PATH="$PWD/$servers/bin:$PATH" timeout 1200 "$servers/bin/npm" ci --prefix "$2" --loglevel=error \
     --ignore-scripts --no-audit --no-fund --no-update-notifier; then
-    cp "$lock" "$javascript/installed-for"
+    cp "$1/package-lock.json" "$2/installed-for"
   else
-    unavailable "npm could not install these clients"
+    unavailable "npm could not install these packages"
   fi
-fi
+}
+install_npm_packages tests/compat/javascript var/tools/javascript
+install_npm_packages tests/servers/oidc_provider var/tools/oidc_provider
 
 if ! { timeout 20 docker info && docker compose version; } >/dev/null 2>&1; then
   if [ "$(id -u)" != 0 ] || ! grep -qsx VERSION_CODENAME=bookworm /etc/os-release; then

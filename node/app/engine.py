@@ -10,6 +10,7 @@ import contextlib
 from collections.abc import Iterable
 from functools import partial
 
+from node.api.minio.policy_names import PolicyNames
 from node.api.peer.identity_broadcast import PeerAndWorkerBroadcaster, PeerIdentityBroadcaster
 from node.api.peer.storage_handlers import StorageHandlers
 from node.app.builders.data_path import (
@@ -152,6 +153,7 @@ class NodeEngine:
             can_use_log=self._can_use_identity_log,
             keks=keks,
             relabel_buckets=self.buckets.label_for_default_account,
+            policy_naming=PolicyNames(core.settings.minio_compatible),
         )
 
     @property

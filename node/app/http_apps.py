@@ -63,7 +63,9 @@ class HttpApps:
     def __init__(self, node: NodeStatusSource, exchange: StatusExchange) -> None:
         self._node, self._exchange, core = node, exchange, node.core
         self._get_identity = lambda: self._require_engine().identity
-        self._issuers = IdTokenVerifier(core.machine.http.get, core.guard, core.clock)
+        self._issuers = IdTokenVerifier(
+            core.machine.http.get, core.guard, core.clock, core.machine.http.send
+        )
         iam = IamApi(
             self._get_identity,
             self._issuers,
@@ -116,7 +118,13 @@ class HttpApps:
         node, core = self._node, self._node.core
         logins, request = core.settings.openid_logins, core.machine.http.send
         login_flow = OpenIdLoginFlow(
-            logins, self._issuers, request, core.guard, core.clock, core.rng
+            logins,
+            self._issuers,
+            request,
+            core.guard,
+            core.clock,
+            core.rng,
+            core.settings.openid_providers,
         )
         return create_console(
             lambda: node.require_engine().migration.store,

@@ -5,9 +5,9 @@ from collections import Counter
 
 from tests.authorization.deployment import Deployment
 from tests.authorization.generator import Generator, assume_role_access
-from tests.authorization.model import Request
+from tests.authorization.model import Access, Request
 from tests.authorization.operations import POLICY_WRITES, is_allowed
-from tests.authorization.reference import decide, decide_request
+from tests.authorization.reference import decide, decide_request, identity_policies
 
 REQUESTS = 500
 
@@ -19,9 +19,9 @@ class WrongDecision(AssertionError):
 class Comparison:
     """One seed's world on one node."""
 
-    def __init__(self, seed, server):
+    def __init__(self, seed, server, generator=Generator):
         self.deployment = Deployment(server)
-        self.generator = Generator(seed, list(self.deployment.owners))
+        self.generator = generator(seed, list(self.deployment.owners))
         self.world = self.generator.world
         self.decisions = {}  # whether the node last allowed each request that `recheck` repeats
         self.counts = Counter()  # by operation and deciding rule
@@ -51,6 +51,14 @@ class Comparison:
         """Checks new requests of these callers, without writing to any policy."""
         requests = self.generator.requests(REQUESTS // 2, callers)
         self.check(step, [each for each in requests if each.operation not in POLICY_WRITES])
+
+    def check_key_creation(self, caller, allowed):
+        """Compares the result of a signed-in person's request for a key of their own."""
+        request = Request(
+            caller, "CreateAccessKey", [Access("iam:CreateAccessKey", caller.identity)]
+        )
+        if allowed != decide_request(request).allows:
+            self.fail("the reference disagrees", request, allowed)
 
     def recheck(self, step, may_change=lambda request, allowed: False):
         """Repeats the earlier requests. Only the decisions that `may_change` accepts may differ from before."""
@@ -82,7 +90,7 @@ class Comparison:
             lines.append(f"reference: {decide(caller, access).value}")
         involved = {
             "resource policy": [each.target.policy for each in request.needs if each.target.policy],
-            "identity policy": caller.identity_policies,
+            "identity policy": identity_policies(caller),
             "boundary": caller.boundaries,
             "session policy": caller.session_policies,
             "key policy": caller.key_policies,

@@ -62,11 +62,30 @@ class Bucket:
         return f"arn:aws:s3:::{self.name}"
 
 
+@dataclass(frozen=True)
+class SignIn:
+    """The managed policies and the group that one token, or its client's role policy, gave a person."""
+
+    policies: list
+    group: str
+
+
+@dataclass(eq=False)
+class Person:
+    """A user of an OpenID provider. `holder` is the IAM user that is created with their first key."""
+
+    subject: str
+    client: str
+    holder: Identity
+    sign_ins: list = field(default_factory=list)
+
+
 @dataclass(eq=False)
 class Caller:
     """One set of credentials."""
 
-    kind: str  # root, owner, anonymous, key, token (from GetSessionToken) or session (of a role)
+    # root, owner, anonymous, key, token (from GetSessionToken), session (of a role), or a person's sign-in or own key
+    kind: str
     account: str | None = None
     identity: Identity | None = None
     source: "Caller | None" = None  # the caller that requested these temporary credentials
@@ -75,6 +94,8 @@ class Caller:
     key_policy: Policy | None = None
     has_mfa: bool = False
     state: str = "active"  # or disabled, expired, deleted
+    person: Person | None = None
+    sign_in_number: int = 0  # of the sign-in that issued or created it
 
     @property
     def arn(self):

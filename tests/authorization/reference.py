@@ -8,7 +8,7 @@ import ipaddress
 import re
 from enum import Enum
 
-from tests.authorization.model import account_arn
+from tests.authorization.model import Policy, account_arn
 
 POLICY_ACTIONS = ("s3:GetBucketPolicy", "s3:PutBucketPolicy", "s3:DeleteBucketPolicy")
 VARIABLE = re.compile(r"\$\{(.*?)\}")
@@ -82,7 +82,7 @@ def decide(caller, access):
 
     if named_as("Deny"):
         return Rule.RESOURCE_DENY
-    if matching("Deny", caller.identity_policies):
+    if matching("Deny", identity_policies(caller)):
         return Rule.IDENTITY_DENY
     if matching("Deny", caller.boundaries):
         return Rule.BOUNDARY_DENY
@@ -109,7 +109,7 @@ def decide(caller, access):
 
     # A grant to an account only delegates to that account's identity policies.
     is_granted = same_account and granted_to & {"role", "everyone"}
-    if not is_granted and not matching("Allow", caller.identity_policies):
+    if not is_granted and not matching("Allow", identity_policies(caller)):
         return Rule.NO_ALLOW
     if caller.boundaries and not matching("Allow", caller.boundaries):
         return Rule.OUTSIDE_BOUNDARY
@@ -118,6 +118,26 @@ def decide(caller, access):
     if is_granted:
         return Rule.GRANTED_INDIRECTLY
     return Rule.IDENTITY_ALLOW if same_account else Rule.BOTH_ACCOUNTS_ALLOW
+
+
+def current_sign_in(caller):
+    """Deviation (docs/deploy/openid.md): a session keeps its own sign-in, and a key follows the latest."""
+    return caller.person.sign_ins[caller.sign_in_number if caller.kind == "sign-in" else -1]
+
+
+def identity_policies(caller):
+    if not caller.person:
+        return caller.identity_policies
+    policies = [*current_sign_in(caller).policies, *caller.identity_policies]
+    # Deviation: a person's session manages their keys, unless it has a session policy.
+    if caller.kind == "sign-in" and not caller.key_policy:
+        actions = [
+            "iam:ListAccessKeys",
+            *(f"iam:{v}AccessKey" for v in ("Create", "Update", "Delete")),
+        ]
+        own_keys = {"Effect": "Allow", "Action": actions, "Resource": caller.arn}
+        policies.append(Policy("implicit", "own keys", [own_keys]))
+    return policies
 
 
 def match_principal(statement, caller, deleted):
@@ -152,7 +172,18 @@ def build_context(caller, access):
         "aws:username": identity.name if is_user else None,
         "aws:MultiFactorAuthPresent": str(caller.has_mfa).lower() if is_temporary else None,
         "aws:MultiFactorAuthAge": "0" if caller.has_mfa else None,
+        **(build_person_context(caller) if caller.person else {}),
         **access.context,
+    }
+
+
+def build_person_context(caller):
+    return {
+        "aws:PrincipalType": "FederatedUser",
+        "aws:username": caller.identity.name,
+        "aws:MultiFactorAuthPresent": "false" if caller.kind == "sign-in" else None,
+        "jwt:sub": caller.person.subject,
+        "jwt:groups": current_sign_in(caller).group,
     }
 
 

@@ -65,7 +65,8 @@ class Response(NamedTuple):
 
 
 class Server:
-    def __init__(self, folder):
+    def __init__(self, folder, **settings):
+        self._settings = settings
         self.folder, self.port = folder, free_port(2)
         self._running = ExitStack()
 
@@ -78,6 +79,7 @@ class Server:
             "HOLDFAST_WORKERS": "1",
             "HOLDFAST_DRIVE_RESERVE": "100MiB",
             "HOLDFAST_DURABILITY": "relaxed",  # no test here cuts the power
+            **self._settings,
         }
         resolved = resolve_settings({}, environ, folders=[str(self.folder / "drive")])
         self._running.enter_context(_node_in_thread(prepare_launch(resolved).settings))
@@ -198,7 +200,7 @@ def _logging_to_stderr():
 
 
 @contextmanager
-def run_server():
+def run_server(**settings):
     with (
         _logging_to_stderr(),
         quick_key_derivation(),
@@ -206,7 +208,7 @@ def run_server():
         # The interval would delay every IAM change, and every request with a deleted key.
         mock.patch("node.base.limits.IDENTITY_READ_MIN_INTERVAL_S", 0.0),
     ):
-        server = Server(Path(folder))
+        server = Server(Path(folder), **settings)
         try:
             server.start()
             yield server

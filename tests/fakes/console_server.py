@@ -377,6 +377,8 @@ class FakeSettings:
     node: str = "node1:9002"
     trusted_proxies: tuple[str, ...] = ("10.0.0.0/8",)
     s3_url: str | None = None
+    console_base_path: str = ""
+    openid_max_age_s: float = 86_400.0
     s3_listen: tuple[str, int] = ("0.0.0.0", 9000)
     region: str = REGION
     website_domain: str | None = None

@@ -435,6 +435,8 @@ class FakeNode:
             region="us-east-1",
             lifecycle_day_s=world.day_s,
             any_region=True,
+            openid_providers={},
+            openid_max_age_s=86_400.0,
             minio_compatible=False,
             webhooks=world.webhooks,
             webhook_tokens={},

@@ -109,7 +109,7 @@ def request(
 ) -> Response:
     """Sends one request to a loopback address, without following redirects."""
     parts = urlsplit(url)
-    assert parts.hostname in ("127.0.0.1", "localhost"), url
+    assert parts.hostname in ("127.0.0.1", "::1", "localhost"), url
     if parts.scheme == "https":
         context = ssl.create_default_context(cafile=ca)
         connection = http.client.HTTPSConnection(parts.netloc, timeout=60, context=context)

@@ -30,7 +30,7 @@ from node.base.errors import CodedError, HoldfastError, Shed
 from node.runtime.guard.policy import ADMIN
 from node.runtime.guard.shares import SharedLimit
 from node.runtime.observe import audit
-from node.services.identity.callers import Caller, Credential
+from node.services.identity.callers import AuthenticatedRequest, Caller, Credential
 
 _SAFE_METHODS = frozenset({"GET", "HEAD"})
 _HOST = re.compile(r"([A-Za-z0-9.-]+|\[[0-9A-Fa-f:.]+\])(:\d+)?")
@@ -55,6 +55,10 @@ class AccessControl:
     def __init__(self, services: RouteServices) -> None:
         self._services = services
         self._transfers = SharedLimit("console transfers", ADMIN["transfer"].max_running)
+
+    @property
+    def base_path(self) -> str:
+        return self._services.settings.console_base_path
 
     # ---- sessions --------------------------------------------------------------------------------------
     async def log_in(self, request: Request, given: LoginRequest) -> tuple[Caller, str, str, float]:
@@ -107,15 +111,18 @@ class AccessControl:
 
     def set_session_cookies(self, request: Request, response: Response, token: str) -> None:
         """Sets the session cookies, or deletes them if `token` is empty."""
-        scheme = self.get_client_url_scheme(request)
-        stale = {name: "" for name in session.all_cookie_names(scheme) if name in request.cookies}
-        cookies = {session.first_cookie_name(scheme): ""} | stale
-        cookies |= session.split_into_cookies(scheme, token)
+        scheme, base = self.get_client_url_scheme(request), self.base_path
+        stale = {
+            name: "" for name in session.all_cookie_names(scheme, base) if name in request.cookies
+        }
+        cookies = {session.first_cookie_name(scheme, base): ""} | stale
+        cookies |= session.split_into_cookies(scheme, token, base)
         for name, value in cookies.items():
             response.set_cookie(
                 name,
                 value,
                 max_age=int(limits.SESSION_S) if value else 0,
+                path=base or "/",
                 httponly=True,
                 samesite="strict",
                 secure=scheme == "https",
@@ -205,7 +212,9 @@ class AccessControl:
 
     def _read_session_claims(self, request: Request) -> session.SessionClaims | None:
         return session.decode_session(
-            session.join_cookies(self.get_client_url_scheme(request), request.cookies)
+            session.join_cookies(
+                self.get_client_url_scheme(request), request.cookies, self.base_path
+            )
         )
 
     def get_client_url_scheme(self, request: Request) -> str:
@@ -222,11 +231,14 @@ class AccessControl:
 
     async def _authenticate_sigv4(self, request: Request) -> Requester:
         """Authenticates a SigV4 request as the S3 port does. The signature must cover the body."""
-        scope = request.scope
-        path = scope.get("raw_path") or scope["path"].encode()
-        parts = RequestParts(request.method, path, scope["query_string"], scope["headers"])
-        deadline = self._get_identity_deadline(request)
-        found = await self._services.identity.authenticate(parts, deadline=deadline)
+        path = request.scope.get("raw_path") or request.scope["path"].encode()
+        try:
+            found = await self._verify_signature(request, path)
+        except AuthError as error:
+            if error.code != "SignatureDoesNotMatch" or not self.base_path:
+                raise
+            # A proxy may have removed the base path, which the client signed.
+            found = await self._verify_signature(request, self.base_path.encode() + path)
         if found.auth.kind is not AuthKind.HEADER:
             raise AuthError("AccessDenied", "Access Denied")
         body = b"" if _is_object_upload(request) else await request.body()
@@ -239,6 +251,11 @@ class AccessControl:
                 "AccessDenied", "The body must be signed. Send its SHA-256 in x-amz-content-sha256."
             )
         return Requester(found.caller, "")
+
+    async def _verify_signature(self, request: Request, path: bytes) -> AuthenticatedRequest:
+        scope, deadline = request.scope, self._get_identity_deadline(request)
+        parts = RequestParts(request.method, path, scope["query_string"], scope["headers"])
+        return await self._services.identity.authenticate(parts, deadline=deadline)
 
     def _get_identity_deadline(self, request: Request) -> float:
         soon = self._services.clock.monotonic() + limits.CONSOLE_IDENTITY_TIMEOUT_S

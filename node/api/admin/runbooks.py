@@ -63,24 +63,24 @@ def find_runbook(alert: str) -> str:
     return found[1].strip() if found else ""
 
 
-def render_manual_page(name: str) -> tuple[str, str] | None:
+def render_manual_page(name: str, base: str = "") -> tuple[str, str] | None:
     """Returns the title and HTML of a page such as "start/cli", or of the index for ""."""
     parts = _RELEASED_NAMES[name].split() if name in _RELEASED_NAMES else [name or "README"]
     if parts[0] not in _PAGES:
         return None
     title = _PAGES[parts[0]].partition("\n")[0].removeprefix("# ")
-    return title, "".join(render_markdown(_PAGES[part], part) for part in parts)
+    return title, "".join(render_markdown(_PAGES[part], part, base) for part in parts)
 
 
-def render_markdown(text: str, name: str = _ALERTS) -> str:
-    """Renders Markdown from the page `name` as HTML. Embedded HTML is escaped."""
+def render_markdown(text: str, name: str = _ALERTS, base: str = "") -> str:
+    """Renders Markdown from the page `name` as HTML, for a console at the path `base`. Embedded HTML is escaped."""
     reader = MarkdownIt("commonmark", {"html": False}).enable("table")
     tokens = reader.parse(re.sub(r"^<!--.*?-->\n", "", text, flags=re.M | re.S))
     for at, token in enumerate(tokens):
         if token.type == "heading_open":
             token.attrSet("id", _heading_anchor(tokens[at + 1].content))
         for inner in token.children or ():
-            _rewrite_link(inner, name)
+            _rewrite_link(inner, name, base)
         token.children = [each for each in token.children or () if each.type != "image"]
     html = str(reader.renderer.render(tokens, reader.options, {}))
     return html.replace("<pre>", '<pre tabindex="0">')  # allows keyboard scrolling
@@ -91,7 +91,7 @@ def _heading_anchor(heading: str) -> str:
     return re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-")
 
 
-def _rewrite_link(token: Token, name: str) -> None:
+def _rewrite_link(token: Token, name: str, base: str) -> None:
     """Rewrites links between pages to their console URLs, and disables links to other files."""
     if token.type != "link_open":
         return
@@ -100,6 +100,6 @@ def _rewrite_link(token: Token, name: str) -> None:
     if file:
         name = posixpath.normpath(posixpath.join(posixpath.dirname(name), file)).removesuffix(".md")
     if name in _PAGES:
-        token.attrSet("href", f"/manual/{name}{mark}{anchor}")
+        token.attrSet("href", f"{base}/manual/{name}{mark}{anchor}")
     elif not target.startswith("https://"):
         token.attrs.pop("href")

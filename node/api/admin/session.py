@@ -60,17 +60,23 @@ class SessionClaims:
         return self.mac[:16]
 
 
-def first_cookie_name(scheme: str) -> str:
-    """Returns the cookie name. With TLS it has the __Host- prefix, so that sibling domains cannot set it."""
-    return f"__Host-{_COOKIE}" if scheme == "https" else _COOKIE
+def get_cookie_prefix(scheme: str, base: str) -> str:
+    """With TLS, __Host- keeps sibling domains from setting a cookie. Browsers accept it only for the path "/"."""
+    if scheme != "https":
+        return ""
+    return "__Secure-" if base else "__Host-"
 
 
-def all_cookie_names(scheme: str) -> list[str]:
-    first = first_cookie_name(scheme)
+def first_cookie_name(scheme: str, base: str = "") -> str:
+    return get_cookie_prefix(scheme, base) + _COOKIE
+
+
+def all_cookie_names(scheme: str, base: str = "") -> list[str]:
+    first = first_cookie_name(scheme, base)
     return [first, *(f"{first}_{number}" for number in range(2, _MAX_COOKIES + 1))]
 
 
-def split_into_cookies(scheme: str, token: str) -> dict[str, str]:
+def split_into_cookies(scheme: str, token: str, base: str = "") -> dict[str, str]:
     """Returns the cookies for a session, by name.
 
     The first of several begins with their number, so that `join_cookies` ignores what an earlier session left.
@@ -78,11 +84,11 @@ def split_into_cookies(scheme: str, token: str) -> dict[str, str]:
     parts = [token[at : at + _COOKIE_CHARS] for at in range(0, len(token), _COOKIE_CHARS)]
     if len(parts) > 1:
         parts[0] = f"{len(parts)}.{parts[0]}"
-    return dict(zip(all_cookie_names(scheme)[: len(parts)], parts, strict=True))
+    return dict(zip(all_cookie_names(scheme, base)[: len(parts)], parts, strict=True))
 
 
-def join_cookies(scheme: str, cookies: Mapping[str, str]) -> str:
-    first, *others = (cookies.get(name, "") for name in all_cookie_names(scheme))
+def join_cookies(scheme: str, cookies: Mapping[str, str], base: str = "") -> str:
+    first, *others = (cookies.get(name, "") for name in all_cookie_names(scheme, base))
     several = re.fullmatch(r"([2-9])\.(.*)", first)
     return first if several is None else several[2] + "".join(others[: int(several[1]) - 1])
 

@@ -22,6 +22,7 @@ from node.api.admin.interfaces import BucketAdmin, ClusterView, IdentityAccess, 
 from node.api.admin.revoked_sessions import RevokedSessions
 from node.api.admin.routes import router as api
 from node.api.admin.services import TRANSFER, RouteServices
+from node.api.console.base_path import add_base_path_to_redirects, remove_base_path
 from node.api.console.json_api import build_json_router
 from node.api.console.middleware import RequestMiddleware, select_request_limits_policy
 from node.api.console.pages import bucket_pages, cluster_pages, identity_pages
@@ -51,18 +52,20 @@ class ConsoleApp(FastAPI):
     """A FastAPI application that sends every HTTP request through `RequestMiddleware` first."""
 
     def __init__(self, services: RouteServices, guard: Guard, metrics: RequestMetrics) -> None:
+        self._base = base = services.settings.console_base_path
         super().__init__(
             title="Holdfast administration",
             version=version("holdfast"),
             openapi_url=None,  # see _serve_openapi_schema
             docs_url=None,  # these pages load third-party scripts
             redoc_url=None,
+            servers=[{"url": base}] if base else None,
         )
         self._schema: asyncio.Future[JSONResponse] | None = None
         self.access = access = AccessControl(services)
         self._middleware = RequestMiddleware(self._serve, guard, services, metrics)
         navigation = [link for module in PAGES for link in module.NAVIGATION]
-        pages = PageRenderer(services, access, navigation)
+        pages = PageRenderer(services, access, navigation, base)
         _add_error_handlers(self, pages)
         self.add_route(
             f"{api.PREFIX}/openapi.json", self._serve_openapi_schema, include_in_schema=False
@@ -77,6 +80,9 @@ class ConsoleApp(FastAPI):
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] == "http":
+            if self._base:
+                scope["path"] = remove_base_path(scope["path"], self._base)
+                send = add_base_path_to_redirects(send, self._base)
             await self._middleware(scope, receive, send)
         else:
             await super().__call__(scope, receive, send)

@@ -487,4 +487,8 @@ def _head_size(headers: Headers) -> int:
 
 def _get_socket_address(transport: asyncio.Transport, info_name: str) -> tuple[str, int] | None:
     found = transport.get_extra_info(info_name)
-    return (str(found[0]), int(found[1])) if isinstance(found, tuple) else None
+    if not isinstance(found, tuple):
+        return None
+    # A socket for both families reports an IPv4 address as ::ffff:192.0.2.1, which no policy or proxy list names.
+    host = str(found[0])
+    return host.removeprefix("::ffff:") if "." in host else host, int(found[1])

@@ -26,16 +26,21 @@ async def open_listener(
 ) -> socket.socket:
     """Returns a listening socket. Raises CannotListen. `shared` sets SO_REUSEPORT.
 
-    If `backlog` is None, the socket is only bound, and the server that receives it starts listening.
+    If `backlog` is None, the socket is only bound, and the server that receives it starts listening. An empty `host`
+    means all addresses, including IPv6 if the machine has it.
     """
+    is_dual_stack = not host and socket.has_dualstack_ipv6()
+    host = host or ("::" if is_dual_stack else "0.0.0.0")
     listener: socket.socket | None = None
     try:
         found = await asyncio.get_running_loop().getaddrinfo(
-            host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
+            host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
         )
         family, kind, protocol, _, address = found[0]
         listener = socket.socket(family, kind, protocol)
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        if is_dual_stack:
+            listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
         if shared:
             listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
         listener.setblocking(False)

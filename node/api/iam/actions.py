@@ -184,6 +184,7 @@ _IAM = (
     *_define_tag_actions("User", "UserName"),
     *_define_tag_actions("Role", "RoleName"),
     *_define_tag_actions("Policy", "PolicyArn"),
+    *_define_tag_actions("OpenIDConnectProvider", "OpenIDConnectProviderArn"),
     _define_action("CreateVirtualMFADevice", mfa.create_device, "VirtualMFADeviceName! Path Tags"),
     _define_action("ListVirtualMFADevices", mfa.list_devices, "AssignmentStatus" + _PAGE),
     _define_action("DeleteVirtualMFADevice", mfa.delete_device, "SerialNumber!"),
@@ -194,8 +195,8 @@ _IAM = (
     _define_action(
         "CreateOpenIDConnectProvider",
         oidc_providers.create_provider,
-        "Url! ClientIDList ThumbprintList",
-        unsupported="ContextProvider IdentityCenterInstanceArn Tags",
+        "Url! ClientIDList ThumbprintList Tags",
+        unsupported="ContextProvider IdentityCenterInstanceArn",
     ),
     _define_action(
         "GetOpenIDConnectProvider", oidc_providers.get_provider, "OpenIDConnectProviderArn!"

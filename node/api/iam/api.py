@@ -23,7 +23,7 @@ from node.api.http.body_buffer import BodyBuffer
 from node.api.iam import authorization, errors, parameters, responses
 from node.api.iam.actions import ACTIONS, VERSIONS
 from node.api.iam.errors import IamApiError
-from node.api.iam.handlers import own_sessions
+from node.api.iam.handlers import own_sessions, sign_on
 from node.api.iam.types import ActionSpec, IamRequest
 from node.api.s3 import cors
 from node.api.s3.errors import ErrorResponse, retry_after_headers
@@ -166,6 +166,8 @@ class IamApi:
             caller = await self._authenticate(scope, spec, body, deadline)
         if spec.name == "AssumeRole" and await self._asks_for_own_permissions(form, deadline):
             spec, given = own_sessions.ACTION, own_sessions.parse_parameters(form)
+        elif self._asks_for_provider_policies(spec, form):
+            spec, given = sign_on.ACTIONS[spec.name], sign_on.parse_parameters(form)
         else:
             given = parameters.parse_parameters(form, spec.parameters, spec.unsupported)
         directory = await self._identity().get_directory(deadline=deadline)
@@ -185,6 +187,11 @@ class IamApi:
         if not spec.skips_authorization:
             self._authorize(call, spec)
         return await spec.handler(call)
+
+    def _asks_for_provider_policies(self, spec: ActionSpec, form: Mapping[str, Any]) -> bool:
+        if spec.name == sign_on.WEB_IDENTITY:
+            return bool(self._identity().sign_on.providers) and sign_on.names_no_iam_role(form)
+        return spec.name == sign_on.CLIENT_GRANTS
 
     async def _asks_for_own_permissions(self, form: Mapping[str, Any], deadline: float) -> bool:
         """Returns whether an AssumeRole request has MinIO's form and that form is enabled."""
@@ -250,7 +257,7 @@ def _pop_action(form: dict[str, Any]) -> ActionSpec:
     name, version = form.pop("Action", ""), form.pop("Version", "")
     if not isinstance(name, str) or not name:
         raise IamApiError("MissingAction", "The request must contain the parameter Action.")
-    spec = ACTIONS.get(name)
+    spec = ACTIONS.get(name) or sign_on.ACTIONS.get(name)
     if spec is None or version not in ("", VERSIONS[spec.service]):
         raise IamApiError(
             "InvalidAction",

@@ -29,6 +29,7 @@ _TAGGING = {
     "CreateRole": "iam:TagRole",
     "CreatePolicy": "iam:TagPolicy",
     "CreateVirtualMFADevice": "iam:TagMFADevice",
+    "CreateOpenIDConnectProvider": "iam:TagOpenIDConnectProvider",
 }
 _REGION = "us-east-1"  # IAM is a global service
 _HEADER_KEYS = {b"user-agent": "aws:UserAgent", b"referer": "aws:Referer"}

@@ -9,17 +9,20 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Any
 
+from iam import own_keys
 from iam.errors import AuthError
 from iam.model import AccessKey, Directory, iam_arn
 from node.api.http.asgi import Scope
 from node.api.iam import authorization, responses
 from node.api.iam.actions import ACTIONS
-from node.api.iam.handlers import users
+from node.api.iam.handlers import sign_on, users
 from node.api.iam.types import ActionSpec, IamRequest, find_identity
+from node.base import limits
+from node.base.config.openid_providers import SignOnProvider
 from node.runtime.interfaces import Clock
 from node.services.identity.callers import ANONYMOUS_CALLER, Caller, Credential
 from node.services.identity.openid import IdTokenVerifier
-from node.services.identity.openid_login import OpenIdLoginFlow
+from node.services.identity.openid_login import LoginResult, OpenIdLoginFlow
 from node.services.identity.service import IdentityService
 
 # An action of the admin API that has no IAM equivalent.
@@ -62,6 +65,19 @@ class AuthorizedDirectory:
     def new_access_key(self, access_key: str, secret: str) -> AccessKey:
         """Returns a new, unassigned access key. An empty id or secret is generated randomly."""
         return self._call.identity.directory_writer.new_access_key(access_key, secret)
+
+    def list_access_keys(self, user: str) -> tuple[AccessKey, ...]:
+        return own_keys.list_keys(self.directory, self._call.caller.principal, user)
+
+    def list_sign_in_policies(self, key: AccessKey) -> tuple[str, ...]:
+        return (
+            self._call.identity.sign_on.list_policies(self.directory, key.sign_in)
+            if key.sign_in
+            else ()
+        )
+
+    def with_access_key(self, directory: Directory, user: str, key: AccessKey) -> Directory:
+        return own_keys.add_key(directory, self._call.caller.principal, user, key)
 
     async def update(self, modify: Callable[[Directory], Directory]) -> Directory:
         return await self._call.update_directory(modify)
@@ -145,6 +161,23 @@ class LocalIamClient:
         }
         result = await ACTIONS["AssumeRoleWithWebIdentity"].handler(replace(call, params=given))
         assert result is not None
+        return await self._open_session(result, deadline)
+
+    async def sign_in(
+        self, scope: Scope, provider: SignOnProvider, login: LoginResult, *, deadline: float
+    ) -> tuple[Credential, str]:
+        """Like `assume_role`, for a provider in HOLDFAST_OPENID_PROVIDERS."""
+        given = {
+            "WebIdentityToken": login.token,
+            "WebIdentityAccessToken": login.access_token,
+            "DurationSeconds": limits.SESSION_S,
+        }
+        call = replace(await self._build_request(scope, ANONYMOUS_CALLER, deadline), params=given)
+        return await self._open_session(await sign_on.sign_in_with(call, provider), deadline)
+
+    async def _open_session(
+        self, result: responses.Element, deadline: float
+    ) -> tuple[Credential, str]:
         made = result["Credentials"]
         credential = await self._identity().token_service.verify_token(
             made["AccessKeyId"], made["SessionToken"], deadline=deadline

@@ -212,6 +212,7 @@ PARSERS: Mapping[str, Parser] = {
     "TransitiveTagKeys": _list_parser(_string_parser(1, 128), 50),
     "ExternalId": _string_parser(2, 1224, r"[\w+=,.@:\/-]*"),
     "WebIdentityToken": _string_parser(4, 20000),
+    "WebIdentityAccessToken": _string_parser(1, 20000),
 }
 
 

@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
+from iam import own_keys
 from iam.model import Directory, Holder, Policy, PrincipalKind, Tags
 from iam.rows import fold
 from iam.tables import Table
@@ -116,8 +117,13 @@ class IamRequest:
         **kwargs: P.kwargs,
     ) -> Directory:
         """Commits `modify(directory, *args, **kwargs)` to the identities of the caller's account."""
+
+        def change(old: Directory) -> Directory:
+            new, principal = modify(old, *args, **kwargs), self.caller.principal
+            return own_keys.bind_keys(old, new, principal) if principal.sign_in else new
+
         return await self.identity.directory_writer.modify_account(
-            self.account_id, lambda old: modify(old, *args, **kwargs), deadline=self.deadline
+            self.account_id, change, deadline=self.deadline
         )
 
     @property
@@ -126,7 +132,7 @@ class IamRequest:
         name = self.params.get("UserName")
         if name:
             return str(name)
-        if self.caller.principal.kind is not PrincipalKind.USER:
+        if self.caller.principal.kind not in (PrincipalKind.USER, PrincipalKind.SIGNED_IN):
             raise IamApiError(
                 "ValidationError", "Must specify userName when calling with non-User credentials"
             )

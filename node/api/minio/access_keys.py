@@ -9,8 +9,9 @@ from typing import Any
 import msgspec
 
 from iam import directory as ops
+from iam import own_keys
 from iam.canonical import format_iso_date
-from iam.errors import NoSuchAccessKey
+from iam.errors import AuthError, NoSuchAccessKey
 from iam.foreign_policies import (
     as_list,
     inherits_user_policy,
@@ -24,26 +25,31 @@ from node.api.minio.policies import from_minio_document, to_minio_document
 from node.api.minio.types import MinioAdminError, MinioAdminRequest, invalid_argument_error
 from node.services.identity.steps import iter_in_steps
 
-_STATUS = {"on": KeyStatus.ACTIVE, "off": KeyStatus.INACTIVE}
+_STATUS = {
+    **dict.fromkeys(("on", "enabled"), KeyStatus.ACTIVE),
+    **dict.fromkeys(("off", "disabled"), KeyStatus.INACTIVE),
+}
 
 
 class _AddKeyRequest(msgspec.Struct, rename="camel"):
+    """Clients send null, as well as "", for what they leave to the server."""
+
     policy: msgspec.Raw = msgspec.Raw(b"")
-    target_user: str = ""
-    access_key: str = ""
-    secret_key: str = ""
-    name: str = ""
-    description: str = ""
-    comment: str = ""  # the older name of `description`
+    target_user: str | None = None
+    access_key: str | None = None
+    secret_key: str | None = None
+    name: str | None = None
+    description: str | None = None
+    comment: str | None = None  # the older name of `description`
     expiration: datetime | None = None
 
 
 class _UpdateKeyRequest(msgspec.Struct, rename="camel"):
     new_policy: msgspec.Raw = msgspec.Raw(b"")
-    new_secret_key: str = ""
-    new_status: str = ""
-    new_name: str = ""
-    new_description: str = ""
+    new_secret_key: str | None = None
+    new_status: str | None = None
+    new_name: str | None = None
+    new_description: str | None = None
     new_expiration: datetime | None = None
 
 
@@ -64,6 +70,8 @@ def _resolve_user(call: MinioAdminRequest, name: str) -> str:
     """Returns the user whose access keys a request means. An empty name means the caller."""
     if call.caller.is_root and name in ("", call.caller.access_key):
         return root_keys.HOLDER
+    if call.caller.principal.sign_in is not None and name in ("", call.caller.access_key):
+        return call.caller.name
     if name:
         return name
     if call.caller.principal.kind is not PrincipalKind.USER:
@@ -77,20 +85,20 @@ def _resolve_user(call: MinioAdminRequest, name: str) -> str:
 # ---- changes ----------------------------------------------------------------------------------------
 async def add_key(call: MinioAdminRequest) -> Any:
     wanted = call.parse_body(_AddKeyRequest)
-    owner = _resolve_user(call, wanted.target_user)
+    owner = _resolve_user(call, wanted.target_user or "")
     allowed = await call.authorize_iam_action("iam:CreateAccessKey", UserName=owner)
     key = msgspec.structs.replace(
-        allowed.new_access_key(wanted.access_key, wanted.secret_key),
+        allowed.new_access_key(wanted.access_key or "", wanted.secret_key or ""),
         policy=_parse_key_policy(wanted.policy),
         expires_s=_parse_expiration(wanted.expiration),
-        title=wanted.name,
-        description=wanted.description or wanted.comment,
+        title=wanted.name or "",
+        description=wanted.description or wanted.comment or "",
     )
 
     def add(directory: Directory) -> Directory:
         if call.caller.is_root and owner == root_keys.HOLDER:
             directory = root_keys.ensure_holder(directory, allowed.now_s)
-        return ops.add_access_key(directory, owner, key)
+        return allowed.with_access_key(directory, owner, key)
 
     await allowed.update(add)
     expiration = format_iso_date(key.expires_s)
@@ -113,7 +121,7 @@ async def update_key(call: MinioAdminRequest) -> None:
             allowed.require_allowed(action, UserName=owner.name)
     change: dict[str, Any] = {
         "secret": wanted.new_secret_key,
-        "status": _STATUS.get(wanted.new_status),
+        "status": _STATUS.get(wanted.new_status or ""),
         "title": wanted.new_name,
         "description": wanted.new_description,
     }
@@ -166,9 +174,9 @@ def _display_name(call: MinioAdminRequest, name: str) -> str:
     return call.caller.access_key if call.caller.is_root and name == root_keys.HOLDER else name
 
 
-def _render_key(call: MinioAdminRequest, owner: User, key: AccessKey) -> dict[str, Any]:
+def _render_key(call: MinioAdminRequest, owner: str, key: AccessKey) -> dict[str, Any]:
     return {
-        "parentUser": _display_name(call, owner.name),
+        "parentUser": _display_name(call, owner),
         "accountStatus": "on" if key.status is KeyStatus.ACTIVE else "off",
         "impliedPolicy": not key.policy,
         "accessKey": key.id,
@@ -179,18 +187,19 @@ def _render_key(call: MinioAdminRequest, owner: User, key: AccessKey) -> dict[st
 
 
 def _render_user_keys(
-    call: MinioAdminRequest, directory: Directory, name: str
+    call: MinioAdminRequest, allowed: AuthorizedDirectory, name: str
 ) -> list[dict[str, Any]]:
-    if name == root_keys.HOLDER and name not in directory.user_index:
+    if name == root_keys.HOLDER and name not in allowed.directory.user_index:
         return []
-    user = ops.get_user(directory, name)
-    return [_render_key(call, user, key) for key in user.access_keys if key.id != user.name]
+    return [
+        _render_key(call, name, key) for key in allowed.list_access_keys(name) if key.id != name
+    ]
 
 
 async def list_keys(call: MinioAdminRequest) -> Any:
     name = _resolve_user(call, call.get_parameter("user"))
     allowed = await call.authorize_iam_action("iam:ListAccessKeys", UserName=name)
-    return {"accounts": _render_user_keys(call, allowed.directory, name)}
+    return {"accounts": _render_user_keys(call, allowed, name)}
 
 
 async def list_keys_of_users(call: MinioAdminRequest) -> Any:
@@ -200,13 +209,19 @@ async def list_keys_of_users(call: MinioAdminRequest) -> Any:
         [] if all_users else [_resolve_user(call, name) for name in call.query.get("users", ("",))]
     )
     action = "iam:ListUsers" if all_users else "iam:ListAccessKeys"
-    allowed = await call.authorize_iam_action(action, {} if all_users else {"UserName": wanted[0]})
+    try:
+        allowed = await call.authorize_iam_action(
+            action, {} if all_users else {"UserName": wanted[0]}
+        )
+    except AuthError:
+        # After exactly this message, `mc admin accesskey ls` asks for the caller's own keys instead of all.
+        raise AuthError("AccessDenied", "Access Denied.") from None
     shows = call.get_parameter("listType") in ("", "all", "svcacc-only")
     found = {}
     async for name in iter_in_steps(allowed.directory.user_index if all_users else wanted):
         if not allowed.is_allowed("iam:ListAccessKeys", UserName=name):
             continue
-        keys = _render_user_keys(call, allowed.directory, name)
+        keys = _render_user_keys(call, allowed, name)
         found[_display_name(call, name)] = {"serviceAccounts": keys if shows else [], "stsKeys": []}
     return found
 
@@ -214,24 +229,32 @@ async def list_keys_of_users(call: MinioAdminRequest) -> Any:
 async def get_key(call: MinioAdminRequest) -> Any:
     allowed, owner, key = await _authorize_key_action(call, "iam:ListAccessKeys")
     policy = key.policy and strip_dialect_marker(key.policy)
-    if not policy and allowed.is_allowed("iam:ListAttachedUserPolicies", UserName=owner.name):
-        policy = _merge_user_policies(allowed, owner)
+    is_own = own_keys.is_own_holder(call.caller.principal, owner.name)
+    if not policy and (
+        is_own or allowed.is_allowed("iam:ListAttachedUserPolicies", UserName=owner.name)
+    ):
+        policy = _merge_user_policies(call, allowed, owner, key)
     return {
-        **_render_key(call, owner, key),
+        **_render_key(call, owner.name, key),
         # In a list, clients read 1970 as "never". Here they would show it as a date.
         "expiration": format_iso_date(key.expires_s) if key.expires_s else None,
         "AccessKey": key.id,
         "policy": policy,
         "userType": "Service Account",
-        "userProvider": "builtin",
+        "userProvider": "openid" if key.sign_in else "builtin",
     }
 
 
-def _merge_user_policies(allowed: AuthorizedDirectory, owner: User) -> str:
+def _merge_user_policies(
+    call: MinioAdminRequest, allowed: AuthorizedDirectory, owner: User, key: AccessKey
+) -> str:
     directory = allowed.directory
     holders: tuple[Holder, ...] = (owner, *directory.list_groups_without_members(owner.name))
     texts = [each.document for holder in holders for each in holder.inline]
     for name in dict.fromkeys(name for holder in holders for name in holder.policies):
         texts.append(to_minio_document(directory.policy_index[name]))
+    for name in allowed.list_sign_in_policies(key):
+        if found := call.policy_names.find_policy(directory, name):
+            texts.append(to_minio_document(found))
     statements = [each for text in texts for each in as_list(json.loads(text)["Statement"])]
     return json.dumps({"Version": "2012-10-17", "Statement": statements})

@@ -17,7 +17,8 @@ _EQUAL = ("region", "compatibility", "lifecycle_day_s", "storage_classes")
 _DEFAULTS = (
     "adopted_cluster", "alert_urls", "audit_when_full", "cors_origins", "domain", "openid_logins",
     "peer_transport", "replication_targets", "s3_url", "trusted_proxies", "webhook_tokens", "webhooks",
-    "website_domain", "drive_failure_delay", "node_failure_delay",
+    "website_domain", "drive_failure_delay", "node_failure_delay", "console_url", "openid_providers",
+    "openid_max_age",
 )  # fmt: skip
 # These depend on files of the new machine.
 _LOCAL = ("tls_certificate", "tls_key", "tls_ca", "vault", "vault_token_file", "audit")

@@ -10,11 +10,11 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from node.base.config.minio_variables import Translation, is_off
-from node.base.config.options import Address, parse_listen_address
+from node.base.config.options import ALL_ADDRESSES, Address, parse_http_listen_address
 from node.base.config.volumes import POOL_MARK, Volume, format_host_port, parse_volumes
 from node.base.errors import ConfigError
 
-_DEFAULT_ADDRESS = ("0.0.0.0", 9000)
+_DEFAULT_ADDRESS = (ALL_ADDRESSES, 9000)
 _PEER_PORT_OFFSET = 2  # MinIO's nodes use the S3 port; Holdfast's peer port follows the console's
 _URL = re.compile(r"(https?)://(\[[^\]]+\]|[^:/]+)(?::(\d{1,5}))?(/.*)")
 
@@ -47,6 +47,8 @@ def translate_minio_arguments(
     if found := _read_address("address", arguments.address, variables, result):
         (host, port), origin = found
         result.values["s3_listen"] = (format_host_port(host, port), origin)
+    elif "s3_listen" not in configured:
+        result.values["s3_listen"] = (format_host_port(host, port), "default")
     console = _read_address("console-address", arguments.console_address, variables, result)
     if is_off(variables.get("MINIO_BROWSER", "")):
         # The command line needs the console's port, so it stays open on this machine alone.
@@ -73,7 +75,7 @@ def _read_address(
         return None
     try:
         # A compose file's string form can pass the quotes of --console-address ":9001" on.
-        return parse_listen_address(text.strip("\"'")), origin
+        return parse_http_listen_address(text.strip("\"'")), origin
     except ValueError as error:
         result.problems.append(f"{origin.split()[1]}: {error}")
         return None

@@ -13,7 +13,9 @@ from pathlib import Path
 from urllib.parse import quote
 
 from node.base.config import text_files
+from node.base.config.console_url import parse_console_url
 from node.base.config.env_files import read_env_file
+from node.base.config.openid_providers import take_minio_providers
 from node.base.config.options import is_domain_name
 
 PREFIX = "MINIO_"
@@ -149,10 +151,13 @@ def translate_minio_variables(
             if name in unread:
                 result.values[setting] = (unread.pop(name), f"environment {name}")
     _take_domains(unread, result)
+    _take_console_url(unread, result)
     _take_parity(unread, result)
     if unread.get("MINIO_PROMETHEUS_AUTH_TYPE", "").lower() == "public":
         result.values["bucket_metrics"] = ("public", "environment MINIO_PROMETHEUS_AUTH_TYPE")
     _take_webhooks(unread, result)
+    if providers := take_minio_providers(unread, result.problems, result.warnings):
+        result.values["openid_providers"] = (providers, "environment MINIO_IDENTITY_OPENID_*")
     if origins := unread.pop("MINIO_API_CORS_ALLOW_ORIGIN", None):
         result.values["cors_origins"] = (origins, "environment MINIO_API_CORS_ALLOW_ORIGIN")
     for name, value in sorted(unread.items()):
@@ -191,6 +196,19 @@ def _take_domains(unread: dict[str, str], result: Translation) -> None:
         for entry in entries
         if entry not in domains
     ]
+
+
+def _take_console_url(unread: dict[str, str], result: Translation) -> None:
+    """An unusable URL must not keep S3 from starting, and earlier versions ignored it."""
+    name = "MINIO_BROWSER_REDIRECT_URL"
+    if name in unread:
+        try:
+            result.values["console_url"] = (
+                parse_console_url(unread.pop(name)),
+                f"environment {name}",
+            )
+        except ValueError as error:
+            result.warnings.append(f"{name} has no effect: {error}")
 
 
 def _take_parity(unread: dict[str, str], result: Translation) -> None:

@@ -11,9 +11,11 @@ from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import unquote
 
+from node.base.config.console_url import parse_console_url
 from node.base.config.data_ports import parse_data_ports
 from node.base.config.drive_reserve import parse_reserve
 from node.base.config.feature_levels import NEWEST, OLDEST
+from node.base.config.openid_providers import parse_sign_on_providers
 from node.base.config.sizes import parse_binary_size
 from node.base.config.volumes import format_host_port, parse_volumes
 from node.base.config.workers import parse_worker_count
@@ -25,7 +27,8 @@ MAX_ALERT_URLS = 8  # each delivery is a process
 PREFIX = "HOLDFAST_"
 
 Address = tuple[str, int]
-LOOPBACK_BY_WILDCARD = {"0.0.0.0": "127.0.0.1", "::": "::1"}
+ALL_ADDRESSES = ""  # the host of an HTTP port that listens on IPv4 and IPv6
+LOOPBACK_BY_WILDCARD = {ALL_ADDRESSES: "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,11 +81,17 @@ class Option:
 
 
 def parse_listen_address(text: str) -> Address:
-    """Parses 'host:port', or ':port' for all addresses. IPv6 hosts are in brackets."""
+    """Parses 'host:port', or ':port' for all IPv4 addresses. IPv6 hosts are in brackets."""
     match = re.fullmatch(r"(?:\[([0-9a-fA-F:.]+)\]|([^:\[\]\s]*)):(\d{1,5})", text)
     if match is None or not 0 < int(match[3]) < 65536:
         raise ValueError(f"{text!r} is not a listen address; use host:port, such as 0.0.0.0:9000")
     return (match[1] or match[2] or "0.0.0.0", int(match[3]))
+
+
+def parse_http_listen_address(text: str) -> Address:
+    """Like `parse_listen_address`, but ':port' includes IPv6."""
+    host, port = parse_listen_address(text)
+    return (ALL_ADDRESSES if text.startswith(":") else host, port)
 
 
 def build_local_url(address: Address, *, tls: bool) -> str:
@@ -402,8 +411,9 @@ OPTIONS: tuple[Option, ...] = (
            help="ID:SECRET of a node or cluster that this one replaces, whose temporary credentials then stay valid"),
     Option(name="discard_identity_version", parse=_parse_identity_version,
            help="corrupt version of the identities that an older copy may replace; the node's log names it"),
-    Option(name="s3_listen", parse=parse_listen_address, help="listen address of the S3 API", default="0.0.0.0:9000"),
-    Option(name="console_listen", parse=parse_listen_address, help="listen address of the console",
+    Option(name="s3_listen", parse=parse_http_listen_address,
+           help="listen address of the S3 API; `:9000` means IPv4 and IPv6", default="0.0.0.0:9000"),
+    Option(name="console_listen", parse=parse_http_listen_address, help="listen address of the console",
            default="0.0.0.0:9001"),
     Option(name="peer_listen", parse=parse_listen_address,
            help="listen address for peers", if_unset="this node's port in the volume list"),
@@ -436,6 +446,9 @@ OPTIONS: tuple[Option, ...] = (
     Option(name="s3_url", parse=_parse_endpoint,
            help="S3 URL that browsers use for console uploads and links",
            if_unset="the console's host and the S3 port"),
+    Option(name="console_url", parse=parse_console_url,
+           help="URL at which a proxy publishes the console, such as https://example.com/ui",
+           if_unset="the root of the host that the browser requests"),
     Option(name="endpoint", parse=_parse_endpoint, help="S3 endpoint that CLI commands connect to",
            if_unset="the URL in `HOLDFAST_URL_FILE`, or `http://127.0.0.1:9000`"),
     Option(name="memory_limit", parse=_parse_memory_limit,
@@ -494,6 +507,10 @@ OPTIONS: tuple[Option, ...] = (
     Option(name="openid_logins", parse=_parse_openid_providers, secret=True, from_file=True,
            help="OpenID Connect providers for console login, such as "
            "work=https://CLIENT:SECRET@id.example.com?role=staff"),
+    Option(name="openid_providers", parse=parse_sign_on_providers, secret=True, from_file=True,
+           help="OpenID Connect providers whose users get policies without a role, as JSON"),
+    Option(name="openid_max_age", parse=_parse_delay, default="30d",
+           help="how long sessions and access keys of those users work after a sign-in, or off"),
     Option(name="trusted_proxies", parse=_parse_trusted_proxies, default="",
            help="networks whose X-Forwarded-* headers are trusted"),
 )  # fmt: skip

@@ -15,8 +15,10 @@ from erasure.errors import ErasureError
 from erasure.geometry import group_drives
 from erasure.sites import default_pool_parity, interleave_sites
 from node.base.config import feature_levels
+from node.base.config.console_url import get_base_path
 from node.base.config.data_ports import AUTO_DATA_PORTS, DataPorts, describe_data_port_problems
 from node.base.config.drive_reserve import DEFAULT_RESERVE, DriveReserve
+from node.base.config.openid_providers import SignOnProvider
 from node.base.config.options import (
     BY_NAME,
     Address,
@@ -107,6 +109,7 @@ class Settings:
     domains: tuple[str, ...] = ()
     website_domain: str | None = None
     s3_url: str | None = None
+    console_url: str | None = None
     alert_urls: tuple[Secret, ...] = ()
     webhooks: Mapping[str, Secret] = field(default_factory=dict)  # URL by name
     webhook_tokens: Mapping[str, Secret] = field(default_factory=dict)  # by webhook name
@@ -114,6 +117,8 @@ class Settings:
     replication_targets_file: str | None = None  # read again for renewed credentials
     storage_classes: Mapping[str, str] = field(default_factory=dict)  # TARGET/BUCKET by name
     openid_logins: Mapping[str, OpenIdProviderConfig] = field(default_factory=dict)  # by name
+    openid_providers: Mapping[str, SignOnProvider] = field(default_factory=dict)  # by name
+    openid_max_age_s: float = 30 * 86400.0
     drive_failure_delay_s: float = 3600.0
     node_failure_delay_s: float = 86400.0
     lifecycle_day_s: float = 86400.0
@@ -137,6 +142,10 @@ class Settings:
     tls: TlsFiles | None = None
     warnings: tuple[str, ...] = ()
     shown: tuple[tuple[str, str, str], ...] = ()  # (variable, masked value, origin) of each option
+
+    @property
+    def console_base_path(self) -> str:
+        return get_base_path(self.console_url)
 
     @property
     def node_names(self) -> tuple[str, ...]:
@@ -230,6 +239,7 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
     memory_warnings = _resolve_memory_and_workers(drives, resolved, parsed, problems)
     _disable_data_ports_for_grpc(resolved, parsed)
     _check_port_conflicts(parsed, problems)
+    _check_login_names(parsed, problems)
     admitting_nodes = _list_admitting_nodes(volumes or (), node, parsed, problems)
     if problems:
         raise InvalidConfig(tuple(problems))
@@ -261,6 +271,7 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
         domains=parsed["domain"] or (),
         website_domain=parsed["website_domain"],
         s3_url=parsed["s3_url"],
+        console_url=parsed["console_url"],
         alert_urls=parsed["alert_urls"] or (),
         webhooks=parsed["webhooks"] or {},
         webhook_tokens=parsed["webhook_tokens"] or {},
@@ -268,6 +279,8 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
         replication_targets_file=resolved.values["replication_targets"].path,
         storage_classes=parsed["storage_classes"] or {},
         openid_logins=parsed["openid_logins"] or {},
+        openid_providers=parsed["openid_providers"] or {},
+        openid_max_age_s=parsed["openid_max_age"],
         drive_failure_delay_s=parsed["drive_failure_delay"],
         node_failure_delay_s=parsed["node_failure_delay"],
         lifecycle_day_s=parsed["lifecycle_day_s"],
@@ -494,6 +507,13 @@ def _check_domains_do_not_overlap(domain: str, website: str | None, problems: li
         problems.append(
             f"HOLDFAST_WEBSITE_DOMAIN {website} overlaps the host names of HOLDFAST_DOMAIN: "
             f"use a separate domain, such as web.{domain}"
+        )
+
+
+def _check_login_names(parsed: dict[str, Any], problems: list[str]) -> None:
+    for name in sorted({*(parsed["openid_logins"] or ())} & {*(parsed["openid_providers"] or ())}):
+        problems.append(
+            f"HOLDFAST_OPENID_LOGINS and HOLDFAST_OPENID_PROVIDERS both have {name}: rename one of them"
         )
 
 

@@ -31,7 +31,7 @@ from node.base.config.options import (
     PREFIX,
     VARIABLES,
     Option,
-    parse_listen_address,
+    parse_http_listen_address,
 )
 from node.base.config.volumes import format_host_port, make_entry_absolute
 
@@ -195,7 +195,7 @@ def _place_console_beside_s3(values: dict[str, SettingValue]) -> None:
     if console.origin != "default":
         return
     try:
-        host, port = parse_listen_address(values["s3_listen"].text or "")
+        host, port = parse_http_listen_address(values["s3_listen"].text or "")
     except ValueError:
         return  # node.base.config.settings reports it
     values["console_listen"] = replace(console, text=format_host_port(host, port + 1))

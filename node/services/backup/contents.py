@@ -14,7 +14,7 @@ from node.base.model.names import is_valid_bucket_name
 
 # Increase it with each new field of an identity and each new bucket setting: a release that ignored one could grant
 # additional rights.
-FORMAT = 1
+FORMAT = 2
 
 
 class InvalidBackup(CodedError):

@@ -30,6 +30,10 @@ class Caller:
         return self.principal.owner
 
     @property
+    def display_name(self) -> str:
+        return self.name if self.principal.sign_in is None else self.principal.sign_in.name
+
+    @property
     def owns_created_objects(self) -> bool:
         return self.principal.owns_created_objects
 

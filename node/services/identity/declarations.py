@@ -1,7 +1,8 @@
 """Policies, groups and users as `holdfast config export` writes them and `holdfast config apply` reads them. No I/O.
 
 A field that is None is left unchanged, and a list or table replaces the existing one. Unknown fields are refused, by
-the command and by the node, so that a version that lacks a restriction cannot drop it.
+the command and by the node, so that a version that lacks a restriction cannot drop it. For the same
+reason, the keys of OpenID users are left out.
 """
 
 from __future__ import annotations
@@ -106,7 +107,7 @@ def _declare_user(directory: Directory, user: User, with_secrets: bool) -> Decla
         boundary=user.boundary,
         groups=list(directory.list_group_names(user.name)),
         tags=dict(user.tags),
-        keys=[_declare_key(key, with_secrets) for key in user.access_keys],
+        keys=[_declare_key(key, with_secrets) for key in user.access_keys if not key.sign_in],
     )
 
 

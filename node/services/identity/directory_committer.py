@@ -11,9 +11,10 @@ from iam.actions import find_changed_policy_warnings
 from iam.errors import NodesTooOld
 from iam.ids import assign_owner_names_in_steps
 from iam.model import Directory
-from iam.stored import oldest_sufficient_format
+from iam.rows import iter_entity_changes
+from iam.stored import needs_format_5, oldest_sufficient_format
 from node.base import limits
-from node.base.config.feature_levels import IDENTITIES, KEYS, MINIO_POLICIES
+from node.base.config.feature_levels import IDENTITIES, KEYS, MINIO_POLICIES, SIGN_ON
 from node.base.errors import Unavailable
 from node.runtime.interfaces import Clock
 from node.services.documents.store import (
@@ -78,6 +79,11 @@ class DirectoryCommitter:
                     directory = await run_in_steps(
                         assign_owner_names_in_steps(base.directory, directory)
                     )
+                if self._nodes_below_level(SIGN_ON) and any(
+                    needs_format_5(change.new) and not needs_format_5(change.old)
+                    for change in iter_entity_changes(base.directory.rows, directory.rows)
+                ):
+                    self.require_feature_level(SIGN_ON)
                 if base.head is None:
                     self._check_format_supported(base.directory, directory)
                 data_key = base.data_key or self._cipher.new_data_key()
@@ -105,7 +111,9 @@ class DirectoryCommitter:
         if not self._nodes_below_level(MINIO_POLICIES):
             return
         if (needed := oldest_sufficient_format(new)) > oldest_sufficient_format(old):
-            self.require_feature_level({2: IDENTITIES, 3: KEYS, 4: MINIO_POLICIES}[needed])
+            self.require_feature_level(
+                {2: IDENTITIES, 3: KEYS, 4: MINIO_POLICIES, 5: SIGN_ON}[needed]
+            )
 
     def require_feature_level(self, level: int) -> None:
         """Raises NodesTooOld unless every node supports the feature level."""

@@ -214,7 +214,8 @@ def write_archive(directory: Directory) -> Steps[bytes]:
         _export_attachments(policies, user, files[_OF_USERS])
         files[_USERS][user.name] = json.dumps(_export_user(user))
         for key in user.access_keys:
-            if not _is_password(user, key):
+            # The key of an OpenID user would lose its bounds.
+            if not (_is_password(user, key) or key.sign_in):
                 files[_KEYS][key.id] = json.dumps(_export_access_key(user, key))
         yield
     for group in directory.group_index.iter_after():

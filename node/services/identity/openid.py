@@ -14,7 +14,7 @@ import json
 import re
 from collections.abc import Awaitable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Protocol, TypeAlias
+from typing import Any, NamedTuple, Protocol, TypeAlias
 
 import jwt
 from jwt.types import Options
@@ -24,10 +24,12 @@ from iam.errors import AuthError
 from iam.model import Provider
 from iam.patterns import UNVERIFIED, normalize_condition_key
 from node.base import limits
+from node.base.config.openid_providers import SignOnProvider
 from node.base.errors import HoldfastError, Unavailable
 from node.runtime.guard.guard import Guard
 from node.runtime.guard.policy import ADMIN
 from node.runtime.interfaces import Clock
+from node.runtime.network.http_client import HttpResponse
 
 MAX_CACHED_ISSUERS = 1000  # issuers whose keys are cached
 OPENID_SKEW_S = 60.0  # how far an issuer's clock may be ahead
@@ -53,6 +55,9 @@ _NOT_PUBLIC = (
     "it must be readable without credentials; in Kubernetes, bind the cluster role "
     "system:service-account-issuer-discovery to the group system:unauthenticated"
 )
+_WELL_KNOWN = "/.well-known/openid-configuration"
+_LATEST_S = 1e18  # excludes NaN, and integers that no float can hold
+_BEARER_TOKEN = re.compile("[!-~]+")
 _SURROGATE = re.compile("[\ud800-\udfff]")  # JSON can carry one, UTF-8 cannot
 
 
@@ -60,6 +65,25 @@ class UrlFetcher(Protocol):
     """Downloads a URL; implemented by `node.runtime.network.http_client.HttpClient.get`."""
 
     def __call__(self, url: str, *, max_bytes: int) -> Awaitable[bytes]: ...
+
+
+class HttpSender(Protocol):
+    """Sends an HTTP request; implemented by `node.runtime.network.http_client.HttpClient.send`."""
+
+    def __call__(
+        self, method: str, url: str, headers: Mapping[str, str], body: bytes, *, max_bytes: int
+    ) -> Awaitable[HttpResponse]: ...
+
+
+class Issuer(NamedTuple):
+    """An issuer's `url`, or the `config_url` of a discovery document that names it, perhaps by another host."""
+
+    url: str = ""
+    config_url: str = ""
+
+    @property
+    def location(self) -> str:
+        return self.url or self.config_url
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -77,6 +101,7 @@ class WebIdentity:
 @dataclass(slots=True)
 class _CachedSigningKeys:
     by_id: dict[str, jwt.PyJWK] = field(default_factory=dict)
+    discovery: dict[str, Any] = field(default_factory=dict)
     read_at: float = float("-inf")
     tried_at: float = float("-inf")
     failure: str = ""  # of the last fetch
@@ -84,41 +109,88 @@ class _CachedSigningKeys:
 
 
 class IdTokenVerifier:
-    def __init__(self, fetch: UrlFetcher, guard: Guard, clock: Clock) -> None:
+    def __init__(
+        self, fetch: UrlFetcher, guard: Guard, clock: Clock, send: HttpSender | None = None
+    ) -> None:
+        """`send` is needed for providers whose claims come from the UserInfo endpoint."""
+        self._send = send
         self._fetch = fetch
         self._guard = guard
         self._clock = clock
-        self._keys: dict[str, _CachedSigningKeys] = {}
+        self._keys: dict[Issuer, _CachedSigningKeys] = {}
 
     async def verify(
         self, token: str, providers: Mapping[str, Provider], *, deadline: float
     ) -> WebIdentity:
         """Verifies a token. Raises AuthError: InvalidIdentityToken, ExpiredTokenException or IDPCommunicationError."""
-        try:
-            header = jwt.get_unverified_header(token)
-            claimed = jwt.decode(token, options=_NO_VERIFICATION)
-        except (jwt.PyJWTError, ValueError, TypeError, RecursionError):
-            raise _invalid_token_error("it is not a JSON Web Token") from None
+        header, claimed = decode_unverified(token)
         issuer = claimed.get("iss")
         name = issuer.rstrip("/").partition("://")[2] if isinstance(issuer, str) else ""
         provider = providers.get(name)
         if provider is None or provider.url != str(issuer).rstrip("/"):
             raise _invalid_token_error("its issuer is not an identity provider of this account")
+        claims, _ = await self._verify_token(token, header, Issuer(provider.url), deadline)
+        return _parse_identity(provider, claims)
+
+    async def verify_for_provider(
+        self, token: str, access_token: str, provider: SignOnProvider, deadline: float
+    ) -> dict[str, Any]:
+        """Returns the verified claims of a provider in HOLDFAST_OPENID_PROVIDERS. Raises like `verify`."""
+        issuer, header = Issuer(config_url=provider.config_url), decode_unverified(token)[0]
+        claims, discovery = await self._verify_token(token, header, issuer, deadline)
+        if not is_same_issuer(claims.get("iss"), discovery["issuer"]):
+            raise _invalid_token_error(f"its issuer is not {discovery['issuer']}")
+        if not is_for(claims, provider.client_id):
+            raise _invalid_token_error("its audience is another client")
+        if not provider.userinfo:
+            return claims
+        if not _BEARER_TOKEN.fullmatch(access_token):
+            raise _invalid_token_error("this provider needs a WebIdentityAccessToken with it")
+        try:
+            url = get_discovered_endpoint(discovery, issuer.location, "userinfo_endpoint")
+            more = await self._guard.run_with_retries(
+                "admin", "issuer_keys", ADMIN["issuer_keys"], None,
+                lambda until: self._fetch_userinfo(url, access_token), deadline=deadline, server=issuer.location,
+            )  # fmt: skip
+        except HoldfastError as error:
+            raise _unreachable_error(str(error)) from None
+        if more.get("sub") != parse_subject(claims):
+            raise _invalid_token_error("its access token is invalid, or belongs to another user")
+        return {name: more[name] for name in more.keys() - {"iat", "nbf"}} | claims
+
+    async def _fetch_userinfo(self, url: str, access_token: str) -> dict[str, Any]:
+        """Returns no claims if the provider refuses the access token, which is no failure of the provider."""
+        assert self._send is not None
+        headers = {"authorization": f"Bearer {access_token}", "accept": "application/json"}
+        response = await self._send(
+            "GET", url, headers, b"", max_bytes=limits.OPENID_DOCUMENT_BYTES
+        )
+        if response.status in (400, 401, 403):
+            return {}
+        if response.status != 200:
+            raise Unavailable(f"{url} returned status {response.status}")
+        return _parse_json_object(url, response.body)
+
+    async def _verify_token(
+        self, token: str, header: Mapping[str, Any], issuer: Issuer, deadline: float
+    ) -> tuple[dict[str, Any], dict[str, Any]]:
+        """Checks the signature and the times. Returns the claims and the issuer's discovery document."""
         algorithm, key_id = header.get("alg"), header.get("kid", "")
         if algorithm not in _ALGORITHMS or not isinstance(key_id, str):
             raise _invalid_token_error("its signature algorithm is not supported")
-        key = await self._get_signing_key(provider.url, key_id, deadline)
+        key, discovery = await self._get_signing_key(issuer, key_id, deadline)
         try:
             claims = jwt.decode(token, key, algorithms=[algorithm], options=_UNCHECKED)
         except (jwt.PyJWTError, ValueError, TypeError):
             raise _invalid_token_error("its signature is invalid") from None
         self._check_validity_period(claims)
-        return _parse_identity(provider, claims)
+        return claims, discovery
 
     def _check_validity_period(self, claims: Mapping[str, Any]) -> None:
         now_s = self._clock.now()
         for name in ("exp", "nbf", "iat"):
-            if not isinstance(claims.get(name, 0), int | float):
+            value = claims.get(name, 0)
+            if not isinstance(value, int | float) or not abs(value) < _LATEST_S:
                 raise _invalid_token_error(f"its claim {name} is not a number")
         if "exp" not in claims:
             raise _invalid_token_error("it has no expiration time")
@@ -127,7 +199,9 @@ class IdTokenVerifier:
         if max(claims.get("nbf", 0), claims.get("iat", 0)) > now_s + OPENID_SKEW_S:
             raise _invalid_token_error("it is not valid yet")
 
-    async def _get_signing_key(self, issuer: str, key_id: str, deadline: float) -> jwt.PyJWK:
+    async def _get_signing_key(
+        self, issuer: Issuer, key_id: str, deadline: float
+    ) -> tuple[jwt.PyJWK, dict[str, Any]]:
         if len(self._keys) >= MAX_CACHED_ISSUERS:
             self._keys.clear()
         keys = self._keys.setdefault(issuer, _CachedSigningKeys())
@@ -143,44 +217,45 @@ class IdTokenVerifier:
                 await self._refresh_keys(issuer, keys, deadline)
         found = _find_key(keys, key_id)
         if found is None and keys.failure:
-            raise AuthError(
-                "IDPCommunicationError",
-                f"The identity provider could not be reached: {keys.failure}",
-            )
+            raise _unreachable_error(keys.failure)
         if found is None:
             raise _invalid_token_error("its signing key is not published by its issuer")
-        return found
+        return found, keys.discovery
 
-    async def _refresh_keys(self, issuer: str, keys: _CachedSigningKeys, deadline: float) -> None:
+    async def _refresh_keys(
+        self, issuer: Issuer, keys: _CachedSigningKeys, deadline: float
+    ) -> None:
         now = self._clock.monotonic()
         if keys.by_id and now - keys.tried_at <= limits.OPENID_KEYS_MIN_INTERVAL_S:
             return
         keys.tried_at = now
         try:
-            published = await self._guard.run_with_retries(
+            published, discovery = await self._guard.run_with_retries(
                 "admin", "issuer_keys", ADMIN["issuer_keys"], None,
-                lambda until: self._fetch_jwks(issuer), deadline=deadline, server=issuer,
+                lambda until: self._fetch_jwks(issuer), deadline=deadline, server=issuer.location,
             )  # fmt: skip
         except HoldfastError as error:
             keys.failure = str(error)
         else:
             keys.by_id, keys.read_at, keys.failure = published, self._clock.monotonic(), ""
+            keys.discovery = discovery
 
-    async def _fetch_jwks(self, issuer: str) -> dict[str, jwt.PyJWK]:
-        url = get_discovered_endpoint(
-            await self.fetch_discovery_document(issuer), issuer, "jwks_uri"
-        )
+    async def _fetch_jwks(self, issuer: Issuer) -> tuple[dict[str, jwt.PyJWK], dict[str, Any]]:
+        discovery = await self.fetch_discovery_document(issuer)
+        url = get_discovered_endpoint(discovery, issuer.location, "jwks_uri")
         try:
             found = jwt.PyJWKSet.from_dict(await self._fetch_json(url)).keys
         except (jwt.PyJWTError, ValueError, TypeError, KeyError, AttributeError) as error:
             raise HoldfastError(f"{url} has no usable keys: {error}") from None
-        return {str(key.key_id or ""): key for key in found}
+        return {str(key.key_id or ""): key for key in found}, discovery
 
-    async def fetch_discovery_document(self, issuer: str) -> dict[str, Any]:
+    async def fetch_discovery_document(self, issuer: Issuer) -> dict[str, Any]:
         """Returns the issuer's discovery document. Raises HoldfastError if it is missing or names another issuer."""
-        found = await self._fetch_json(f"{issuer}/.well-known/openid-configuration")
-        if str(found.get("issuer")).rstrip("/") != issuer:
-            raise HoldfastError(f"{issuer} publishes the configuration of another issuer")
+        found = await self._fetch_json(issuer.config_url or issuer.url + _WELL_KNOWN)
+        if not isinstance(found.get("issuer"), str):
+            raise HoldfastError(f"{issuer.location} publishes no issuer")
+        if issuer.url and not is_same_issuer(found["issuer"], issuer.url):
+            raise HoldfastError(f"{issuer.url} publishes the configuration of another issuer")
         return found
 
     async def _fetch_json(self, url: str) -> dict[str, Any]:
@@ -190,13 +265,21 @@ class IdTokenVerifier:
             if str(error).endswith(("status 401", "status 403")):
                 raise Unavailable(f"{error}: {_NOT_PUBLIC}") from error
             raise
-        try:
-            found = json.loads(data)
-        except (ValueError, RecursionError):
-            found = None
-        if not isinstance(found, dict):
-            raise HoldfastError(f"{url} did not return a JSON object")
-        return found
+        return _parse_json_object(url, data)
+
+
+def _parse_json_object(url: str, data: bytes) -> dict[str, Any]:
+    try:
+        found = json.loads(data)
+    except (ValueError, RecursionError):
+        found = None
+    if not isinstance(found, dict):
+        raise HoldfastError(f"{url} did not return a JSON object")
+    return found
+
+
+def is_same_issuer(claimed: object, expected: str) -> bool:
+    return isinstance(claimed, str) and claimed.rstrip("/") == expected.rstrip("/")
 
 
 def get_discovered_endpoint(configuration: Mapping[str, Any], issuer: str, name: str) -> str:
@@ -224,17 +307,36 @@ def email_is_unverified(claims: Mapping[str, Any]) -> bool:
     return any(claims.get(name, True) not in (True, "true") for name in _EMAIL_VERIFIED)
 
 
+def decode_unverified(token: str) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Returns a token's header and claims, only to choose the keys that verify it."""
+    try:
+        return jwt.get_unverified_header(token), jwt.decode(token, options=_NO_VERIFICATION)
+    except (jwt.PyJWTError, ValueError, TypeError, RecursionError):
+        raise _invalid_token_error("it is not a JSON Web Token") from None
+
+
+def is_for(claims: Mapping[str, Any], client: str) -> bool:
+    """Returns whether a token is for the client. Keycloak's access tokens name it only in `azp`."""
+    audience = claims.get("aud")
+    return client in (*(audience if isinstance(audience, list) else [audience]), claims.get("azp"))
+
+
+def parse_subject(claims: Mapping[str, Any]) -> str:
+    subject = claims.get("sub")
+    if not isinstance(subject, str) or not subject:
+        raise _invalid_token_error("it has no subject")
+    return parse_claim_values("claim sub", subject)[0]
+
+
 def _parse_identity(provider: Provider, claims: Mapping[str, Any]) -> WebIdentity:
-    _reject_distributed_claims(claims)
-    values = {name: _parse_claim_values(f"claim {name}", claims.get(name)) for name in CLAIMS}
+    reject_distributed_claims(claims)
+    values = {name: parse_claim_values(f"claim {name}", claims.get(name)) for name in CLAIMS}
     if not values["aud"]:
         raise _invalid_token_error("it has no audience")
     meant = [client for client in values["aud"] if client in provider.clients]
-    subject = claims.get("sub")
     if not meant:
         raise _invalid_token_error("its audience is not a client ID of the identity provider")
-    if not isinstance(subject, str) or not subject:
-        raise _invalid_token_error("it has no subject")
+    subject = parse_subject(claims)
     conditions: Claims = {
         f"{provider.name}:{name}": _unwrap_single_value(texts)
         for name, texts in values.items()
@@ -253,7 +355,7 @@ def _parse_identity(provider: Provider, claims: Mapping[str, Any]) -> WebIdentit
     )
 
 
-def _reject_distributed_claims(claims: Mapping[str, Any]) -> None:
+def reject_distributed_claims(claims: Mapping[str, Any], *more: str) -> None:
     """Refuses a token that only refers to a claim, because a Deny on that claim would not apply.
 
     Entra ID sends such a reference, or `hasgroups`, for a user with too many groups.
@@ -261,7 +363,7 @@ def _reject_distributed_claims(claims: Mapping[str, Any]) -> None:
     elsewhere = claims.get("_claim_names") or {}
     if not isinstance(elsewhere, dict):
         raise _invalid_token_error("its claim _claim_names is not an object")
-    missing = [name for name in (*CLAIMS, *_EMAIL_VERIFIED, _TAGS) if name in elsewhere]
+    missing = [name for name in (*CLAIMS, *_EMAIL_VERIFIED, _TAGS, *more) if name in elsewhere]
     if claims.get("hasgroups") in (True, "true") and not claims.get("groups"):
         missing.append("groups")
     if missing:
@@ -271,7 +373,7 @@ def _reject_distributed_claims(claims: Mapping[str, Any]) -> None:
         )
 
 
-def _parse_claim_values(what: str, claim: object) -> tuple[str, ...]:
+def parse_claim_values(what: str, claim: object) -> tuple[str, ...]:
     """Returns every value of a claim. Refuses the token rather than drop one: a Deny may name it."""
     if claim is None:
         return ()
@@ -306,8 +408,8 @@ def _parse_session_tags(claim: object) -> Claims:
             f"it has {len(tags)} session tags, and the limit is {limits.OPENID_TAGS}"
         )
     found: Claims = {}
-    for name in _parse_claim_values("list of session tags", list(tags)):
-        texts = _parse_claim_values(f"session tag {name}", tags[name])
+    for name in parse_claim_values("list of session tags", list(tags)):
+        texts = parse_claim_values(f"session tag {name}", tags[name])
         if not texts:
             raise _invalid_token_error(f"its session tag {name} has no value")
         found[name] = _unwrap_single_value(texts)
@@ -321,6 +423,10 @@ def _parse_transitive_tag_keys(value: object, tags: Claims) -> tuple[str, ...]:
     ):
         raise _invalid_token_error("its transitive tags are not among its tags")
     return tuple(dict.fromkeys(names))
+
+
+def _unreachable_error(why: str) -> AuthError:
+    return AuthError("IDPCommunicationError", f"The identity provider could not be reached: {why}")
 
 
 def _invalid_token_error(why: str) -> AuthError:

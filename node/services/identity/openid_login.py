@@ -16,23 +16,26 @@ import hmac
 import json
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Protocol, TypeVar
+from typing import Any, TypeVar
 from urllib.parse import quote, urlencode
 
 import jwt
 import msgspec
 
 from node.base import limits
-from node.base.config.options import OpenIdProviderConfig
+from node.base.config.openid_providers import SignOnProvider
+from node.base.config.options import OpenIdProviderConfig, Secret
 from node.base.errors import CodedError, HoldfastError, Unavailable
 from node.runtime.guard.guard import Guard
 from node.runtime.guard.policy import ADMIN
 from node.runtime.interfaces import Clock, Rng
-from node.runtime.network.http_client import HttpResponse
 from node.services.identity.openid import (
+    HttpSender,
     IdTokenVerifier,
+    Issuer,
     email_is_unverified,
     get_discovered_endpoint,
+    is_same_issuer,
 )
 
 PURPOSE = "openid login"  # key derivation label
@@ -40,12 +43,15 @@ T = TypeVar("T")
 _DEFAULT_SCOPES = ("openid", "profile", "email")
 
 
-class HttpSender(Protocol):
-    """Sends an HTTP request; implemented by `node.runtime.network.http_client.HttpClient.send`."""
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Client:
+    """The console's registration at a provider. It has `roles` if it comes from HOLDFAST_OPENID_LOGINS."""
 
-    def __call__(
-        self, method: str, url: str, headers: Mapping[str, str], body: bytes, *, max_bytes: int
-    ) -> Awaitable[HttpResponse]: ...
+    issuer: Issuer
+    client: str
+    secret: Secret | None
+    scopes: tuple[str, ...]
+    roles: tuple[str, ...] = ()
 
 
 class _PendingLogin(msgspec.Struct, frozen=True, array_like=True):
@@ -74,6 +80,7 @@ class LoginResult:
     name: str
     roles: tuple[str, ...]
     then: str
+    access_token: str
 
 
 class OpenIdLoginFlow:
@@ -85,15 +92,34 @@ class OpenIdLoginFlow:
         guard: Guard,
         clock: Clock,
         rng: Rng,
+        providers: Mapping[str, SignOnProvider] | None = None,
     ) -> None:
-        self._logins = logins
+        self.providers = providers or {}
+        self._logins = {
+            name: _Client(
+                issuer=Issuer(each.issuer),
+                client=each.client,
+                secret=each.secret,
+                scopes=each.scopes,
+                roles=each.roles,
+            )
+            for name, each in logins.items()
+        } | {
+            name: _Client(
+                issuer=Issuer(config_url=each.config_url),
+                client=each.client_id,
+                secret=Secret(each.client_secret) if each.client_secret else None,
+                scopes=each.scopes,
+            )
+            for name, each in self.providers.items()
+        }
         self._issuers = issuers
         self._send = send
         self._guard = guard
         self._clock = clock
         self._rng = rng
         # By issuer: fetch time, configuration.
-        self._configurations: dict[str, tuple[float, dict[str, Any]]] = {}
+        self._configurations: dict[Issuer, tuple[float, dict[str, Any]]] = {}
 
     @property
     def login_provider_names(self) -> tuple[str, ...]:
@@ -126,7 +152,9 @@ class OpenIdLoginFlow:
             "code_challenge": _encode_base64url(challenge),
             "code_challenge_method": "S256",
         }
-        address = get_discovered_endpoint(discovery, login.issuer, "authorization_endpoint")
+        address = get_discovered_endpoint(
+            discovery, login.issuer.location, "authorization_endpoint"
+        )
         joined = "&" if "?" in address else "?"
         return LoginRedirect(f"{address}{joined}{urlencode(request)}", _encode_base64url(ticket))
 
@@ -151,12 +179,13 @@ class OpenIdLoginFlow:
             raise _login_error("it was not started in this browser")
         if self._clock.now() >= started.expires_s:
             raise _login_error("it timed out")
-        if given.get("iss", login.issuer).rstrip("/") != login.issuer:
+        issuer = (await self._get_discovery_document(login.issuer, deadline))["issuer"]
+        if not is_same_issuer(given.get("iss", issuer), issuer):
             raise _login_error("the response came from another issuer")
         if "code" not in given:
             reason = given.get("error_description") or given.get("error") or "nothing"
             raise _login_error(f"{name} returned an error: {reason[:300]}")
-        token = await self._exchange_code_for_token(
+        token, access_token = await self._exchange_code_for_token(
             login, given["code"], redirect_uri, key, raw_ticket, deadline
         )
         claims = _decode_claims(token)
@@ -169,19 +198,19 @@ class OpenIdLoginFlow:
             raise _login_error("the token's audience is another client")
         if claims.get("azp", login.client) != login.client:
             raise _login_error("the token was issued to another client")
-        if str(claims.get("iss")).rstrip("/") != login.issuer:
+        if not is_same_issuer(claims.get("iss"), issuer):
             raise _login_error("the token comes from another issuer")
         email = None if email_is_unverified(claims) else claims.get("email")
         who = email or claims.get("preferred_username") or claims.get("sub")
-        return LoginResult(token, str(who), login.roles, started.then)
+        return LoginResult(token, str(who), login.roles, started.then, access_token)
 
-    def _get_login_settings(self, name: str) -> OpenIdProviderConfig:
+    def _get_login_settings(self, name: str) -> _Client:
         login = self._logins.get(name)
         if login is None:
             raise CodedError("NoSuchPage", f"login provider {name} does not exist")
         return login
 
-    async def _get_discovery_document(self, issuer: str, deadline: float) -> dict[str, Any]:
+    async def _get_discovery_document(self, issuer: Issuer, deadline: float) -> dict[str, Any]:
         read_at, found = self._configurations.get(issuer, (float("-inf"), {}))
         if self._clock.monotonic() - read_at > limits.OPENID_KEYS_TTL_S:
             found = await self._call_issuer(
@@ -192,13 +221,14 @@ class OpenIdLoginFlow:
 
     async def _exchange_code_for_token(
         self,
-        login: OpenIdProviderConfig,
+        login: _Client,
         code: str,
         redirect_uri: str,
         key: bytes,
         ticket: bytes,
         deadline: float,
-    ) -> str:
+    ) -> tuple[str, str]:
+        """Returns the ID token and the access token."""
         discovery = await self._get_discovery_document(login.issuer, deadline)
         form = {
             "grant_type": "authorization_code",
@@ -220,7 +250,7 @@ class OpenIdLoginFlow:
             form["client_id"] = login.client
             if login.secret is not None:
                 form["client_secret"] = login.secret.value
-        address = get_discovered_endpoint(discovery, login.issuer, "token_endpoint")
+        address = get_discovered_endpoint(discovery, login.issuer.location, "token_endpoint")
 
         data, max_bytes = urlencode(form).encode(), limits.OPENID_DOCUMENT_BYTES
         response = await self._call_issuer(
@@ -239,28 +269,34 @@ class OpenIdLoginFlow:
                 body.get("error_description") or body.get("error") or f"status {response.status}"
             )
             raise _login_error(f"the issuer returned no token: {str(reason)[:300]}")
-        return token
+        return token, str(body.get("access_token", ""))
 
     async def _call_issuer(
-        self, issuer: str, request: Callable[[], Awaitable[T]], deadline: float
+        self, issuer: Issuer, request: Callable[[], Awaitable[T]], deadline: float
     ) -> T:
         try:
             return await self._guard.run_with_retries(
                 "admin", "issuer_keys", ADMIN["issuer_keys"], None,
-                lambda until: request(), deadline=deadline, server=issuer,
+                lambda until: request(), deadline=deadline, server=issuer.location,
             )  # fmt: skip
         except HoldfastError as error:
             raise Unavailable(f"the identity provider is not responding: {error}") from error
 
 
-def _choose_scopes(
-    login: OpenIdProviderConfig, configuration: Mapping[str, Any]
-) -> tuple[str, ...]:
+def get_login_name(ticket: str) -> str:
+    """Returns the login that a ticket claims to belong to, which `finish_login` verifies."""
+    return _decode_ticket(ticket)[1].login
+
+
+def _choose_scopes(login: _Client, configuration: Mapping[str, Any]) -> tuple[str, ...]:
     """Returns the configured scopes, or the defaults. `groups` is not a standard scope, and some
     issuers refuse a login that requests it, so it is a default only where the issuer offers it."""
     if login.scopes:
         return tuple(dict.fromkeys(("openid", *login.scopes)))
     offered = configuration.get("scopes_supported")
+    if isinstance(offered, list) and not login.roles:
+        # As at MinIO, because any of them may carry the policy claim. The console needs no refresh token.
+        return tuple(dict.fromkeys(("openid", *(str(s) for s in offered if s != "offline_access"))))
     if isinstance(offered, list) and "groups" in offered:
         return (*_DEFAULT_SCOPES, "groups")
     return _DEFAULT_SCOPES

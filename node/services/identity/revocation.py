@@ -12,7 +12,6 @@ from dataclasses import replace
 
 import msgspec
 
-from iam import decide
 from iam.errors import AuthError
 from iam.model import Directory, Principal
 from node.base.errors import Unavailable
@@ -20,7 +19,6 @@ from node.runtime.interfaces import Clock
 from node.runtime.observe.log import get_logger
 from node.services.identity.callers import Caller
 from node.services.identity.service import IdentityService
-from node.services.identity.sessions import find_role_principal
 
 CHECK_INTERVAL_S = 2.0
 CHECK_TIMEOUT_S = 3.0
@@ -76,17 +74,23 @@ def refresh_caller(
         raise AuthError("ExpiredToken", "The provided token has expired.")
     if caller.anonymous or caller.principal.is_root:  # root's password changes only at a restart
         return caller
-    principal = None if snapshot is None else _find_principal(snapshot.directory, caller, now_s)
+    principal = (
+        None if snapshot is None else _find_principal(identity, snapshot.directory, caller, now_s)
+    )
     if principal is None:
         raise AuthError("AccessDenied", "The credentials of this request are no longer valid.")
     return replace(caller, name=principal.name, principal=principal)
 
 
-def _find_principal(directory: Directory, caller: Caller, now_s: float) -> Principal | None:
+def _find_principal(
+    identity: IdentityService, directory: Directory, caller: Caller, now_s: float
+) -> Principal | None:
     session = caller.principal.session
     if session is not None and not session.parent:
-        return find_role_principal(directory, session)
-    key = decide.find_credential(directory, session.parent if session else caller.access_key)
+        return identity.token_service.find_principal(directory, session)
+    key = identity.sign_on.find_credential(
+        directory, session.parent if session else caller.access_key
+    )
     if key is None or 0 < key.expires_s <= now_s:
         return None
     if (key.secret, key.created_s) != (caller.key_secret, caller.key_created_s):

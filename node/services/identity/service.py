@@ -50,6 +50,7 @@ from node.services.identity.policy_audit import PolicyAuditor
 from node.services.identity.replica import DirectoryReplica
 from node.services.identity.service_roles import ServiceRoleProvider
 from node.services.identity.sessions import SessionTokenService
+from node.services.identity.sign_on import NO_PROVIDERS, PolicyNaming, SignOnRules
 
 CREDENTIALS_KEPT = 4096  # per version of the directory
 
@@ -70,6 +71,7 @@ class IdentityService:
         *,
         any_region: bool = False,
         relabel_buckets: RelabelBuckets | None = None,
+        sign_on: SignOnRules = NO_PROVIDERS,
     ) -> None:
         """With `any_region`, a client may sign for any region. Policies and records still see only `region`."""
         caller = Caller(access_key=root_user, name=root_user, is_root=True, principal=ROOT)
@@ -80,6 +82,7 @@ class IdentityService:
         self._keks = keks
         self._clock = clock
         self.key_usage = uses
+        self.sign_on = sign_on
         self._callers: dict[str, Credential] = {}
         self._callers_of: DirectorySnapshot | None = None
         self.directory_writer = DirectoryWriter(root_user, replica, clock, rng, relabel_buckets)
@@ -88,7 +91,9 @@ class IdentityService:
         self.service_roles = ServiceRoleProvider(replica)
         # Console logins of an adopted cluster are not accepted, because its list of revoked ones is not copied.
         keys = _derive_session_keys("temporary credentials", keks.own + keks.adopted)
-        self.token_service = SessionTokenService(keys, self.get_credential, replica, clock, rng)
+        self.token_service = SessionTokenService(
+            keys, self.get_credential, replica, clock, rng, sign_on
+        )
 
     # ---- lifecycle ------------------------------------------------------------------------------------
     def start(self) -> None:
@@ -212,7 +217,7 @@ class IdentityService:
             self._callers, self._callers_of = {}, snapshot
         found = self._callers.get(access_key)
         if found is None:
-            credential = decide.find_credential(snapshot.directory, access_key)
+            credential = self.sign_on.find_credential(snapshot.directory, access_key)
             if credential is None:
                 return None
             principal = credential.principal
@@ -375,6 +380,7 @@ def create_identity_service(
     can_use_log: Callable[[], bool],
     keks: KeyEncryptionKeys,
     relabel_buckets: RelabelBuckets,
+    policy_naming: PolicyNaming,
 ) -> IdentityService:
     """Builds a node's identity service. The caller must `start` it.
 
@@ -410,4 +416,5 @@ def create_identity_service(
         uses,
         any_region=settings.any_region,
         relabel_buckets=relabel_buckets,
+        sign_on=SignOnRules(settings.openid_providers, settings.openid_max_age_s, policy_naming),
     )

@@ -23,10 +23,11 @@ from iam.secrets import (
     generate_access_key_id,
     generate_secret_key,
 )
-from iam.session import Session, compute_parent_key_mac, open_session, seal_session
+from iam.session import Session, SignIn, compute_parent_key_mac, open_session, seal_session
 from node.runtime.interfaces import Clock, Rng
 from node.services.identity.callers import Caller, Credential
 from node.services.identity.replica import DirectoryReplica
+from node.services.identity.sign_on import SignOnRules
 
 SESSION_CACHE_SIZE = 1024  # decrypted tokens
 
@@ -45,7 +46,9 @@ class SessionTokenService:
         replica: DirectoryReplica,
         clock: Clock,
         rng: Rng,
+        sign_on: SignOnRules,
     ) -> None:
+        self._sign_on = sign_on
         self._keys = keys
         self._find = find
         self._replica = replica
@@ -101,7 +104,12 @@ class SessionTokenService:
             transitive=transitive,
         )
 
-    def _new_session(self, duration_s: int) -> Session:
+    def issue_for_sign_in(
+        self, sign_in: SignIn, duration_s: float, policy: str
+    ) -> tuple[Session, str]:
+        return self._issue_token(self._new_session(duration_s), sign_in=sign_in, policy=policy)
+
+    def _new_session(self, duration_s: float) -> Session:
         now_s = self._clock.now()
         return Session(
             access_key_id="HT"
@@ -127,14 +135,23 @@ class SessionTokenService:
         if session.parent:
             return await self._build_credential_from_parent(session, deadline)
         snapshot = await self._replica.get_current_snapshot(deadline=deadline)
-        principal = find_role_principal(snapshot.directory, session)
-        if principal is None:  # another node may have just created the role
+        principal = self.find_principal(snapshot.directory, session)
+        if principal is None and session.role:  # another node may have just created the role
             snapshot = await self._replica.read_fresh_snapshot(deadline=deadline)
-            principal = find_role_principal(snapshot.directory, session)
+            principal = self.find_principal(snapshot.directory, session)
         if principal is None:
             raise _invalid_token_error()
         caller = Caller(access_key=access_key, name=principal.name, principal=principal)
         return Credential(caller, session.secret)
+
+    def find_principal(self, directory: Directory, session: Session) -> Principal | None:
+        """Returns the principal of a session without a parent key, or None if the session has been ended."""
+        if session.sign_in is None:
+            return find_role_principal(directory, session)
+        holder = directory.user_index.get(session.sign_in.user)
+        if holder is not None and not holder.enabled:
+            return None
+        return self._sign_on.find_session_principal(directory, session)
 
     def _decrypt_token(self, token: str) -> Session | None:
         session = self._opened.get(token)

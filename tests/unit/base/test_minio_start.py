@@ -48,7 +48,7 @@ def test_the_common_variables_become_settings():
     assert (settings.region, settings.any_region) == ("eu-west-1", False)
     assert (*settings.domains, settings.s3_url) == ("s3.example.com", "https://s3.example.com")
     assert settings.cors_origins == ("https://a.example", "https://*.b.example")
-    assert (settings.s3_listen, settings.console_listen) == (("0.0.0.0", 9100), ("0.0.0.0", 9101))
+    assert (settings.s3_listen, settings.console_listen) == (("", 9100), ("", 9101))
     assert settings.minio_compatible and settings.local_drive_paths == ("/data",)
     assert settings.warnings == ()
 

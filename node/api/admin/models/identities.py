@@ -12,7 +12,10 @@ _END_OF_YEAR_9999_S = 253_402_300_799  # later times cannot be formatted as date
 
 
 class User(ApiModel):
-    """An IAM user. Lists that the caller may not read are None. `canonical_id` identifies the user in ACLs."""
+    """An IAM user. Lists that the caller may not read are None. `canonical_id` identifies the user in ACLs.
+
+    `person` names the OpenID user whose access keys it holds, if any.
+    """
 
     name: str
     enabled: bool
@@ -22,6 +25,7 @@ class User(ApiModel):
     keys: tuple[str, ...] | None
     created_s: float
     canonical_id: str
+    person: str = ""
 
 
 class Group(ApiModel):

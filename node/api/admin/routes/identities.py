@@ -16,7 +16,7 @@ from fastapi import APIRouter, Request
 
 from iam import directory as directories
 from iam import policies as policy_changes
-from iam.errors import NoSuchAccessKey, NoSuchUser, PolicyExists
+from iam.errors import NoSuchAccessKey, PolicyExists
 from iam.model import AccessKey, Directory, Holder, KeyStatus, Policy, canonical_id
 from iam.model import User as StoredUser
 from iam.tables import Table
@@ -68,6 +68,7 @@ def describe_user(allowed: AuthorizedDirectory, user: StoredUser) -> models.User
         keys=tuple(key.id for key in user.access_keys) if sees_keys else None,
         created_s=user.created_s,
         canonical_id=canonical_id(allowed.directory.owner or user.stable_name),
+        person=next((key.sign_in.name for key in user.access_keys if key.sign_in), ""),
     )
 
 
@@ -182,10 +183,8 @@ async def describe_access_keys(
     allowed: AuthorizedDirectory, services: RouteServices, name: str, *, deadline: float
 ) -> models.AccessKeyList:
     """Returns a user's access keys, with the time of last use if the caller may read it."""
-    user = allowed.directory.user_index.get(name)
-    if user is None:
-        raise NoSuchUser(name)
-    keys = [key.id for key in user.access_keys]
+    stored = allowed.list_access_keys(name)
+    keys = [key.id for key in stored]
     uses = await services.identity.key_usage.read_last_used(keys, deadline=deadline)
 
     def used_s(key: str) -> float | None:
@@ -203,7 +202,7 @@ async def describe_access_keys(
                 expires_s=key.expires_s or None,
                 expired=0 < key.expires_s <= allowed.now_s,
             )
-            for key in user.access_keys
+            for key in stored
         )
     )
 
@@ -238,7 +237,7 @@ def _add_access_key_routes(
         """Creates an access key. Its secret is returned only in this response."""
         allowed = await access.authorize_iam_action(request, "iam:CreateAccessKey", UserName=name)
         key = _build_access_key(allowed, new or models.NewAccessKey())
-        await allowed.update(lambda directory: directories.add_access_key(directory, name, key))
+        await allowed.update(lambda directory: allowed.with_access_key(directory, name, key))
         return _describe_new_key(key)
 
     @router.patch("/users/{name}/keys/{access_key}", status_code=204)

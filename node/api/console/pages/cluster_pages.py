@@ -50,7 +50,8 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
         """Renders a page of the bundled manual."""
         requester = await access.make_permission_dependency("GetCluster")(request)
         # A long reference page would stall the event loop.
-        found = await run_in_threadpool(runbooks.render_manual_page, page)
+        base = services.settings.console_base_path
+        found = await run_in_threadpool(runbooks.render_manual_page, page, base)
         if found is None:
             raise CodedError("NoSuchPage", "Manual page not found.")
         title, text = found

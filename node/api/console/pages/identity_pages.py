@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 from collections.abc import Callable, Iterable, Sequence
 from itertools import islice
 from typing import Any, NamedTuple
@@ -28,6 +29,7 @@ from node.api.iam.local_client import AuthorizedDirectory
 from node.base import limits
 
 NAVIGATION = (
+    MenuEntry(group="Identity", title="Access keys", path="/keys", icon="key", needs_sign_in=True),
     MenuEntry(group="Identity", title="Users", path="/users", icon="users", action="iam:ListUsers"),
     MenuEntry(group="Identity", title="Groups", path="/groups", icon="group", action="iam:ListGroups"),
     MenuEntry(group="Identity", title="Roles", path="/roles", icon="role", action="iam:ListRoles"),
@@ -127,6 +129,16 @@ def _build_trust_policy_templates(allowed: AuthorizedDirectory) -> list[tuple[st
 def add_pages(router: PageRouter, pages: PageRenderer) -> None:
     access, services = pages.access, pages.services
     add_openid_pages(router, pages)
+
+    @router.page_route("/keys")
+    async def own_keys(request: Request) -> Response:
+        requester = await access.authenticate(request)
+        name, deadline = requester.caller.name, get_request_deadline(request)
+        allowed = await access.authorize_iam_action(request, "iam:ListAccessKeys", UserName=name)
+        keys = (await describe_access_keys(allowed, services, name, deadline=deadline)).keys
+        max_age_s = services.settings.openid_max_age_s
+        shown_s = max_age_s if math.isfinite(max_age_s) else 0
+        return pages.render(request, "keys.html", requester, keys=keys, max_age_s=shown_s)
 
     # ---- users ----
     @router.page_route("/users")

@@ -1,6 +1,6 @@
-"""Console login through the OpenID Connect providers in HOLDFAST_OPENID_LOGINS.
+"""Console login through the OpenID Connect providers in HOLDFAST_OPENID_LOGINS and HOLDFAST_OPENID_PROVIDERS.
 
-The provider redirects the browser back with a code, and STS assigns a role. The session cookie is SameSite=Strict
+The provider redirects the browser back with a code, and STS issues a session. The session cookie is SameSite=Strict
 and is not sent after a cross-site redirect, so a console page performs the final navigation.
 """
 
@@ -16,13 +16,21 @@ from iam.errors import AuthError
 from node.api.admin.access_control import AccessControl
 from node.api.admin.errors import TooManyAttempts
 from node.api.admin.services import RouteServices, get_request_deadline
+from node.api.admin.session import get_cookie_prefix
 from node.api.console.pages.rendering import PageRenderer, PageRouter, is_local_path
 from node.base import limits
+from node.base.config.openid_providers import DEFAULT_NAME
 from node.base.errors import ClientError, CodedError, Unavailable
 from node.services.identity.callers import Credential
-from node.services.identity.openid_login import PURPOSE, LoginResult, OpenIdLoginFlow
+from node.services.identity.openid_login import (
+    PURPOSE,
+    LoginResult,
+    OpenIdLoginFlow,
+    get_login_name,
+)
 
 _PATH = "/login/openid"
+_CALLBACK = "/oauth_callback"  # MinIO's, which is already registered at the provider
 _COOKIE = "holdfast_login"
 _SESSION_NAME_CHARS = 64
 _NEXT_BYTES = 2560  # a longer address would not fit into the ticket's cookie
@@ -34,7 +42,8 @@ def add_openid_pages(router: PageRouter, pages: PageRenderer) -> None:
     if flow is None or not flow.login_provider_names:
         return
     pages.login_options += [
-        (f"Log in with {name}", f"{_PATH}/{name}") for name in flow.login_provider_names
+        (f"Log in with {_get_title(flow, name)}", f"{_PATH}/{name}")
+        for name in flow.login_provider_names
     ]
 
     @router.page_route(f"{_PATH}/{{name}}")
@@ -42,7 +51,7 @@ def add_openid_pages(router: PageRouter, pages: PageRenderer) -> None:
         """Redirects to the provider. `next` is the console page to open after login."""
         begun = await flow.start_login(
             name,
-            _build_redirect_uri(request, access, name),
+            _build_redirect_uri(request, services, access, flow, name),
             next if is_local_path(next) and len(next.encode()) <= _NEXT_BYTES else "/",
             services.identity.derive_session_keys(PURPOSE),
             deadline=get_request_deadline(request),
@@ -55,7 +64,12 @@ def add_openid_pages(router: PageRouter, pages: PageRenderer) -> None:
     async def finish_login(request: Request, name: str) -> Response:
         """Handles the provider's callback and starts the session."""
         login = await _complete_login(request, services, access, flow, name)
-        credential, token = await _assume_login_role(request, services, login)
+        if provider := flow.providers.get(name):
+            credential, token = await services.authorizer.sign_in(
+                request.scope, provider, login, deadline=get_request_deadline(request)
+            )
+        else:
+            credential, token = await _assume_login_role(request, services, login)
         cookie, _, _ = access.start_session(credential.caller, credential.secret, token)
         services.log.info("console login succeeded", user=credential.caller.name, issuer=name)
         # A node of an older version may have issued the ticket.
@@ -64,6 +78,17 @@ def add_openid_pages(router: PageRouter, pages: PageRenderer) -> None:
         access.set_session_cookies(request, response, cookie)
         _set_login_state_cookie(request, response, access, "")
         return response
+
+    @router.page_route(_CALLBACK)
+    async def finish_any_login(request: Request) -> Response:
+        ticket = request.cookies.get(_login_state_cookie_name(request, access), "")
+        return await finish_login(request, get_login_name(ticket))
+
+
+def _get_title(flow: OpenIdLoginFlow, name: str) -> str:
+    if (provider := flow.providers.get(name)) and provider.display_name:
+        return provider.display_name
+    return "SSO" if provider and name == DEFAULT_NAME else name
 
 
 async def _complete_login(
@@ -82,7 +107,7 @@ async def _complete_login(
         login = await flow.finish_login(
             name,
             request.cookies.get(_login_state_cookie_name(request, access), ""),
-            _build_redirect_uri(request, access, name),
+            _build_redirect_uri(request, services, access, flow, name),
             request.query_params,
             services.identity.derive_session_keys(PURPOSE),
             deadline=get_request_deadline(request),
@@ -123,13 +148,25 @@ def _make_role_session_name(person: str) -> str:
     return f"{name[: _SESSION_NAME_CHARS - len(digest) - 1]}-{digest}"
 
 
-def _build_redirect_uri(request: Request, access: AccessControl, name: str) -> str:
-    """Returns the redirect URI, built from the Host header. The provider rejects unregistered URIs."""
-    return f"{access.get_client_url_scheme(request)}://{request.headers.get('host', '')}{_PATH}/{name}/back"
+def _build_redirect_uri(
+    request: Request,
+    services: RouteServices,
+    access: AccessControl,
+    flow: OpenIdLoginFlow,
+    name: str,
+) -> str:
+    """Returns the redirect URI, by default from the Host header. The provider rejects unregistered URIs."""
+    origin = f"{access.get_client_url_scheme(request)}://{request.headers.get('host', '')}"
+    console, provider = origin + access.base_path, flow.providers.get(name)
+    if provider is None:
+        return f"{console}{_PATH}/{name}/back"
+    if provider.redirect_to_host:
+        return console + _CALLBACK
+    return provider.redirect_uri or (services.settings.console_url or console) + _CALLBACK
 
 
 def _login_state_cookie_name(request: Request, access: AccessControl) -> str:
-    return f"__Host-{_COOKIE}" if access.get_client_url_scheme(request) == "https" else _COOKIE
+    return get_cookie_prefix(access.get_client_url_scheme(request), access.base_path) + _COOKIE
 
 
 def _set_login_state_cookie(
@@ -140,6 +177,7 @@ def _set_login_state_cookie(
         _login_state_cookie_name(request, access),
         ticket,
         max_age=int(limits.OPENID_LOGIN_TIMEOUT_S) if ticket else 0,
+        path=access.base_path or "/",
         httponly=True,
         samesite="lax",
         secure=access.get_client_url_scheme(request) == "https",

@@ -21,6 +21,7 @@ from fastapi import APIRouter, Request
 from fastapi.responses import HTMLResponse, RedirectResponse, Response
 
 from iam.actions import policy_text_warnings
+from iam.own_keys import may_manage_own_keys
 from node.api.admin.access_control import AccessControl, Requester
 from node.api.admin.errors import HttpErrorDetails
 from node.api.admin.services import RouteServices
@@ -51,6 +52,7 @@ class MenuEntry:
     path: str
     icon: str
     action: str = ""
+    needs_sign_in: bool = False  # only for the users of HOLDFAST_OPENID_PROVIDERS
 
 
 class PageRouter(APIRouter):
@@ -75,7 +77,7 @@ def url_with_query(path: str, **values: str) -> str:
 
 
 @cache
-def _compile_templates() -> jinja2.Environment:
+def _compile_templates(base: str) -> jinja2.Environment:
     """Compiles every template while the console loads in its thread, so that no request does it on the event loop."""
     sources = {
         path.name: path.read_text("utf-8") for path in (_CONSOLE / "templates").glob("*.html")
@@ -97,7 +99,7 @@ def _compile_templates() -> jinja2.Environment:
         "warnings": lambda document: policy_text_warnings(json.dumps(document)),
         "pretty": lambda document: json.dumps(document, indent=2, ensure_ascii=False),
     }
-    templates.globals |= {"query": url_with_query, "admin_page": limits.ADMIN_PAGE}
+    templates.globals |= {"query": url_with_query, "admin_page": limits.ADMIN_PAGE, "base": base}
     for name in sources:
         templates.get_template(name)
     return templates
@@ -110,13 +112,17 @@ class PageRenderer:
     """
 
     def __init__(
-        self, services: RouteServices, access: AccessControl, navigation: Sequence[MenuEntry]
+        self,
+        services: RouteServices,
+        access: AccessControl,
+        navigation: Sequence[MenuEntry],
+        base: str = "",
     ) -> None:
         self.services = services
         self.access = access
         self.login_options: list[tuple[str, str]] = []
         self._navigation = navigation
-        self._templates = _compile_templates()
+        self._templates = _compile_templates(base)
 
     def render(
         self, request: Request, name: str, requester: Requester | None, **values: Any
@@ -138,6 +144,8 @@ class PageRenderer:
     ) -> list[tuple[str, list[MenuEntry]]]:
         groups: dict[str, list[MenuEntry]] = {}
         for link in self._navigation:
+            if link.needs_sign_in and not may_manage_own_keys(requester.caller.principal):
+                continue
             if not link.action or self.access.is_allowed(request, requester, link.action):
                 groups.setdefault(link.group, []).append(link)
         return list(groups.items())

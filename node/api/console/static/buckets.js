@@ -1,4 +1,5 @@
 // The Create bucket dialog, with options for versioning, Object Lock and a quota.
+import { consoleUrl } from "./base.js";
 import { h } from "./dom.js";
 import { call, ApiError } from "./http.js";
 import { showError, dialog, confirmAction } from "./messages.js";
@@ -30,7 +31,7 @@ create.addEventListener("click", () => {
       if (lock.checked) await s3(bucket, "PutObjectLockConfiguration", {}, x("ObjectLockConfiguration", x("ObjectLockEnabled", "Enabled")));
       const quota = readQuota(name.form);
       if (quota.size_bytes || quota.objects) await call("PUT", `/admin/v1/buckets/${encodeURIComponent(bucket)}/quota`, quota);
-      location.assign(`/buckets/${encodeURIComponent(bucket)}`);
+      location.assign(consoleUrl(`/buckets/${encodeURIComponent(bucket)}`));
     } catch (error) {
       showError(made ? new ApiError(`The bucket was created, but some settings could not be applied: ${error.message}`, { ...error, advice: "Apply them on the bucket's settings page." }) : error);
       event.submitter.disabled = made;

@@ -7,7 +7,7 @@ HOW TO ADD A PAGE
      add_pages    its routes, each of which authorizes the request and renders a template
 2. The template extends layout.html and defines the blocks `title`, `here` (the path of its menu entry) and `main`.
    The blocks `styles` and `module` (its script) are optional:
-     {% block module %}<script type="module" blocking="render" src="/static/locks.js"></script>{% endblock %}
+     {% block module %}<script type="module" blocking="render" src="{{ base }}/static/locks.js"></script>{% endblock %}
    `blocking` keeps the browser from showing buttons before their handlers exist, when a click would be lost.
 3. The server renders the initial content. Simple forms and buttons need no script:
      <form data-api="POST /admin/v1/users">                   sends its fields as JSON; {name} in the path is a field
@@ -19,12 +19,14 @@ HOW TO ADD A PAGE
 4. Page scripts use these helpers, which treat strings as text and never as HTML:
      dom.js       h("tr", {class: "x"}, "text", element), icon("trash")
      http.js      call("GET", "/api/…") returns JSON or throws an ApiError; it adds the CSRF token and a timeout
+     base.js      consoleUrl("/buckets") for links and navigation, as `base` in templates
      messages.js  showError(error), toast("Saved"), confirmAction({...}), dialog(title, content)
      format.js    bytes, count, plural, when, duration
      live.js      autoRefresh(element, read)
    console.css has the components: table in .scroll, form.stack, form.row, .badge, .tabs, .card, .facts, .panel.
    The content security policy blocks inline scripts and styles.
 */
+import { consoleUrl } from "./base.js";
 import { call } from "./http.js";
 import { replaceFragment } from "./fragments.js";
 import { localise } from "./format.js";
@@ -49,7 +51,7 @@ async function send(element, fields) {
     await showKey(key, response.display_name, response);
     location.reload();
   } else if (then) {
-    location.assign(then);
+    location.assign(consoleUrl(then));
   } else {
     const live = document.querySelector("[data-refresh]");
     if (done) toast(done);

@@ -1,4 +1,5 @@
 // Builds DOM elements. Strings always become text nodes, so an object key can never inject markup.
+import { consoleUrl } from "./base.js";
 
 /** h("a", {href: "/", class: "x", onclick: f}, "text", element, null) */
 export function h(name, properties = {}, ...children) {
@@ -21,7 +22,7 @@ export function icon(name) {
   svg.setAttribute("class", "icon");
   svg.setAttribute("aria-hidden", "true");
   const use = document.createElementNS(SVG, "use");
-  use.setAttribute("href", `/static/icons.svg#${name}`);
+  use.setAttribute("href", consoleUrl(`/static/icons.svg#${name}`));
   svg.append(use);
   return svg;
 }

@@ -1,4 +1,5 @@
 // Sends JSON requests to this node, with the session's CSRF token and a timeout.
+import { consoleUrl, currentPath } from "./base.js";
 
 const csrf = document.querySelector('meta[name="csrf"]')?.content ?? "";
 const TIMEOUT_MS = 30_000;
@@ -31,7 +32,7 @@ export async function errorOf(response) {
 export const csrfHeaders = () => ({ "X-CSRF-Token": csrf });
 
 export function toLogin() {
-  location.assign(`/login?next=${encodeURIComponent(location.pathname + location.search)}`);
+  location.assign(consoleUrl(`/login?next=${encodeURIComponent(currentPath())}`));
   return new Promise(() => {}); // never resolves, because the page is unloading
 }
 
@@ -43,7 +44,7 @@ export async function call(method, path, body, { signal, timeout = TIMEOUT_MS, t
   const signals = [AbortSignal.timeout(timeout), ...(signal ? [signal] : [])];
   let response;
   try {
-    response = await fetch(path, {
+    response = await fetch(consoleUrl(path), {
       method,
       headers,
       body: body === undefined || typeof body === "string" ? body : JSON.stringify(body),

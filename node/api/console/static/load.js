@@ -1,5 +1,6 @@
 // Draws the charts of the Metrics page from the nodes' in-memory history.
-import uPlot from "/static/vendor/uplot.js";
+import { consoleUrl } from "./base.js";
+import uPlot from "./vendor/uplot.js";
 import { call } from "./http.js";
 import { h } from "./dom.js";
 import { bytes } from "./format.js";
@@ -66,7 +67,7 @@ async function read() {
 
 range.addEventListener("change", () => {
   const chosen = [...new FormData(range)].filter(([, value]) => value);
-  history.replaceState(null, "", `/load${chosen.length ? `?${new URLSearchParams(chosen)}` : ""}`);
+  history.replaceState(null, "", consoleUrl(`/load${chosen.length ? `?${new URLSearchParams(chosen)}` : ""}`));
   charts.dispatchEvent(new Event("refresh"));
 });
 new ResizeObserver(() => {

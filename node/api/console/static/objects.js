@@ -1,4 +1,5 @@
 // The object browser. It shows one folder of any size, and keeps the folder and the open object in the URL.
+import { consoleUrl } from "./base.js";
 import { remove, undelete } from "./deleting.js";
 import { showDetails } from "./details.js";
 import { button, h, icon } from "./dom.js";
@@ -38,7 +39,7 @@ function viewFromUrl() {
 
 const urlOf = (change) => {
   const wanted = { ...view, ...change };
-  return address(`/buckets/${encodeURIComponent(bucket)}`, { ...wanted, deleted: wanted.deleted && "1" });
+  return address(consoleUrl(`/buckets/${encodeURIComponent(bucket)}`), { ...wanted, deleted: wanted.deleted && "1" });
 };
 
 function navigate(change, { replace = false } = {}) {
@@ -66,7 +67,7 @@ function drawHead() {
   const link = (text, prefix, last) =>
     h("a", { href: urlOf({ prefix, begin: "", open: "" }), "data-prefix": prefix, "aria-current": last && "location" }, text);
   const parts = levels.map((name, at) => link(name || "(empty)", `${levels.slice(0, at + 1).join("/")}/`, at === levels.length - 1));
-  const crumbs = [h("a", { href: "/buckets" }, "Buckets"), link(bucket, "", !levels.length), ...parts];
+  const crumbs = [h("a", { href: consoleUrl("/buckets") }, "Buckets"), link(bucket, "", !levels.length), ...parts];
   $("crumbs").replaceChildren(...crumbs.flatMap((each, at) => (at ? [h("span", { "aria-hidden": "true" }, "/"), each] : [each])));
   document.title = `${levels.at(-1) || bucket} · Holdfast`;
   $("search").elements.begin.value = view.begin;
@@ -137,7 +138,7 @@ function row(entry, at) {
     : h("a", { class: "name", href: urlOf({ open: key }), "data-open": key }, icon(kindOf(name)), label, gone && h("span", { class: "badge warn" }, "deleted"));
   const act = gone
     ? button("Restore", () => restore(entry), { kind: "quiet small", "aria-label": `Restore ${name}` })
-    : !folder && h("a", { class: "button bare small", href: address(`${api(bucket)}/object`, { key }), download: true, "aria-label": `Download ${name}`, title: "Download" }, icon("download"));
+    : !folder && h("a", { class: "button bare small", href: address(consoleUrl(`${api(bucket)}/object`), { key }), download: true, "aria-label": `Download ${name}`, title: "Download" }, icon("download"));
   return h(
     "tr",
     { "aria-rowindex": at + 2, "aria-selected": String(chosen.has(key)), class: gone && "gone" },
@@ -244,10 +245,10 @@ $("zip").addEventListener("click", async () => {
   } finally {
     $("zip").disabled = false;
   }
-  if (there.length === 1 && !there[0].folder) return location.assign(address(`${api(bucket)}/object`, { key: there[0].key }));
+  if (there.length === 1 && !there[0].folder) return location.assign(address(consoleUrl(`${api(bucket)}/object`), { key: there[0].key }));
   // Submit a form, so that the browser streams the response to disk.
   const field = (name, value) => h("input", { type: "hidden", name, value });
-  const form = h("form", { method: "post", action, hidden: true }, field("csrf", csrfHeaders()["X-CSRF-Token"]), field("chosen", wanted));
+  const form = h("form", { method: "post", action: consoleUrl(action), hidden: true }, field("csrf", csrfHeaders()["X-CSRF-Token"]), field("chosen", wanted));
   document.body.append(form);
   form.submit();
   form.remove();

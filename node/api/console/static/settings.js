@@ -1,4 +1,5 @@
 // The bucket settings page. Each setting has a form and an XML editor; S3 validates either on save.
+import { consoleUrl } from "./base.js";
 import { button, h, tracked } from "./dom.js";
 import { emptyBucket } from "./emptying.js";
 import { newRule, ruleFields } from "./fields.js";
@@ -236,7 +237,7 @@ function deleteBucket() {
     if (!(await confirmAction({ title: `Delete the bucket ${bucket}?`, text, typed: bucket, action: "Delete bucket" }))) return;
     try {
       await call("DELETE", api(bucket));
-      location.assign("/buckets");
+      location.assign(consoleUrl("/buckets"));
     } catch (error) {
       showError(error);
     }

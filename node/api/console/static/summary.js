@@ -1,4 +1,5 @@
 // The bucket summary. Each row reads its own setting, so a denied or failed read affects only that row.
+import { consoleUrl } from "./base.js";
 import { button, h } from "./dom.js";
 import { emptyBucket } from "./emptying.js";
 import { bytes, count, plural, when } from "./format.js";
@@ -9,7 +10,7 @@ import { FORMS } from "./settings_forms.js";
 
 const page = document.getElementById("summary");
 const { bucket } = page.dataset;
-const home = `/buckets/${encodeURIComponent(bucket)}`;
+const home = consoleUrl(`/buckets/${encodeURIComponent(bucket)}`);
 const LINES_SHOWN = 5;
 
 const badge = (text, kind = "") => h("span", { class: `badge ${kind}` }, text);

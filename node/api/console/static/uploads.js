@@ -4,6 +4,7 @@ Large files use multipart uploads. Failed parts are retried automatically, and R
 
 Nothing is overwritten without the user's consent. A listing finds existing objects before any data is sent. All other
 files are sent with If-None-Match, which covers objects that appear later and users who may not list. */
+import { consoleUrl } from "./base.js";
 import { button, h } from "./dom.js";
 import { bytes, count, duration } from "./format.js";
 import { call, ApiError, csrfHeaders } from "./http.js";
@@ -158,7 +159,7 @@ class Upload {
         }
       }
     }
-    const response = await send(address(`${api(bucket)}/object`, { key, ...part }), data, { ...csrfHeaders(), ...headers }, progress, this.abort.signal);
+    const response = await send(address(consoleUrl(`${api(bucket)}/object`), { key, ...part }), data, { ...csrfHeaders(), ...headers }, progress, this.abort.signal);
     this.sent.set(number, data.size);
     return JSON.parse(response.responseText).etag;
   }

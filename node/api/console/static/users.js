@@ -67,10 +67,10 @@ document.getElementById("create-user")?.addEventListener("click", (event) => {
 });
 
 document.getElementById("create-key")?.addEventListener("click", (event) => {
-  const { user } = event.currentTarget.dataset;
+  const { user, shown } = event.currentTarget.dataset;
   const key = keyFields();
-  openForm(`Create an access key for ${user}`, key.element, () => call("POST", `/admin/v1/users/${encodeURIComponent(user)}/keys`, key.read()), async (made) => {
-    await showKey("Access key created", user, made);
+  openForm(`Create an access key for ${shown}`, key.element, () => call("POST", `/admin/v1/users/${encodeURIComponent(user)}/keys`, key.read()), async (made) => {
+    await showKey("Access key created", shown, made);
     location.reload();
   });
 });

@@ -7,6 +7,7 @@ from collections.abc import Callable
 import msgspec
 
 from iam import directory as ops
+from iam import own_keys
 from iam.errors import NoSuchAccessKey
 from iam.model import AccessKey, Directory, KeyStatus, PrincipalKind
 from node.api.iam import responses
@@ -28,7 +29,7 @@ async def create_key(call: IamRequest) -> Element:
         )
     else:
         name = call.target_user_name
-        await call.update_directory(ops.add_access_key, name, key)
+        await call.update_directory(own_keys.add_key, call.caller.principal, name, key)
     return {"AccessKey": {**_render_key(name, key), "SecretAccessKey": key.secret}}
 
 
@@ -38,7 +39,7 @@ async def list_keys(call: IamRequest) -> Element:
         keys = call.directory.account_index[name].access_keys
     else:
         name = call.target_user_name
-        keys = ops.get_user(call.account_directory, name).access_keys
+        keys = own_keys.list_keys(call.account_directory, call.caller.principal, name)
     found, rest = call.paginate(keys, lambda key: key.id)
     return {"AccessKeyMetadata": [_render_key(name, key) for key in found], **rest}
 

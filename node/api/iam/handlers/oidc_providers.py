@@ -32,9 +32,13 @@ async def create_provider(call: IamRequest) -> Element:
         clients=tuple(dict.fromkeys(call.get("ClientIDList", ()))),
         thumbprints=call.get("ThumbprintList", ()),
         created_s=call.now_s,
+        tags=call.tags,
     )
     await call.update_directory(accounts.add_provider, provider)
-    return {"OpenIDConnectProviderArn": provider_arn(call.account_id, provider)}
+    return {
+        "OpenIDConnectProviderArn": provider_arn(call.account_id, provider),
+        "Tags": responses.render_tags(provider.tags),
+    }
 
 
 async def get_provider(call: IamRequest) -> Element:
@@ -44,6 +48,7 @@ async def get_provider(call: IamRequest) -> Element:
         "ClientIDList": provider.clients,
         "ThumbprintList": provider.thumbprints,
         "CreateDate": responses.format_timestamp(provider.created_s),
+        "Tags": responses.render_tags(provider.tags),
     }
 
 

@@ -30,6 +30,8 @@ async def get_caller_identity(call: IamRequest) -> Element:
     identities, user_id = call.account_directory, principal.account
     if principal.kind is PrincipalKind.USER:
         user_id = principal_id(identities.account, identities.user_index[principal.name])
+    elif principal.kind is PrincipalKind.SIGNED_IN:
+        user_id = principal.name
     elif principal.kind is PrincipalKind.ROLE and principal.session is not None:
         role = identities.role_index[principal.session.role]
         user_id = _assumed_role_id(identities, role, principal.session.name)

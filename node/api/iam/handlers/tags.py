@@ -1,18 +1,21 @@
-"""IAM actions on the tags of users, roles and policies. User and role tags appear in aws:PrincipalTag."""
+"""IAM actions on the tags of users, roles, policies and providers. User and role tags appear in aws:PrincipalTag."""
 
 from __future__ import annotations
 
 from iam import directory as ops
 from iam import policies
-from iam.model import Directory, Policy, Role, User
+from iam.model import Directory, Policy, Provider, Role, User
 from node.api.iam import responses
 from node.api.iam.handlers.boundaries import get_user_or_role
+from node.api.iam.handlers.oidc_providers import provider_by_arn
 from node.api.iam.handlers.policies import policy_by_arn
 from node.api.iam.responses import Element
 from node.api.iam.types import IamRequest
 
 
-def _get_tag_target(call: IamRequest, directory: Directory) -> User | Role | Policy:
+def _get_tag_target(call: IamRequest, directory: Directory) -> User | Role | Policy | Provider:
+    if "OpenIDConnectProviderArn" in call.params:
+        return provider_by_arn(directory, call["OpenIDConnectProviderArn"])
     if "PolicyArn" in call.params:
         policy = policy_by_arn(directory, call["PolicyArn"])
         return policies.get_custom_policy(directory, policy.name)

@@ -505,6 +505,18 @@ def test_openid_providers(iam: Any) -> None:
     assert iam.list_open_id_connect_providers()["OpenIDConnectProviderList"] == []
 
 
+def test_openid_provider_tags(iam: Any) -> None:
+    tags = [{"Key": name, "Value": "1"} for name in "abc"]
+    made = iam.create_open_id_connect_provider(Url="https://tagged.example/", Tags=tags[:2])
+    arn = {"OpenIDConnectProviderArn": made["OpenIDConnectProviderArn"]}
+    assert made["Tags"] == iam.get_open_id_connect_provider(**arn)["Tags"] == tags[:2]
+    iam.tag_open_id_connect_provider(**arn, Tags=tags[2:])
+    iam.untag_open_id_connect_provider(**arn, TagKeys=["a"])
+    iam.add_client_id_to_open_id_connect_provider(**arn, ClientID="s3")
+    assert iam.list_open_id_connect_provider_tags(**arn)["Tags"] == tags[1:]
+    iam.delete_open_id_connect_provider(**arn)
+
+
 def test_account_summary_and_alias(iam: Any) -> None:
     assert iam.get_account_summary()["SummaryMap"]["UsersQuota"] == 100_000
     assert iam.list_account_aliases()["AccountAliases"] == []

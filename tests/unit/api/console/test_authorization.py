@@ -307,6 +307,7 @@ ACTIONS = {
     "POST /admin/v1/identities/correct": ("iam:ListUsers", "*"),
     "GET /admin/v1/identities/declarations": ("iam:ListUsers", "*"),
     "POST /admin/v1/identities/apply": ("iam:ListUsers", "*"),
+    "GET /keys": ("iam:ListAccessKeys", IAM + "user/boss"),
     "GET /users": ("iam:ListUsers", "*"),
     "GET /users/{name}": ("iam:GetUser", ANN),
     "GET /groups": ("iam:ListGroups", "*"),

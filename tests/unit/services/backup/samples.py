@@ -9,6 +9,7 @@ from iam import entities as iam
 from iam.backup_records import read_records
 from iam.row_documents import write_document
 from iam.row_map import RowMap, run_steps
+from iam.session import SignIn
 from node.services.backup.contents import Backup, BucketRecord
 
 GOLDEN = Path(__file__).parents[3] / "golden/backup"
@@ -37,6 +38,15 @@ def build_account(prefix):
         expires_s=9.0,
         title="t",
         description="d",
+        sign_in=SignIn(
+            provider="p",
+            user="ann",
+            name="Ann",
+            policies=("all",),
+            claims={"jwt:sub": "a", "jwt:groups": ("a", "b")},
+            issued_s=1.0,
+            verified_s=2.0,
+        ),
     )
     first = iam.PolicyVersion(number=1, document=deny, created_s=1.0)
     trusted = "arn:aws:iam::000000000000:user/gone"
@@ -86,7 +96,11 @@ def build_account(prefix):
         ),
         providers=(
             iam.Provider(
-                url="https://id.example.com", clients=("c",), thumbprints=("t",), created_s=5.0
+                url="https://id.example.com",
+                clients=("c",),
+                thumbprints=("t",),
+                created_s=5.0,
+                tags=(("a", "b"),),
             ),
         ),
         mfa_devices=(

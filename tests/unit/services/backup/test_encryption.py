@@ -4,11 +4,14 @@ import hashlib
 
 import pytest
 
+from iam.backup_records import add_records, sort_records
+from iam.model import Directory
+from iam.row_map import RowMap
 from node.services.backup import encryption
 from node.services.backup.contents import InvalidBackup
 from tests.unit.services.backup.samples import BACKUP, GOLDEN, PASSPHRASE
 
-FILE = (GOLDEN / "format-1.backup").read_bytes()
+FILE = (GOLDEN / "format-2.backup").read_bytes()
 
 
 def decrypt(data):
@@ -21,6 +24,13 @@ def flip(data, at, bit=1):
 
 def test_golden_file_opens():
     assert decrypt(FILE) == BACKUP
+
+
+def test_format_1_opens():
+    old = decrypt((GOLDEN / "format-1.backup").read_bytes())
+    assert [each.key for each in old.identities] == [each.key for each in BACKUP.identities]
+    restored = add_records(Directory.from_rows(RowMap()), sort_records(old.identities))
+    assert restored.key_index["main-ann"][1].expires_s == 9.0 and old.buckets == BACKUP.buckets
 
 
 def test_damage_is_never_taken_for_a_wrong_passphrase():

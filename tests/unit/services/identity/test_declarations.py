@@ -44,6 +44,7 @@ USER = User(
 NOT_EXPORTED = {
     User: "made_as",
     Group: "made_as",
+    AccessKey: "sign_in",  # such a key is left out
     Policy: "built_in description number newest changed_s others tags",
     DirectoryDocument: "version master_keys roles providers account owner accounts mfa_devices alias",
 }

@@ -1,0 +1,171 @@
+"""Turns the claims of a provider in HOLDFAST_OPENID_PROVIDERS into a `SignIn`, and that into a principal. No I/O."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import math
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Protocol
+
+from msgspec.structs import replace
+
+from iam import decide
+from iam.condition_keys import SIGN_IN_CLAIMS
+from iam.entities import build_signed_in_principal
+from iam.errors import AuthError
+from iam.imports import get_imported_policy_name
+from iam.model import Credential, Directory, Policy, Principal
+from iam.patterns import UNVERIFIED
+from iam.session import Session, SignIn
+from node.base.config.openid_providers import SignOnProvider
+from node.services.identity import openid
+
+_NEVER_KEPT = (
+    "jwt:jti",
+)  # it differs in every token, so each sign-in would rewrite the person's keys
+
+
+class PolicyNaming(Protocol):
+    """Implemented by `node.api.minio.policy_names.PolicyNames`."""
+
+    @property
+    def minio_compatible(self) -> bool: ...
+    @property
+    def defaults(self) -> Mapping[str, Policy]: ...
+    def from_minio(self, name: str) -> str: ...
+    def find_policy(self, directory: Directory, name: str) -> Policy | None: ...
+
+
+@dataclass(frozen=True, slots=True)
+class SignOnRules:
+    """The configured providers by name. Credentials end `max_age_s` after the sign-in that last confirmed them."""
+
+    providers: Mapping[str, SignOnProvider] = field(default_factory=dict)
+    max_age_s: float = math.inf
+    naming: PolicyNaming | None = None  # set if there are providers
+
+    def build_sign_in(
+        self,
+        provider: SignOnProvider,
+        claims: Mapping[str, Any],
+        directory: Directory,
+        now_s: float,
+    ) -> SignIn:
+        """Describes the person whom verified claims identify. Raises AuthError if a claim is not acceptable."""
+        subject = openid.parse_subject(claims)
+        openid.reject_distributed_claims(claims, provider.claim)
+        named: list[str] = []
+        if not provider.role_policies:
+            values = openid.parse_claim_values(
+                f"claim {provider.claim}", claims.get(provider.claim)
+            )
+            named = [name.strip() for value in values for name in value.split(",")]
+        conditions = _build_condition_keys(claims)
+        email = None if openid.email_is_unverified(claims) else conditions.get("jwt:email")
+        name = email or conditions.get("jwt:preferred_username")
+        # The id that MinIO gives the person, because policies may use it as ${aws:username}.
+        digest = hashlib.sha256(f"openid:{subject}:{claims['iss']}".encode()).digest()
+        return SignIn(
+            provider=provider.id,
+            user=base64.urlsafe_b64encode(digest).decode().rstrip("="),
+            name=name if isinstance(name, str) else subject,
+            policies=self._select_policies(directory, named),
+            claims=conditions,
+            issued_s=float(claims.get("iat", now_s)),
+            verified_s=now_s,
+        )
+
+    def _select_policies(self, directory: Directory, names: Iterable[str]) -> tuple[str, ...]:
+        """Returns the stored names of the policies that exist.
+
+        A claim may list all of a person's groups. One named like a built-in policy that MinIO lacks, such as
+        AdministratorAccess, must not start to grant it.
+        """
+        naming = self.naming
+        assert naming is not None
+        found = (
+            naming.find_policy(directory, self._get_stored_name(directory, name)) for name in names
+        )
+        usable = (
+            each for each in found if each and not (each.built_in and naming.minio_compatible)
+        )
+        return tuple(sorted({policy.name for policy in usable}))
+
+    def _get_stored_name(self, directory: Directory, name: str) -> str:
+        """A policy that was replaced or imported under the name of a built-in one takes its place."""
+        assert self.naming is not None
+        candidates = self.naming.from_minio(name), get_imported_policy_name(name)
+        return next((n for n in candidates if n in directory.custom_policy_index), candidates[0])
+
+    def require_policies(
+        self, provider: SignOnProvider, sign_in: SignIn, directory: Directory
+    ) -> None:
+        assert self.naming is not None
+        if not any(
+            self.naming.find_policy(directory, each)
+            for each in self.list_policies(directory, sign_in)
+        ):
+            source = "the role policy" if provider.role_policies else f"the claim {provider.claim}"
+            raise AuthError(
+                "AccessDenied",
+                f"You authenticated as {sign_in.name}, but {source} names no policy that exists.",
+            )
+
+    def find_session_principal(self, directory: Directory, session: Session) -> Principal | None:
+        """Returns the principal of a sign-in session, or None if its provider is no longer configured."""
+        assert session.sign_in is not None
+        return self._apply_settings(
+            directory, replace(build_signed_in_principal(session.sign_in), session=session)
+        )
+
+    def find_credential(self, directory: Directory, access_key: str) -> Credential | None:
+        """Like `decide.find_credential`, within the bounds of a key that a signed-in person created."""
+        found = decide.find_credential(directory, access_key)
+        if found is None or (sign_in := found.principal.sign_in) is None:
+            return found
+        if (principal := self._apply_settings(directory, found.principal)) is None:
+            return None
+        expires_s = min(found.expires_s or math.inf, sign_in.verified_s + self.max_age_s)
+        return replace(found, principal=principal, expires_s=expires_s)
+
+    def list_policies(self, directory: Directory, sign_in: SignIn) -> tuple[str, ...]:
+        """Returns the names of the policies that a sign-in has under the current settings."""
+        provider = self._find_provider(sign_in)
+        if provider is None:
+            return ()
+        of_role = tuple(self._get_stored_name(directory, each) for each in provider.role_policies)
+        return of_role or sign_in.policies
+
+    def _find_provider(self, sign_in: SignIn) -> SignOnProvider | None:
+        return next((each for each in self.providers.values() if each.id == sign_in.provider), None)
+
+    def _apply_settings(self, directory: Directory, principal: Principal) -> Principal | None:
+        sign_in = principal.sign_in
+        if sign_in is None or self.naming is None or self._find_provider(sign_in) is None:
+            return None
+        sign_in = replace(sign_in, policies=self.list_policies(directory, sign_in))
+        return replace(principal, sign_in=sign_in, default_policies=self.naming.defaults)
+
+
+def _build_condition_keys(claims: Mapping[str, Any]) -> openid.Claims:
+    """A claim that cannot be kept is marked as unverified, so that it neither allows nor escapes a Deny."""
+    found: openid.Claims = {}
+    unverified = list(_NEVER_KEPT)
+    for name in SIGN_IN_CLAIMS:
+        try:
+            values = openid.parse_claim_values(f"claim {name}", claims.get(name))
+        except AuthError:
+            if name == "groups":
+                raise
+            unverified.append(f"jwt:{name}")
+            continue
+        if values:
+            found[f"jwt:{name}"] = values[0] if len(values) == 1 else values
+    if openid.email_is_unverified(claims):
+        unverified.append("jwt:email")
+    return found | {UNVERIFIED: tuple(unverified)}
+
+
+NO_PROVIDERS = SignOnRules()

@@ -1,0 +1,388 @@
+"""MinIO's OpenID variables: the same tokens of a real provider go to real MinIO and to Holdfast."""
+
+from __future__ import annotations
+
+import json
+import re
+import signal
+import time
+from collections.abc import Iterator
+from datetime import datetime
+from typing import Any, NamedTuple
+
+import httpx
+import pytest
+from botocore import UNSIGNED
+from botocore.exceptions import ClientError
+
+from tests.cluster.dev_cluster import ROOT, DevCluster
+from tests.servers import holdfast, minio
+from tests.servers.openid_provider import OpenIdProvider
+from tests.servers.process import Servers, aws_client, until
+
+REGION = "eu-1"
+VARIABLES = ("jwt:sub", "jwt:email", "jwt:preferred_username", "jwt:groups", "aws:username")
+
+
+def policy(action: Any, resource: str, effect: str = "Allow", **more: Any) -> str:
+    statement = {"Effect": effect, "Action": action, "Resource": [f"arn:aws:s3:::{resource}"]}
+    return json.dumps({"Version": "2012-10-17", "Statement": [statement | more]})
+
+
+POLICIES = {
+    "no-puts": policy(["s3:PutObject"], "*", "Deny"),
+    "no-keys": policy(["admin:CreateServiceAccount"], "*", "Deny"),
+    **{f"by{n}": policy(["s3:PutObject"], f"data/${{{v}}}/*") for n, v in enumerate(VARIABLES)},
+    **{
+        f"if-{prefix}": policy(
+            ["s3:PutObject"],
+            "*",
+            Condition={"ForAnyValue:StringEquals": {f"{prefix}:groups": "blue"}},
+        )
+        for prefix in ("jwt", "aws")
+    },
+}
+
+
+class Session(NamedTuple):
+    keys: list[str]
+    seconds: float
+
+
+class Store(NamedTuple):
+    """MinIO or Holdfast, as their clients see them."""
+
+    servers: Servers
+    url: str
+    root: tuple[str, str]
+    region: str = "us-east-1"
+
+    def assume(self, token: str, **parameters: Any) -> Session | None:
+        """Returns None if the server refuses. Like MinIO's SDKs, it sends the parameters in the URL."""
+        query = {"Action": "AssumeRoleWithWebIdentity", "Version": "2011-06-15"} | parameters
+        query["Token" if "Grants" in query["Action"] else "WebIdentityToken"] = token
+        response = httpx.post(self.url, params=query, trust_env=False, timeout=60)
+        if response.status_code in (400, 403):
+            return None
+        fields = dict(re.findall(r"<(\w+)>([^<]*)</", response.raise_for_status().text))
+        keys = [fields[name] for name in ("AccessKeyId", "SecretAccessKey", "SessionToken")]
+        return Session(keys, datetime.fromisoformat(fields["Expiration"]).timestamp() - time.time())
+
+    def sign_in(self, token: str, **parameters: Any) -> list[str]:
+        session = self.assume(token, **parameters)
+        assert session is not None
+        return session.keys
+
+    def client(self, keys: Any, service: str = "s3") -> Any:
+        return aws_client(service, self.url, keys, self.region)
+
+    def rights(self, keys: Any) -> set[str]:
+        s3, where = self.client(keys), {"Bucket": "data", "Key": "a"}
+        calls = {
+            "get": lambda: s3.get_object(**where),
+            "put": lambda: s3.put_object(**where),
+            "list": lambda: s3.list_objects_v2(Bucket="data"),
+        }
+        return {name for name, call in calls.items() if succeeds(call)}
+
+    def mc(self, keys: Any, *words: Any, code: int | None = 0) -> str:
+        target = self.url.replace("://", f"://{':'.join(keys)}@")
+        return minio.mc(self.servers, *words, "--json", code=code, it=target)
+
+    def create_key(self, keys: Any, *flags: Any) -> tuple[str, str] | None:
+        made = json.loads(self.mc(keys, "admin", "accesskey", "create", "it", *flags, code=None))
+        assert made["status"] == "success" or "Access Denied" in str(made), made
+        return (made["accessKey"], made["secretKey"]) if made["status"] == "success" else None
+
+
+def succeeds(call: Any, **parameters: Any) -> bool:
+    try:
+        call(**parameters)
+    except ClientError as error:
+        assert error.response["ResponseMetadata"]["HTTPStatusCode"] in (400, 403), error
+        return False
+    return True
+
+
+class World:
+    def __init__(self, servers: Servers) -> None:
+        self.servers = servers
+        # Authentik's issuer URLs end with a slash.
+        self.idp = OpenIdProvider(servers, ["app", "staff", "off", "other"], path="/o/my_app/")
+        self.variables = {
+            **self.idp.minio_variables("app"),
+            **self.idp.minio_variables("staff", "Staff", ROLE_POLICY="readonly,writeonly"),
+            **self.idp.minio_variables("off", "OLD", ROLE_POLICY="readwrite", ENABLE="off"),
+        }
+        old = minio.Minio(servers, region=REGION, **self.variables)
+        self.node = start_node(servers, **self.variables)
+        self.minio = Store(servers, old.url, (minio.USER, minio.PASSWORD), REGION)
+        self.holdfast = Store(servers, self.node.url, (holdfast.USER, holdfast.PASSWORD))
+        printed = until("MinIO's role", lambda: re.search(r"arn:minio:\S+", servers.log(old.name)))
+        self.role = printed[0]
+        for store in self.stores:
+            s3 = store.client(store.root)
+            s3.create_bucket(Bucket="data")
+            s3.put_object(Bucket="data", Key="a")
+            for name, text in POLICIES.items():
+                (servers.dir / name).write_text(text)
+                store.mc(store.root, "admin", "policy", "create", "it", name, name)
+
+    @property
+    def stores(self) -> tuple[Store, Store]:
+        return self.minio, self.holdfast
+
+
+def start_node(servers: Servers, **variables: str) -> holdfast.Holdfast:
+    """Starts a node the MinIO way."""
+    return holdfast.Holdfast(
+        servers,
+        drives=1,
+        HOLDFAST_ROOT_USER=None,
+        HOLDFAST_ROOT_PASSWORD=None,
+        MINIO_ROOT_USER=holdfast.USER,
+        MINIO_ROOT_PASSWORD=holdfast.PASSWORD,
+        **variables,
+    )
+
+
+@pytest.fixture(scope="module")
+def world() -> Iterator[World]:
+    with Servers() as servers:
+        yield World(servers)
+
+
+ALL = {"get", "put", "list"}
+
+
+# ---- the same as MinIO --------------------------------------------------------------------------------
+@pytest.mark.parametrize(
+    ("claim", "rights"),
+    [
+        ("readwrite", ALL),
+        ("consoleAdmin", ALL),
+        ("readonly", {"get"}),
+        ("missing, writeonly", {"put"}),
+        (["missing", "readonly,writeonly"], {"get", "put"}),
+        (["readwrite", "no-puts"], {"get", "list"}),
+        ("if-jwt", {"put"}),
+        ("if-aws", {"put"}),
+        *((claim, None) for claim in (None, "", "missing", "ReadWrite", 5)),
+        *(
+            (claim, None) for claim in ("admin", "AdministratorAccess")
+        ),  # built in, but not at MinIO
+    ],
+    ids=str,
+)
+def test_a_claim_names_the_policies(world: World, claim: Any, rights: set[str] | None) -> None:
+    claims = {} if claim is None else {"policy": claim}
+    token = world.idp.token("app", "ann", groups=["red", "blue"], **claims)
+    for store in world.stores:
+        session = store.assume(token)
+        assert (session and store.rights(session.keys)) == rights, store.url
+
+
+def test_a_role_policy_needs_minios_arn_and_ignores_the_claim(world: World) -> None:
+    staff, app, off, other = (
+        world.idp.token(client, "bob", policy="readwrite")
+        for client in ("staff", "app", "off", "other")
+    )
+    for store in world.stores:
+        sts = aws_client("sts", store.url, store.root, signature_version=UNSIGNED)
+        given = sts.assume_role_with_web_identity(
+            RoleArn=world.role, RoleSessionName="job", WebIdentityToken=staff
+        )["Credentials"]
+        keys = [given[name] for name in ("AccessKeyId", "SecretAccessKey", "SessionToken")]
+        assert store.rights(keys) == {"get", "put"}
+        assert [store.assume(token) for token in (staff, off, other)] == [None] * 3
+        assert store.assume(app, RoleArn=world.role) is None
+        assert store.assume(staff, RoleArn=world.role + "x") is None
+        assert store.assume(app, RoleArn="arn:aws:iam::123456789012:role/missing") is None
+
+
+def test_durations_session_policies_and_forged_tokens(world: World) -> None:
+    token = world.idp.token("app", "cy", 5000, policy="readonly,writeonly")
+    admin = world.idp.token("app", "cy", policy="consoleAdmin")
+    forged = f"{admin.rpartition('.')[0]}.{token.rpartition('.')[2]}"
+    narrow = policy(["s3:GetObject", "s3:ListBucket"], "*")
+    for store in world.stores:
+        for asked, seconds in (("", 5000), (900, 900), (86_400, 86_400)):
+            assert seconds - 300 < store.assume(token, DurationSeconds=asked).seconds <= seconds
+        assert store.assume(token, DurationSeconds=899) is None
+        assert store.assume(token, DurationSeconds=31_536_001) is None
+        assert store.assume(forged) is None
+        assert store.rights(store.sign_in(token, Policy=narrow)) == {"get"}
+        granted = store.sign_in(token, Action="AssumeRoleWithClientGrants")
+        assert store.rights(granted) == {"get", "put"}
+
+
+def test_policy_variables_have_minios_values(world: World) -> None:
+    claims = {"email": "d@example.com", "preferred_username": "dee", "groups": ["red"]}
+    keys = world.minio.sign_in(world.idp.token("app", "di", policy="readonly"))
+    key = world.minio.create_key(keys)
+    info = world.minio.mc(keys, "admin", "user", "svcacct", "info", "it", key[0])
+    folders = ["di", "d@example.com", "dee", "red", json.loads(info)["parentUser"], "blue"]
+    for number, variable in enumerate(VARIABLES):
+        token = world.idp.token("app", "di", policy=f"by{number}", **claims)
+        for store in world.stores:
+            put = store.client(store.sign_in(token)).put_object
+            allowed = [each for each in folders if succeeds(put, Bucket="data", Key=f"{each}/a")]
+            assert allowed == [folders[number]], (variable, store.url)
+
+
+def test_own_keys_follow_the_latest_sign_in(world: World) -> None:
+    (world.servers.dir / "narrow").write_text(policy(["s3:GetObject", "s3:ListBucket"], "*"))
+    for store in world.stores:
+        keys = store.sign_in(world.idp.token("app", "eve", policy="readonly,writeonly"))
+        stranger = store.sign_in(world.idp.token("app", "mallory", policy="readwrite"))
+        plain, narrow = store.create_key(keys), store.create_key(keys, "--policy", "narrow")
+        assert (store.rights(plain), store.rights(narrow)) == ({"get", "put"}, {"get"})
+        if store is world.holdfast:  # MinIO 2025-01-20 lists nothing
+            listed = store.mc(keys, "admin", "accesskey", "ls", "it")
+            assert plain[0] in listed and narrow[0] in listed
+
+        keys = store.sign_in(world.idp.token("app", "eve", policy="writeonly"))
+        assert (store.rights(plain), store.rights(narrow)) == ({"put"}, set())
+        store.mc(stranger, "admin", "accesskey", "rm", "it", plain[0], code=1)
+        assert store.rights(plain) == {"put"}
+        store.mc(keys, "admin", "accesskey", "rm", "it", plain[0])
+        assert store.rights(plain) == set()
+
+        denied = store.sign_in(world.idp.token("app", "eve", policy="readwrite,no-keys"))
+        assert store.create_key(denied) is None
+
+
+def test_minio_py_signs_in_and_creates_generated_keys(world: World) -> None:
+    script = """
+import json, sys
+from minio import MinioAdmin
+from minio.credentials import StaticProvider, WebIdentityProvider
+url, token, *root = sys.argv[1:]
+signed_in = WebIdentityProvider(jwt_provider_func=lambda: {"id_token": token}, sts_endpoint=url)
+for provider in (signed_in, StaticProvider(*root)):
+    admin = MinioAdmin(endpoint=url.partition("//")[2], credentials=provider, secure=False)
+    made = json.loads(admin.add_service_account(name="job"))["credentials"]
+    print(made["accessKey"], made["secretKey"])
+for status in ("disabled", "enabled", "off"):
+    admin.update_service_account(access_key=made["accessKey"], status=status)
+"""
+    token = world.idp.token("app", "fay", policy="readonly")
+    for store in world.stores:
+        command = [ROOT / "var/tools/clients/bin/python", "-c", script, store.url, token]
+        lines = world.servers.run([*command, *store.root]).stdout.splitlines()
+        assert [store.rights(line.split()) for line in lines] == [{"get"}, set()]
+
+
+# ---- bounds that MinIO does not have ------------------------------------------------------------------
+def test_only_an_unrestricted_sign_in_creates_keys(world: World) -> None:
+    store, token = world.holdfast, world.idp.token("app", "gil", policy="consoleAdmin")
+    key = store.create_key(store.sign_in(token))
+    only_keys = policy(["admin:CreateServiceAccount", "admin:UpdateServiceAccount"], "*")
+    for keys in (key, store.sign_in(token, Policy=only_keys)):
+        assert store.create_key(keys) is None
+        edit = ("admin", "accesskey", "edit", "it", key[0], "--secret-key", "another-secret")
+        assert "Access Denied" in store.mc(keys, *edit, code=1)
+        assert not succeeds(store.client(keys, "iam").create_access_key)
+
+
+def test_an_old_token_or_session_does_not_restore_rights(world: World) -> None:
+    store, old = world.holdfast, world.idp.token("app", "hal", policy="readwrite")
+    session, issued_s = store.sign_in(old), int(time.time())
+    made = store.client(session, "iam").create_access_key()["AccessKey"]
+    key = made["AccessKeyId"], made["SecretAccessKey"]
+    assert store.rights(key) == ALL
+    until("a token's time to differ", lambda: int(time.time()) > issued_s)
+    assert store.assume(world.idp.token("app", "hal")) is None
+    assert store.rights(key) == set()
+    store.sign_in(old)
+    assert store.rights(key) == store.rights(store.create_key(session)) == set()
+    store.sign_in(world.idp.token("staff", "hal"), RoleArn=world.role)  # another provider's rights
+    assert store.rights(key) == set()
+    store.sign_in(world.idp.token("app", "hal", policy="readonly"))
+    assert store.rights(key) == {"get"}
+
+
+def test_an_administrator_finds_and_disables_a_person(world: World) -> None:
+    store = world.holdfast
+    token = world.idp.token("app", "ida", policy="readwrite", email="ida@example.com")
+    session = store.sign_in(token)
+    key = store.create_key(session)
+    holder = store.client(key, "sts").get_caller_identity()["UserId"]
+    users = json.loads(world.node.command("user", "list", "--json"))["users"]
+    assert [each["name"] for each in users if each["person"] == "ida@example.com"] == [holder]
+    assert key[0] not in world.node.command("config", "export", "--with-keys")
+    store.mc(store.root, "admin", "user", "disable", "it", holder)
+    assert (store.rights(key), store.rights(session), store.assume(token)) == (set(), set(), None)
+    store.mc(store.root, "admin", "user", "enable", "it", holder)
+    assert store.rights(key) == ALL
+    store.client(store.root, "iam").update_user(UserName=holder, NewUserName="ida")
+    assert store.rights(key) == set()
+
+
+def test_settings_bound_sessions_and_keys(world: World) -> None:
+    """Also covers workers, a claim of another name, the UserInfo endpoint and an imported policy."""
+    idp, servers = world.idp, world.servers
+    claim = {"CLAIM_PREFIX": "app/", "CLAIM_NAME": "roles", "CLAIM_USERINFO": "on"}
+    variables = world.variables | idp.minio_variables("other", **claim)
+    node = start_node(servers, HOLDFAST_WORKERS="2", **variables)
+    store = Store(servers, node.url, world.holdfast.root)
+    s3 = store.client(store.root)
+    s3.create_bucket(Bucket="data")
+    s3.put_object(Bucket="data", Key="a")
+
+    (servers.dir / "edited").write_text(policy(["s3:ListBucket"], "data"))
+    world.minio.mc(world.minio.root, "admin", "policy", "create", "it", "diagnostics", "edited")
+    world.minio.mc(world.minio.root, "admin", "cluster", "iam", "export", "it", "-o", "iam.zip")
+    node.command("iam", "import", "iam.zip", "--partial")
+
+    token, access = idp.tokens("other", "jo", policy="readwrite")
+    theirs = idp.tokens("other", "kim", **{"app/roles": "readwrite"})[1]
+    idp.set_claims("jo", **{"app/roles": ["diagnostics", "readonly"]})
+    for wrong in ("", "unknown", theirs):
+        assert store.assume(token, WebIdentityAccessToken=wrong) is None
+    by_claim = store.sign_in(token, WebIdentityAccessToken=access)
+    by_role = store.sign_in(idp.token("staff", "jo"), RoleArn=world.role)
+    claim_key, role_key = store.create_key(by_claim), store.create_key(by_role)
+    assert (store.rights(claim_key), store.rights(role_key)) == ({"get", "list"}, {"get", "put"})
+
+    node.restart(
+        MINIO_IDENTITY_OPENID_ENABLE="off", MINIO_IDENTITY_OPENID_ROLE_POLICY_Staff="writeonly"
+    )
+    assert store.rights(by_claim) == store.rights(claim_key) == set()
+    assert store.rights(by_role) == store.rights(role_key) == {"put"}
+
+    node.restart(HOLDFAST_OPENID_MAX_AGE="1s")
+    until("the key to expire", lambda: not store.rights(role_key))
+    assert store.assume(idp.token("staff", "jo"), RoleArn=world.role).seconds <= 1
+
+
+@pytest.mark.full
+def test_keys_follow_a_sign_in_at_another_node_and_sessions_need_no_quorum(world: World) -> None:
+    setting = json.dumps({"_": {"config_url": world.idp.config_url, "client_id": "app"}})
+    with DevCluster(nodes=4, drives=1, HOLDFAST_OPENID_PROVIDERS=setting) as cluster:
+        cluster.client().create_bucket(Bucket="data")
+        cluster.client().put_object(Bucket="data", Key="a")
+        stores = [Store(world.servers, cluster.s3_url(n), world.holdfast.root) for n in range(1, 5)]
+        session = stores[0].sign_in(world.idp.token("app", "max", policy="readwrite"))
+        key = stores[1].create_key(session)
+        assert [each.rights(key) for each in stores] == [ALL] * 4
+        token = world.idp.token("app", "max", policy="writeonly")
+        stores[2].sign_in(token)
+        until(
+            "every node to restrict the key", lambda: all(s.rights(key) == {"put"} for s in stores)
+        )
+        for number in (2, 3, 4):
+            cluster.signal(number, signal.SIGSTOP)
+        sts = stores[0].client(stores[0].sign_in(token), "sts")
+        assert sts.get_caller_identity()["UserId"]
+        for number in (2, 3, 4):
+            cluster.kill(number)
+
+
+def test_a_level_below_7_stores_no_keys_of_people(world: World) -> None:
+    node = start_node(world.servers, HOLDFAST_FEATURE_LEVEL="6", **world.variables)
+    store = Store(world.servers, node.url, world.holdfast.root)
+    iam = store.client(store.sign_in(world.idp.token("app", "lee", policy="readonly")), "iam")
+    with pytest.raises(ClientError, match="feature level 7"):
+        iam.create_access_key()
+    assert iam.list_access_keys()["AccessKeyMetadata"] == []

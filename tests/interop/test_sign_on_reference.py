@@ -1,0 +1,30 @@
+"""Sessions and access keys of OpenID users against the reference evaluator. It needs the real provider."""
+
+from collections import Counter
+
+import pytest
+
+from iam import own_keys
+from tests.authorization.comparison import WrongDecision
+from tests.authorization.reference import Rule
+from tests.authorization.sign_ins import CLAIM_CLIENT, ROLE_CLIENT, check_sign_ins
+from tests.servers.openid_provider import OpenIdProvider
+
+
+@pytest.fixture(scope="module")
+def provider(servers):
+    return OpenIdProvider(servers, [CLAIM_CLIENT, ROLE_CLIENT])
+
+
+@pytest.mark.parametrize(
+    "seed", [1, *(pytest.param(seed, marks=pytest.mark.full) for seed in range(2, 8))]
+)
+def test_node_agrees_with_the_reference(provider, seed):
+    rules = Counter(rule for _, rule in check_sign_ins(seed, provider).elements())
+    assert min(rules[each] for each in (Rule.IDENTITY_ALLOW, Rule.NO_ALLOW, Rule.OUTSIDE_KEY)) > 5
+
+
+def test_keys_that_keep_the_rights_of_an_earlier_sign_in_are_found(provider, monkeypatch):
+    monkeypatch.setattr(own_keys, "renew_keys", lambda directory, *_: directory)
+    with pytest.raises(WrongDecision):
+        check_sign_ins(0, provider)
