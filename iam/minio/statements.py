@@ -186,7 +186,7 @@ class _PatternWithVariables:
             found = (
                 values.get(normalize_condition_key(name)) if is_minio_policy_variable(name) else ()
             )
-            known = len(found) == 1 and bool(found[0])
+            known = bool(found and found[0])  # of several values, MinIO takes the first
             segments += [(found[0] if known else f"${{{name}}}", known), (after, False)]
             substituted += len(segments[-2][0])
         values.charge(estimate_matching_steps(value, self._characters, substituted, self._has_one))

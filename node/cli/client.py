@@ -181,6 +181,7 @@ def send_signed_request(
     extra_headers: Mapping[str, str] | None = None,
 ) -> tuple[int, bytes]:
     """Sends a signed request and returns the status and body. Raises RequestFailed if there is no response."""
+    path = urlsplit(endpoint).path.rstrip("/") + path  # a proxy may publish the console below one
     headers = {"host": urlsplit(endpoint).netloc, **(extra_headers or {})}
     if data:
         headers.setdefault("content-type", content_type)

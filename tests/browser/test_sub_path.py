@@ -17,8 +17,8 @@ from botocore.credentials import Credentials
 from playwright.sync_api import Browser, Page, expect
 
 from tests.browser.conftest import TIMEOUT_MS, check_access
-from tests.cluster.dev_cluster import wait_for_console
-from tests.servers.holdfast import PASSWORD, USER, Holdfast
+from tests.cluster.dev_cluster import run_cli, wait_for_console
+from tests.servers.holdfast import PASSWORD, ROOT_SETTINGS, USER, Holdfast
 from tests.servers.openid_provider import OpenIdProvider
 from tests.servers.process import Servers, find_program, free_port, request
 
@@ -233,3 +233,6 @@ def test_the_admin_api_works_through_the_proxy_and_beside_it(site: Site, proxy: 
         schema = client.get(f"{url}/admin/v1/openapi.json").json()
     assert schema["servers"] == [{"url": urlsplit(url).path}]
     assert "online" in site.node.command("status")
+    settings = {**ROOT_SETTINGS, "HOLDFAST_TLS_CA": str(site.node.servers.tls.ca)}
+    done = run_cli(settings, "status", "--endpoint", site.node.url, "--console", url)
+    assert done.returncode == 0 and "online" in done.stdout, done.stderr

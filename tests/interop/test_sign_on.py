@@ -217,7 +217,7 @@ def test_durations_session_policies_and_forged_tokens(world: World) -> None:
 
 
 def test_policy_variables_have_minios_values(world: World) -> None:
-    claims = {"email": "d@example.com", "preferred_username": "dee", "groups": ["red"]}
+    claims = {"email": "d@example.com", "preferred_username": "dee", "groups": ["red", "blue"]}
     keys = world.minio.sign_in(world.idp.token("app", "di", policy="readonly"))
     key = world.minio.create_key(keys)
     info = world.minio.mc(keys, "admin", "user", "svcacct", "info", "it", key[0])

@@ -9,8 +9,8 @@ _ALTERNATIVES: tuple[tuple[tuple[str, ...], str], ...] = (
     (("ldap",), "LDAP is not supported; connect the directory through an OpenID Connect provider"),
     (
         ("idp", "revoke-tokens", "temporary-account"),
-        "register an OpenID Connect provider with `aws iam create-open-id-connect-provider`, "
-        "and give its users a role",
+        "set MINIO_IDENTITY_OPENID_* on every node, or register an OpenID Connect provider with "
+        "`aws iam create-open-id-connect-provider` and give its users a role",
     ),
     (
         ("config",),
