@@ -88,7 +88,8 @@ def main() -> None:
             results[name].append(copy(minio))
     for name, found in results.items():
         seconds, cpu_s = map(statistics.median, zip(*found, strict=True))
-        rates = f"{options.objects / seconds:,.0f} objects and {options.objects * options.size / seconds / 2**20:.1f} MiB"
+        rate = options.objects / seconds
+        rates = f"{rate:,.0f} objects and {rate * options.size / 2**20:.1f} MiB"
         print(f"{name:8} median: {seconds:.2f} s, {cpu_s:.2f} CPU s; {rates} a second")
 
 

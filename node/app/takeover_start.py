@@ -32,8 +32,7 @@ class TakeoverStart:
         """Tries for as long as it takes, as the node does for its drives."""
         if self._launch is None or self._launch.state.has_ended:
             return
-        from node.api.minio.root_keys import HOLDER  # loads the admin API's models
-        from node.migration.takeover import Takeover
+        from node.migration.takeover import Takeover  # loads the admin API's models
 
         core, drives, pause_s = self._core, engine.migration.sources.drives, _FIRST_RETRY_S
         ungated = replace(
@@ -42,7 +41,7 @@ class TakeoverStart:
         takeover = Takeover(engine.migration, ungated, core.settings.root_user)
         while self.not_ready_reason:
             try:
-                await takeover.run(self._launch.identities, HOLDER)
+                await takeover.run(self._launch.identities)
                 self.not_ready_reason = ""
             except (HoldfastError, IamError) as error:
                 self.not_ready_reason = f"{_IMPORTING}: {error}"

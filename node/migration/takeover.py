@@ -11,12 +11,12 @@ from collections.abc import Sequence
 import msgspec
 
 from iam.entities import ROOT
-from iam.imports import IamExport, plan_import
 from iam.model import Directory
 from node.api.http.asgi import Scope
 from node.api.s3.imported_settings import UnsupportedSetting
 from node.api.s3.types import S3Services
-from node.base.errors import ClientError, NoSuchBucket
+from node.base.config.minio_names import BESIDE_MINIO
+from node.base.errors import ClientError, NoSuchBucket, Unavailable
 from node.base.limits import MIGRATION_CONCURRENCY, MIGRATION_DEADLINE_S
 from node.base.model.buckets import MIGRATION, RESTORING
 from node.base.model.names import is_valid_bucket_name
@@ -24,7 +24,10 @@ from node.base.model.versions import VERSIONING
 from node.migration import job as jobs
 from node.migration.bucket_settings import format_loss, plan_settings
 from node.migration.job import MINIO_DRIVES, MigrationJob, SourceSize, TaskKind
+from node.migration.minio_drives.identity_import import add_identities
 from node.migration.minio_drives.installation import Installation
+from node.migration.minio_drives.stored_identities import StoredIdentities
+from node.migration.minio_drives.stored_settings import UnreadableSetting
 from node.migration.service import MigrationService
 from node.services.identity.callers import Caller
 
@@ -43,12 +46,12 @@ class Takeover:
     def _new_deadline(self) -> float:
         return self._services.clock.monotonic() + MIGRATION_DEADLINE_S
 
-    async def run(self, identities: IamExport | None, holder: str) -> None:
-        """`identities` is None if they were imported before. Root's keys go to the user `holder`."""
+    async def run(self, identities: StoredIdentities | None) -> None:
+        """`identities` is None if they were imported before."""
         state = await self._drives.load_state()
         notes = list(state.notes)
         if identities is not None:
-            notes += await self._import_identities(identities, holder)
+            notes += await self._import_identities(identities)
         known = state.buckets or ()
         names = await self._drives.run(Installation.list_buckets)
         permits = asyncio.Semaphore(2 * MIGRATION_CONCURRENCY)
@@ -72,16 +75,18 @@ class Takeover:
             notes=tuple(dict.fromkeys(notes)),
         )
 
-    async def _import_identities(self, export: IamExport, holder: str) -> Sequence[str]:
+    async def _import_identities(self, stored: StoredIdentities) -> Sequence[str]:
         identity, lost = self._services.identity, list[str]()
 
         def add(directory: Directory) -> Directory:
             now_s = self._services.clock.now()
-            plan = plan_import(
-                directory, export, root=holder, root_key=self._root.name, now_s=now_s
-            )
-            lost[:] = plan.conflicts or plan.lost
-            return directory if plan.conflicts else plan.directory
+            try:
+                directory, lost[:] = add_identities(
+                    directory, stored, identity.sign_on, self._root.name, now_s
+                )
+            except UnreadableSetting as error:  # MinIO has run since an interrupted import
+                raise Unavailable(f"{error}; rename {BESIDE_MINIO} in each folder") from None
+            return directory
 
         await identity.directory_writer.modify_account(
             ROOT.account, add, deadline=self._new_deadline()

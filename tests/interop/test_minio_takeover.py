@@ -14,8 +14,8 @@ from botocore.exceptions import ClientError
 
 from tests.interop import comparer, source_data
 from tests.interop.source_data import MIB
-from tests.servers.minio import mc
 from tests.servers.holdfast import PASSWORD, USER
+from tests.servers.minio import mc
 from tests.servers.process import Servers, aws_client, request, until
 from tests.servers.takeover import COMPRESSION, MinioFolders, Successor
 
@@ -237,7 +237,12 @@ def test_what_cannot_be_read_is_named_and_kept_and_comes_by_live_migration(serve
             listed = node.s3.list_objects_v2(Bucket="mixed")["Contents"]
             assert [each["Size"] for each in listed] == [len(data)] * 5
             named = " ".join(node.wait_until_idle()["mixed"]["reports"]["copy"]["named"])
-            for key, reason in ("tiered", "remote tier"), ("encrypted", "is encrypted"), ("damaged", "is damaged"):  # fmt: skip
+            reasons = {
+                "tiered": "remote tier",
+                "encrypted": "is encrypted",
+                "damaged": "is damaged",
+            }
+            for key, reason in reasons.items():
                 with pytest.raises(
                     ClientError, match=f"InvalidObjectState.*{reason}.*live migration"
                 ):
@@ -342,7 +347,8 @@ def test_an_original_is_deleted_only_if_its_copy_can_be_read(servers):
         before = list_shards()
         tags = {"TagSet": [{"Key": "copied", "Value": "now"}]}
         node.s3.put_object_tagging(Bucket="data", Key="corrupt", Tagging=tags)
-        assert len(copy := list_shards() - before) == 4
+        copy = list_shards() - before
+        assert len(copy) == 4
         for file in copy:
             file.write_bytes(bytes(file.stat().st_size))
         node.s3.put_object_tagging(Bucket="data", Key="half", Tagging=tags)

@@ -19,6 +19,7 @@ from tests.cluster.dev_cluster import ROOT, DevCluster
 from tests.servers import holdfast, minio
 from tests.servers.openid_provider import OpenIdProvider
 from tests.servers.process import Servers, aws_client, until
+from tests.servers.takeover import MinioFolders, Successor
 
 REGION = "eu-1"
 VARIABLES = ("jwt:sub", "jwt:email", "jwt:preferred_username", "jwt:groups", "aws:username")
@@ -386,3 +387,27 @@ def test_a_level_below_7_stores_no_keys_of_people(world: World) -> None:
     with pytest.raises(ClientError, match="feature level 7"):
         iam.create_access_key()
     assert iam.list_access_keys()["AccessKeyMetadata"] == []
+
+
+def test_a_takeover_keeps_the_keys_that_people_created_at_minio(world):
+    servers, idp = world.servers, world.idp
+    folders = MinioFolders(servers, servers.dir / "takeover", 1, **world.variables)
+    node, root = Successor(folders, **world.variables), (holdfast.USER, holdfast.PASSWORD)
+    old, new = Store(servers, folders.url, root), Store(servers, node.url, root)
+    role = world.role.replace(REGION, "")
+    with folders:
+        folders.mc("mb", "old/data")
+        folders.s3.put_object(Bucket="data", Key="a")
+        session = old.sign_in(idp.token("app", "moves", policy="readwrite"))
+        (servers.dir / "gets").write_text(policy(["s3:GetObject"], "*"))
+        keys = [old.create_key(session), old.create_key(session, "--policy", "gets")]
+        keys.append(old.create_key(old.sign_in(idp.token("staff", "works"), RoleArn=role)))
+        keys.append(old.create_key(old.sign_in(idp.token("app", "demoted", policy="readwrite"))))
+        old.sign_in(idp.token("app", "demoted", policy="writeonly"))
+        expected = [old.rights(key) for key in keys]
+    assert expected == [{"get", "put", "list"}, {"get"}, {"get", "put"}, {"put"}]
+    with node:
+        assert [new.rights(key) for key in keys] == expected
+        assert "not taken over" not in node.log()
+        new.sign_in(idp.token("app", "moves", policy="writeonly"))
+        assert [new.rights(key) for key in keys[:2]] == [{"put"}, set()]

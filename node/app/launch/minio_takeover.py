@@ -11,16 +11,14 @@ from pathlib import Path
 
 import msgspec
 
-from iam.imports import IamExport, plan_import
 from iam.model import Directory
-from node.api.minio.policy_names import PolicyNames
-from node.api.minio.root_keys import HOLDER
 from node.app.launch.folders import run_on_each_folder
 from node.base.config.minio_names import BESIDE_MINIO
 from node.base.config.settings import Settings
 from node.base.config.volumes import make_entry_absolute, parse_volume_entries
 from node.base.errors import ConfigError, HoldfastError, Unavailable
 from node.migration.minio_drives import stored_settings
+from node.migration.minio_drives.identity_import import add_identities
 from node.migration.minio_drives.installation import Installation, MinioDrive, read_drive
 from node.migration.minio_drives.state import (
     TakeoverState,
@@ -29,8 +27,9 @@ from node.migration.minio_drives.state import (
     to_drive_path,
     write_state,
 )
-from node.migration.minio_drives.stored_identities import read_identities
+from node.migration.minio_drives.stored_identities import StoredIdentities, read_identities
 from node.migration.minio_drives.stored_settings import UnreadableSetting
+from node.services.identity.sign_on import NO_PROVIDERS
 from node.storage_engine import layout
 
 _LIVE_MIGRATION = (
@@ -47,7 +46,7 @@ class TakeoverLaunch:
 
     folders: tuple[str, ...]
     state: TakeoverState
-    identities: IamExport | None = field(default=None, repr=False)
+    identities: StoredIdentities | None = field(default=None, repr=False)
     parity: int | None = None
 
     def record(self) -> None:
@@ -109,11 +108,8 @@ def _check_first_start(
         )
     installation.require_enough_drives()
     stamps = take_stamps(installation.drives.values())
-    names = PolicyNames(minio_compatible=True)
-    identities = read_identities(installation, settings.root_user, names)
-    plan = plan_import(Directory(), identities, root=HOLDER, root_key=settings.root_user, now_s=0)
-    if plan.conflicts:
-        raise UnreadableSetting("; ".join(plan.conflicts[:10]))
+    identities = read_identities(installation, settings.root_user)
+    add_identities(Directory(), identities, NO_PROVIDERS, settings.root_user, 0)  # finds collisions
     try:
         server = stored_settings.read_server_settings(installation)
         notes = [

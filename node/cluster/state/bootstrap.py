@@ -34,6 +34,7 @@ from datetime import UTC, datetime
 from msgspec.structs import replace as replace_fields
 
 from node.base.config.feature_levels import LAYOUT, SEGMENTS
+from node.base.config.minio_names import BESIDE_MINIO
 from node.base.config.settings import Settings
 from node.base.errors import ClientError, HoldfastError, Unavailable
 from node.base.limits import BOOTSTRAP_REPORT_S, BOOTSTRAP_TIMEOUT_S
@@ -272,10 +273,12 @@ class ClusterBootstrap:
             return None
         # A node that missed the second round marks its own drives formed when it sees a formed one.
         self._log.info("cluster bootstrap finished", cluster_id=plan.cluster_id, drives=len(every))
-        self._log.warning(
-            "new, empty store created; if you expected data, stop the node and mount its drives",
-            drives=_truncate_reasons(self._settings.local_drive_paths),
-        )
+        paths = self._settings.local_drive_paths
+        if not any(path.endswith(f"/{BESIDE_MINIO}") for path in paths):
+            self._log.warning(
+                "new, empty store created; if you expected data, stop the node and mount its drives",
+                drives=_truncate_reasons(paths),
+            )
         await self._probe_local_drives(plan)
         return plan.merge(plan.copy_for_drive(plan.node, plan.drive, BootstrapState.FORMED))
 

@@ -10,6 +10,7 @@ from functools import partial
 from urllib.parse import parse_qsl
 
 from node.base.errors import CodedError
+from node.base.limits import KIB
 from node.base.model.checksums import ALGORITHMS, COMPOSITE, FULL_OBJECT
 from node.base.model.versions import NULL
 from node.base.protocol import record as records
@@ -36,6 +37,7 @@ from node.runtime.network.http_client import HttpResponse
 from node.services.buckets.listing import common_prefix
 
 _PAGE_S = 2.0  # a page from slow drives is shorter
+_READ_WITHOUT_THREAD_BYTES = 16 * KIB
 # The bits of the number in front of a stored checksum.
 _CHECKSUM_BITS = {2: "SHA256", 4: "SHA1", 8: "CRC32", 16: "CRC32C", 256: "CRC64NVME"}
 _OF_PARTS, _OF_WHOLE = 64, 512
@@ -63,11 +65,16 @@ class DriveLister:
         self._walker = walker
         self._bucket = bucket
         self._versioned = versioned
+        # A range is listed to claim it, and at once again to copy it.
+        self._last: tuple[tuple[str, str, str, int], SourcePage] | None = None
 
     async def list_page(
         self, after: str = "", *, prefix: str = "", delimiter: str = "", limit: int = 1000
     ) -> SourcePage:
-        return await self._drives.run(partial(self._read_page, after, prefix, delimiter, limit))
+        request = after, prefix, delimiter, limit
+        if self._last is None or self._last[0] != request:
+            self._last = request, await self._drives.run(partial(self._read_page, *request))
+        return self._last[1]
 
     async def list_key_versions(self, key: str) -> Versions:
         return await self._drives.run(partial(self._read_key, key))
@@ -143,7 +150,9 @@ class DriveSource(Source):
         if original.problem:
             raise UnreadableOriginal(original.problem)
         head = b""
-        if 0 < version.size <= MIGRATION_RANGE_BYTES:
+        if version.size <= _READ_WITHOUT_THREAD_BYTES and original.is_in_memory:
+            head = _read_small_object(original, version.etag)
+        elif 0 < version.size <= MIGRATION_RANGE_BYTES:
             head = await self._drives.run(lambda _: _read_small_object(original, version.etag))
         return SourceReader(self, version, _build_record(version), 0, version.size, head)
 

@@ -15,7 +15,7 @@ from erasure.field import Matrix, invert, multiplication_table, multiply
 from node.migration.minio_drives import s2
 from node.migration.minio_drives.highwayhash import HASH_BYTES, hash_block
 from node.migration.minio_drives.versions import Original
-from node.migration.minio_drives.xl_meta import StoredPart
+from node.migration.minio_drives.xl_meta import DriveVersion, StoredPart
 
 METADATA_NAME = "xl.meta"
 
@@ -55,14 +55,8 @@ class _PartReader:
         self._k, self._n = metadata.data_shards, metadata.data_shards + metadata.parity_shards
         self._block_bytes = metadata.block_bytes
         self._last: tuple[int, bytes] = (-1, b"")  # a compressed stream is read in small pieces
-        self._files: list[tuple[int, str, int]] = []  # shard, path and offset; data shards first
-        for folder, held in original.holders.items():
-            if held.inline is not None:
-                self._files.append((held.shard, f"{folder}/{METADATA_NAME}", held.inline[0]))
-            else:
-                path = f"{folder}/{metadata.data_folder}/part.{part.number}"
-                self._files.append((held.shard, path, 0))
-        self._files.sort()
+        self._folder = metadata.data_folder
+        self._holders = sorted(original.holders.items(), key=lambda each: each[1].shard)
 
     def read(self, start: int, count: int) -> bytes:
         end, pieces = min(start + count, self._part.stored_size), []
@@ -96,21 +90,29 @@ class _PartReader:
     def _iter_intact_shards(self, number: int, size: int) -> Iterator[tuple[int, bytes]]:
         offset = number * (HASH_BYTES + -(-self._block_bytes // self._k))
         seen = set()
-        for shard, path, start in self._files:
-            if shard in seen or not 0 <= shard < self._n:
+        for folder, held in self._holders:  # data shards first
+            if held.shard in seen or not 0 <= held.shard < self._n:
                 continue
             try:
-                descriptor = os.open(path, os.O_RDONLY)
-                try:
-                    expected = os.pread(descriptor, HASH_BYTES, start + offset)
-                    data = os.pread(descriptor, size, start + offset + HASH_BYTES)
-                finally:
-                    os.close(descriptor)
+                expected, data = self._read_shard(folder, held, offset, size)
             except OSError:
                 continue
             if len(data) == size and hash_block(data) == expected:
-                seen.add(shard)
-                yield shard, data
+                seen.add(held.shard)
+                yield held.shard, data
+
+    def _read_shard(
+        self, folder: str, held: DriveVersion, offset: int, size: int
+    ) -> tuple[bytes, bytes]:
+        """Returns the stored hash and the data."""
+        if isinstance(held.inline, bytes):
+            return held.inline[:HASH_BYTES], held.inline[HASH_BYTES:]
+        name = METADATA_NAME if held.inline else f"{self._folder}/part.{self._part.number}"
+        descriptor, at = os.open(f"{folder}/{name}", os.O_RDONLY), (held.inline or 0) + offset
+        try:
+            return os.pread(descriptor, HASH_BYTES, at), os.pread(descriptor, size, at + HASH_BYTES)
+        finally:
+            os.close(descriptor)
 
 
 @lru_cache(maxsize=256)

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import base64
 import json
-from collections.abc import Iterator
+import re
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
 from typing import Any
 
 from iam.errors import IamError
 from iam.foreign_policies import strip_dialect_marker
-from iam.imports import IamExport
+from iam.imports import ForeignKey, IamExport
 from node.api.minio.policy_names import PolicyNames
 from node.api.minio.root_keys import HOLDER
 from node.base.config.minio_names import MINIO_SYSTEM
@@ -21,40 +24,77 @@ from node.migration.minio_drives.stored_settings import UnreadableSetting, read_
 from node.services.identity import minio_archive
 
 _IAM = "config/iam/"
+_OPENID_USER = re.compile(r"[\w-]{43}")  # a hash of the issuer and the subject
 
 
-def read_identities(installation: Installation, root_user: str, names: PolicyNames) -> IamExport:
-    """Returns the identities as if they were exported. Raises UnreadableSetting, because any file may hold a Deny."""
-    files: dict[str, dict[str, Any]] = {
-        name: {} for name in ("users", "groups", "svcaccts", "user_mappings", "group_mappings")
-    }
-    policies, attached = {}, set[str]()
+@dataclass(frozen=True, slots=True)
+class SignOnKey:
+    """A key that an OpenID user created. `policies` are those of the user's latest sign-in, if MinIO kept them."""
+
+    key: ForeignKey
+    claims: Mapping[str, Any]
+    policies: str | None
+
+
+@dataclass(frozen=True, slots=True)
+class StoredIdentities:
+    export: IamExport
+    sign_on_keys: Mapping[str, SignOnKey]
+
+
+def read_identities(installation: Installation, root_user: str) -> StoredIdentities:
+    """Raises UnreadableSetting unless every file can be read, because any of them may hold a Deny."""
     try:
+        files: dict[str, dict[str, Any]] = defaultdict(dict)
         for kind, name, stored in _iter_identity_files(installation):
-            if kind == "users":
-                files["users"][name] = stored["credentials"]
-            elif kind == "groups":
-                files["groups"][name] = stored
-            elif kind == "service-accounts":
-                files["svcaccts"][name] = _export_access_key(stored["credentials"], root_user)
-            elif kind == "policies":
-                policies[names.from_minio(name)] = stored.get("Policy", stored)
-            else:
-                listed = filter(None, map(str.strip, stored["policy"].split(",")))
-                if renamed := [names.from_minio(each) for each in listed]:
-                    attached.update(renamed)
-                    holder = "group" if kind == "policydb/groups" else "user"
-                    files[f"{holder}_mappings"][name] = {"policy": ",".join(renamed)}
-        built_in = {
-            name: json.loads(strip_dialect_marker(policy.document))
-            for name, policy in names.defaults.items()
-            if name in attached
+            files[kind][name] = stored
+        signed_in = {
+            name: files["policydb/sts-users"].pop(name)["policy"]
+            for name in list(filter(_OPENID_USER.fullmatch, files["policydb/sts-users"]))
         }
-        files["policies"] = built_in | policies
-        archive = pack_archive({f"{name}.json": json.dumps(each) for name, each in files.items()})
-        return minio_archive.read_archive(archive)[0]
+        export = _build_export(files, root_user)
+        sign_on_keys = {
+            name: SignOnKey(key, claims, signed_in.get(key.owner))
+            for name, key in export.keys.items()
+            if "iss" in (claims := _read_claims(files["service-accounts"][name]["credentials"]))
+        }
     except (AttributeError, LookupError, TypeError, ValueError, ClientError, IamError) as error:
         raise UnreadableSetting(f"{_IAM} has an unknown format ({error!r})") from None
+    keys = {name: key for name, key in export.keys.items() if name not in sign_on_keys}
+    return StoredIdentities(replace(export, keys=keys), sign_on_keys)
+
+
+def _build_export(files: Mapping[str, Mapping[str, Any]], root_user: str) -> IamExport:
+    """Policies get the names under which `mc admin policy` stores them here, so that scripts keep working."""
+    names, attached = PolicyNames(minio_compatible=True), set[str]()
+
+    def rename(mappings: Mapping[str, Any]) -> dict[str, Any]:
+        found = {}
+        for holder, stored in mappings.items():
+            listed = filter(None, map(str.strip, stored["policy"].split(",")))
+            if renamed := [names.from_minio(each) for each in listed]:
+                attached.update(renamed)
+                found[holder] = {"policy": ",".join(renamed)}
+        return found
+
+    archive = {
+        "users": {name: each["credentials"] for name, each in files["users"].items()},
+        "groups": files["groups"],
+        "svcaccts": {
+            name: _export_access_key(each["credentials"], root_user)
+            for name, each in files["service-accounts"].items()
+        },
+        "user_mappings": rename(files["policydb/users"]),
+        "group_mappings": rename(files["policydb/groups"]),
+        "stsuser_mappings": files["policydb/sts-users"],
+    }
+    archive["policies"] = {
+        name: json.loads(strip_dialect_marker(policy.document))
+        for name, policy in names.defaults.items()
+        if name in attached
+    } | {names.from_minio(n): each.get("Policy", each) for n, each in files["policies"].items()}
+    packed = pack_archive({f"{name}.json": json.dumps(each) for name, each in archive.items()})
+    return minio_archive.read_archive(packed)[0]
 
 
 def _iter_identity_files(installation: Installation) -> Iterator[tuple[str, str, Any]]:
@@ -77,11 +117,14 @@ def _iter_identity_files(installation: Installation) -> Iterator[tuple[str, str,
 
 def _export_access_key(credentials: dict[str, Any], root_user: str) -> dict[str, Any]:
     """The key's own policy is a claim of its token."""
-    claims = json.loads(base64.urlsafe_b64decode(credentials["sessionToken"].split(".")[1] + "=="))
-    policy = base64.b64decode(claims.get("sessionPolicy", "")).decode()
+    policy = base64.b64decode(_read_claims(credentials).get("sessionPolicy", "")).decode()
     parent = credentials["parentUser"]
     return {
         **credentials,
         "parent": HOLDER if parent == root_user else parent,
         "sessionPolicy": policy or None,
     }
+
+
+def _read_claims(credentials: dict[str, Any]) -> Any:
+    return json.loads(base64.urlsafe_b64decode(credentials["sessionToken"].split(".")[1] + "=="))

@@ -40,6 +40,10 @@ class Original:
     holders: Mapping[str, DriveVersion] = field(default_factory=dict)
     problem: str = ""
 
+    @property
+    def is_in_memory(self) -> bool:
+        return all(isinstance(held.inline, bytes) for held in self.holders.values())
+
 
 def resolve_versions(files: KeyFiles, set_size: int) -> list[Original]:
     """Returns the versions in one erasure set of `set_size` drives."""

@@ -16,12 +16,13 @@ from uuid import UUID
 import msgspec
 import xxhash
 
-from node.base.limits import MIB
+from node.base.limits import KIB, MIB
 from node.base.model.versions import NULL
 
 _SIGNATURE, _FORMAT = b"XL2 ", b"\1\0\3\0"
 _OLDER_FORMATS = (b"1   ", b"\1\0\1\0", b"\1\0\2\0")
 _MAX_VERSIONS_BYTES = 256 * MIB
+_SMALL_FILE_BYTES = 16 * KIB
 _OBJECT, _MARKER = 1, 2
 _REED_SOLOMON = _HIGHWAYHASH = 1
 _S2 = b"klauspost/compress/s2"
@@ -109,16 +110,22 @@ class VersionMetadata:
 
 @dataclass(frozen=True, slots=True)
 class DriveVersion:
-    """A version on one drive. `inline` is the offset and length of its shard, if that is in `xl.meta`."""
+    """A version on one drive. If its shard is in `xl.meta`, `inline` is the offset, or the shard of a small file."""
 
     metadata: VersionMetadata
     shard: int
-    inline: tuple[int, int] | None
+    inline: int | bytes | None
 
 
 def read_versions(path: str) -> list[DriveVersion]:
-    """Raises OSError, DamagedMetadata or OlderFormat. Inline shards are located, but not read."""
-    with open(path, "rb") as file:
+    """Raises OSError, DamagedMetadata or OlderFormat."""
+    descriptor = os.open(path, os.O_RDONLY)  # `open` makes twice the system calls
+    try:
+        start = os.read(descriptor, _SMALL_FILE_BYTES)
+    finally:
+        os.close(descriptor)
+    is_small = len(start) < _SMALL_FILE_BYTES
+    with BytesIO(start) if is_small else open(path, "rb") as file:
         head = file.read(len(_SIGNATURE + _FORMAT))
         if head != _SIGNATURE + _FORMAT:
             is_older = head.startswith(_SIGNATURE) and head.endswith(_OLDER_FORMATS)
@@ -126,7 +133,7 @@ def read_versions(path: str) -> list[DriveVersion]:
         listed = _read_string(file)
         if _read_number(file) != xxhash.xxh64_intdigest(listed) & 0xFFFFFFFF:
             raise DamagedMetadata()
-        inline = _locate_inline_shards(file)
+        inline = _locate_inline_shards(file, read=is_small)
     entries = BytesIO(listed)
     _header_format, _entry_format, count = (_read_number(entries) for _ in range(3))
     found = []
@@ -196,14 +203,13 @@ def _find_obstacle(entry: _Entry, system: dict[str, bytes]) -> str:
     return ""
 
 
-def _locate_inline_shards(file: IO[bytes]) -> dict[str, tuple[int, int]]:
+def _locate_inline_shards(file: IO[bytes], *, read: bool) -> dict[str, int | bytes]:
     """The checksum does not cover this map. Damage only loses shards, because each has hashes of its own."""
-    found = {}
+    found: dict[str, int | bytes] = {}
     with contextlib.suppress(DamagedMetadata):
         for _ in range(_read_number(file) if file.read(1) else 0):
             name, length = _read_string(file).decode("latin-1"), _read_number(file)
-            found[name] = (file.tell(), length)
-            file.seek(length, os.SEEK_CUR)
+            found[name] = file.read(length) if read else file.seek(length, os.SEEK_CUR) - length
     return found
 
 
