@@ -37,7 +37,7 @@ def separate_secret(
     Run it with the node's variables. The node may be running, and uses the secret from its next start. Safe to repeat.
     """
     from node.app.launch import separation  # imported late, so that other commands start quickly
-    from node.app.launch.minio_folders import locate_drives
+    from node.app.launch.minio_folders import place_drives_beside_minio
 
     if folders and env_file:
         raise ConfigError("give folders or --env-file, not both")
@@ -51,7 +51,7 @@ def separate_secret(
         )
     else:
         resolved = resolve_settings({}, get_os_environ(), folders=folders or ())
-        is_new = separation.separate_on_drives(locate_drives(resolved))
+        is_new = separation.separate_on_drives(place_drives_beside_minio(resolved))
         steps = (
             "Stored the cluster secret in holdfast.env on each drive. Then:",
             "1. Back that file up. Whoever has it and a drive can read the node's users and keys.",

@@ -97,3 +97,29 @@ def test_originals_give_way_to_their_copies(tmp_path, count, cuts):
         assert minio.list_entries() == {".holdfast", ".minio.sys", "lost+found"}
         assert read_all(node.s3) == expected
         assert not node.s3.list_multipart_uploads(Bucket="plain").get("Uploads")
+
+
+@pytest.mark.full
+def test_a_dead_drive_is_taken_over_empty_and_an_unmounted_one_is_left_alone(tmp_path):
+    with Servers() as servers:
+        minio = MinioFolders(servers, tmp_path, 4)
+        disks = [Disk(path, DISK_MIB) for path in minio.drives]
+        for disk in disks:
+            servers.callback(disk.unmount)
+        with minio:
+            for bucket in ("plain", "versions"):
+                minio.s3.create_bucket(Bucket=bucket)
+                minio.s3.put_object(Bucket=bucket, Key="key", Body=os.urandom(3 * MIB))
+            expected = read_all(minio.s3)
+        disks[0].replace()
+        with Successor(minio) as node:
+            node.wait_until_idle()
+            node.finish()
+        disks[1].unmount()
+        disks[2].replace()
+        with node:
+            until("the rebuild", lambda: any(minio.drives[2].glob(".holdfast/shards/*/*")))
+            assert not [path for path in minio.drives[1].rglob("*") if path.is_file()]
+            disks[1].mount()
+            until("health", lambda: "4 of 4 drives" in node.command("status", code=None))
+            assert read_all(node.s3) == expected

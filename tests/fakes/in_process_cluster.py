@@ -24,6 +24,7 @@ from erasure.key_ranges import KeyPoints, Ranges, measure_shares, transfer_share
 from node.app.engine import NodeEngine
 from node.app.maintenance import Maintenance
 from node.app.siblings import Siblings
+from node.base.config.drive_reserve import DEFAULT_RESERVE
 from node.base.config.feature_levels import NEWEST
 from node.base.config.options import RemoteTargetConfig, Secret
 from node.base.errors import HoldfastError, TargetDown, TargetFailed
@@ -443,6 +444,8 @@ class FakeNode:
             replication_targets=world.replication_targets,
             replication_targets_file=None,
             storage_classes=world.storage_classes,
+            local_drive_paths=(),
+            drive_reserve=DEFAULT_RESERVE,
             vault=None,
             vault_token_file=None,
         )
@@ -450,7 +453,7 @@ class FakeNode:
             post_json=lambda url, data, _authorization: world.post(name, url, data),
             send=world.request,
         )
-        self.machine: Any = SimpleNamespace(http=http, utilization=lambda: 1.0)
+        self.machine: Any = SimpleNamespace(http=http, files=None, utilization=lambda: 1.0)
         self.number, self.epochs = 0, EpochCache()
         self.bootstrap: Any = SimpleNamespace(
             finish_rebalance=world.finish_rebalance, is_format_stored=True, cluster=world

@@ -13,10 +13,10 @@ from node.base.errors import ConfigError
 from node.storage_engine import layout
 
 
-def locate_drives(resolved: ResolvedSettings) -> ResolvedSettings:
+def place_drives_beside_minio(resolved: ResolvedSettings) -> ResolvedSettings:
     """Returns the settings with the hidden folders as drives, if the named ones are or were MinIO's. Changes nothing.
 
-    While one folder has MinIO's data, that includes empty ones, because MinIO may need them again.
+    That includes an empty folder, whose disk may be mounted later or be needed by MinIO again.
     """
     volumes = resolved.values["volumes"]
     try:
@@ -32,7 +32,6 @@ def locate_drives(resolved: ResolvedSettings) -> ResolvedSettings:
     entries = tuple(
         folder
         if layout.FORMAT_NAME in names.get(folder, ())
-        or (MINIO_SYSTEM not in markers and names.get(folder) == set())
         else os.path.join(folder, BESIDE_MINIO)
         for folder in folders
     )

@@ -22,7 +22,7 @@ from node.app.launch.folders import (
 )
 from node.app.launch.join_record import has_traces_of_join, require_seed_format
 from node.app.launch.memory import fit_to_available_memory
-from node.app.launch.minio_folders import locate_drives
+from node.app.launch.minio_folders import place_drives_beside_minio
 from node.app.launch.stored_secrets import StoredSecrets
 from node.base.config.minio_names import BESIDE_MINIO
 from node.base.config.settings import Settings, build_settings, parse_setting_values
@@ -63,7 +63,7 @@ def prepare_launch(resolved: ResolvedSettings) -> Launch:
     Only drives that are named on the command line or the MinIO way are created. A missing folder of
     HOLDFAST_VOLUMES is a drive that is not mounted yet, and the node waits for it.
     """
-    resolved = locate_drives(resolved)
+    resolved = place_drives_beside_minio(resolved)
     creates_folders = _creates_folders(resolved)
     parsed = parse_setting_values(resolved, [])
     volumes = parsed["volumes"] or ()

@@ -88,6 +88,8 @@ def write_state(folders: Sequence[str], state: TakeoverState) -> TakeoverState:
     state = msgspec.structs.replace(state, revision=state.revision + 1)
     written, problem = 0, "no drive is usable"
     for folder in folders:
+        if not (has_minio_data(folder) or os.path.exists(f"{to_drive_path(folder)}/format.json")):
+            continue  # its disk may not be mounted
         try:
             _replace_file(to_drive_path(folder), msgspec.json.encode(state))
             written += 1

@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import re
 
+from node.base.config.minio_names import BESIDE_MINIO
 from node.runtime.system.file_systems import find_mount
 from node.storage_engine.layout import is_rebuild_interrupted
 
@@ -18,7 +19,9 @@ _NAMED_VOLUME = re.compile(r".*/volumes/[^/]+/_data")
 
 def may_auto_format_drive(path: str) -> bool:
     """Returns whether an empty drive may be adopted automatically. May block on a hung mount."""
-    return _is_dedicated_mount(path) or is_rebuild_interrupted(path)
+    return _is_dedicated_mount(path.removesuffix(f"/{BESIDE_MINIO}")) or is_rebuild_interrupted(
+        path
+    )
 
 
 def _is_dedicated_mount(path: str) -> bool:
