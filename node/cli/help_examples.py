@@ -157,6 +157,8 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
         "holdfast migrate repair photos --prefix 2024/",
     ),
     "migrate back": ("holdfast migrate back photos",),
+    "migrate reclaim": ("holdfast migrate reclaim --all", "holdfast migrate reclaim photos --yes"),
+    "migrate live": ("holdfast migrate live old",),
     "migrate finish": ("holdfast migrate finish photos", "holdfast migrate finish --all"),
     "encryption list": ("holdfast encryption list",),
     "encryption create": ("holdfast encryption create invoices",),

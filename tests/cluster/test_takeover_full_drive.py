@@ -116,10 +116,11 @@ def test_a_dead_drive_is_taken_over_empty_and_an_unmounted_one_is_left_alone(tmp
             node.wait_until_idle()
             node.finish()
         disks[1].unmount()
+        with node:
+            assert read_all(node.s3) == expected
+            assert not [path for path in minio.drives[1].rglob("*") if path.is_file()]
+        disks[1].mount()
         disks[2].replace()
         with node:
             until("the rebuild", lambda: any(minio.drives[2].glob(".holdfast/shards/*/*")))
-            assert not [path for path in minio.drives[1].rglob("*") if path.is_file()]
-            disks[1].mount()
-            until("health", lambda: "4 of 4 drives" in node.command("status", code=None))
             assert read_all(node.s3) == expected

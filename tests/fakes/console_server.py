@@ -340,6 +340,9 @@ class FakeMigrations:
             bucket=bucket, source=f"minio/{bucket}", begun_s=0.0, state="working", task="copy"
         )
 
+    async def continue_live(self, target: str, *, deadline: float) -> tuple[Any, ...]:
+        return await self.list_migrations(deadline=deadline)
+
     async def list_source_buckets(self, target: str) -> tuple[str, ...]:
         return ("docs", "photos")
 

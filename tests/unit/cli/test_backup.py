@@ -19,7 +19,7 @@ from tests.authorization.server import ROOT, Credentials, run_server
 from tests.cluster.dev_cluster import run_cli
 from tests.unit.services.backup.samples import BACKUP, GOLDEN, PASSPHRASE
 
-FILE = GOLDEN / "format-1.backup"
+FILE = GOLDEN / "format-2.backup"
 BOB = Credentials("main-bob", "secret-of-main-bob")
 
 
