@@ -235,7 +235,7 @@ class _ImportPlanner:
             for name in names
         }
         for name, document in export.policies.items():
-            # The claim of an OpenID user can name a policy that nobody has attached.
+            # The claim of an OpenID user can name a policy that is not attached.
             if name in used or name not in _MINIO_BUILT_IN or _is_restricted(document):
                 self._import_policy(name, document)
                 yield

@@ -92,7 +92,7 @@ def rewrite_bucket_policy(source: bytes, bucket: str) -> RewrittenPolicy | None:
 
 
 def _split_principals(principal: Any) -> tuple[dict[str, Any], list[str]]:
-    """Separates entries such as user names. They match nobody at MinIO, where bucket policies are for anonymous use."""
+    """Separates entries such as user names. They match no caller at MinIO, whose bucket policies are anonymous."""
     if not isinstance(principal, dict) or "AWS" not in principal:
         return {}, []
     entries = principal["AWS"] if isinstance(principal["AWS"], list) else [principal["AWS"]]

@@ -69,7 +69,7 @@ async def put_policy(request: Request) -> Reply:
 
     await request.store.configure_bucket(bucket, change, deadline=request.deadline)
     ignored = rewritten.ignored_principals if rewritten else ()
-    unmatched = (f"the principal {name!r} is not an ARN and matches nobody" for name in ignored)
+    unmatched = (f"the principal {name!r} is not an ARN and has no effect" for name in ignored)
     if warnings := [*policy_warnings(document), *unmatched]:
         _log.warning("bucket policy has warnings", bucket=bucket, doubts=warnings)
     return Reply(status=204)
