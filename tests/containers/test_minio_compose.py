@@ -127,17 +127,14 @@ def test_shell_command_secret_files_and_a_bind_mount_of_root(tags, target, tmp_p
             node.exec("holdfast", "healthcheck")  # finds the port of --address
         project.compose("kill")
 
-    before = sorted((tmp_path / "data").rglob("*"))
     with load("shell.yml", tags, "compat", tmp_path) as project:
         node = start(project)
+        node.wait_until_passes("mc", "ready", "local")
+        url = f"http://shop-admin:shop-password@{node.address(9100)}"
+        assert mc(url, tmp_path, "cat", "s3/uploads/a.txt") == text
         if target == "minio":
-            assert node.wait_for_exit() == 2
-            assert "holdfast migrate" in node.log()
-            assert sorted((tmp_path / "data").rglob("*")) == before
-        else:
-            node.wait_until_passes("mc", "ready", "local")
-            url = f"http://shop-admin:shop-password@{node.address(9100)}"
-            assert mc(url, tmp_path, "cat", "s3/uploads/a.txt") == text
+            until("the takeover", lambda: "taking over MinIO's drives" in node.log())
+            assert "libhighwayhash" not in node.log()
 
 
 @pytest.mark.parametrize("target", ["minio", "default"])
