@@ -112,6 +112,7 @@ class NodeEngine:
                 self._list_hung_drives,
                 core.machine.files,
                 core.clock,
+                has_random_etags=core.settings.minio_has_random_etags,
             ),
             lambda name, deadline: self.identity.directory_writer.create_master_key(
                 name, deadline=deadline

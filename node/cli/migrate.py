@@ -305,12 +305,19 @@ def finish_migration(
 
     A takeover first deletes MinIO's files, each after reading its copy back. With --force it leaves them in place.
     """
+    refusals = []
     for name in _select_buckets(api, bucket, every):
-        row = api.request("POST", _migration_url_path(name, "/finish"), {"force": force})
+        try:
+            row = api.request("POST", _migration_url_path(name, "/finish"), {"force": force})
+        except RequestFailed as error:  # the other buckets may be ready
+            refusals.append(str(error))
+            continue
         what = (
             "MinIO's files are" if row.get("takeover") and not force else "the migration's state is"
         )
         print_line(f"{name}: finishing; {what} removed in the background")
+    if refusals:
+        raise RequestFailed("\n".join(refusals))
 
 
 COMMANDS: dict[str, Command] = {

@@ -139,7 +139,7 @@ def serve_like_minio(
     quiet: Annotated[bool, typer.Option("--quiet", help="Log only warnings and errors.")] = False,
     json: Annotated[bool, typer.Option("--json", help="Log JSON, even on a terminal.")] = False,
     anonymous: Annotated[bool, typer.Option("--anonymous", hidden=True)] = False,
-    # This flag chose whether an ETag is the MD5 of the object, which it is here in either case.
+    # This flag chose whether an ETag is the MD5 of the object, which matters only for a takeover.
     compat: Annotated[bool, typer.Option("--compat/--no-compat", hidden=True)] = True,
     config_dir: Annotated[str | None, typer.Option("--config-dir", "-C", hidden=True)] = None,
 ) -> None:
@@ -153,6 +153,7 @@ def serve_like_minio(
         certs_dir=certs_dir,
     )
     flags = {"log_level": "warning" if quiet else None, "log_format": "json" if json else None}
+    flags["minio_etags"] = None if compat else "random"
     resolved = resolve_settings(flags, get_os_environ(), minio=arguments)
     if anonymous:
         warning = "--anonymous has no effect: logs hide secrets, but not bucket and object names"

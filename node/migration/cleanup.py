@@ -60,9 +60,13 @@ class MigrationCleanup:
             if VERSIONING not in info.settings:
                 await self._remove_delete_markers(job.bucket)
         await self._job_store.clear_all_client_deletions(job.bucket, deadline=self._new_deadline())
-        if job.is_takeover:
+        if self._began_as_takeover(job):
             await self._leave_minio_drives(job)
         await self._job_store.delete(job.bucket, deadline=self._new_deadline())
+
+    def _began_as_takeover(self, job: MigrationJob) -> bool:
+        state = self._drives.state
+        return job.is_takeover or (state is not None and state.continues_live(job))
 
     async def _leave_minio_drives(self, job: MigrationJob) -> None:
         try:
@@ -73,7 +77,7 @@ class MigrationCleanup:
         except (HoldfastError, OSError) as error:  # a forced finish must not need the drives
             self._log.warning("files of MinIO were left in place", reason=str(error))
         async for other in self._job_store.iter_jobs(self._new_deadline):
-            if other.is_takeover and other.bucket != job.bucket:
+            if self._began_as_takeover(other) and other.bucket != job.bucket:
                 return
         await self._drives.update_state(has_ended=True)
 

@@ -6,7 +6,6 @@ Attributes that cannot be kept are listed in the result and in the copy's annota
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -32,7 +31,7 @@ from node.migration.importer import (
 )
 from node.migration.source import Source, SourceChanged, SourceReader
 from node.migration.source_metadata import encryption_for_copy, headers_for_copy
-from node.migration.source_parts import part_count_from_etag
+from node.migration.source_parts import compute_etag, part_count_from_etag
 from node.migration.source_versions import SourceVersion
 from node.runtime.interfaces import Clock
 from node.services.objects.store import ObjectStore
@@ -209,10 +208,12 @@ class VersionCopier:
         try:
             record = await self._ensure_master_key_and_store(importer, bucket, reader, plan)
         except DigestMismatch as error:
+            if error.found.etag != plan.expected.etag:
+                reader.source.check_other_etag_allowed(reader.version)
             # The data cannot be verified in any other way, so two reads must match.
             plan = plan.with_actual_digests(error.found)
             record = await self._ensure_master_key_and_store(
-                importer, bucket, reader.read_again(), plan
+                importer, bucket, reader.new_whole_version_reader(), plan
             )
         return CopyResult(record.size, record.etag == reader.record.etag, plan.lost)
 
@@ -326,9 +327,9 @@ def _is_etag_safe_for_headers(etag: str) -> bool:
 
 
 def _multipart_digests(parts: list[Part], new: NewObjectMetadata) -> _Digests:
-    md5 = hashlib.md5(b"".join(bytes.fromhex(part.etag) for part in parts), usedforsecurity=False)
+    etag = compute_etag([bytes.fromhex(part.etag) for part in parts], is_multipart=True)
     checksums = combine_part_checksums(new.checksum_algorithm, new.checksum_type, parts, {})
-    return _Digests(f"{md5.hexdigest()}-{len(parts)}", checksums.get(new.checksum_algorithm, ""))
+    return _Digests(etag, checksums.get(new.checksum_algorithm, ""))
 
 
 def _matches_plan(record: Record, plan: _CopyPlan) -> bool:

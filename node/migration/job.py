@@ -226,9 +226,9 @@ def start_next_task_if_due(job: MigrationJob, now_s: float) -> MigrationJob:
 def _needs_copy_before_verify(job: MigrationJob) -> bool:
     """A comparison would report as missing what the last round left for the next, so that one runs before it."""
     is_comparison = bool(job.wanted) and job.wanted[0] in COMPARISONS
-    return (
-        is_comparison and job.task is TaskKind.COPY and bool(job.tally.failed) and not job.retried
-    )
+    has_failed = job.task is TaskKind.COPY and bool(job.tally.failed)
+    # A takeover has no further rounds that would copy what has become readable.
+    return is_comparison and not job.retried and (has_failed or (job.is_takeover and not job.whole))
 
 
 def claim_range(job: MigrationJob, node: str, until: str | None) -> tuple[MigrationJob, KeyRange]:

@@ -95,9 +95,10 @@ class SourceBucket(Source):
             return ()
         return await discover_parts(partial(self._send_request, version), version.size, count)
 
-    async def read_range(
-        self, version: SourceVersion, start: int, end: int, *, is_suspect: bool = False
-    ) -> bytes:
+    def check_other_etag_allowed(self, version: SourceVersion) -> None:
+        """Always allows it: the server has verified the data, and some make their ETags up."""
+
+    async def read_range(self, version: SourceVersion, start: int, end: int) -> bytes:
         headers = {"range": f"bytes={start}-{end - 1}"}
         async with self._step():
             response = await self._request_object("GET", version, headers)

@@ -63,10 +63,11 @@ class Source(ABC):
         """Returns the version with its description. Raises SourceChanged."""
 
     @abstractmethod
-    async def read_range(
-        self, version: SourceVersion, start: int, end: int, *, is_suspect: bool = False
-    ) -> bytes:
-        """`is_suspect` asks for every further check that the source can make."""
+    async def read_range(self, version: SourceVersion, start: int, end: int) -> bytes: ...
+
+    @abstractmethod
+    def check_other_etag_allowed(self, version: SourceVersion) -> None:
+        """Raises CodedError if data that does not match the version's ETag must be wrong."""
 
     @abstractmethod
     async def fetch_metadata(self, version: SourceVersion) -> Record:
@@ -114,10 +115,9 @@ class SourceReader:
         self.start = start
         self.end = end
         self.min_memory_bytes = min(end - start, MIGRATION_RANGE_BYTES)
-        self._source = source
+        self.source = source
         self.version = version
         self._head = head
-        self._is_suspect = False
         self.read_copy: ReadCopy | None = None  # continues a download whose original is deleted
 
     @property
@@ -125,15 +125,12 @@ class SourceReader:
         return self.version.key
 
     def slice(self, start: int, end: int) -> SourceReader:
-        reader = SourceReader(self._source, self.version, self.record, start, end, self._head)
-        reader._is_suspect, reader.read_copy = self._is_suspect, self.read_copy
+        reader = SourceReader(self.source, self.version, self.record, start, end, self._head)
+        reader.read_copy = self.read_copy
         return reader
 
-    def read_again(self) -> SourceReader:
-        """Returns a new reader of the whole version, after its data did not have the expected digests."""
-        reader = SourceReader(self._source, self.version, self.record, 0, self.record.size)
-        reader._is_suspect = True
-        return reader
+    def new_whole_version_reader(self) -> SourceReader:
+        return SourceReader(self.source, self.version, self.record, 0, self.record.size)
 
     async def chunks(self, credit: MemoryCredit | None = None) -> AsyncIterator[bytes | memoryview]:
         at = self.start
@@ -145,9 +142,7 @@ class SourceReader:
         while at < self.end:
             upto = min(at + MIGRATION_RANGE_BYTES, self.end)
             try:
-                data = await self._source.read_range(
-                    self.version, at, upto, is_suspect=self._is_suspect
-                )
+                data = await self.source.read_range(self.version, at, upto)
             except ClientError:
                 if self.read_copy is None or (copied := await self.read_copy(at, upto)) is None:
                     raise

@@ -7,6 +7,7 @@ SeaweedFS responds to a HEAD for a part with the size of the whole object.
 from __future__ import annotations
 
 import asyncio
+import hashlib
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 from node.base.errors import TargetFailed
@@ -26,6 +27,14 @@ def part_count_from_etag(etag: str) -> int:
     """Returns the number of parts that an ETag states, or 0 for an object that was not uploaded in parts."""
     _, dash, count = etag.rpartition("-")
     return int(count) if dash and count.isascii() and count.isdigit() and len(count) <= 5 else 0
+
+
+def compute_etag(md5s: Sequence[bytes], *, is_multipart: bool) -> str:
+    """Returns the ETag of an object whose parts have these digests."""
+    joined = b"".join(md5s)
+    if not is_multipart:
+        return joined.hex()
+    return f"{hashlib.md5(joined, usedforsecurity=False).hexdigest()}-{len(md5s)}"
 
 
 async def discover_parts(send: SendRequest, size: int, count: int) -> tuple[Part, ...]:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from functools import partial
 
 import msgspec
 
@@ -26,12 +27,14 @@ from node.migration.bucket_settings import format_loss, plan_settings
 from node.migration.job import MINIO_DRIVES, MigrationJob, SourceSize, TaskKind
 from node.migration.minio_drives.identity_import import add_identities
 from node.migration.minio_drives.installation import Installation
+from node.migration.minio_drives.state import TakeoverState
 from node.migration.minio_drives.stored_identities import StoredIdentities
 from node.migration.minio_drives.stored_settings import UnreadableSetting
 from node.migration.service import MigrationService
 from node.services.identity.callers import Caller
 
 _NOT_BUCKETS = ("lost+found",)
+_INVALID_NAME = ": no bucket can have this name here. If it is one, migrate it live with --into"
 _LOCAL: Scope = {"type": "http", "scheme": "http", "path": "/", "query_string": b"", "headers": []}
 _with = msgspec.structs.replace
 
@@ -71,6 +74,7 @@ class Takeover:
                 task.cancel()  # if another one failed
         await self._drives.update_state(
             needs_import=False,
+            live_target="",
             buckets=tuple(sorted({*names, *known})),
             notes=tuple(dict.fromkeys(notes)),
         )
@@ -96,13 +100,16 @@ class Takeover:
     async def _start_bucket(self, name: str, *, is_known: bool) -> Sequence[str]:
         """Returns what is not taken over."""
         if not is_valid_bucket_name(name):
-            return [] if name in _NOT_BUCKETS else [f"the folder {name!r}, which is no bucket name"]
+            return [] if name in _NOT_BUCKETS else [f"the folder {name!r}{_INVALID_NAME}"]
+        state = await self._drives.load_state()
         store, job_store = self._services.store, self._migration.job_store
         try:
             await store.head_bucket(name, deadline=self._new_deadline())
         except NoSuchBucket:
             return [] if is_known else await self._create_bucket(name)
-        job = await job_store.update(name, _compare_again, deadline=self._new_deadline())
+        job = await job_store.update(
+            name, partial(_compare_again, state), deadline=self._new_deadline()
+        )
         if job is None or not job.is_takeover or job.ends:
             return [] if is_known else [f"the bucket {name}, because one of this name exists"]
         return [] if is_known else [f"{name}: {line}" for line in job.settings or ()]
@@ -146,10 +153,11 @@ class Takeover:
         return [f"{name}: {line}" for line in job.settings or ()]
 
 
-def _compare_again(job: MigrationJob) -> MigrationJob | None:
+def _compare_again(state: TakeoverState, job: MigrationJob) -> MigrationJob | None:
     """MinIO may have written, deleted and tagged objects. After a reclaim, its deletions cannot be told from ours."""
-    if not job.is_takeover or job.ends:
+    if not (job.is_takeover or state.continues_live(job)) or job.ends:
         return None
+    job = _with(job, target=MINIO_DRIVES)
     if job.deletes_originals:
         job = jobs.replace_tasks(job, TaskKind.RECLAIM, TaskKind.VERIFY)
     else:

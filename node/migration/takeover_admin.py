@@ -63,9 +63,9 @@ async def continue_live(
     def make_live(job: MigrationJob) -> MigrationJob:
         return _with(jobs.replace_tasks(job, TaskKind.COPY), target=target, whole=False, reports={})
 
+    await sources.drives.update_state(live_target=target)
     for job in takeovers:
         await job_store.update(job.bucket, make_live, deadline=deadline)
-    await sources.drives.update_state(has_ended=True)
 
 
 async def _fetch_deployment_id(sources: SourceFactory, target: str) -> str:

@@ -21,7 +21,7 @@ from node.migration.key_diff import KeyDiff, VersionCopyState
 from node.migration.key_result import KeyTaskResult
 from node.migration.key_scanner import list_local_versions
 from node.migration.source import Source
-from node.migration.source_parts import part_count_from_etag
+from node.migration.source_parts import compute_etag, part_count_from_etag
 from node.migration.source_versions import SourceVersion
 from node.runtime.interfaces import Clock
 from node.services.objects.store import ObjectStore
@@ -162,10 +162,7 @@ class CopyVerifier:
                 deadline=self._new_deadline(),
             )
             digests.append(await _hash_stream(reader, "md5"))
-        if not is_multipart:
-            return digests[0].hex() == record.etag
-        combined = hashlib.md5(b"".join(digests), usedforsecurity=False).hexdigest()
-        return f"{combined}-{len(digests)}" == record.etag
+        return compute_etag(digests, is_multipart=is_multipart) == record.etag
 
 
 def is_migrated_copy(version: SourceVersion, state: VersionCopyState) -> bool:

@@ -445,6 +445,7 @@ class FakeNode:
             replication_targets_file=None,
             storage_classes=world.storage_classes,
             local_drive_paths=(),
+            minio_has_random_etags=False,
             drive_reserve=DEFAULT_RESERVE,
             vault=None,
             vault_token_file=None,

@@ -23,11 +23,13 @@ UNREADABLE = "unreadable"
 
 
 def write_at_random(s3: Any, rng: random.Random) -> None:
-    for _ in range(50):
+    for _ in range(70):
         at = {"Bucket": rng.choice(BUCKETS), "Key": rng.choice("abcde") + rng.choice(("", ".log"))}
         listed = s3.list_object_versions(Bucket=at["Bucket"], Prefix=at["Key"]).get("Versions", [])
         ids = [each["VersionId"] for each in listed if each["Key"] == at["Key"]]
-        action = rng.choice(("put", "put", "put", "delete", "delete version", "tag"))
+        action = rng.choice(
+            ("put", "put", "put", "delete", "delete version", "tag", "copy", "copy")
+        )
         if action == "put":
             size = rng.choice((0, 1, 33, 5000, 5000, 700_001, MIB + 7))
             s3.put_object(**at, Body=(rng.randbytes(size // 2 + 1) * 2)[:size])
@@ -35,6 +37,9 @@ def write_at_random(s3: Any, rng: random.Random) -> None:
             s3.delete_object(**at)
         elif ids and action == "delete version":
             s3.delete_object(**at, VersionId=rng.choice(ids))
+        elif ids and action == "copy":  # onto itself, which leaves the shards where they are
+            source = at | {"VersionId": rng.choice(ids)}
+            s3.copy_object(**at, CopySource=source, MetadataDirective="REPLACE")
         elif ids:
             tags = {"TagSet": [{"Key": "n", "Value": str(rng.random())}]}
             s3.put_object_tagging(**at, VersionId=rng.choice(ids), Tagging=tags)
@@ -146,26 +151,6 @@ def test_damage_beyond_the_parity_gives_neither_wrong_nor_missing_objects(writte
             assert found[bucket, key, "null"] == UNREADABLE
         unreadable += UNREADABLE in found.values()
     assert unreadable
-
-
-def test_an_intact_shard_in_the_wrong_place_is_found_by_the_parity(written, tmp_path):
-    root, count, parity, _ = written
-    if count - parity < 2:
-        pytest.skip("all shards are equal")
-    installation = open_drives(list(shutil.copytree(root / "current", tmp_path / "copy").iterdir()))
-    original = next(
-        each
-        for key in "abcde"
-        for each in installation.read_key("versions", key)
-        if each.metadata.size > MIB
-    )
-    first, second, *_ = (
-        Path(folder, original.metadata.data_folder, "part.1") for folder in original.holders
-    )
-    read_data(original, 0, MIB + 7, check_parity=True)
-    shutil.copy(first, second)
-    with pytest.raises(UnreadableData, match="contradict"):
-        read_data(original, 0, MIB + 7, check_parity=True)
 
 
 class PowerOff(Exception):

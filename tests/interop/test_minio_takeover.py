@@ -73,6 +73,11 @@ def fill(s3: Any) -> None:
     for size in (9000, 2 * MIB, 11 * MIB):  # inline, without an index, and with one
         s3.put_object(**at, Key=f"{size}.log", Body=make_text(size))
     source_data.put_parts(s3, "plain", "parts.log", two)
+    source_data.put_many_versions(s3, "locked", "many", 130)
+    for number, size in enumerate((9, 9, 9, 600_000, 600_000, 600_000, 600_000)):
+        name = {"Bucket": "plain", "Key": f"self-copied/{number}"}
+        s3.put_object(**name, Body=os.urandom(size))
+        s3.copy_object(**name, CopySource=name, MetadataDirective="REPLACE", ContentType="a/b")
     # This copy shares its files with its source.
     shared = {"Bucket": "locked", "Key": "shared"}
     first = s3.put_object(**shared, Body=os.urandom(17 * MIB))["VersionId"]
@@ -83,7 +88,10 @@ def fill(s3: Any) -> None:
 def observe(s3: Any) -> dict[str, Any]:
     found = {"buckets": [each["Name"] for each in s3.list_buckets()["Buckets"]]}
     for bucket, versioned in BUCKETS.items():
-        found[bucket] = comparer.snapshot(s3, bucket, versioned), comparer.read_settings(s3, bucket)
+        found[bucket] = (
+            comparer.snapshot(s3, bucket, versioned, lambda _, n: n < 9),
+            comparer.read_settings(s3, bucket),
+        )
     for prefix, delimiter in (("", "/"), ("a", "/"), ("a/", "/"), ("a/b", ""), ("s", "/")):
         pages = s3.get_paginator("list_objects_v2").paginate(
             Bucket="plain", Prefix=prefix, Delimiter=delimiter, PaginationConfig={"PageSize": 2}
@@ -266,6 +274,13 @@ def test_what_cannot_be_read_is_named_and_kept_and_comes_by_live_migration(serve
                 node.command("migrate", "back", "mixed", "--accept-loss", "lifecycle")
                 assert read(minio.s3, "mixed", "overwritten") == b"newer"
                 assert error_of(minio.s3.head_object, Bucket="mixed", Key="plain") == "404"
+                minio.s3.put_object(Bucket="mixed", Key="overwritten", Body=b"newest")
+    assert "continue the live migration" in node.start_refused()
+    node.env["HOLDFAST_MINIO_CHANGES"] = "merge"
+    with node:
+        node.wait_until_idle()
+        assert read(node.s3, "mixed", "overwritten") == b"newest"
+        assert read(node.s3, "mixed", "encrypted") == data
 
 
 def test_a_minio_that_has_run_since_is_detected_and_its_changes_can_be_merged(servers):
@@ -359,3 +374,33 @@ def test_an_original_is_deleted_only_if_its_copy_can_be_read(servers):
             "corrupt"
         ] * 4
         assert read(node.s3, "data", "half") == data[: 3 * MIB]
+
+
+def test_doubtful_data_is_neither_served_nor_deleted(servers):
+    minio, data = MinioFolders(servers, servers.dir, 4, "--no-compat"), os.urandom(5 * MIB)
+    minio.argument = f"{servers.dir}/d{{1...2}} {servers.dir}/d{{3...4}}"
+    with minio:
+        minio.mc("mb", "old/etags", "old/lost", "old/xn--name")
+        for size in (9, len(data)):
+            minio.s3.put_object(Bucket="etags", Key=str(size), Body=data[:size])
+        source_data.set_versioning(minio.s3, "lost")
+        minio.s3.put_object(Bucket="lost", Key="deleted", Body=b"")
+        minio.s3.delete_object(Bucket="lost", Key="deleted")
+    for drive in minio.drives:
+        shutil.rmtree(drive / ".minio.sys/buckets/lost", ignore_errors=True)
+    node, both = Successor(minio), minio.argument
+    for minio.argument in both.split():
+        assert "Name all of these pools" in node.start_refused()
+    minio.argument = both
+    with node:
+        assert node.wait_until_idle()["etags"]["reports"]["copy"]["failed"] == 2
+        assert error_of(node.s3.get_object, Bucket="etags", Key="9") == "InvalidObjectState"
+        assert error_of(node.s3.get_object, Bucket="lost", Key="deleted") == "NoSuchKey"
+        assert "'xn--name'" in node.command("status", code=None)
+    minio.argument += " --no-compat"
+    with node:
+        assert read(node.s3, "etags", "9") == data[:9]
+        node.command("migrate", "verify", "etags", "--accept-loss", "attributes")
+        assert "lost has not passed" in node.command("migrate", "finish", "--all", code=1)
+        until("the finish", lambda: list(node.migrations()) == ["lost"])
+        assert read(node.s3, "etags", str(len(data))) == data

@@ -45,7 +45,7 @@ class MinioFolders:
         command = [find_program("minio"), "server", *self.flags, "--address", address]
         # MINIO_CI_CD lets several drives share the root file system.
         env = VARIABLES | {"MINIO_CI_CD": "1"} | self.env
-        self.process = self.servers.start(name, [*command, self.argument], **env)
+        self.process = self.servers.start(name, [*command, *self.argument.split()], **env)
         health = f"{self.url}/minio/health/cluster"
         self.servers.wait(name, self.process, lambda: request("GET", health).status == 200)
         return self
@@ -89,7 +89,7 @@ class Successor(Holdfast):
         self.stop()
 
     def launch(self) -> None:
-        words = ("--address", f"127.0.0.1:{self.port}", self.minio.argument)
+        words = ("--address", f"127.0.0.1:{self.port}", *self.minio.argument.split())
         self.process = self.servers.start_node(self.name, *words, verb="server", **self.env)
 
     def start_refused(self) -> str:

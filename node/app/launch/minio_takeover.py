@@ -5,15 +5,18 @@ from __future__ import annotations
 import contextlib
 import os
 import re
+import socket
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import msgspec
 
 from iam.model import Directory
-from node.app.launch.folders import run_on_each_folder
+from node.app.launch.folders import INSPECTION_TIMEOUT_S, run_on_each_folder
 from node.base.config.minio_names import BESIDE_MINIO
+from node.base.config.options import RemoteTargetConfig
 from node.base.config.settings import Settings
 from node.base.config.volumes import make_entry_absolute, parse_volume_entries
 from node.base.errors import ConfigError, HoldfastError, Unavailable
@@ -72,6 +75,9 @@ def check_takeover(folders: Sequence[str], settings: Settings, *, is_new: bool) 
         return TakeoverLaunch(
             responsive, state or TakeoverState(needs_import=False, has_ended=True)
         )
+    live = settings.replication_targets.get(state.live_target) if state else None
+    if state and not (is_new or state.needs_import) and _is_listening(live):
+        return TakeoverLaunch(responsive, state)
     if pid := _find_running_minio(responsive):
         raise ConfigError(f"MinIO is running on {folders[0]} (process {pid}): stop it first")
     if is_new and state is not None and state.deletes_originals:
@@ -107,6 +113,9 @@ def _check_first_start(
             "a distributed MinIO needs a live migration"
         )
     installation.require_enough_drives()
+    pools = stored_settings.list_pools(installation)
+    if len(pools) > len({drive.format.xl.sets for drive in installation.drives.values()}):
+        raise UnreadableSetting(f"its MinIO ran on {' '.join(pools)}. Name all of these pools")
     stamps = take_stamps(installation.drives.values())
     identities = read_identities(installation, settings.root_user)
     add_identities(Directory(), identities, NO_PROVIDERS, settings.root_user, 0)  # finds collisions
@@ -118,7 +127,7 @@ def _check_first_start(
     except UnreadableSetting as error:
         server, notes = {}, [f"the server settings, because {error}"]
     stored = re.fullmatch(r"EC:(\d+)", server.get("storage_class", {}).get("standard", ""))
-    parity = int(stored[1]) if stored else _LARGEST_DEFAULT_PARITY
+    parity = max(int(stored[1]), 1) if stored else _LARGEST_DEFAULT_PARITY
     state = TakeoverState(
         revision=earlier.revision if earlier else 0,
         deployment_id=deployments.pop(),
@@ -137,12 +146,18 @@ def _check_restart(
 ) -> TakeoverLaunch:
     """Without its state, a node cannot know what MinIO did, nor whether originals were deleted."""
     changed = state.find_changed_drive(drives) if state else folders[0]
+    if state and state.live_target:
+        changed = folders[0]
     if changed and not settings.merges_minio_changes:
         afresh = (
             f". To start again from MinIO's data alone, rename {BESIDE_MINIO} in each folder"
             if state and not state.deletes_originals
             else ""
         )
+        if state and state.live_target:
+            afresh += (
+                f". To continue the live migration, start MinIO as the target {state.live_target}"
+            )
         raise ConfigError(
             f"MinIO has run on {changed} since Holdfast took it over, or the folder was copied, so Holdfast's "
             f"copies may be outdated. To keep the writes of both, start once with HOLDFAST_MINIO_CHANGES=merge{afresh}"
@@ -153,6 +168,19 @@ def _check_restart(
     stamps = state.stamps | take_stamps(own)
     state = _with(state, stamps=stamps, needs_import=state.needs_import or bool(changed))
     return TakeoverLaunch(folders, state)
+
+
+def _is_listening(target: RemoteTargetConfig | None) -> bool:
+    """Once MinIO has stopped, its last changes reach this node only through a merge."""
+    if target is None:
+        return False
+    url = urlsplit(target.endpoint)
+    address = url.hostname, url.port or (443 if url.scheme == "https" else 80)
+    try:
+        socket.create_connection(address, INSPECTION_TIMEOUT_S).close()
+    except OSError:
+        return False
+    return True
 
 
 def _find_running_minio(folders: Sequence[str]) -> int:

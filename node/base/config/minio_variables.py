@@ -213,7 +213,10 @@ def _take_console_url(unread: dict[str, str], result: Translation) -> None:
 
 def _take_parity(unread: dict[str, str], result: Translation) -> None:
     name = "MINIO_STORAGE_CLASS_STANDARD"
-    if name in unread:
+    if unread.get(name) == "EC:0":
+        del unread[name]
+        result.warnings.append(f"{name}=EC:0 has no effect: several drives always have parity")
+    elif name in unread:
         result.values["parity"] = (unread.pop(name).removeprefix("EC:"), f"environment {name}")
 
 

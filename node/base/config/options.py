@@ -488,6 +488,8 @@ OPTIONS: tuple[Option, ...] = (
     Option(name="replication_targets", parse=_parse_remote_targets, secret=True, from_file=True,
            help="remote S3 targets for replication, cold storage and migration, such as "
            "backup=https://ACCESSKEY:SECRET@host:port"),
+    Option(name="minio_etags", parse=_make_choice_parser("md5", "random"), default="md5",
+           help="random, or --no-compat: a takeover accepts data that does not match its ETag"),
     Option(name="minio_changes", parse=_make_choice_parser("refuse", "merge"), default="refuse",
            help="merge: start although MinIO has run on its folders during a takeover, and copy its changes"),
     Option(name="storage_classes", parse=_parse_storage_classes, default="",

@@ -126,6 +126,7 @@ class Settings:
     memory_limit_bytes: int = 512 * MIB
     workers: int = 1  # processes that serve clients, including the main process
     merges_minio_changes: bool = False
+    minio_has_random_etags: bool = False
     drive_reserve: DriveReserve = DEFAULT_RESERVE
     direct_io: bool = True
     feature_level: int = feature_levels.NEWEST
@@ -287,6 +288,7 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
         endpoint=parsed["endpoint"],
         memory_limit_bytes=parsed["memory_limit"],
         workers=parsed["workers"],
+        minio_has_random_etags=parsed["minio_etags"] == "random",
         merges_minio_changes=parsed["minio_changes"] == "merge",
         drive_reserve=parsed["drive_reserve"] or DEFAULT_RESERVE,
         direct_io=parsed["direct_io"] != "off",

@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import hashlib
 from collections.abc import Collection, Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from urllib.parse import parse_qsl
 
@@ -21,7 +21,7 @@ from node.migration.minio_drives.installation import Installation
 from node.migration.minio_drives.key_walk import LAST_CHARACTER, KeyWalker
 from node.migration.minio_drives.object_data import UnreadableData, read_data
 from node.migration.minio_drives.s2 import read_varint
-from node.migration.minio_drives.versions import TOO_FEW_DRIVES, Original
+from node.migration.minio_drives.versions import TOO_FEW_DRIVES, Original, has_history
 from node.migration.source import (
     MIGRATION_RANGE_BYTES,
     Source,
@@ -31,7 +31,7 @@ from node.migration.source import (
     Versions,
 )
 from node.migration.source_metadata import record_from_headers
-from node.migration.source_parts import part_count_from_etag
+from node.migration.source_parts import compute_etag, part_count_from_etag
 from node.migration.source_versions import SourceVersion, assign_sort_keys
 from node.runtime.network.http_client import HttpResponse
 from node.services.buckets.listing import common_prefix
@@ -104,6 +104,9 @@ class DriveLister:
 
     def _read_key(self, key: str, installation: Installation) -> Versions:
         originals = installation.read_key(self._bucket, key)
+        if not self._versioned and has_history(originals):  # a copy would lose its delete markers
+            newest = replace(originals[0].metadata, version_id=NULL)
+            originals = (Original(newest, problem="has versions in a bucket without versioning"),)
         return assign_sort_keys(
             self._describe(key, original, is_latest=not number)
             for number, original in enumerate(originals)
@@ -151,17 +154,34 @@ class DriveSource(Source):
             raise UnreadableOriginal(original.problem)
         head = b""
         if version.size <= _READ_WITHOUT_THREAD_BYTES and original.is_in_memory:
-            head = _read_small_object(original, version.etag)
-        elif 0 < version.size <= MIGRATION_RANGE_BYTES:
-            head = await self._drives.run(lambda _: _read_small_object(original, version.etag))
+            head = self._read_whole(version)
+        elif version.size <= MIGRATION_RANGE_BYTES:
+            head = await self._drives.run(lambda _: self._read_whole(version))
         return SourceReader(self, version, _build_record(version), 0, version.size, head)
 
-    async def read_range(
-        self, version: SourceVersion, start: int, end: int, *, is_suspect: bool = False
-    ) -> bytes:
-        original = _get_original(version)
+    async def read_range(self, version: SourceVersion, start: int, end: int) -> bytes:
         async with self._step():
-            return await self._drives.run(lambda _: _read(original, start, end, is_suspect))
+            return await self._drives.run(lambda _: _read(_get_original(version), start, end))
+
+    def _read_whole(self, version: SourceVersion) -> bytes:
+        original = _get_original(version)
+        data, digests = _read(original, 0, version.size), []
+        rest = memoryview(data)
+        for part in original.metadata.parts:
+            digests.append(hashlib.md5(rest[: part.size], usedforsecurity=False).digest())
+            rest = rest[part.size :]
+        if compute_etag(digests, is_multipart="-" in version.etag) != version.etag:
+            self.check_other_etag_allowed(version)
+        return data
+
+    def check_other_etag_allowed(self, version: SourceVersion) -> None:
+        """The hashes of the blocks do not show that they are in the right order, and the parity does not always."""
+        parts = _get_original(version).metadata.parts
+        is_computable = (part_count_from_etag(version.etag) or 1) == len(parts)
+        if is_computable and not self._drives.has_random_etags:
+            raise UnreadableOriginal(
+                "does not match its ETag (unless MinIO ran with --no-compat, which Holdfast then needs too)"
+            )
 
     async def fetch_metadata(self, version: SourceVersion) -> Record:
         """A version on too few drives is described, because an interrupted deletion leaves such versions."""
@@ -237,22 +257,11 @@ def _list_data_folders(versions: Iterable[SourceVersion]) -> set[str]:
     return {_get_original(one).metadata.data_folder for one in versions}
 
 
-def _read(original: Original, start: int, end: int, check_parity: bool) -> bytes:
+def _read(original: Original, start: int, end: int) -> bytes:
     try:
-        return read_data(original, start, end, check_parity=check_parity)
+        return read_data(original, start, end)
     except UnreadableData as error:
         raise UnreadableOriginal(str(error)) from None
-
-
-def _read_small_object(original: Original, etag: str) -> bytes:
-    """Another MD5 alone proves nothing: `minio server --no-compat` makes ETags up."""
-    data = _read(original, 0, original.metadata.size, False)
-    if (
-        original.metadata.parity_shards
-        and hashlib.md5(data, usedforsecurity=False).hexdigest() != etag
-    ):
-        return _read(original, 0, original.metadata.size, True)
-    return data
 
 
 def _build_record(version: SourceVersion) -> Record:

@@ -31,7 +31,10 @@ class MinioDrives:
         list_hung_drives: Callable[[], Collection[str]],
         files: CpuExecutor,
         clock: Clock,
+        *,
+        has_random_etags: bool,
     ) -> None:
+        self.has_random_etags = has_random_etags
         self.folders = tuple(
             os.path.dirname(path) for path in drive_paths if os.path.basename(path) == BESIDE_MINIO
         )

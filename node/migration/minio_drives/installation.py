@@ -9,6 +9,7 @@ import errno
 import os
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import cached_property
 
 import msgspec
 
@@ -20,6 +21,7 @@ from node.migration.minio_drives.object_data import METADATA_NAME
 from node.migration.minio_drives.versions import (
     Original,
     Unparsed,
+    may_exist,
     resolve_versions,
     sort_newest_first,
 )
@@ -49,13 +51,19 @@ class MinioFormat(msgspec.Struct, frozen=True):
         return self.format in _ERASURE_FORMATS and any(self.xl.this in s for s in self.xl.sets)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class MinioDrive:
     """A drive that MinIO had not finished healing may lack any key."""
 
     folder: str
     format: MinioFormat
     is_healing: bool
+
+    @cached_property
+    def position(self) -> int:
+        """The drive's place in its erasure set, whatever the order of the folders."""
+        own = self.format.xl.this
+        return next(ids.index(own) for ids in self.format.xl.sets if own in ids)
 
 
 def read_drive(folder: str) -> MinioDrive | None:
@@ -87,13 +95,14 @@ class Installation:
         self.drive_count = sum(size for size, _ in self.sets)
 
     def list_buckets(self) -> list[str]:
-        """Returns the top folders, except those that most drives lack. Not each has a valid name."""
+        """Returns the top folders, except the remains of deleted buckets. Not each has a valid name."""
         found: set[str] = set()
         for size, drives in self.sets:
             listed = {drive: set(self._list_folders(drive.folder)) for drive in drives}
             for name in set[str]().union(*listed.values()):
                 lacking = sum(name not in listed[each] and not each.is_healing for each in drives)
-                if 2 * lacking <= size and not name.startswith("."):
+                having = sum(name in each for each in listed.values())
+                if may_exist(having, lacking, size) and not name.startswith("."):
                     found.add(name)
         return sorted(found)
 
@@ -117,7 +126,7 @@ class Installation:
             files = {}
             for drive in drives:
                 folder = f"{drive.folder}/{bucket}/{path}"
-                if (versions := read_key_folder(folder)) or not drive.is_healing:
+                if (versions := read_key_folder(folder, drive.position)) or not drive.is_healing:
                     files[folder] = versions
             found += resolve_versions(files, size)
         return sort_newest_first(found)
@@ -138,9 +147,9 @@ class Installation:
             raise TargetFailed(f"{folder} cannot be read: {error.strerror}") from None
 
 
-def read_key_folder(folder: str) -> Sequence[xl_meta.DriveVersion] | Unparsed:
+def read_key_folder(folder: str, position: int = 0) -> Sequence[xl_meta.DriveVersion] | Unparsed:
     try:
-        return xl_meta.read_versions(f"{folder}/{METADATA_NAME}")
+        return xl_meta.read_versions(f"{folder}/{METADATA_NAME}", position)
     except xl_meta.OlderFormat:
         return Unparsed.OLDER
     except xl_meta.DamagedMetadata:

@@ -24,8 +24,8 @@ class UnreadableData(Exception):
     """The message continues a sentence about the object."""
 
 
-def read_data(original: Original, start: int, end: int, *, check_parity: bool = False) -> bytes:
-    """Raises UnreadableData. `check_parity` also finds an intact shard in the wrong place, by reading all of them."""
+def read_data(original: Original, start: int, end: int) -> bytes:
+    """Raises UnreadableData."""
     if original.problem:
         raise UnreadableData(original.problem)
     pieces, part_start = [], 0
@@ -34,7 +34,7 @@ def read_data(original: Original, start: int, end: int, *, check_parity: bool = 
         part_start += part.size
         if low >= high:
             continue
-        read = _PartReader(original, part, check_parity).read
+        read = _PartReader(original, part).read
         if not original.metadata.is_compressed:
             pieces.append(read(low, high - low))
             continue
@@ -49,9 +49,9 @@ def read_data(original: Original, start: int, end: int, *, check_parity: bool = 
 
 
 class _PartReader:
-    def __init__(self, original: Original, part: StoredPart, check_parity: bool) -> None:
+    def __init__(self, original: Original, part: StoredPart) -> None:
         metadata = original.metadata
-        self._part, self._check_parity = part, check_parity
+        self._part = part
         self._k, self._n = metadata.data_shards, metadata.data_shards + metadata.parity_shards
         self._block_bytes = metadata.block_bytes
         self._last: tuple[int, bytes] = (-1, b"")  # a compressed stream is read in small pieces
@@ -71,8 +71,7 @@ class _PartReader:
     def _read_block(self, number: int) -> bytes:
         k, n = self._k, self._n
         size = min(self._block_bytes, self._part.stored_size - number * self._block_bytes)
-        intact = self._iter_intact_shards(number, -(-size // k))
-        shards = dict(islice(intact, k))
+        shards = dict(islice(self._iter_intact_shards(number, -(-size // k)), k))
         if len(shards) < k:
             raise UnreadableData(
                 f"is damaged: block {number} of part {self._part.number} has {len(shards)} intact "
@@ -83,8 +82,6 @@ class _PartReader:
         def compute(shard: int) -> bytes:
             return shards.get(shard) or multiply(_solve(k, n, chosen, shard), rows)[0]
 
-        if self._check_parity and any(compute(shard) != data for shard, data in intact):
-            raise UnreadableData("is damaged: its shards contradict each other")
         return b"".join(map(compute, range(k)))[:size]
 
     def _iter_intact_shards(self, number: int, size: int) -> Iterator[tuple[int, bytes]]:

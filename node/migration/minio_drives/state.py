@@ -15,6 +15,7 @@ import msgspec
 
 from node.base.config.minio_names import BESIDE_MINIO, MINIO_SYSTEM, TAKEOVER_NAME
 from node.base.errors import TargetFailed
+from node.migration.job import MigrationJob
 from node.migration.minio_drives.installation import MinioDrive
 
 _WATCHED = (f"{MINIO_SYSTEM}/tmp", f"{MINIO_SYSTEM}/tmp/.trash")
@@ -24,7 +25,7 @@ class TakeoverState(msgspec.Struct, frozen=True, kw_only=True):
     """`stamps` are by the id of MinIO's drive. `buckets` were imported with the identities, and are None until then.
 
     `needs_import` holds at first, and again after MinIO has run. `has_ended` means that no migration reads the drives.
-    `notes` name what was not taken over.
+    `live_target` is the running MinIO from which the migrations continue. `notes` name what was not taken over.
     """
 
     revision: int = 0
@@ -34,7 +35,12 @@ class TakeoverState(msgspec.Struct, frozen=True, kw_only=True):
     needs_import: bool = True
     deletes_originals: bool = False
     has_ended: bool = False
+    live_target: str = ""
     notes: tuple[str, ...] = ()
+
+    def continues_live(self, job: MigrationJob) -> bool:
+        is_taken_over = job.bucket == job.source and job.bucket in (self.buckets or ())
+        return is_taken_over and job.target == self.live_target and not job.recheck
 
     def find_changed_drive(self, drives: Iterable[MinioDrive]) -> str:
         """Returns the folder of a drive that MinIO has used since the stamps were taken, or ""."""

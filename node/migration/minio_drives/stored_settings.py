@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from itertools import islice
 from typing import Any
 
 import msgspec
@@ -12,10 +13,13 @@ import msgspec
 from node.base.config.minio_names import MINIO_SYSTEM
 from node.base.limits import ARCHIVE_UNPACKED_BYTES
 from node.migration.minio_drives.installation import Installation
+from node.migration.minio_drives.key_walk import KeyWalker
 from node.migration.minio_drives.object_data import UnreadableData, read_data
+from node.migration.minio_drives.versions import has_history
 
 QUOTA = "quota"
-_BUCKET_HEADER = b"\1\0\1\0"
+_SAMPLED_KEYS = 100
+_HEADER = b"\1\0\1\0"
 _BUCKET_FIELDS = {  # by the subresource in S3
     "versioning": "VersioningConfigXML",
     "object-lock": "ObjectLockConfigXML",
@@ -53,9 +57,11 @@ class StoredBucket:
 def read_bucket(installation: Installation, bucket: str) -> StoredBucket:
     try:
         data = _read_system_object(installation, f"buckets/{bucket}/.metadata.bin")
-        if data is None:  # made with mkdir
+        if data is None:  # made with mkdir, or lost
+            if _seems_versioned(installation, bucket):
+                raise UnreadableSetting("it has versions, but no stored settings")
             return StoredBucket()
-        fields = msgspec.msgpack.decode(data.removeprefix(_BUCKET_HEADER), type=dict[str, Any])
+        fields = msgspec.msgpack.decode(data.removeprefix(_HEADER), type=dict[str, Any])
     except (UnreadableSetting, ValueError) as error:
         return StoredBucket({"versioning": _VERSIONED, "object-lock": _LOCKED}, problem=str(error))
     documents = {query: fields[name] for query, name in _BUCKET_FIELDS.items() if fields.get(name)}
@@ -65,6 +71,20 @@ def read_bucket(installation: Installation, bucket: str) -> StoredBucket:
     is_time = isinstance(created, msgspec.msgpack.Ext)
     seconds = int.from_bytes(created.data[:8], "big", signed=True) if created and is_time else 0
     return StoredBucket(documents, max(seconds, 0))
+
+
+def _seems_versioned(installation: Installation, bucket: str) -> bool:
+    keys = islice(KeyWalker().iter_candidates(installation, bucket), _SAMPLED_KEYS)
+    return any(has_history(installation.read_key(bucket, key)) for key in keys)
+
+
+def list_pools(installation: Installation) -> list[str]:
+    """Returns the arguments with which MinIO last ran, one for each pool, or [] if it kept none."""
+    try:
+        data = _read_system_object(installation, "pool.bin") or b""
+        return [pool["cl"] for pool in msgspec.msgpack.decode(data[len(_HEADER) :])["pls"]]
+    except (UnreadableSetting, ValueError, LookupError, TypeError):
+        return []
 
 
 def read_server_settings(installation: Installation) -> dict[str, dict[str, str]]:

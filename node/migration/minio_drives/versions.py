@@ -55,11 +55,7 @@ def resolve_versions(files: KeyFiles, set_size: int) -> list[Original]:
             by_write = writes.setdefault(version.metadata.version_id, {})
             by_write.setdefault(write, {})[folder] = version
     is_older = Unparsed.OLDER in files.values()
-
-    def may_exist(having: int, lacking: int) -> bool:
-        return having > 0 and not 2 * having < set_size <= 2 * lacking
-
-    if not writes and may_exist(len(files) - len(parsed), len(parsed)):
+    if not writes and may_exist(len(files) - len(parsed), len(parsed), set_size):
         unknown = VersionMetadata(version_id=NULL, mtime_ns=0)
         return [Original(unknown, problem=OLDER_FORMAT if is_older else DAMAGED_METADATA)]
     found = []
@@ -69,11 +65,15 @@ def resolve_versions(files: KeyFiles, set_size: int) -> list[Original]:
         having = sum(map(len, by_write.values()))
         if readable:
             found.append(readable[0])
-        elif may_exist(having, len(parsed) - having):
+        elif may_exist(having, len(parsed) - having, set_size):
             newest = candidates[0]
             problem = newest.problem or (OLDER_FORMAT if is_older else TOO_FEW_DRIVES)
             found.append(Original(newest.metadata, newest.holders, problem))
     return [each for each in found if not each.metadata.is_deleted]
+
+
+def may_exist(having: int, lacking: int, set_size: int) -> bool:
+    return having > 0 and not 2 * having < set_size <= 2 * lacking
 
 
 def _choose_metadata(holders: _Holders) -> Original:
@@ -84,6 +84,10 @@ def _choose_metadata(holders: _Holders) -> Original:
 
 def _needed(original: Original, set_size: int) -> int:
     return original.metadata.data_shards or (set_size + 1) // 2
+
+
+def has_history(originals: Iterable[Original]) -> bool:
+    return any(each.metadata.version_id != NULL or each.metadata.is_marker for each in originals)
 
 
 def sort_newest_first(originals: Iterable[Original]) -> tuple[Original, ...]:

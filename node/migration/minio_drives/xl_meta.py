@@ -27,9 +27,9 @@ _OBJECT, _MARKER = 1, 2
 _REED_SOLOMON = _HIGHWAYHASH = 1
 _S2 = b"klauspost/compress/s2"
 _INTERNAL = "x-minio-internal-"
-# The width of the number that follows a MessagePack tag: bin, uint, str and map.
+# The width of the number that follows a MessagePack tag: bin, uint, str, map and int.
 _WIDTHS = {0xC4: 1, 0xC5: 2, 0xC6: 4, 0xCC: 1, 0xCD: 2, 0xCE: 4, 0xD9: 1, 0xDA: 2, 0xDB: 4}
-_WIDTHS |= {0xDE: 2, 0xDF: 4}
+_WIDTHS |= {0xDE: 2, 0xDF: 4, 0xD0: 1, 0xD1: 2, 0xD2: 4}
 
 _Uuid = Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)]
 _Size = Annotated[int, msgspec.Meta(ge=0)]
@@ -54,7 +54,7 @@ class _Entry(msgspec.Struct, rename="pascal"):
     ec_m: _Size = 0
     ec_n: _Size = 0
     ec_b_size: Annotated[int, msgspec.Meta(ge=0, le=16 * MIB)] = 0
-    ec_index: int = 0
+    ec_dist: list[int] | None = None  # the shard of each drive; EcIndex is wrong after a self-copy
     c_sum_algo: int = 0
     part_nums: list[_Size] | None = None
     part_sizes: list[_Size] | None = None
@@ -117,8 +117,8 @@ class DriveVersion:
     inline: int | bytes | None
 
 
-def read_versions(path: str) -> list[DriveVersion]:
-    """Raises OSError, DamagedMetadata or OlderFormat."""
+def read_versions(path: str, position: int) -> list[DriveVersion]:
+    """`position` is the drive's in its erasure set. Raises OSError, DamagedMetadata or OlderFormat."""
     descriptor = os.open(path, os.O_RDONLY)  # `open` makes twice the system calls
     try:
         start = os.read(descriptor, _SMALL_FILE_BYTES)
@@ -147,7 +147,9 @@ def read_versions(path: str) -> list[DriveVersion]:
             metadata = _build_metadata(entry, is_marker=journal.type == _MARKER)
         except (msgspec.DecodeError, ValueError):
             raise DamagedMetadata() from None
-        found.append(DriveVersion(metadata, entry.ec_index - 1, inline.get(metadata.version_id)))
+        shards = entry.ec_dist or []
+        shard = shards[position] - 1 if position < len(shards) else -1
+        found.append(DriveVersion(metadata, shard, inline.get(metadata.version_id)))
     return found
 
 
