@@ -89,6 +89,16 @@ def test_a_key_that_was_stored_with_a_slash_stays_a_separate_object(node, s3):
     assert listed(s3, bucket) == ["/parts", "a", "copy"]
 
 
+@pytest.mark.parametrize("folder", ["/up", "/up/"])
+def test_a_forced_deletion_keeps_the_spelling_of_a_stored_folder(node, s3, folder):
+    with node.beside_an_older_node():
+        bucket = node.bucket(["/up/a", "/up/b", "up/a", "up/keep", "new/a"])
+    raw = Recorder(node.url, node.keys["owner"])
+    for path in (folder, "/new"):
+        raw.send("", f"DELETE /{bucket}/{path}", {"x-minio-force-delete": "true"})
+    assert listed(s3, bucket) == ["up/a", "up/keep"]
+
+
 def test_versions_behind_a_delete_marker_stay_readable(node, s3, bucket):
     s3.put_bucket_versioning(Bucket=bucket, **VERSIONED)
     with node.beside_an_older_node():

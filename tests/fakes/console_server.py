@@ -407,7 +407,13 @@ class ShiftedClock(LoopClock):
 class Console:
     """One node's console. Consoles that share `identities` act as nodes of one cluster."""
 
-    def __init__(self, identities: Identities | None = None, number: int = 1) -> None:
+    def __init__(
+        self,
+        identities: Identities | None = None,
+        number: int = 1,
+        *,
+        minio_compatible: bool = False,
+    ) -> None:
         self.identities = identities or Identities()
         self.clock = ShiftedClock()
         self.store = LocalStore(LoopClock(), self.identities.identity(number))
@@ -424,7 +430,7 @@ class Console:
             FakeMetrics(),
             self.clock,
             SeededRng(number),
-            S3Settings(trusted_proxies=proxies),
+            S3Settings(trusted_proxies=proxies, minio_compatible=minio_compatible),
             FakeHealth(),
             self.guard,
         )

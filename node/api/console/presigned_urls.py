@@ -22,6 +22,8 @@ MAX_EXPIRY_S = 7 * 86_400  # maximum lifetime of a presigned URL
 
 # Lets the page that created the URL use it regardless of the bucket's CORS rules. See node.api.s3.cors.
 _ORIGIN = "X-Holdfast-Origin"
+# Keeps a key's leading slashes in MinIO mode. See node.api.s3.key_spellings.
+_AS_SPELLED = "X-Holdfast-Exact-Key"
 
 
 class PresignRequest(BaseModel):
@@ -72,6 +74,8 @@ def add_presign_route(router: APIRouter, services: RouteServices, access: Access
             )
         if wanted.upload_id:
             query += [("uploadId", wanted.upload_id), ("partNumber", str(wanted.part))]
+        if wanted.key.startswith("/"):
+            query.append((_AS_SPELLED, "true"))
         if wanted.save:
             name = wanted.key.rstrip("/").rpartition("/")[2] or "object"
             query.append(("response-content-disposition", format_content_disposition(name)))

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from node.api.s3.messages import codec
 from node.api.s3.messages import headers as wire
+from node.api.s3.messages.header_support import FORCE_DELETE
 from node.api.s3.types import Request
 from node.base.config.feature_levels import LAYOUT
 from node.base.errors import CodedError, NoSuchBucket, NoSuchUpload
@@ -16,6 +17,9 @@ from node.base.model.buckets import MIGRATION
 from node.base.model.replication import REPLICA_HEADER
 
 COPY_SOURCE = "x-amz-copy-source"
+AS_SPELLED = (
+    "X-Holdfast-Exact-Key"  # a query parameter of the console's requests and presigned URLs
+)
 
 
 async def find_meant_key(request: Request, bucket: str, key: str) -> str:
@@ -28,6 +32,9 @@ async def find_meant_key(request: Request, bucket: str, key: str) -> str:
 async def resolve_key(request: Request) -> None:
     """Replaces the request's key with the one that it means. A replica keeps the key of its original."""
     if REPLICA_HEADER in request.headers:
+        return
+    is_forced = FORCE_DELETE in request.headers and _drops_slashes(request, request.key)
+    if is_forced and await _has_folder(request):
         return
     if "uploadId" not in request.query:
         request.key = await find_meant_key(request, request.bucket, request.key)
@@ -59,6 +66,7 @@ def _drops_slashes(request: Request, key: str) -> bool:
     # A node of release 0.2.0 would not find an object that was written under the other spelling.
     return (
         key.lstrip("/") not in (key, "")
+        and AS_SPELLED not in request.query
         and request.services.minio_compatible
         and request.store.supports_feature_level(LAYOUT)
     )
@@ -74,14 +82,28 @@ async def _is_stored(request: Request, bucket: str, key: str) -> bool:
     is_here = await store.find_version(bucket, key, "", deadline=deadline) is not None
     if is_here or MIGRATION not in info.settings:
         return is_here
+    return await _find_first_key(request, bucket, key) == key
+
+
+async def _has_folder(request: Request) -> bool:
+    """Returns whether anything is stored in the folder that a forced deletion spells."""
+    folder = f"{request.key.removesuffix('/')}/"
+    return await _find_first_key(request, request.bucket, folder) is not None
+
+
+async def _find_first_key(request: Request, bucket: str, prefix: str) -> str | None:
     # A listing has the source's true spelling, and copies nothing for a caller who is not authorized yet.
     try:
-        page = await store.list_versions(bucket, prefix=key, limit=1, deadline=deadline)
+        page = await request.store.list_versions(
+            bucket, prefix=prefix, limit=1, deadline=request.deadline
+        )
+    except NoSuchBucket:
+        return None
     except CodedError as error:
         if not error.code.startswith("XMinioInvalid"):  # MinIO can store no such key
             raise
-        return False
-    return any(one.key == key for one in page.versions)
+        return None
+    return next((one.key for one in page.versions), None)
 
 
 async def _has_upload(request: Request) -> bool:

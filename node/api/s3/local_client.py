@@ -24,6 +24,7 @@ from node.api.s3.handlers import bucket_listing, buckets, objects, self_copy
 from node.api.s3.handlers.steps.events import publishing_bucket_event
 from node.api.s3.handlers.steps.object_records import read_object_record
 from node.api.s3.handlers.steps.run_handler import authorize_operation, run_handler
+from node.api.s3.key_spellings import AS_SPELLED
 from node.api.s3.messages import header_support
 from node.api.s3.operations.table import OPERATIONS
 from node.api.s3.routing import headers_to_dict
@@ -195,6 +196,8 @@ class LocalS3Client:
         header_support.reject_unsupported_headers(headers)
         request = self._build_request(operation, scope, caller, bucket, key, deadline=deadline)
         request.query = {**dict.fromkeys(required, ""), **query}
+        if operation == "DeleteObjects":  # the only handler that resolves keys itself
+            request.query[AS_SPELLED] = "true"
         request.headers |= headers
         request.document = document
         return await self._authorize_and_run(request, row.handler)

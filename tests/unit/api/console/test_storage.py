@@ -120,6 +120,23 @@ async def test_shared_link_is_not_signed_with_the_root_password(console: Console
         assert (await s3.delete(url)).status_code == 403
 
 
+async def test_keys_keep_their_leading_slashes_in_minio_mode() -> None:
+    console = Console(minio_compatible=True)
+    client = await console.logged_in()
+    await client.post("/api/buckets", json={"name": "photos"})
+    await put(client, "up/a", b"other")
+    async with s3_of(console) as s3:
+        await s3.put(await link(client, key="/up/a", method="PUT"), content=b"new")
+        shared = await link(client, key="/up/a")
+        assert (await s3.get(shared)).content == b"new"
+        for _ in range(2):  # as after a lost response
+            document = "<Delete><Object><Key>/up/a</Key></Object></Delete>"
+            deleted = await client.post(f"{PHOTOS}/operations/DeleteObjects", content=document)
+            assert "<Deleted>" in deleted.text
+        assert (await s3.get(shared)).status_code == 404
+    assert (await client.get(OBJECT, params={"key": "up/a"})).content == b"other"
+
+
 async def test_sharing_an_object_requires_read_permission(console: Console) -> None:
     client = await console.logged_in()
     await put(client, "a", b"x")
