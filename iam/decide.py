@@ -231,6 +231,8 @@ def may_assume_role(
     Within one account, a trust policy that names the principal is sufficient. One that names the account delegates
     the decision to that account's policies.
     """
+    if principal.sign_in is not None:  # the role's session would outlive the bounds of the sign-in
+        return False
     if principal.kind is PrincipalKind.ROOT and not _policy_of_own_session(principal):
         return True
     found = _get_cached_policies(directory, principal)
@@ -312,7 +314,7 @@ def _get_cached_policies(directory: Directory, principal: Principal) -> Principa
     session = principal.session
     name = principal.arn if session is None else session.access_key_id
     if (sign_in := principal.sign_in) is not None:
-        # A person's keys can carry different sign-ins, and a request may outlast the one that it began with.
+        # A person has a sign-in for each provider, and a request may outlast the one that it began with.
         name += f" {sign_in.provider} {sign_in.issued_s} {sign_in.verified_s}"
     found: PrincipalPolicies | None = directory.principal_policies_cache.get(name)
     if found is None:

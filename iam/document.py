@@ -32,7 +32,7 @@ _RESOURCE = re.compile(r"\*|arn:[^:]*:[^:]*:[^:]*:[^:]*:.+", re.DOTALL)
 _ACCOUNT = re.compile(r"[0-9]{12}")
 _PRINCIPAL_KINDS = ("AWS", "CanonicalUser", "Federated", "Service")
 _S3_ARN = "arn:aws:s3:::"
-# MinIO condition keys that are accepted but never set, as for MinIO's own built-in users.
+# MinIO condition keys that are accepted although a request may lack them, as at MinIO.
 _MINIO_KEY = re.compile(r"(jwt|ldap):\w+|aws:groups|(sts|svc):DurationSeconds")
 
 

@@ -42,7 +42,7 @@ class AccessKey(msgspec.Struct, frozen=True, kw_only=True):
     expires_s: float = 0.0  # 0: never
     title: str = ""  # display name
     description: str = ""
-    sign_in: SignIn | None = None  # of the person who created it; see `iam.own_keys`
+    provider: str = ""  # set if a signed-in person created it; see `iam.own_keys`
 
     def __repr__(self) -> str:
         return f"AccessKey(id={self.id!r}, status={self.status.value})"
@@ -68,6 +68,12 @@ class User(msgspec.Struct, frozen=True, kw_only=True):
     tags: Tags = ()
     boundary: str = ""  # the name of the permissions boundary policy
     made_as: str = ""  # the owner name, if it differs from `name`
+    sign_ins: tuple[SignIn, ...] = ()  # the newest through each OpenID provider
+
+    def find_sign_in(self, provider: str) -> SignIn | None:
+        """A renamed user has none, because no further sign-in would find it to restrict its keys."""
+        own = (each for each in self.sign_ins if each.user == self.name)
+        return next((each for each in own if each.provider == provider), None)
 
     @property
     def stable_name(self) -> str:

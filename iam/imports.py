@@ -78,6 +78,7 @@ class ForeignKey:
     expires_s: float = 0.0
     title: str = ""
     description: str = ""
+    is_external: bool = False  # its owner belongs to an LDAP or OpenID provider
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -393,7 +394,13 @@ class _ImportPlanner:
 
     # ---- service accounts -----------------------------------------------------------------------
     def import_access_keys(self) -> Steps[None]:
-        for identifier, key in self._export.keys.items():
+        keys = self._export.keys
+        external = {*self._export.others, *(key.owner for key in keys.values() if key.is_external)}
+        if self._root in external:  # their keys would become an administrator's
+            self.conflicts.append(
+                f"{self._root!r} belongs to an external identity provider, and is not the source's root user"
+            )
+        for identifier, key in keys.items():
             yield
             owner = key.owner
             what = f"the access key {identifier!r} of {owner!r}"
@@ -402,6 +409,8 @@ class _ImportPlanner:
                     self._import_access_key(identifier, key)
                 else:
                     self.lost.append(f"{what}, who is not imported")
+            elif owner in external:
+                self.lost.append(f"{what}, who belongs to an external identity provider")
             elif owner != self._root:
                 remedy = "if that is the source's root user, specify it as root"
                 self.lost.append(f"{what}, who is not a user in the archive: {remedy}")

@@ -418,10 +418,10 @@ class Directory(msgspec.Struct, frozen=True, kw_only=True, dict=True):
             owner=owner or user.stable_name,
             key_policy=key.policy,
         )
-        if key.sign_in is not None:
-            if (account, user.name) != (ACCOUNT_ID, key.sign_in.user):
-                return None  # no further sign-in would find the key to restrict it
-            principal = build_signed_in_principal(key.sign_in, key.policy)
+        if key.provider:
+            if account != ACCOUNT_ID or (sign_in := user.find_sign_in(key.provider)) is None:
+                return None
+            principal = build_signed_in_principal(sign_in, key.policy)
         return Credential(
             principal=principal,
             access_key_id=key.id,

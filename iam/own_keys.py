@@ -1,7 +1,8 @@
 """The access keys of people who sign in through an OpenID provider (decision 0061).
 
-Each key carries a `SignIn`, from which it gets its rights. The keys of one person belong to an IAM user, the holder,
-which is named after the person's id and is created with the first key.
+A person has an IAM user, the holder, which is named after their id and stores their newest `SignIn` through each
+provider. A key names only its provider, and gets its rights from that record. Only a sign-in writes the record, so a
+session cannot bring back the rights that it began with.
 """
 
 from __future__ import annotations
@@ -40,16 +41,15 @@ def is_own_holder(principal: Principal, user: str) -> bool:
 
 
 def list_keys(directory: Directory, principal: Principal, user: str) -> tuple[AccessKey, ...]:
-    """Returns a user's keys. Raises NoSuchUser, except for a person who has not created a key yet."""
+    """Returns a user's keys. Raises NoSuchUser, except for a person whose user could not be stored."""
     if is_own_holder(principal, user) and user not in directory.user_index:
         return ()
     return ops.get_user(directory, user).access_keys
 
 
 def add_key(directory: Directory, principal: Principal, user: str, key: AccessKey) -> Directory:
-    """Adds a key to a user, and first creates the principal's own holder if that is meant."""
-    if is_own_holder(principal, user) and user not in directory.user_index:
-        directory = ops.add_user(directory, user, now_s=key.created_s)
+    if principal.sign_in is not None and is_own_holder(principal, user):
+        _require_record(directory, principal.sign_in)
     return ops.add_access_key(directory, user, key)
 
 
@@ -70,38 +70,45 @@ def bind_keys(old: Directory, new: Directory, principal: Principal) -> Directory
             "AccessDenied",
             "Access Denied: only a sign-in without a session policy can create or change its access keys",
         )
-    own = {key.id: key.sign_in for key in before.values() if _is_of_provider(key, sign_in)}
-    if any(key.id in before and key.id not in own for key in changed):
+    if any(key.id in before and key.provider != sign_in.provider for key in changed):
         raise AuthError(
             "AccessDenied", "Access Denied: this access key was not created through this provider"
         )
-    # An older session must not bring back rights that a later sign-in has removed.
-    known = (*filter(None, own.values()), sign_in)
-    newest = max(known, key=lambda each: (each.issued_s, each.verified_s))
-    keys = (replace(key, sign_in=newest) if key in changed else key for key in holder.access_keys)
+    _require_record(new, sign_in)
+    keys = (
+        replace(key, provider=sign_in.provider) if key in changed else key
+        for key in holder.access_keys
+    )
     return ops.update_holder(new, holder, access_keys=tuple(keys))
 
 
-def renew_keys(directory: Directory, sign_in: SignIn, resolution_s: float) -> Directory:
-    """Gives the person's keys the rights of a new sign-in.
-
-    Returns `directory` itself if their rights stay the same and were confirmed within `resolution_s`.
-    """
-
-    def renew(key: AccessKey) -> AccessKey:
-        old = key.sign_in
-        if old is None or old.provider != sign_in.provider or sign_in.issued_s < old.issued_s:
-            return key
-        is_same = (old.policies, old.claims) == (sign_in.policies, sign_in.claims)
-        if is_same and sign_in.verified_s - old.verified_s < resolution_s:
-            return key
-        return replace(key, sign_in=sign_in)
-
+def find_record(directory: Directory, sign_in: SignIn) -> SignIn | None:
+    """Returns the stored sign-in of the same person through the same provider."""
     holder = directory.user_index.get(sign_in.user)
-    if holder is None or (keys := tuple(map(renew, holder.access_keys))) == holder.access_keys:
-        return directory
-    return ops.update_holder(directory, holder, access_keys=keys)
+    return None if holder is None else holder.find_sign_in(sign_in.provider)
 
 
-def _is_of_provider(key: AccessKey, sign_in: SignIn) -> bool:
-    return key.sign_in is not None and key.sign_in.provider == sign_in.provider
+def record_sign_in(directory: Directory, sign_in: SignIn, resolution_s: float) -> Directory:
+    """Stores a sign-in as the person's newest, and creates their user if necessary.
+
+    Returns `directory` itself if it has a newer one, or the same rights confirmed within `resolution_s`.
+    """
+    if old := find_record(directory, sign_in):
+        is_recent = sign_in.verified_s - old.verified_s < resolution_s
+        if sign_in.is_older_than(old) or (is_recent and sign_in.has_same_rights(old)):
+            return directory
+    if sign_in.user not in directory.user_index:
+        directory = ops.add_user(directory, sign_in.user, now_s=sign_in.verified_s)
+    holder = directory.user_index[sign_in.user]
+    others = (each for each in holder.sign_ins if each.provider != sign_in.provider)
+    return ops.update_holder(directory, holder, sign_ins=(*others, sign_in))
+
+
+def _require_record(directory: Directory, sign_in: SignIn) -> None:
+    stored = find_record(directory, sign_in)
+    if stored is None or (stored.is_older_than(sign_in) and not stored.has_same_rights(sign_in)):
+        raise AuthError(
+            "AccessDenied",
+            "Access Denied: log in again. This login could not be stored, which needs a quorum, "
+            "feature level 7 and room for another user",
+        )

@@ -28,8 +28,18 @@ class SignIn(msgspec.Struct, frozen=True, kw_only=True):
     name: str  # for display
     policies: tuple[str, ...]  # names of managed policies
     claims: Mapping[str, str | tuple[str, ...]]  # as condition keys
-    issued_s: float  # of the token, by the provider's clock, which orders sign-ins
+    issued_s: float  # of the token, by the provider's clock; 0 if the token does not say
+    expires_s: float  # likewise
     verified_s: float  # when the token was presented
+
+    def is_older_than(self, other: SignIn) -> bool:
+        """Compares the tokens, because an old one can be presented again at any time before it expires."""
+        if self.issued_s and other.issued_s:
+            return self.issued_s < other.issued_s
+        return self.expires_s < other.expires_s
+
+    def has_same_rights(self, other: SignIn) -> bool:
+        return (self.policies, self.claims) == (other.policies, other.claims)
 
 
 class Session(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -55,6 +65,7 @@ class Session(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     claims: Mapping[str, str | tuple[str, ...]] = {}  # condition keys of a web identity, and tags
     transitive: tuple[str, ...] = ()  # names of tags that persist through role chaining
     sign_in: SignIn | None = None  # instead of a parent or a role
+    holder_created_s: float = 0.0  # the session ends with the person's user; 0 if there was none
 
     @property
     def has_session_policies(self) -> bool:

@@ -3,7 +3,7 @@
 A directory is written in the oldest format that can represent it, so older nodes keep working during an upgrade.
 They reject newer formats, because ignoring a field could turn a deny into an allow or lose a key. Format 2 adds
 roles, accounts, inline policies, master keys and more; format 3 access keys with an expiry or their own policy;
-format 4 policies in MinIO's dialect; and format 5 keys of OpenID users and tags of providers.
+format 4 policies in MinIO's dialect; and format 5 OpenID users and tags of providers.
 """
 
 from __future__ import annotations
@@ -81,7 +81,7 @@ def _find_format(directory: DirectoryDocument) -> int:
 
 def needs_format_5(entity: Entity | None) -> bool:
     if isinstance(entity, User):
-        return any(key.sign_in for key in entity.access_keys)
+        return bool(entity.sign_ins) or any(key.provider for key in entity.access_keys)
     return isinstance(entity, Provider) and bool(entity.tags)
 
 

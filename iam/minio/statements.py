@@ -26,6 +26,7 @@ from .actions import S3_ACTIONS, equivalent_holdfast_actions, is_administrative,
 from .requests import NEVER, MinioContext, Permission, Request
 
 _KMS_ARN = "arn:minio:kms:::"
+_SIGN_IN = "sts:assumerolewithwebidentity"  # MinIO ignores its resources
 VARIABLE = re.compile(r"\$\{([^}]*)\}")
 _VARIABLES = re.compile(
     r"aws:(username|userid|principaltype|groups|Referer|SourceIp|UserAgent|SecureTransport|CurrentTime|EpochTime)"
@@ -112,7 +113,7 @@ class MinioStatement:
             # NotAction covers administration at MinIO. Only a Deny does so here.
             excepted = named or self._native(action)
             return None if self._allow or excepted else permission.resource
-        if named:
+        if named or (action == _SIGN_IN and self._native(action)):
             return ""
         return request.resource if self._native(action) else None
 

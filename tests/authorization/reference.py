@@ -97,7 +97,8 @@ def decide(caller, access):
     granted_to = named_as("Allow")
     if caller.kind == "anonymous":
         return Rule.PUBLIC if granted_to else Rule.NOT_PUBLIC
-    if access.action == "sts:AssumeRole" and not granted_to:
+    # Deviation (docs/deploy/openid.md): a person assumes no role.
+    if access.action == "sts:AssumeRole" and (caller.person or not granted_to):
         return Rule.NOT_TRUSTED
     if not same_account and not granted_to:
         return Rule.NOT_SHARED

@@ -15,6 +15,9 @@ import pytest
 from botocore import UNSIGNED
 from botocore.exceptions import ClientError
 
+from iam.imports import plan_import
+from iam.model import Directory
+from node.services.identity.minio_archive import read_archive
 from tests.cluster.dev_cluster import ROOT, DevCluster
 from tests.servers import holdfast, minio
 from tests.servers.openid_provider import OpenIdProvider
@@ -30,7 +33,16 @@ def policy(action: Any, resource: str, effect: str = "Allow", **more: Any) -> st
     return json.dumps({"Version": "2012-10-17", "Statement": [statement | more]})
 
 
+def deny(action: str, **condition: Any) -> str:
+    return policy([action], "unrelated", "Deny", **({"Condition": condition} if condition else {}))
+
+
+WEB_IDENTITY, CREATE_KEY = "sts:AssumeRoleWithWebIdentity", "admin:CreateServiceAccount"
 POLICIES = {
+    "no-login": deny(WEB_IDENTITY),
+    "short-login": deny(WEB_IDENTITY, NumericGreaterThan={"sts:DurationSeconds": "3600"}),
+    "short-keys": deny(CREATE_KEY, NumericGreaterThan={"svc:DurationSeconds": "3600"}),
+    "expiring-keys": deny(CREATE_KEY, Null={"svc:DurationSeconds": "true"}),
     "no-puts": policy(["s3:PutObject"], "*", "Deny"),
     "no-keys": policy(["admin:CreateServiceAccount"], "*", "Deny"),
     **{f"by{n}": policy(["s3:PutObject"], f"data/${{{v}}}/*") for n, v in enumerate(VARIABLES)},
@@ -169,6 +181,8 @@ ALL = {"get", "put", "list"}
         ("if-jwt", {"put"}),
         ("if-aws", {"put"}),
         *((claim, None) for claim in (None, "", "missing", "ReadWrite", 5)),
+        ("readwrite@minio", None),
+        ("readwrite,no-login", None),
         *(
             (claim, None) for claim in ("admin", "AdministratorAccess")
         ),  # built in, but not at MinIO
@@ -215,6 +229,38 @@ def test_durations_session_policies_and_forged_tokens(world: World) -> None:
         assert store.rights(store.sign_in(token, Policy=narrow)) == {"get"}
         granted = store.sign_in(token, Action="AssumeRoleWithClientGrants")
         assert store.rights(granted) == {"get", "put"}
+
+
+def test_policies_limit_the_lifetime_of_sessions(world: World) -> None:
+    token = world.idp.token("app", "cap", 9000, policy="readwrite,short-login")
+    for store in world.stores:
+        issued = [bool(store.assume(token, DurationSeconds=each)) for each in (3600, 3601)]
+        assert issued == [True, False], store.url
+    # Without DurationSeconds, MinIO ignores the limit.
+    assert [store.assume(token).seconds > 3600 for store in world.stores] == [True, False]
+
+
+def test_policies_limit_the_lifetime_of_keys(world: World) -> None:
+    short, long = (("--expiry-duration", each) for each in ("30m", "30h"))
+    for store in world.stores:
+        session = store.sign_in(world.idp.token("app", "brief", policy="readwrite,short-keys"))
+        made = [store.create_key(session, *flags) for flags in (short, long, ())]
+        assert [*map(bool, made)] == [True, False, True], store.url
+        edit = ("admin", "accesskey", "edit", "it", made[0][0])
+        assert "Access Denied" in store.mc(session, *edit, *long, code=1)
+        if store is world.holdfast:  # MinIO requires a permission
+            store.mc(session, *edit, *short)
+
+        session = store.sign_in(world.idp.token("app", "brief", policy="readwrite,expiring-keys"))
+        assert [bool(store.create_key(session, *flags)) for flags in (long, ())] == [True, False]
+
+        user = ("limited", "limited-secret")
+        store.mc(store.root, "admin", "user", "add", "it", *user)
+        attach = ("admin", "policy", "attach", "it", "consoleAdmin", "short-keys")
+        store.mc(store.root, *attach, "--user", user[0])
+        made = [store.create_key(user, *flags) for flags in (short, long)]
+        assert [*map(bool, made)] == [True, False], store.url
+        store.mc(user, "admin", "accesskey", "edit", "it", made[0][0], *long)
 
 
 def test_policy_variables_have_minios_values(world: World) -> None:
@@ -266,12 +312,15 @@ for provider in (signed_in, StaticProvider(*root)):
     print(made["accessKey"], made["secretKey"])
 for status in ("disabled", "enabled", "off"):
     admin.update_service_account(access_key=made["accessKey"], status=status)
+made = json.loads(admin.add_service_account(status="off"))["credentials"]
+print(made["accessKey"], made["secretKey"])
 """
     token = world.idp.token("app", "fay", policy="readonly")
     for store in world.stores:
         command = [ROOT / "var/tools/clients/bin/python", "-c", script, store.url, token]
         lines = world.servers.run([*command, *store.root]).stdout.splitlines()
-        assert [store.rights(line.split()) for line in lines] == [{"get"}, set()]
+        created_off = ALL if store is world.minio else set()  # MinIO ignores the status
+        assert [store.rights(line.split()) for line in lines] == [{"get"}, set(), created_off]
 
 
 # ---- bounds that MinIO does not have ------------------------------------------------------------------
@@ -301,6 +350,59 @@ def test_an_old_token_or_session_does_not_restore_rights(world: World) -> None:
     assert store.rights(key) == set()
     store.sign_in(world.idp.token("app", "hal", policy="readonly"))
     assert store.rights(key) == {"get"}
+
+
+def test_a_first_key_has_the_rights_of_the_latest_sign_in(world: World) -> None:
+    store = world.holdfast
+    session = store.sign_in(world.idp.token("app", "ned", policy="readwrite"))
+    store.sign_in(world.idp.token("app", "ned", policy="readonly"))
+    key = store.create_key(session)
+    assert store.rights(key) == {"get"}
+    info = json.loads(store.mc(session, "admin", "accesskey", "info", "it", key[0]))
+    left_s = datetime.fromisoformat(info["expiration"]).timestamp() - time.time()
+    assert round(left_s / 86_400) == 30
+    assert store.assume(world.idp.token("app", "ned")) is None
+    store.mc(session, "admin", "accesskey", "rm", "it", key[0])
+    assert store.rights(store.create_key(session)) == set()
+
+
+def test_a_person_without_keys_has_a_user_that_ends_their_sessions(world: World) -> None:
+    store, token = world.holdfast, world.idp.token("app", "oli", policy="readwrite")
+    session = store.sign_in(token)
+    holder = store.client(session, "sts").get_caller_identity()["UserId"]
+    for verb in ("disable", "remove"):
+        store.mc(store.root, "admin", "user", verb, "it", holder)
+        assert store.rights(session) == set()
+    assert (store.rights(store.sign_in(token)), store.rights(session)) == (ALL, set())
+    assert store.assume(world.idp.token("app", "refused-stranger")) is None
+    assert "refused-stranger" not in world.node.command("user", "list", "--json")
+
+
+def test_a_person_assumes_no_role(world: World) -> None:
+    store = world.holdfast
+    session = store.sign_in(world.idp.token("app", "pat", policy="readwrite"))
+    arn = store.client(session, "sts").get_caller_identity()["Arn"]
+    trust = {"Effect": "Allow", "Principal": {"AWS": arn}, "Action": "sts:AssumeRole"}
+    document = json.dumps({"Version": "2012-10-17", "Statement": [trust]})
+    role = store.client(store.root, "iam").create_role(
+        RoleName="trusts-pat", AssumeRolePolicyDocument=document
+    )["Role"]["Arn"]
+    for keys in (session, store.create_key(session)):
+        assume = store.client(keys, "sts").assume_role
+        assert not succeeds(assume, RoleArn=role, RoleSessionName="job")
+
+
+def test_an_import_never_takes_a_person_for_root(world: World) -> None:
+    old = world.minio
+    # With a role policy, only the key's claims show that its owner is external.
+    key = old.create_key(old.sign_in(world.idp.token("staff", "quin"), RoleArn=world.role))
+    person = json.loads(old.mc(old.root, "admin", "user", "svcacct", "info", "it", key[0]))
+    old.mc(old.root, "admin", "cluster", "iam", "export", "it", "-o", "people.zip")
+    export = read_archive((world.servers.dir / "people.zip").read_bytes())[0]
+    plan = plan_import(Directory(), export, root=person["parentUser"], root_key="r", now_s=1.0)
+    assert ["external identity provider" in each for each in plan.conflicts] == [True]
+    assert key[0] not in plan.directory.key_index
+    assert ["as root" in each for each in plan.lost if key[0] in each] == [False]
 
 
 def test_an_administrator_finds_and_disables_a_person(world: World) -> None:
@@ -383,7 +485,9 @@ def test_keys_follow_a_sign_in_at_another_node_and_sessions_need_no_quorum(world
 def test_a_level_below_7_stores_no_keys_of_people(world: World) -> None:
     node = start_node(world.servers, HOLDFAST_FEATURE_LEVEL="6", **world.variables)
     store = Store(world.servers, node.url, world.holdfast.root)
-    iam = store.client(store.sign_in(world.idp.token("app", "lee", policy="readonly")), "iam")
+    session = store.assume(world.idp.token("app", "lee", policy="readonly"), DurationSeconds=9000)
+    assert session.seconds <= 3600
+    iam = store.client(session.keys, "iam")
     with pytest.raises(ClientError, match="feature level 7"):
         iam.create_access_key()
     assert iam.list_access_keys()["AccessKeyMetadata"] == []

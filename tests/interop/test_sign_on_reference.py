@@ -25,6 +25,12 @@ def test_node_agrees_with_the_reference(provider, seed):
 
 
 def test_keys_that_keep_the_rights_of_an_earlier_sign_in_are_found(provider, monkeypatch):
-    monkeypatch.setattr(own_keys, "renew_keys", lambda directory, *_: directory)
+    record = own_keys.record_sign_in
+
+    def record_only_the_first(directory, sign_in, resolution_s):
+        is_known = own_keys.find_record(directory, sign_in)
+        return directory if is_known else record(directory, sign_in, resolution_s)
+
+    monkeypatch.setattr(own_keys, "record_sign_in", record_only_the_first)
     with pytest.raises(WrongDecision):
         check_sign_ins(0, provider)

@@ -90,6 +90,9 @@ def action_condition_keys(call: IamRequest, spec: ActionSpec) -> dict[str, Any]:
     found: dict[str, Any] = {}
     if call.get("PolicyArn"):
         found["iam:PolicyARN"] = call["PolicyArn"]
+    # From the admin APIs. As at MinIO, a key that never expires has no duration.
+    if expires_s := float(call.get("KeyExpiry", 0)):
+        found["svc:DurationSeconds"] = str(int(expires_s - call.now_s))
     found |= request_tag_condition_keys(dict(call.tags))
     if call.get("TagKeys"):
         found["aws:TagKeys"] = call["TagKeys"]

@@ -11,7 +11,8 @@ from typing import Any
 
 from iam import own_keys
 from iam.errors import AuthError
-from iam.model import AccessKey, Directory, iam_arn
+from iam.minio.requests import OPERATION
+from iam.model import AccessKey, Directory, User, iam_arn
 from node.api.http.asgi import Scope
 from node.api.iam import authorization, responses
 from node.api.iam.actions import ACTIONS
@@ -69,12 +70,17 @@ class AuthorizedDirectory:
     def list_access_keys(self, user: str) -> tuple[AccessKey, ...]:
         return own_keys.list_keys(self.directory, self._call.caller.principal, user)
 
-    def list_sign_in_policies(self, key: AccessKey) -> tuple[str, ...]:
-        return (
-            self._call.identity.sign_on.list_policies(self.directory, key.sign_in)
-            if key.sign_in
-            else ()
-        )
+    def list_sign_in_policies(self, user: User, key: AccessKey) -> tuple[str, ...]:
+        sign_in, rules = user.find_sign_in(key.provider), self._call.identity.sign_on
+        return () if sign_in is None else rules.list_policies(self.directory, sign_in)
+
+    def get_key_expiry(self, user: User, key: AccessKey) -> float:
+        return self._call.identity.sign_on.get_key_expiry(user, key)
+
+    def as_minio_call(self, path: str) -> AuthorizedDirectory:
+        """Returns a copy whose checks need the permissions of another call of `mc admin`."""
+        context = {**self._call.context, OPERATION: path}
+        return AuthorizedDirectory(replace(self._call, context=context), self.action)
 
     def with_access_key(self, directory: Directory, user: str, key: AccessKey) -> Directory:
         return own_keys.add_key(directory, self._call.caller.principal, user, key)
@@ -173,7 +179,8 @@ class LocalIamClient:
             "DurationSeconds": limits.SESSION_S,
         }
         call = replace(await self._build_request(scope, ANONYMOUS_CALLER, deadline), params=given)
-        return await self._open_session(await sign_on.sign_in_with(call, provider), deadline)
+        result = await sign_on.sign_in_with(call, provider, may_shorten=True)
+        return await self._open_session(result, deadline)
 
     async def _open_session(
         self, result: responses.Element, deadline: float

@@ -42,6 +42,7 @@ class _AddKeyRequest(msgspec.Struct, rename="camel"):
     description: str | None = None
     comment: str | None = None  # the older name of `description`
     expiration: datetime | None = None
+    status: str | None = None
 
 
 class _UpdateKeyRequest(msgspec.Struct, rename="camel"):
@@ -66,6 +67,12 @@ def _parse_expiration(when: datetime | None) -> float:
     return 0.0 if when is None else max(0.0, when.replace(tzinfo=when.tzinfo or UTC).timestamp())
 
 
+def _parse_status(text: str | None) -> KeyStatus | None:
+    if text and text not in _STATUS:
+        raise invalid_argument_error("the status must be on or off")
+    return _STATUS.get(text or "")
+
+
 def _resolve_user(call: MinioAdminRequest, name: str) -> str:
     """Returns the user whose access keys a request means. An empty name means the caller."""
     if call.caller.is_root and name in ("", call.caller.access_key):
@@ -86,11 +93,15 @@ def _resolve_user(call: MinioAdminRequest, name: str) -> str:
 async def add_key(call: MinioAdminRequest) -> Any:
     wanted = call.parse_body(_AddKeyRequest)
     owner = _resolve_user(call, wanted.target_user or "")
-    allowed = await call.authorize_iam_action("iam:CreateAccessKey", UserName=owner)
+    expires_s = _parse_expiration(wanted.expiration)
+    allowed = await call.authorize_iam_action(
+        "iam:CreateAccessKey", UserName=owner, KeyExpiry=str(expires_s)
+    )
     key = msgspec.structs.replace(
         allowed.new_access_key(wanted.access_key or "", wanted.secret_key or ""),
         policy=_parse_key_policy(wanted.policy),
-        expires_s=_parse_expiration(wanted.expiration),
+        expires_s=expires_s,
+        status=_parse_status(wanted.status) or KeyStatus.ACTIVE,
         title=wanted.name or "",
         description=wanted.description or wanted.comment or "",
     )
@@ -100,8 +111,8 @@ async def add_key(call: MinioAdminRequest) -> Any:
             directory = root_keys.ensure_holder(directory, allowed.now_s)
         return allowed.with_access_key(directory, owner, key)
 
-    await allowed.update(add)
-    expiration = format_iso_date(key.expires_s)
+    changed = await allowed.update(add)
+    expiration = format_iso_date(allowed.get_key_expiry(*changed.key_index[key.id]))
     return {"credentials": {"accessKey": key.id, "secretKey": key.secret, "expiration": expiration}}
 
 
@@ -113,15 +124,21 @@ async def authorize_update_key(
 
 async def update_key(call: MinioAdminRequest) -> None:
     wanted = call.parse_body(_UpdateKeyRequest)
-    if wanted.new_status and wanted.new_status not in _STATUS:
-        raise invalid_argument_error("the status must be on or off")
+    status = _parse_status(wanted.new_status)
     allowed, owner, _ = await authorize_update_key(call)
+    given = {"UserName": owner.name, "KeyExpiry": str(_parse_expiration(wanted.new_expiration))}
+    if wanted.new_expiration is not None:
+        allowed.require_allowed("iam:UpdateAccessKey", **given)
+        # People change their keys without a permission, which must not evade a limit on creating them.
+        if own_keys.is_own_holder(call.caller.principal, owner.name):
+            creating = allowed.as_minio_call("add-service-account")
+            creating.require_allowed("iam:CreateAccessKey", **given)
     if wanted.new_secret_key or wanted.new_policy:
         for action in ("iam:CreateAccessKey", "iam:DeleteAccessKey"):  # equivalent to a new key
-            allowed.require_allowed(action, UserName=owner.name)
+            allowed.require_allowed(action, **given)
     change: dict[str, Any] = {
         "secret": wanted.new_secret_key,
-        "status": _STATUS.get(wanted.new_status or ""),
+        "status": status,
         "title": wanted.new_name,
         "description": wanted.new_description,
     }
@@ -174,7 +191,9 @@ def _display_name(call: MinioAdminRequest, name: str) -> str:
     return call.caller.access_key if call.caller.is_root and name == root_keys.HOLDER else name
 
 
-def _render_key(call: MinioAdminRequest, owner: str, key: AccessKey) -> dict[str, Any]:
+def _render_key(
+    call: MinioAdminRequest, owner: str, key: AccessKey, expires_s: float
+) -> dict[str, Any]:
     return {
         "parentUser": _display_name(call, owner),
         "accountStatus": "on" if key.status is KeyStatus.ACTIVE else "off",
@@ -182,7 +201,7 @@ def _render_key(call: MinioAdminRequest, owner: str, key: AccessKey) -> dict[str
         "accessKey": key.id,
         "name": key.title,
         "description": key.description,
-        "expiration": format_iso_date(key.expires_s),
+        "expiration": format_iso_date(expires_s),
     }
 
 
@@ -191,8 +210,11 @@ def _render_user_keys(
 ) -> list[dict[str, Any]]:
     if name == root_keys.HOLDER and name not in allowed.directory.user_index:
         return []
+    users = allowed.directory.user_index
     return [
-        _render_key(call, name, key) for key in allowed.list_access_keys(name) if key.id != name
+        _render_key(call, name, key, allowed.get_key_expiry(users[name], key))
+        for key in allowed.list_access_keys(name)
+        if key.id != name
     ]
 
 
@@ -234,14 +256,15 @@ async def get_key(call: MinioAdminRequest) -> Any:
         is_own or allowed.is_allowed("iam:ListAttachedUserPolicies", UserName=owner.name)
     ):
         policy = _merge_user_policies(call, allowed, owner, key)
+    expires_s = allowed.get_key_expiry(owner, key)
     return {
-        **_render_key(call, owner.name, key),
+        **_render_key(call, owner.name, key, expires_s),
         # In a list, clients read 1970 as "never". Here they would show it as a date.
-        "expiration": format_iso_date(key.expires_s) if key.expires_s else None,
+        "expiration": format_iso_date(expires_s) if expires_s else None,
         "AccessKey": key.id,
         "policy": policy,
         "userType": "Service Account",
-        "userProvider": "openid" if key.sign_in else "builtin",
+        "userProvider": "openid" if key.provider else "builtin",
     }
 
 
@@ -253,7 +276,7 @@ def _merge_user_policies(
     texts = [each.document for holder in holders for each in holder.inline]
     for name in dict.fromkeys(name for holder in holders for name in holder.policies):
         texts.append(to_minio_document(directory.policy_index[name]))
-    for name in allowed.list_sign_in_policies(key):
+    for name in allowed.list_sign_in_policies(owner, key):
         if found := call.policy_names.find_policy(directory, name):
             texts.append(to_minio_document(found))
     statements = [each for text in texts for each in as_list(json.loads(text)["Statement"])]

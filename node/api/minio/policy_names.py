@@ -53,6 +53,11 @@ class PolicyNames:
         """The policies that exist without being stored, by their stored names."""
         return _DEFAULTS if self.minio_compatible else {}
 
+    @property
+    def reserved(self) -> frozenset[str]:
+        """The stored names that MinIO's clients know by another name."""
+        return _RENAMED if self.minio_compatible else frozenset()
+
     def from_minio(self, name: str) -> str:
         if self.minio_compatible and name + _SUFFIX in _RENAMED:
             return name + _SUFFIX

@@ -26,5 +26,5 @@ MINIO_POLICIES = 4  # MinIO's policy syntax: format 4 of the stored directory, a
 SEGMENTS = 5  # small shards in segment files: format.json version 3
 SCALE = 6  # the identity log, read events, lifecycle rules without days; 0.2.0 verifies repairs
 LAYOUT = 7  # the stored layout: format.json version 4
-SIGN_ON = 7  # keys of OpenID users, tags of providers: format 5 of the stored directory
+SIGN_ON = 7  # OpenID users, tags of providers: format 5 of the stored directory
 NEWEST = 7

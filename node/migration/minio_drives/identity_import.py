@@ -6,6 +6,7 @@ import json
 from collections.abc import Sequence
 
 from iam import directory as ops
+from iam import own_keys
 from iam.errors import AuthError, IamError
 from iam.foreign_policies import translate_policy
 from iam.imports import plan_import
@@ -31,7 +32,9 @@ def add_identities(
         name not in directory.policy_index and '"Deny"' in json.dumps(document)
         for name, document in stored.export.policies.items()
     )
-    for name, each in stored.sign_on_keys.items():
+    # All keys of a person get the rights of one sign-in, so the claims of the newest token come last.
+    by_age = sorted(stored.sign_on_keys.items(), key=lambda each: _get_issue_time(each[1]))
+    for name, each in by_age:
         try:
             if lacks_deny:
                 raise AuthError("AccessDenied", "a policy with a Deny was not imported")
@@ -49,14 +52,13 @@ def _add_sign_on_key(
     provider = next((each for each in rules.providers.values() if _issued(each, stored)), None)
     if provider is None:
         raise AuthError("AccessDenied", "its provider is not in MinIO's variables")
-    claims = {**stored.claims, "iat": 0}
+    claims = {**stored.claims, "iat": 0, "exp": 0}
     if stored.policies is not None:
         claims[provider.claim] = stored.policies
     sign_in, key = rules.build_sign_in(provider, claims, directory, now_s), stored.key
     if sign_in.user != key.owner:
         raise AuthError("AccessDenied", "it belongs to another user than its claims name")
-    if key.owner not in directory.user_index:
-        directory = ops.add_user(directory, key.owner, now_s=now_s)
+    directory = own_keys.record_sign_in(directory, sign_in, rules.max_age_s)
     return ops.add_access_key(
         directory,
         key.owner,
@@ -69,9 +71,14 @@ def _add_sign_on_key(
             expires_s=key.expires_s,
             title=key.title,
             description=key.description,
-            sign_in=sign_in,
+            provider=provider.id,
         ),
     )
+
+
+def _get_issue_time(stored: SignOnKey) -> float:
+    issued_s = stored.claims.get("iat")
+    return issued_s if isinstance(issued_s, int | float) else 0
 
 
 def _issued(provider: SignOnProvider, stored: SignOnKey) -> bool:

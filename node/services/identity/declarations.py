@@ -107,7 +107,7 @@ def _declare_user(directory: Directory, user: User, with_secrets: bool) -> Decla
         boundary=user.boundary,
         groups=list(directory.list_group_names(user.name)),
         tags=dict(user.tags),
-        keys=[_declare_key(key, with_secrets) for key in user.access_keys if not key.sign_in],
+        keys=[_declare_key(key, with_secrets) for key in user.access_keys if not key.provider],
     )
 
 

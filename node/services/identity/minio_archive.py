@@ -43,6 +43,7 @@ _OF_USERS, _OF_GROUPS, _OF_OTHERS = (
 _FILES = (_POLICIES, _USERS, _GROUPS, _KEYS, _OF_USERS, _OF_GROUPS, _OF_OTHERS)
 _HOLDFAST_MARKER = "holdfast.json"
 _BUCKETS = ("versioning.xml", "object-lock.xml", "quota.json")  # files of a bucket metadata archive
+_EXTERNAL_CLAIMS = frozenset({"iss", "sub", "roleArn", "ldapUser"})  # of OpenID and LDAP users
 
 T = TypeVar("T")
 _IS_ON = {"": True, "enabled": True, "on": True, "disabled": False, "off": False}
@@ -74,6 +75,7 @@ class _ArchivedAccessKey(msgspec.Struct, rename="camel"):
     expiration: str | list[int] | None = None
     name: str = ""
     description: str = ""
+    claims: dict[str, Any] | None = None
 
 
 def read_archive(raw: bytes) -> tuple[IamExport, tuple[str, ...]]:
@@ -174,6 +176,7 @@ def _parse_access_key(name: str, key: _ArchivedAccessKey) -> ForeignKey:
         expires_s=max(0.0, _parse_expiration(name, key.expiration)),
         title=key.name,
         description=key.description,
+        is_external=not _EXTERNAL_CLAIMS.isdisjoint(key.claims or ()),
     )
 
 
@@ -215,7 +218,7 @@ def write_archive(directory: Directory) -> Steps[bytes]:
         files[_USERS][user.name] = json.dumps(_export_user(user))
         for key in user.access_keys:
             # The key of an OpenID user would lose its bounds.
-            if not (_is_password(user, key) or key.sign_in):
+            if not (_is_password(user, key) or key.provider):
                 files[_KEYS][key.id] = json.dumps(_export_access_key(user, key))
         yield
     for group in directory.group_index.iter_after():

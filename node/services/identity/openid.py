@@ -48,6 +48,7 @@ _UNCHECKED: Options = {  # checked here instead, because the library would use t
 _NO_VERIFICATION: Options = {**_UNCHECKED, "verify_signature": False}
 
 Claims: TypeAlias = dict[str, str | tuple[str, ...]]
+_Jwk: TypeAlias = dict[str, Any]  # as published, because `jwt.PyJWK` assumes a missing algorithm
 
 _TAGS = "https://aws.amazon.com/tags"  # the claim that holds session tags
 _EMAIL_VERIFIED = ("email_verified", "xms_edov")  # the second is Entra ID's
@@ -100,7 +101,7 @@ class WebIdentity:
 
 @dataclass(slots=True)
 class _CachedSigningKeys:
-    by_id: dict[str, jwt.PyJWK] = field(default_factory=dict)
+    by_id: dict[str, _Jwk] = field(default_factory=dict)
     discovery: dict[str, Any] = field(default_factory=dict)
     read_at: float = float("-inf")
     tried_at: float = float("-inf")
@@ -180,7 +181,9 @@ class IdTokenVerifier:
             raise _invalid_token_error("its signature algorithm is not supported")
         key, discovery = await self._get_signing_key(issuer, key_id, deadline)
         try:
-            claims = jwt.decode(token, key, algorithms=[algorithm], options=_UNCHECKED)
+            # This refuses an algorithm that does not fit the key's type, or is not the one that the key names.
+            bound = jwt.PyJWK(key, key.get("alg") or algorithm)
+            claims = jwt.decode(token, bound, algorithms=[algorithm], options=_UNCHECKED)
         except (jwt.PyJWTError, ValueError, TypeError):
             raise _invalid_token_error("its signature is invalid") from None
         self._check_validity_period(claims)
@@ -201,7 +204,7 @@ class IdTokenVerifier:
 
     async def _get_signing_key(
         self, issuer: Issuer, key_id: str, deadline: float
-    ) -> tuple[jwt.PyJWK, dict[str, Any]]:
+    ) -> tuple[_Jwk, dict[str, Any]]:
         if len(self._keys) >= MAX_CACHED_ISSUERS:
             self._keys.clear()
         keys = self._keys.setdefault(issuer, _CachedSigningKeys())
@@ -240,14 +243,15 @@ class IdTokenVerifier:
             keys.by_id, keys.read_at, keys.failure = published, self._clock.monotonic(), ""
             keys.discovery = discovery
 
-    async def _fetch_jwks(self, issuer: Issuer) -> tuple[dict[str, jwt.PyJWK], dict[str, Any]]:
+    async def _fetch_jwks(self, issuer: Issuer) -> tuple[dict[str, _Jwk], dict[str, Any]]:
         discovery = await self.fetch_discovery_document(issuer)
         url = get_discovered_endpoint(discovery, issuer.location, "jwks_uri")
         try:
-            found = jwt.PyJWKSet.from_dict(await self._fetch_json(url)).keys
+            published = await self._fetch_json(url)
+            jwt.PyJWKSet.from_dict(published)
         except (jwt.PyJWTError, ValueError, TypeError, KeyError, AttributeError) as error:
             raise HoldfastError(f"{url} has no usable keys: {error}") from None
-        return {str(key.key_id or ""): key for key in found}, discovery
+        return {str(k.get("kid") or ""): k for k in published["keys"] if _is_usable(k)}, discovery
 
     async def fetch_discovery_document(self, issuer: Issuer) -> dict[str, Any]:
         """Returns the issuer's discovery document. Raises HoldfastError if it is missing or names another issuer."""
@@ -292,7 +296,15 @@ def get_discovered_endpoint(configuration: Mapping[str, Any], issuer: str, name:
     return url
 
 
-def _find_key(keys: _CachedSigningKeys, key_id: str) -> jwt.PyJWK | None:
+def _is_usable(key: _Jwk) -> bool:
+    try:
+        jwt.PyJWK(key)
+    except (jwt.PyJWTError, ValueError, TypeError, KeyError, AttributeError):
+        return False
+    return True
+
+
+def _find_key(keys: _CachedSigningKeys, key_id: str) -> _Jwk | None:
     if not key_id and len(keys.by_id) == 1:
         return next(iter(keys.by_id.values()))
     return keys.by_id.get(key_id)

@@ -15,7 +15,7 @@ from typing import Protocol
 import msgspec
 
 from iam.errors import AuthError
-from iam.model import ROOT, Directory, Principal, PrincipalKind, Role
+from iam.model import ROOT, Directory, Principal, PrincipalKind, Role, User
 from iam.secrets import (
     ACCESS_KEY_ID_RANDOM_BYTES,
     NONCE_BYTES,
@@ -105,9 +105,14 @@ class SessionTokenService:
         )
 
     def issue_for_sign_in(
-        self, sign_in: SignIn, duration_s: float, policy: str
+        self, sign_in: SignIn, holder: User | None, duration_s: float, policy: str
     ) -> tuple[Session, str]:
-        return self._issue_token(self._new_session(duration_s), sign_in=sign_in, policy=policy)
+        return self._issue_token(
+            self._new_session(duration_s),
+            sign_in=sign_in,
+            holder_created_s=0.0 if holder is None else holder.created_s,
+            policy=policy,
+        )
 
     def _new_session(self, duration_s: float) -> Session:
         now_s = self._clock.now()
@@ -136,7 +141,8 @@ class SessionTokenService:
             return await self._build_credential_from_parent(session, deadline)
         snapshot = await self._replica.get_current_snapshot(deadline=deadline)
         principal = self.find_principal(snapshot.directory, session)
-        if principal is None and session.role:  # another node may have just created the role
+        # Another node may have just created the role or the user.
+        if principal is None and (session.role or session.holder_created_s):
             snapshot = await self._replica.read_fresh_snapshot(deadline=deadline)
             principal = self.find_principal(snapshot.directory, session)
         if principal is None:
@@ -148,9 +154,6 @@ class SessionTokenService:
         """Returns the principal of a session without a parent key, or None if the session has been ended."""
         if session.sign_in is None:
             return find_role_principal(directory, session)
-        holder = directory.user_index.get(session.sign_in.user)
-        if holder is not None and not holder.enabled:
-            return None
         return self._sign_on.find_session_principal(directory, session)
 
     def _decrypt_token(self, token: str) -> Session | None:

@@ -16,7 +16,7 @@ from iam.condition_keys import SIGN_IN_CLAIMS
 from iam.entities import build_signed_in_principal
 from iam.errors import AuthError
 from iam.imports import get_imported_policy_name
-from iam.model import Credential, Directory, Policy, Principal
+from iam.model import AccessKey, Credential, Directory, Policy, Principal, User
 from iam.patterns import UNVERIFIED
 from iam.session import Session, SignIn
 from node.base.config.openid_providers import SignOnProvider
@@ -24,7 +24,7 @@ from node.services.identity import openid
 
 _NEVER_KEPT = (
     "jwt:jti",
-)  # it differs in every token, so each sign-in would rewrite the person's keys
+)  # it differs in every token, so each sign-in would rewrite the person's user
 
 
 class PolicyNaming(Protocol):
@@ -34,6 +34,8 @@ class PolicyNaming(Protocol):
     def minio_compatible(self) -> bool: ...
     @property
     def defaults(self) -> Mapping[str, Policy]: ...
+    @property
+    def reserved(self) -> frozenset[str]: ...
     def from_minio(self, name: str) -> str: ...
     def find_policy(self, directory: Directory, name: str) -> Policy | None: ...
 
@@ -73,7 +75,8 @@ class SignOnRules:
             name=name if isinstance(name, str) else subject,
             policies=self._select_policies(directory, named),
             claims=conditions,
-            issued_s=float(claims.get("iat", now_s)),
+            issued_s=float(claims.get("iat", 0)),
+            expires_s=float(claims.get("exp", 0)),
             verified_s=now_s,
         )
 
@@ -81,12 +84,14 @@ class SignOnRules:
         """Returns the stored names of the policies that exist.
 
         A claim may list all of a person's groups. One named like a built-in policy that MinIO lacks, such as
-        AdministratorAccess, must not start to grant it.
+        AdministratorAccess, must not start to grant it. Nor is a stored name such as readwrite@minio a second name.
         """
         naming = self.naming
         assert naming is not None
         found = (
-            naming.find_policy(directory, self._get_stored_name(directory, name)) for name in names
+            naming.find_policy(directory, self._get_stored_name(directory, name))
+            for name in names
+            if name not in naming.reserved
         )
         usable = (
             each for each in found if each and not (each.built_in and naming.minio_compatible)
@@ -113,12 +118,20 @@ class SignOnRules:
                 f"You authenticated as {sign_in.name}, but {source} names no policy that exists.",
             )
 
+    def find_principal(self, directory: Directory, sign_in: SignIn) -> Principal | None:
+        """Returns the person's principal, or None if their provider is no longer configured."""
+        return self._apply_settings(directory, build_signed_in_principal(sign_in))
+
     def find_session_principal(self, directory: Directory, session: Session) -> Principal | None:
-        """Returns the principal of a sign-in session, or None if its provider is no longer configured."""
+        """Returns None if the session has ended with its provider or its user."""
         assert session.sign_in is not None
-        return self._apply_settings(
-            directory, replace(build_signed_in_principal(session.sign_in), session=session)
-        )
+        holder = directory.user_index.get(session.sign_in.user)
+        if session.holder_created_s not in (0.0, holder and holder.created_s):
+            return None
+        principal = self.find_principal(directory, session.sign_in)
+        if principal is None or (holder is not None and not holder.enabled):
+            return None
+        return replace(principal, session=session)
 
     def find_credential(self, directory: Directory, access_key: str) -> Credential | None:
         """Like `decide.find_credential`, within the bounds of a key that a signed-in person created."""
@@ -127,8 +140,19 @@ class SignOnRules:
             return found
         if (principal := self._apply_settings(directory, found.principal)) is None:
             return None
-        expires_s = min(found.expires_s or math.inf, sign_in.verified_s + self.max_age_s)
-        return replace(found, principal=principal, expires_s=expires_s)
+        return replace(found, principal=principal, expires_s=self._bound(found.expires_s, sign_in))
+
+    def get_key_expiry(self, user: User, key: AccessKey) -> float:
+        """Returns when a key stops unless its user signs in again, or 0 for never."""
+        if not key.provider:
+            return key.expires_s
+        sign_in = user.find_sign_in(key.provider)
+        if sign_in is None or self._find_provider(sign_in) is None:
+            return key.created_s  # it has stopped, at an unknown time
+        return self._bound(key.expires_s, sign_in)
+
+    def _bound(self, expires_s: float, sign_in: SignIn) -> float:
+        return min(expires_s or math.inf, sign_in.verified_s + self.max_age_s)
 
     def list_policies(self, directory: Directory, sign_in: SignIn) -> tuple[str, ...]:
         """Returns the names of the policies that a sign-in has under the current settings."""

@@ -68,7 +68,7 @@ def describe_user(allowed: AuthorizedDirectory, user: StoredUser) -> models.User
         keys=tuple(key.id for key in user.access_keys) if sees_keys else None,
         created_s=user.created_s,
         canonical_id=canonical_id(allowed.directory.owner or user.stable_name),
-        person=next((key.sign_in.name for key in user.access_keys if key.sign_in), ""),
+        person=user.sign_ins[-1].name if user.sign_ins else "",
     )
 
 
@@ -117,7 +117,8 @@ def _add_user_routes(router: APIRouter, services: RouteServices, access: AccessC
             allowed.require_allowed("iam:AddUserToGroup", GroupName=group, UserName=new.name)
         key = None
         if new.key is not None:
-            allowed.require_allowed("iam:CreateAccessKey", UserName=new.name)
+            expiry = str(new.key.expires_s or 0)
+            allowed.require_allowed("iam:CreateAccessKey", UserName=new.name, KeyExpiry=expiry)
             key = _build_access_key(allowed, new.key)
 
         def add(directory: Directory) -> Directory:
@@ -183,7 +184,8 @@ async def describe_access_keys(
     allowed: AuthorizedDirectory, services: RouteServices, name: str, *, deadline: float
 ) -> models.AccessKeyList:
     """Returns a user's access keys, with the time of last use if the caller may read it."""
-    stored = allowed.list_access_keys(name)
+    stored, users = allowed.list_access_keys(name), allowed.directory.user_index
+    expiries = {key.id: allowed.get_key_expiry(users[name], key) for key in stored}
     keys = [key.id for key in stored]
     uses = await services.identity.key_usage.read_last_used(keys, deadline=deadline)
 
@@ -199,8 +201,8 @@ async def describe_access_keys(
                 created_s=key.created_s,
                 used_s=used_s(key.id),
                 name=key.title,
-                expires_s=key.expires_s or None,
-                expired=0 < key.expires_s <= allowed.now_s,
+                expires_s=expiries[key.id] or None,
+                expired=0 < expiries[key.id] <= allowed.now_s,
             )
             for key in stored
         )
@@ -235,10 +237,14 @@ def _add_access_key_routes(
         request: Request, name: str, new: models.NewAccessKey | None = None
     ) -> models.AccessKeyPair:
         """Creates an access key. Its secret is returned only in this response."""
-        allowed = await access.authorize_iam_action(request, "iam:CreateAccessKey", UserName=name)
-        key = _build_access_key(allowed, new or models.NewAccessKey())
-        await allowed.update(lambda directory: allowed.with_access_key(directory, name, key))
-        return _describe_new_key(key)
+        new = new or models.NewAccessKey()
+        allowed = await access.authorize_iam_action(
+            request, "iam:CreateAccessKey", UserName=name, KeyExpiry=str(new.expires_s or 0)
+        )
+        key = _build_access_key(allowed, new)
+        changed = await allowed.update(lambda old: allowed.with_access_key(old, name, key))
+        expires_s = allowed.get_key_expiry(*changed.key_index[key.id])
+        return _describe_new_key(msgspec.structs.replace(key, expires_s=expires_s))
 
     @router.patch("/users/{name}/keys/{access_key}", status_code=204)
     async def update_key(

@@ -40,7 +40,8 @@ async def assume_own_permissions(call: IamRequest) -> Element:
         raise IamApiError(
             "AccessDenied", "Temporary credentials can only assume a role that exists."
         )
-    decision = identity.evaluate_policies(caller, "sts:AssumeRole", "*", call.context)
+    context = {**call.context, "sts:DurationSeconds": str(call["DurationSeconds"])}
+    decision = identity.evaluate_policies(caller, "sts:AssumeRole", "*", context)
     if decision is Decision.EXPLICIT_DENY:
         raise IamApiError(
             "AccessDenied",

@@ -54,6 +54,7 @@ async def get_session_token(call: IamRequest) -> Element:
 async def assume_role(call: IamRequest) -> Element:
     account, role = find_role(call.directory, call["RoleArn"])
     context = {**call.context, "sts:RoleSessionName": call["RoleSessionName"]}
+    context["sts:DurationSeconds"] = str(call.get("DurationSeconds", _HOUR_S))
     if call.get("ExternalId"):
         context["sts:ExternalId"] = call["ExternalId"]
     tags, transitive = _merge_session_tags(call)

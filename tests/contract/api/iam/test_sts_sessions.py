@@ -320,6 +320,8 @@ def test_web_identity_assumes_role(world: S3TestServer, issuer: FakeIssuer, web_
     asked_before = len(issuer.asked)
     sts.assume_role_with_web_identity(**asked, WebIdentityToken=issuer.token())
     assert len(issuer.asked) == asked_before, "keys are kept"
+    for algorithm in ("RS512", "PS256"):  # the published key names none
+        sts.assume_role_with_web_identity(**asked, WebIdentityToken=issuer.token(alg=algorithm))
 
     stranger = rsa.generate_private_key(public_exponent=65537, key_size=2048)
     curve = ec.generate_private_key(ec.SECP256R1())

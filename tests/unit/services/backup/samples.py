@@ -38,15 +38,17 @@ def build_account(prefix):
         expires_s=9.0,
         title="t",
         description="d",
-        sign_in=SignIn(
-            provider="p",
-            user="ann",
-            name="Ann",
-            policies=("all",),
-            claims={"jwt:sub": "a", "jwt:groups": ("a", "b")},
-            issued_s=1.0,
-            verified_s=2.0,
-        ),
+        provider="p",
+    )
+    sign_in = SignIn(
+        provider="p",
+        user="ann",
+        name="Ann",
+        policies=("all",),
+        claims={"jwt:sub": "a", "jwt:groups": ("a", "b")},
+        issued_s=1.0,
+        expires_s=3.0,
+        verified_s=2.0,
     )
     first = iam.PolicyVersion(number=1, document=deny, created_s=1.0)
     trusted = "arn:aws:iam::000000000000:user/gone"
@@ -59,6 +61,7 @@ def build_account(prefix):
                 enabled=False,
                 boundary="all",
                 made_as="anna",
+                sign_ins=(sign_in,),
                 **tagged,
                 **holder,
             ),

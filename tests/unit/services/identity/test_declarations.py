@@ -42,9 +42,9 @@ USER = User(
 )  # fmt: skip
 # A field belongs here only if losing it cannot give anybody a right.
 NOT_EXPORTED = {
-    User: "made_as",
+    User: "made_as sign_ins",
     Group: "made_as",
-    AccessKey: "sign_in",  # such a key is left out
+    AccessKey: "provider",  # such a key is left out
     Policy: "built_in description number newest changed_s others tags",
     DirectoryDocument: "version master_keys roles providers account owner accounts mfa_devices alias",
 }

@@ -110,7 +110,7 @@ def open_session(directory: Directory, signed_in: SignIn) -> Any:
 
 
 def with_key(signed_in: SignIn, expires_s: float = 0.0) -> Directory:
-    old = Directory()
+    old = own_keys.record_sign_in(Directory(), signed_in, 10)
     principal = open_session(old, signed_in)
     key = AccessKey(id="own", secret="own-secret", created_s=1.0, expires_s=expires_s)
     return own_keys.bind_keys(old, own_keys.add_key(old, principal, principal.name, key), principal)
@@ -123,10 +123,33 @@ def test_a_sign_in_extends_a_key_up_to_its_own_expiry(
     directory = stored.decode(stored.encode(with_key(sign_in(100), own_s)))
     assert stored.oldest_sufficient_format(directory) == 5
     assert RULES.find_credential(directory, "own").expires_s == first_s
-    assert own_keys.renew_keys(directory, sign_in(105, jti="new"), 10) is directory
-    renewed = own_keys.renew_keys(directory, sign_in(5000), 10)
+    assert own_keys.record_sign_in(directory, sign_in(105, jti="new"), 10) is directory
+    renewed = own_keys.record_sign_in(directory, sign_in(5000), 10)
     assert RULES.find_credential(renewed, "own").expires_s == later_s
+    assert RULES.get_key_expiry(*renewed.key_index["own"]) == later_s
     assert SignOnRules().find_credential(renewed, "own") is None
+    assert SignOnRules().get_key_expiry(*renewed.key_index["own"]) == 1.0
+
+
+def test_tokens_without_an_issue_time_are_ordered_by_their_expiry() -> None:
+    def present(now_s: float, exp: int, policy: str) -> SignIn:
+        claims = {"iss": "http://keycloak", "sub": "ann", "exp": exp, "policy": policy}
+        return RULES.build_sign_in(PROVIDER, claims, Directory(), now_s)
+
+    directory = with_key(present(1, 300, "readwrite"))
+    for later in (present(2, 301, "readonly"), present(3, 300, "readwrite")):
+        directory = own_keys.record_sign_in(directory, later, 10)
+        assert RULES.find_credential(directory, "own").principal.sign_in.policies == (
+            "readonly@minio",
+        )
+
+
+def test_a_sign_in_that_was_not_stored_creates_no_key() -> None:
+    key = AccessKey(id="new", secret="new-secret", created_s=1.0)
+    for directory in (Directory(), with_key(sign_in(1))):
+        principal = open_session(directory, sign_in(2, policy="readonly"))
+        with pytest.raises(AuthError, match="log in again"):
+            own_keys.add_key(directory, principal, principal.name, key)
 
 
 @pytest.mark.parametrize(
