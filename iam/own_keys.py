@@ -48,8 +48,8 @@ def list_keys(directory: Directory, principal: Principal, user: str) -> tuple[Ac
 
 
 def add_key(directory: Directory, principal: Principal, user: str, key: AccessKey) -> Directory:
-    if principal.sign_in is not None and is_own_holder(principal, user):
-        _require_record(directory, principal.sign_in)
+    if is_own_holder(principal, user):
+        _require_record(directory, principal)
     return ops.add_access_key(directory, user, key)
 
 
@@ -74,7 +74,7 @@ def bind_keys(old: Directory, new: Directory, principal: Principal) -> Directory
         raise AuthError(
             "AccessDenied", "Access Denied: this access key was not created through this provider"
         )
-    _require_record(new, sign_in)
+    _require_record(new, principal)
     keys = (
         replace(key, provider=sign_in.provider) if key in changed else key
         for key in holder.access_keys
@@ -104,7 +104,11 @@ def record_sign_in(directory: Directory, sign_in: SignIn, resolution_s: float) -
     return ops.update_holder(directory, holder, sign_ins=(*others, sign_in))
 
 
-def _require_record(directory: Directory, sign_in: SignIn) -> None:
+def _require_record(directory: Directory, principal: Principal) -> None:
+    # The session has the sign-in as it is stored, without the role policies of the settings.
+    sign_in = None if principal.session is None else principal.session.sign_in
+    if sign_in is None:  # a key, which `bind_keys` refuses
+        return
     stored = find_record(directory, sign_in)
     if stored is None or (stored.is_older_than(sign_in) and not stored.has_same_rights(sign_in)):
         raise AuthError(

@@ -7,8 +7,9 @@ Comments that start with "AWS" name a page of the IAM User Guide or of an API re
 import ipaddress
 import re
 from enum import Enum
+from types import SimpleNamespace
 
-from tests.authorization.model import Policy, account_arn
+from tests.authorization.model import Access, Policy, account_arn
 
 POLICY_ACTIONS = ("s3:GetBucketPolicy", "s3:PutBucketPolicy", "s3:DeleteBucketPolicy")
 VARIABLE = re.compile(r"\$\{(.*?)\}")
@@ -119,6 +120,13 @@ def decide(caller, access):
     if is_granted:
         return Rule.GRANTED_INDIRECTLY
     return Rule.IDENTITY_ALLOW if same_account else Rule.BOTH_ACCOUNTS_ALLOW
+
+
+def may_sign_in(caller):
+    """Deviation (docs/deploy/openid.md): as at MinIO, a sign-in needs no Allow, but a Deny refuses it."""
+    everything = SimpleNamespace(arn="*", account=caller.account, policy=None)
+    access = Access("sts:AssumeRoleWithWebIdentity", everything)
+    return decide(caller, access) is not Rule.IDENTITY_DENY
 
 
 def current_sign_in(caller):

@@ -4,9 +4,10 @@ import base64
 import hashlib
 import json
 
-from tests.authorization.comparison import Comparison
+from tests.authorization.comparison import Comparison, WrongDecision
 from tests.authorization.generator import KEY_PATTERNS, TEAMS, Generator
 from tests.authorization.model import DEFAULT_ACCOUNT, Caller, Identity, Person, Policy, SignIn
+from tests.authorization.reference import may_sign_in
 from tests.authorization.server import run_server
 
 CLAIM_CLIENT, ROLE_CLIENT = "by-claim", "by-role"
@@ -63,16 +64,22 @@ class SignIns:
         by_role = person.client == ROLE_CLIENT
         granted = [each for each in own if each.name in ROLE_POLICIES] if by_role else named
         person.sign_ins.append(SignIn(granted, group))
+        is_allowed = may_sign_in(Caller("own key", DEFAULT_ACCOUNT, person.holder, person=person))
         for policy in (generator.narrowing_policy(), None):
-            session = self._add(person, "sign-in", policy)
-            self._deployment.credentials[session] = server.query(
+            response = server.query(
                 self._deployment.owners[DEFAULT_ACCOUNT],
                 "sts",
                 "AssumeRoleWithWebIdentity",
                 WebIdentityToken=token,
                 RoleArn=ROLE_ARN if by_role else None,
                 Policy=policy and policy.text,
-            ).credentials()
+            )
+            if (response.status == 200) != is_allowed:
+                raise WrongDecision(f"the reference disagrees about a sign-in: {response}")
+            if not is_allowed:
+                return
+            session = self._add(person, "sign-in", policy)
+            self._deployment.credentials[session] = response.credentials()
         for policy in (generator.narrowing_policy(), None):
             self._create_key(person, session, policy)
 

@@ -144,6 +144,17 @@ def test_tokens_without_an_issue_time_are_ordered_by_their_expiry() -> None:
         )
 
 
+def test_a_repeated_sign_in_with_role_policies_creates_keys_without_being_stored() -> None:
+    provider = SignOnProvider(config_url=URL, client_id="app", role_policies=("readonly",))
+    rules = SignOnRules({"_": provider}, 1000.0, RULES.naming)
+    directory = with_key(sign_in(1, policy=""))
+    later = sign_in(2, policy="")
+    session = Session(access_key_id="s", secret="", issued_s=0, expires_s=0, sign_in=later)
+    principal = rules.find_session_principal(directory, session)
+    key = AccessKey(id="new", secret="new-secret", created_s=1.0)
+    assert "new" in own_keys.add_key(directory, principal, principal.name, key).key_index
+
+
 def test_a_sign_in_that_was_not_stored_creates_no_key() -> None:
     key = AccessKey(id="new", secret="new-secret", created_s=1.0)
     for directory in (Directory(), with_key(sign_in(1))):
