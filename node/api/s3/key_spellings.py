@@ -24,21 +24,18 @@ AS_SPELLED = (
 
 async def find_meant_key(request: Request, bucket: str, key: str) -> str:
     """Returns the key without leading slashes, as MinIO stores it, unless it is already stored with them."""
-    if _drops_slashes(request, key) and not await _is_stored(request, bucket, key):
+    if drops_slashes(request, key) and not await _is_stored(request, bucket, key):
         return key.lstrip("/")
     return key
 
 
 async def resolve_key(request: Request) -> None:
-    """Replaces the request's key with the one that it means. A replica keeps the key of its original."""
-    if REPLICA_HEADER in request.headers:
-        return
-    is_forced = FORCE_DELETE in request.headers and _drops_slashes(request, request.key)
-    if is_forced and await _has_folder(request):
+    """Replaces the request's key with the one that it means. Replicas and forced deletions keep theirs."""
+    if REPLICA_HEADER in request.headers or FORCE_DELETE in request.headers:
         return
     if "uploadId" not in request.query:
         request.key = await find_meant_key(request, request.bucket, request.key)
-    elif _drops_slashes(request, request.key) and not await _has_upload(request):
+    elif drops_slashes(request, request.key) and not await _has_upload(request):
         request.key = request.key.lstrip("/")
 
 
@@ -62,7 +59,7 @@ async def resolve_copy_source(request: Request) -> None:
         request.headers[COPY_SOURCE] = f"{path}?versionId={version}" if version else path
 
 
-def _drops_slashes(request: Request, key: str) -> bool:
+def drops_slashes(request: Request, key: str) -> bool:
     # A node of release 0.2.0 would not find an object that was written under the other spelling.
     return (
         key.lstrip("/") not in (key, "")
@@ -82,28 +79,14 @@ async def _is_stored(request: Request, bucket: str, key: str) -> bool:
     is_here = await store.find_version(bucket, key, "", deadline=deadline) is not None
     if is_here or MIGRATION not in info.settings:
         return is_here
-    return await _find_first_key(request, bucket, key) == key
-
-
-async def _has_folder(request: Request) -> bool:
-    """Returns whether anything is stored in the folder that a forced deletion spells."""
-    folder = f"{request.key.removesuffix('/')}/"
-    return await _find_first_key(request, request.bucket, folder) is not None
-
-
-async def _find_first_key(request: Request, bucket: str, prefix: str) -> str | None:
     # A listing has the source's true spelling, and copies nothing for a caller who is not authorized yet.
     try:
-        page = await request.store.list_versions(
-            bucket, prefix=prefix, limit=1, deadline=request.deadline
-        )
-    except NoSuchBucket:
-        return None
+        page = await store.list_versions(bucket, prefix=key, limit=1, deadline=deadline)
     except CodedError as error:
         if not error.code.startswith("XMinioInvalid"):  # MinIO can store no such key
             raise
-        return None
-    return next((one.key for one in page.versions), None)
+        return False
+    return any(one.key == key for one in page.versions)
 
 
 async def _has_upload(request: Request) -> bool:

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from iam.errors import AuthError
 from node.api.s3.handlers import buckets
 from node.api.s3.handlers.steps.events import queue_removal_events
+from node.api.s3.key_spellings import drops_slashes
 from node.api.s3.messages.header_support import FORCE_DELETE
 from node.api.s3.types import Reply, Request
 from node.base import limits
@@ -25,6 +26,7 @@ from node.runtime.guard.time_slice import iter_in_slices
 
 _VERSIONS_PER_PAGE = 100  # of one key; the rest of such a page is other keys, which are not needed
 _VERSION_ID = "s3:VersionId"
+_AMBIGUOUS = "Nothing is stored with this leading slash. Omit it to delete the other spelling."
 _LOCKED = "Forced deletion is not allowed in a bucket with Object Lock."
 
 
@@ -35,9 +37,13 @@ async def force_delete_object(request: Request) -> Reply:
     if OBJECT_LOCK in info.settings:
         raise CodedError("InvalidRequest", _LOCKED)
     key, versioned = request.key, VERSIONING in info.settings
+    deleted = 0
     if not key.endswith("/"):
-        await _delete_all_versions(request, key, versioned, whole_key=True)
-    await _delete_all_versions(request, f"{key.removesuffix('/')}/", versioned)
+        deleted += await _delete_all_versions(request, key, versioned, whole_key=True)
+    deleted += await _delete_all_versions(request, f"{key.removesuffix('/')}/", versioned)
+    # To fall back to the other spelling would let a repeated request destroy a second folder.
+    if not deleted and drops_slashes(request, key):
+        raise CodedError("InvalidRequest", _AMBIGUOUS)
     return Reply(status=204)
 
 
@@ -67,8 +73,8 @@ def _check_headers(request: Request) -> None:
 
 async def _delete_all_versions(
     request: Request, prefix: str, versioned: bool, *, whole_key: bool = False
-) -> None:
-    after = ""
+) -> int:
+    after, deleted = "", 0
     while True:
         page = await request.store.list_versions(
             request.bucket,
@@ -83,8 +89,9 @@ async def _delete_all_versions(
         unfinished = page.next_key if page.next_version else ""
         due = [one for one in found if not (one.key == unfinished and one.is_latest)]
         await _delete_versions(request, due[::-1], versioned)
+        deleted += len(due)
         if not page.next_key or (whole_key and unfinished != prefix):
-            return
+            return deleted
         if not unfinished:
             after = page.next_key
         else:
