@@ -94,8 +94,9 @@ def test_a_forced_deletion_keeps_the_spelling_of_a_stored_folder(node, s3, folde
     with node.beside_an_older_node():
         bucket = node.bucket(["/up/a", "/up/b", "up/a", "up/keep", "new/a"])
     raw = Recorder(node.url, node.keys["owner"])
-    for path in (folder, folder, "/new"):
-        raw.send("", f"DELETE /{bucket}/{path}", {"x-minio-force-delete": "true"})
+    for path, status in (folder, 204), (folder, 400), ("/new", 400):
+        response = raw.attempt(f"DELETE /{bucket}/{path}", {"x-minio-force-delete": "true"})
+        assert response.status == status
     assert listed(s3, bucket) == ["new/a", "up/a", "up/keep"]
 
 
