@@ -187,7 +187,7 @@ ALL = {"get", "put", "list"}
             (claim, None) for claim in ("admin", "AdministratorAccess")
         ),  # built in, but not at MinIO
     ],
-    ids=str,
+    ids=lambda value: str(sorted(value) if isinstance(value, set) else value),
 )
 def test_a_claim_names_the_policies(world: World, claim: Any, rights: set[str] | None) -> None:
     claims = {} if claim is None else {"policy": claim}
