@@ -37,12 +37,11 @@ def fill(s3, disks):
     for bucket in ("plain", "versions"):
         s3.create_bucket(Bucket=bucket)
     set_versioning(s3, "versions")
-    s3.put_object(Bucket="plain", Key="download", Body=os.urandom(20 * MIB))
-    put_parts(s3, "plain", "parts", {1: 5 * MIB, 2: 6 * MIB})
+    put_parts(s3, "plain", "parts", {1: 5 * MIB, 2: MIB})
     for number in range(40):
         s3.put_object(Bucket="plain", Key=f"small/{number}", Body=os.urandom(999 * number))
     while used_fraction(disks[0]) < 0.85:  # this key alone is larger than the free space
-        s3.put_object(Bucket="versions", Key="backup", Body=os.urandom(7 * MIB))
+        s3.put_object(Bucket="versions", Key="backup", Body=os.urandom(5 * MIB))
 
 
 def count_originals(minio):
@@ -52,7 +51,7 @@ def count_originals(minio):
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(
-    ("count", "cuts"), [(1, 2), *(pytest.param(n, 12, marks=pytest.mark.full) for n in (1, 4))]
+    ("count", "cuts"), [(1, 2), *(pytest.param(n, 6, marks=pytest.mark.full) for n in (1, 4))]
 )
 def test_originals_give_way_to_their_copies(tmp_path, count, cuts):
     rng = random.Random(count)

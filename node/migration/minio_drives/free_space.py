@@ -15,7 +15,9 @@ from node.cluster.quorum.cluster import Cluster
 from node.migration.job import MigrationJob
 from node.migration.minio_drives.drives import MinioDrives
 
-CLIENT_FRACTION = 0.05  # of each file system; a copy that frees nothing leaves it to clients
+CLIENT_FRACTION = (
+    0.05  # of each file system; only one copy at a time, which frees as much, may use it
+)
 _MEASURE_EVERY_S = 1.0
 
 
@@ -35,7 +37,8 @@ class FreeSpace:
         """Waits for other copies if that may help; each has its own timeouts. Raises if there is no room."""
 
         def room() -> int:
-            return self._free - (0 if job.deletes_originals else self._client_bytes)
+            is_alone = job.deletes_originals and not self._in_progress
+            return self._free - (0 if is_alone else self._client_bytes)
 
         is_outdated = self._cluster.clock.monotonic() > self._measured_at + _MEASURE_EVERY_S
         while size and (is_outdated or size > room()):
