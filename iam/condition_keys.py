@@ -51,7 +51,7 @@ _KEYS = {
     KeySource.QUERY: """
         iam:PolicyARN iam:PassedToService iam:PermissionsBoundary iam:ResourceTag/ aws:ResourceTag/
     """,
-    KeySource.STS: "sts:ExternalId sts:RoleSessionName sts:TransitiveTagKeys",
+    KeySource.STS: "sts:DurationSeconds sts:ExternalId sts:RoleSessionName sts:TransitiveTagKeys",
     KeySource.NOBODY: """
         aws:VpcSourceIp aws:SourceVpc aws:SourceVpce aws:PrincipalOrgID aws:ResourceOrgID aws:SourceArn
         aws:SourceAccount aws:SourceIdentity sts:SourceIdentity aws:CalledVia iam:ResourceTag

@@ -41,6 +41,9 @@ DIFFERENCES: dict[str, dict[str, tuple[str, str]]] = {
     },
     "a range that ends before it starts": {"get the range 4-2": ("416 InvalidRange", "200")},
     "forced deletion of a missing bucket": {"force a missing bucket": ("204", "404 NoSuchBucket")},
+    "forced deletion of `a/`": {"head a after forcing a/": ("404", "200")},
+    "forced deletion of `/a`, which is not stored so": {"force /b": ("204", "400 InvalidRequest")},
+    "non-ASCII metadata": {"non-ASCII metadata is encoded": ("value=False", "value=True")},
     "SOSAPI objects of a missing bucket": {
         "get system.xml of a missing bucket": ("200", "404 NoSuchBucket"),
     },

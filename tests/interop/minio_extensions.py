@@ -44,6 +44,12 @@ def forced_deletion(s3: Recorder) -> None:
             _note_keys(s3, f"left after forcing {bucket}/{key}", bucket)
         s3.send(f"force {bucket}", f"DELETE /{bucket}", FORCE)
         s3.send(f"head {bucket} afterwards", f"HEAD /{bucket}")
+    s3.send("", "PUT /forced-names")
+    for key in ("a", "b"):
+        s3.send("", f"PUT /forced-names/{key}")
+    s3.send("force /b", "DELETE /forced-names//b", FORCE)
+    s3.send("", "DELETE /forced-names/a/", FORCE)
+    s3.send("head a after forcing a/", "HEAD /forced-names/a", status_only=True)
     s3.send("force a missing bucket", "DELETE /missing", FORCE)
     s3.send("", "PUT /forced-lock", {"x-amz-bucket-object-lock-enabled": "true"})
     s3.send("force a key under Object Lock", "DELETE /forced-lock/key", FORCE)
@@ -55,6 +61,9 @@ def other_headers(s3: Recorder) -> None:
     s3.send("", "PUT /headers")
     for name, value in (("source-mtime", "2020-01-01T00:00:00Z"), ("source-etag", "abc")):
         s3.send(f"put with {name}", "PUT /headers/key", {f"x-minio-{name}": value}, "x")
+    s3.send("", "PUT /headers/city?x-amz-meta-city=Z%C3%BCrich", signer="presigned")
+    city = s3.send("", "HEAD /headers/city").headers["x-amz-meta-city"]
+    s3.note("non-ASCII metadata is encoded", city.startswith("=?"))
     listed = "<Delete><Object><Key>key</Key></Object></Delete>"
     s3.send("force DeleteObjects", "POST /headers?delete", FORCE, listed)
 
