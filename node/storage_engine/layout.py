@@ -469,6 +469,7 @@ class FreeSpace:
         self._full_until = float("-inf")
         self._refused_bytes = 0
         self._placement = self._incoming_bytes = 0
+        self._is_step_running = False
         self.total_bytes = 0
         self.reserve_bytes = 0
 
@@ -505,10 +506,16 @@ class FreeSpace:
         """Returns whether data was refused recently. Small uploads may still fit."""
         return time.monotonic() < self._full_until
 
-    def expect_moves(self, placement: int, size_bytes: int) -> None:
+    def expect_moves(self, placement: int, size_bytes: int | None) -> None:
         """Keeps space for a step, which could never end if clients took it. After a restart, all is kept again."""
+        self._is_step_running = size_bytes is not None
         if placement != self._placement:
-            self._placement, self._incoming_bytes = placement, size_bytes
+            self._placement, self._incoming_bytes = placement, size_bytes or 0
+
+    def has_room_beside_step(self, size_bytes: int) -> bool:
+        """Returns whether a step is running, and will leave this much space to clients."""
+        spare_bytes = self._free - self.reserve_bytes - self._incoming_bytes
+        return self._is_step_running and spare_bytes > size_bytes
 
     def measure_room_for_moves(self) -> int:
         if time.monotonic() >= self._next:

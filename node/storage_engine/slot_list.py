@@ -25,7 +25,7 @@ class SlotList:
     superseded: frozenset[bytes]
     is_member: bool  # a lost or removed drive keeps its contents for a salvage
     placement: int = 0
-    incoming_bytes: int = 0  # of the running step
+    incoming_bytes: int | None = None  # of the running step, if there is one
 
     @property
     def places(self) -> dict[bytes, tuple[int, int]]:
@@ -70,12 +70,11 @@ def parse_slot_list(data: bytes, drive_id: str = "") -> SlotList | None:
     try:
         layout = msgspec.json.decode(data, type=_Layout)
         me = drive_id or layout.drive_id
+        incoming_bytes = sum(drive.incoming_bytes for drive in layout.drives if drive.id == me)
         found = SlotList(
             revision=layout.revision,
             placement=layout.placement,
-            incoming_bytes=sum(
-                d.incoming_bytes for d in layout.drives if d.id == me and layout.former_ranges
-            ),
+            incoming_bytes=incoming_bytes if layout.former_ranges else None,
             set_count=len(layout.sets),
             serving={
                 bytes.fromhex(slot.id): ListedSlot(

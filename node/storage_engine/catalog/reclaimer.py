@@ -31,6 +31,7 @@ from node.storage_engine.layout import FreeSpace
 
 # The most bytes rewritten for one byte freed: while deletes continue, after they have paused, and when space is low.
 BUSY_COST_RATIO, QUIET_COST_RATIO, LOW_SPACE_COST_RATIO = 4, 25, 50
+MOVE_COST_RATIO = 2  # a move pauses often, and then deletes most of what a compaction has kept
 QUIET_AFTER_S = 10.0
 RETRY_AFTER_S = 30.0  # after a compaction failed
 _PLANNING_SHARE = 0.02  # of the time; planning holds the GIL and takes longer on a larger catalog
@@ -141,6 +142,8 @@ class CatalogReclaimer:
         # That garbage is much cheaper to free than the catalog's.
         if self._space.is_full or self._space.is_low(freed_bytes=self._segments.garbage_bytes):
             return LOW_SPACE_COST_RATIO
+        if self._space.has_room_beside_step(self._rows.size_bytes() * self._count_catalogs()):
+            return MOVE_COST_RATIO
         is_quiet = self._monotonic() - self._deleted_at >= QUIET_AFTER_S
         return QUIET_COST_RATIO if is_quiet else BUSY_COST_RATIO
 

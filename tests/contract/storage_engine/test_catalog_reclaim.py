@@ -127,6 +127,24 @@ def test_continuing_deletes_wait_for_more_garbage(drive: Drive) -> None:
     assert not tables & drive.list_files().keys()
 
 
+@pytest.mark.parametrize("event", ["its end", "it needs the space", "most rows have left"])
+def test_a_move_postpones_compaction_until(drive: Drive, event: str) -> None:
+    drive.put(3000, EMBEDDED)
+    drive.settle()
+    tables = {name for name in drive.list_files() if name.endswith(".sst")}
+    drive.space.expect_moves(1, 0)
+    drive.delete(drive.sample(0.35))
+    drive.idle()
+    assert tables <= drive.list_files().keys()
+    if event == "most rows have left":
+        drive.delete(drive.sample(0.9))
+    else:
+        drive.space.expect_moves(2, None if event == "its end" else drive.space.total_bytes)
+    drive.idle()
+    assert not tables & drive.list_files().keys()
+    drive.check_shards()
+
+
 def test_low_space_rewrites_no_rows_while_segments_hold_the_garbage(small_drive: Drive) -> None:
     drive = small_drive
     drive.put(1500, EMBEDDED)
