@@ -107,6 +107,9 @@ class MemoryEngine:
         for name in order[bisect.bisect_left(order, start) : bisect.bisect_left(order, end)]:
             yield name, self.rows[name]
 
+    def scan_values(self, start: bytes, end: bytes, *, max_deleted_run: int) -> Iterator[bytes]:
+        return (value for _, value in self.scan(start, end))
+
     def open_cursor(self, end: bytes, *, max_deleted_run: int = 0) -> MemoryCursor:
         return MemoryCursor(self._order, self.rows, end)
 
@@ -134,6 +137,10 @@ class MemoryCursor:
     def find_row(self, start: bytes) -> bytes:
         self.seek(start)
         return item[0] if (item := self.current_row()) else b""
+
+    def step_to_row(self, start: bytes, max_steps: int) -> bytes:
+        last, row = self._at + max_steps, self.find_row(start)
+        return row if self._at <= last else b""
 
     def current_row(self) -> tuple[bytes, bytes] | None:
         if self._at >= len(self._order):

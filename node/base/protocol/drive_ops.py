@@ -213,7 +213,7 @@ class RestoreFence(msgspec.Struct, array_like=True, frozen=True, tag=16):
 
 # ---- scans -----------------------------------------------------------------------------------------
 class RowDigest(msgspec.Struct, array_like=True, frozen=True):
-    """The keys and newest epochs of the `count` rows that a listing page covers, including the hidden ones."""
+    """The epochs of the `count` rows that a listing page covers, including the hidden ones."""
 
     last_key: bytes  # empty: the page reaches the end of the prefix
     count: int

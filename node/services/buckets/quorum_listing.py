@@ -101,6 +101,7 @@ class QuorumPageFetcher:
     ) -> None:
         self.pages: dict[int, drive_ops.ListingPage] = {}
         self.size = scan.limit  # of a full page
+        self.set_index = view.index
         self._cluster = cluster
         self._view = view
         self._scan = scan
@@ -279,9 +280,10 @@ def drop_surplus(fetchers: Sequence[QuorumPageFetcher], limit: int, kinds: Colle
 async def divide_proofs(fetchers: Sequence[QuorumPageFetcher], taken: set[bytes]) -> None:
     """Fetches the reference pages so that one set proves each common prefix that is not yet `taken`.
 
-    The largest set goes first, because it probably has most of them.
+    A large set goes first, because it probably has most of them. The newest has the fewest tombstones of moved keys.
     """
-    ordered = sorted(fetchers, key=lambda each: -each.share)
+    large = 0.75 * max(each.share for each in fetchers)
+    ordered = sorted(fetchers, key=lambda each: (-min(each.share, large), -each.set_index))
     for group in (ordered[:1], ordered[1:]):
         prefixes = sorted(taken)
         for each in group:

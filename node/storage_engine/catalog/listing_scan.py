@@ -6,7 +6,7 @@ with `max_skipped` limits all three, and its page then reports how far the scan 
 stepped over only once (node.storage_engine.catalog.deleted_runs).
 
 Scattered tombstones, such as those of moved keys, are judged by one drive only. The others compare a digest of all
-rows: an epoch identifies one write, so a drive with the same keys and newest epochs has the same page.
+rows: an epoch identifies one write of one key, so a drive with the same epochs has the same page.
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ from node.storage_engine.catalog.rocksdb import Cursor, TooManyDeletedRows
 _MAX_PAGE = 10_000
 _MAX_DELETED_RUN = 200  # obsolete RocksDB entries between two rows
 MAX_GARBAGE_BYTES = 4 * MIB  # crossed after a longer run; at most about 25,000 collected keys
+_STEPS_PER_SEEK = 8  # they cost about the same
 _TOMBSTONE, _MARKER = int(rec.RecordKind.TOMBSTONE), int(rec.RecordKind.MARKER)
 
 Row = tuple[bytes, bytes]
@@ -49,6 +50,7 @@ class ListingScan:
         self._tracker = RunTracker(catalog.deleted_runs)
         self._skipped = self._hidden = 0
         self._proven = frozenset(op.proven)
+        self._step_credit = 4
         self._end = b""  # see ListingPage
 
     def run(self) -> drive_ops.ListingPage | drive_ops.DigestMatch:
@@ -72,22 +74,34 @@ class ListingScan:
         is_scattered = MIN_RUN_ROWS <= self._skipped < MIN_RUN_ROWS * listed
         if not is_scattered or page.end or self._op.delimiter:
             return page
-        last_key = page.entries[-1].key if page.more else b""
+        last = page.entries[-1]
+        last_key, last_epoch = (last.key, last.epoch) if page.more else (b"", b"")
         most = 2 * (listed + self._skipped)  # the scan has not counted the rows of known runs
-        return replace(page, rows=self._hash_rows(last_key, most))
+        return replace(page, rows=self._hash_rows(last_key, most, last_epoch))
 
-    def _hash_rows(self, last_key: bytes, most: int) -> drive_ops.RowDigest | None:
-        """Returns None if the range has more than `most` rows, or much garbage."""
-        start = self._base + _first_scan_key(self._op)
-        end = self._base + last_key + b"\0" if last_key else self._upper_bound
-        rows = self._catalog.engine.scan(start, end, max_deleted_run=_MAX_DELETED_RUN)
+    def _hash_rows(
+        self, last_key: bytes, most: int, last_epoch: bytes = b""
+    ) -> drive_ops.RowDigest | None:
+        """Returns None if the range has more than `most` rows or much garbage, or does not end with `last_epoch`.
+
+        A digest that ends with the write of `last_key` cannot match on a drive whose iterator has failed.
+        """
+        engine, start = self._catalog.engine, self._base + _first_scan_key(self._op)
+        if last_key:
+            end = self._base + last_key + b"\0"
+            values = engine.scan_values(start, end, max_deleted_run=_MAX_DELETED_RUN)
+        else:
+            rows = engine.scan(start, self._upper_bound, max_deleted_run=_MAX_DELETED_RUN)
+            values = (value for _, value in rows)
         most = min(max(most, 0), _MAX_PAGE)
         try:
-            names = row_format.name_newest_writes(islice(rows, most + 1))
+            names = row_format.name_only_writes(islice(values, most + 1))
         except TooManyDeletedRows:
             return None
+        if not names or len(names) > most or not names[-1].endswith(last_epoch):
+            return None
         digest = drive_ops.hash_page_keys(names, more=bool(last_key))
-        return drive_ops.RowDigest(last_key, len(names), digest) if len(names) <= most else None
+        return drive_ops.RowDigest(last_key, len(names), digest)
 
     def _compute_digest(self, rows: list[Row]) -> bytes:
         """Returns the digest of a page without common prefixes, at a sixth of the cost of building it."""
@@ -134,10 +148,13 @@ class ListingScan:
         return drive_ops.ListingPage(tuple(listed), bool(self._end), self._end, self._hidden)
 
     def _list_proven_prefixes(self, row: bytes, listed: list[drive_ops.ListingEntry]) -> bytes:
-        """Lists consecutive proven prefixes from `row` on, with one seek each. Returns the row after them, if any."""
-        if self._cursor is None:
+        """Lists consecutive proven prefixes from `row` on. Returns the row after them, if any.
+
+        The more sets there are, the fewer rows a slot has under each prefix. It steps over them while that pays.
+        """
+        if (cursor := self._cursor) is None:
             return b""
-        find_row, proven, upper_bound = self._cursor.find_row, self._proven, self._upper_bound
+        proven, upper_bound = self._proven, self._upper_bound
         delimiter, skip, beyond = self._op.delimiter, len(self._base), b""
         start, width = skip + len(self._op.prefix), len(delimiter)
         with suppress(TooManyDeletedRows):  # the caller crosses them
@@ -147,7 +164,12 @@ class ListingScan:
                     break
                 listed.append(drive_ops.ListingEntry(common, 0))
                 beyond = row[: cut + width] + b"\xff"  # keys are UTF-8
-                row = find_row(beyond) if beyond < upper_bound else b""
+                row = b""
+                if self._step_credit > 0:
+                    row = cursor.step_to_row(beyond, _STEPS_PER_SEEK)
+                    self._step_credit += 1 if row else -2
+                if not row and beyond < upper_bound:
+                    row = cursor.find_row(beyond)
         return beyond
 
     def _iterate_listed_rows(self, start: bytes) -> Iterator[Row]:
@@ -182,8 +204,8 @@ class ListingScan:
                 kind = peek_kind(value)
                 if (
                     kind in hidden_kinds
-                    and (epoch := row_format.decode_newest_epoch(row, value)) < hide_below
-                    and row[1:] not in in_doubt
+                    and (epoch := value[row_format.ONLY_EPOCH]) < hide_below
+                    and not (in_doubt and row[1:] in in_doubt)
                 ):
                     row_format.verify_checksum(row, value)  # corruption must not hide a key
                     self._hidden += 1

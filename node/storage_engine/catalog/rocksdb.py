@@ -100,10 +100,10 @@ class RocksDatabase:
         batch = rocksdict.WriteBatch(raw_mode=True)
         try:
             for row, value in rows.items():
-                if value is None:
-                    batch.delete(row)
+                if value is None:  # the operators cost half as much as the methods
+                    del batch[row]
                 else:
-                    batch.put(row, value)
+                    batch[row] = value
             for row, value in shards.items():
                 if value is None:
                     batch.delete(row, self._shards_handle)
@@ -171,6 +171,11 @@ class RocksDatabase:
         while (item := cursor.current_row()) is not None:
             yield item
             cursor.next()
+
+    def scan_values(self, start: bytes, end: bytes, *, max_deleted_run: int) -> Iterator[bytes]:
+        """Like `scan` without the keys, but it ends silently on any error. The caller must know the last row."""
+        options = _bounded_read_options(end, max_deleted_run)
+        yield from self._db.values(from_key=start, read_opt=options)
 
     def open_cursor(self, end: bytes, *, max_deleted_run: int = 0) -> Cursor:
         options = _bounded_read_options(end, max_deleted_run)
@@ -352,6 +357,16 @@ class Cursor:
         if row is None:
             self.current_row()
         return row or b""
+
+    def step_to_row(self, start: bytes, max_steps: int) -> bytes:
+        """Moves forward to the first row from `start` on. Returns nothing if it finds none within `max_steps`."""
+        step, read_row = self.next, self._cursor.key
+        for _ in range(max_steps):
+            step()
+            row: bytes | None = read_row()
+            if row is None or row >= start:
+                return row or b""
+        return b""
 
     def current_row(self) -> tuple[bytes, bytes] | None:
         """Returns the current (row, value), or None at the end. Raises DriveError on a read error."""

@@ -31,6 +31,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterable, Sequence
 from functools import partial
+from operator import itemgetter
 from typing import NamedTuple, TypeVar
 
 import msgspec
@@ -170,11 +171,17 @@ class StagedFileRow(msgspec.Struct, array_like=True, frozen=True):
 # In a RegisterRow with one entry, these bytes lie between the highest epoch and the entry's epoch: the MessagePack
 # headers of an array of one, an array of four, and 24 bytes.
 _ONE_ENTRY = slice(3 + ep.EPOCH_BYTES, 7 + ep.EPOCH_BYTES)
-_ITS_EPOCH = slice(_ONE_ENTRY.stop, _ONE_ENTRY.stop + ep.EPOCH_BYTES)
+ONLY_EPOCH = slice(_ONE_ENTRY.stop, _ONE_ENTRY.stop + ep.EPOCH_BYTES)
 _ONE_ENTRY_HEAD = b"\x91\x94\xc4\x18"
+_TWO_ENTRIES = b"\x92"
+_get_only_write = itemgetter(slice(_ONE_ENTRY.start, ONLY_EPOCH.stop))
 # The entry's base follows, and then its record, whose MessagePack header has one or two bytes for the length.
-_ITS_RECORD = _ITS_EPOCH.stop + 2 + ep.EPOCH_BYTES
-_RECORD_STARTS = {b"\xc4": _ITS_RECORD + 2, b"\xc5": _ITS_RECORD + 3}
+_ITS_RECORD = ONLY_EPOCH.stop + 2 + ep.EPOCH_BYTES
+_HEAD_AND_KIND_AT = {
+    header: (slice(start, start + len(rec.HEAD)), start + rec.KIND_AT)
+    for header, start in ((0xC4, _ITS_RECORD + 2), (0xC5, _ITS_RECORD + 3))
+}
+_LAST_KIND_AT = _ITS_RECORD + 3 + rec.KIND_AT
 
 _encoder = msgspec.msgpack.Encoder()
 _LOST_AT_THE_END = _encoder.encode(SHARD_LOST)
@@ -200,7 +207,8 @@ def verify_checksum(row: bytes, value: B) -> B:
 
 
 def encode(row: bytes, value: msgspec.Struct) -> bytes:
-    return append_checksum(row, _encoder.encode(value))
+    payload = _encoder.encode(value)  # every commit comes here, so `append_checksum` is inlined
+    return payload + xxh3_64_digest(payload, xxh3_64_intdigest(row))
 
 
 def _decode(kind: msgspec.msgpack.Decoder[T], row: bytes, value: bytes) -> T:
@@ -233,27 +241,23 @@ def decode_newest_epoch(row: bytes, value: bytes) -> bytes:
     With a single entry the checksum is skipped, because the caller compares the result with another drive's.
     """
     if value[_ONE_ENTRY] == _ONE_ENTRY_HEAD:
-        return value[_ITS_EPOCH]
+        return value[ONLY_EPOCH]
     entries = decode_register(row, value).entries
     return entries[-1].epoch if entries else b""
 
 
-def name_newest_writes(rows: Iterable[tuple[bytes, bytes]]) -> list[bytes]:
-    """Returns each row followed by its `decode_newest_epoch`, without a call in the common case."""
-    return [
-        row + value[_ITS_EPOCH]
-        if value[_ONE_ENTRY] == _ONE_ENTRY_HEAD
-        else row + decode_newest_epoch(row, value)
-        for row, value in rows
-    ]
+def name_only_writes(values: Iterable[bytes]) -> list[bytes] | None:
+    """Returns the bytes that identify each register's write or promise, or None if one has several entries."""
+    names = list(map(_get_only_write, values))
+    return names if max(names, default=b"") < _TWO_ENTRIES else None
 
 
 def peek_kind_of_only_entry(value: bytes) -> int:
     """Returns the record kind of a register with a single entry, without verifying it. Returns 0 if it cannot tell."""
-    start = _RECORD_STARTS.get(value[_ITS_RECORD : _ITS_RECORD + 1])
-    if start and value[_ONE_ENTRY] == _ONE_ENTRY_HEAD and value.startswith(rec.HEAD, start):
-        return value[start + rec.KIND_AT]
-    return 0
+    if len(value) <= _LAST_KIND_AT or value[_ONE_ENTRY] != _ONE_ENTRY_HEAD:
+        return 0
+    at = _HEAD_AND_KIND_AT.get(value[_ITS_RECORD])
+    return value[at[1]] if at and value[at[0]] == rec.HEAD else 0
 
 
 def is_inline_shard_lost(row: bytes, value: bytes) -> bool:
@@ -281,7 +285,8 @@ def find_usage_counter(name: bytes) -> tuple[bytes, int] | None:
 
 
 def encode_timestamp(row: bytes, since_s: float) -> bytes:
-    return append_checksum(row, _SINCE.pack(since_s))
+    payload = _SINCE.pack(since_s)
+    return payload + xxh3_64_digest(payload, xxh3_64_intdigest(row))
 
 
 def decode_timestamp(row: bytes, value: bytes) -> float:

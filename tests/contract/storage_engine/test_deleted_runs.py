@@ -138,3 +138,16 @@ def test_a_row_digest_matches_until_a_covered_key_changes(
         assert run(scan(known_rows=page.rows))[0] == drive_ops.DigestMatch()
         change()
         assert run(scan(known_rows=page.rows))[0] == run(scan())[0]
+
+
+def test_an_iterator_that_ends_early_gives_no_row_digest(
+    bucket: Bucket, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for number in range(200):
+        bucket.write(b"%03d" % number, is_live=number % 5 == 0)
+    run, engine = ScanOps(bucket.drive.catalog).list_objects, bucket.drive.engine
+    scan = partial(drive_ops.Scan, "b", limit=20, hide_below=HORIZON)
+    digest, scan_values = run(scan(wants_row_digest=True))[0].rows, engine.scan_values
+    monkeypatch.setattr(engine, "scan_values", lambda *a, **k: list(scan_values(*a, **k))[:-1])
+    assert digest and run(scan(wants_row_digest=True))[0].rows is None
+    assert run(scan(known_rows=digest))[0] == run(scan())[0]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -104,3 +105,21 @@ def test_proven_prefixes_hide_nothing_between_them(drive: Listing, limit: int) -
     entries = [drive_ops.ListingEntry(e.key, 0) if e.key in proven else e for e in plain.entries]
     page, _ = drive.scans.list_objects(rec.replace(op, proven=proven))
     assert page == rec.replace(plain, entries=tuple(entries))
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_folders_of_any_size_are_listed_like_their_keys(drive: Listing, seed: int) -> None:
+    rng = random.Random(seed)
+    sizes = rng.choice([(1, 2), (0, 1, 7, 8, 9), (0, 1, 1, 1, 30)])
+    keys = []
+    for name in range(60):
+        keys += [f"{name}/{n}" for n in range(rng.choice(sizes))] or [f"{name}"]
+    names = sorted({"".join(key.partition("/")[:2]).encode() for key in keys})
+    proven = tuple(name for name in names if name.endswith(b"/") and rng.random() < 0.9)
+    bucket = drive.bucket(dict.fromkeys(keys, OBJECT))
+    drive.bucket({"0/other": OBJECT})
+    for limit in (1, 17, 100):
+        op = drive_ops.Scan(bucket, delimiter=b"/", limit=limit, proven=proven)
+        page, _ = drive.scans.list_objects(op)
+        assert [entry.key for entry in page.entries] == names[:limit]
+        assert page.more == (limit < len(names))
