@@ -12,7 +12,8 @@ from node.app.maintenance import Maintenance
 from node.app.status.drive_metrics import update_drive_metrics
 from node.app.status.exchange import StatusExchange
 from node.app.status.interfaces import NodeStatusSource
-from node.app.status.sets import assess_sets, may_have_unreadable_keys, update_set_metrics
+from node.app.status.set_metrics import SetMetricsUpdater
+from node.app.status.sets import may_have_unreadable_keys
 from node.cluster.drives.monitored_drive import DriveState
 from node.cluster.layout.voters import VoterChanger
 from node.runtime.observe.log import get_logger
@@ -95,11 +96,14 @@ def build_main_process_jobs(
         reports = exchange.reports_of_online_nodes()
         return maintenance.unreadable.count > 0 or may_have_unreadable_keys(engine.cluster, reports)
 
+    set_metrics = SetMetricsUpdater(
+        engine.cluster, exchange.reports_of_online_nodes, core.metrics.quorum
+    )
+
     async def gauges() -> None:
         maintenance.publish_heartbeat_values()
         update_drive_metrics(core)
-        sets = assess_sets(engine.cluster, exchange.reports_of_online_nodes())
-        update_set_metrics(core.metrics.quorum, sets)
+        set_metrics.update()
         core.metrics.identity.set_unreadable(bool(engine.identity.directory_error_message))
         node.history.close_finished_intervals()
         node.alerts.evaluate_if_due(exchange.median_peer_wall_clock)

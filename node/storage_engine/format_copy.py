@@ -23,10 +23,10 @@ _FOLDERS = (layout.CATALOG, layout.JOURNAL)
 
 def save_format_copy(path: str, data: bytes) -> None:
     """Copies the format.json with which the drive has opened. The drive also works without the copy."""
-    for folder in (Path(path, name) for name in _FOLDERS):
-        if layout.is_cluster_bootstrapped(data) and _read_copy(folder) != data:
+    for name in _FOLDERS:
+        if layout.is_cluster_bootstrapped(data) and _read_copy(path, name) != data:
             with contextlib.suppress(DriveError):  # a drive with parity has no journal
-                layout.write_atomically(str(folder), NAME, xxh3_64_digest(data) + data)
+                layout.write_atomically(os.path.join(path, name), NAME, xxh3_64_digest(data) + data)
 
 
 def remove_format_copy(path: str) -> None:
@@ -46,12 +46,10 @@ def restore_format(path: str) -> bool:
 
 def find_replacement(path: str) -> bytes:
     """Returns the copy if it should replace format.json, and b"" otherwise."""
-    if not (
-        copy := _read_copy(Path(path, layout.CATALOG)) or _read_copy(Path(path, layout.JOURNAL))
-    ):
+    if not (copy := _read_copy(path, layout.CATALOG) or _read_copy(path, layout.JOURNAL)):
         return b""
     try:
-        found = Path(path, layout.FORMAT_NAME).read_bytes()
+        found = _read_file(f"{path}/{layout.FORMAT_NAME}")
         if found == copy:
             return b""
         if (int.from_bytes(found) ^ int.from_bytes(copy)).bit_count() == 1:
@@ -63,9 +61,15 @@ def find_replacement(path: str) -> bytes:
     return b""
 
 
-def _read_copy(folder: Path) -> bytes:
+def _read_file(name: str) -> bytes:
+    """Every health check reads two files, and pathlib would double the cost."""
+    with open(name, "rb", buffering=0) as file:
+        return file.readall()
+
+
+def _read_copy(path: str, folder: str) -> bytes:
     try:
-        stored = (folder / NAME).read_bytes()
+        stored = _read_file(f"{path}/{folder}/{NAME}")
     except OSError:
         return b""
     data = stored[_CHECKSUM_BYTES:]

@@ -116,6 +116,9 @@ class SetView:
             for name in names
         )
         self.by_node = {member.node: member for member in self.members}
+        self.drive_masks = dict.fromkeys(names, 0)  # by node, as in its heartbeats
+        for at in self.occupied:
+            self.drive_masks[self.node_of[at]] |= 1 << self.slots[at].drive
         self.drives_per_node = max(map(self.node_of.count, names))  # the most that a node holds
         self.stride = gcd(self.n, *erasure_set.starts)  # slots per unit of rotation
         self.rotations = tuple(start // self.stride for start in erasure_set.starts)
@@ -491,15 +494,16 @@ class Cluster:
     def _slots_from_heartbeat_mask(
         self, view: SetView, name: str, own: Callable[[], int]
     ) -> frozenset[int]:
-        found: set[int] = set()
-        for member in self.online_members(view):
+        found: list[int] = []
+        for member in self.reachability(view).online_members:
             if member.node == self.me:
                 mask = own()
             else:
                 mask = self.membership.peer_heartbeat_value(member.node, name)
-            for slot in member.slots if mask else ():
-                if mask >> view.slots[slot].drive & 1:
-                    found.add(slot)
+            if not view.drive_masks[member.node] & ~mask:
+                found += member.slots
+            elif mask:
+                found += [slot for slot in member.slots if mask >> view.slots[slot].drive & 1]
         return frozenset(found)
 
     def spawn_task(self, work: Coroutine[object, None, T]) -> asyncio.Future[T]:

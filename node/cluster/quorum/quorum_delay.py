@@ -24,6 +24,8 @@ STRIPE_DELAY = "stripe_delay"  # heartbeat field: milliseconds
 _BRIEF_DELAY_S = STUCK_AFTER_S / 5
 _WAITING_HOLD_S = 1.0  # covers the moments between two batches, in which nothing has waited yet
 
+_Delays = tuple[float, float, float]  # of drives, calls and streams
+
 
 class QuorumDelayMeter:
     """Publishes this node's delays, and combines them with those of its peers."""
@@ -46,7 +48,8 @@ class QuorumDelayMeter:
         self._check_drives_if_peers_stall()
         by_node[cluster.me] = 0.0, stripes_s
         views = cluster.views if self._is_anything_delayed(local_s, by_node) else ()
-        by_set = [self._measure_set(view, local_s, by_node) for view in views]
+        by_drive: dict[tuple[str, int], _Delays] = {}  # sets share drives
+        by_set = [self._measure_set(view, local_s, by_node, by_drive) for view in views]
         drives_s, calls_s, streams_s = map(max, zip((0.0, 0.0, 0.0), *by_set, strict=True))
         now = cluster.clock.monotonic()
         if streams_s >= _BRIEF_DELAY_S:
@@ -103,17 +106,23 @@ class QuorumDelayMeter:
         return calls.delay_s(now), max(streams.delay_s(now), self._published_s(peer, STRIPE_DELAY))
 
     def _measure_set(
-        self, view: SetView, local_s: dict[int, float], by_node: dict[str, tuple[float, float]]
-    ) -> tuple[float, float, float]:
+        self,
+        view: SetView,
+        local_s: dict[int, float],
+        by_node: dict[str, tuple[float, float]],
+        by_drive: dict[tuple[str, int], _Delays],
+    ) -> _Delays:
         delays = []
         for number in self._cluster.online_slots(view):
-            slot = view.slots[number]
-            if slot.node == self._cluster.me:
-                drive_s = local_s.get(slot.drive, 0.0)
-            else:
-                drive_s = self._published_s(slot.node, DRIVE_DELAY.format(slot.drive))
-            call_s, stream_s = by_node[slot.node]
-            delays.append((drive_s, max(drive_s, call_s), max(drive_s, call_s, stream_s)))
+            node, drive = place = view.node_of[number], view.slots[number].drive
+            if place not in by_drive:
+                if node == self._cluster.me:
+                    drive_s = local_s.get(drive, 0.0)
+                else:
+                    drive_s = self._published_s(node, DRIVE_DELAY.format(drive))
+                call_s, stream_s = by_node[node]
+                by_drive[place] = drive_s, max(drive_s, call_s), max(drive_s, call_s, stream_s)
+            delays.append(by_drive[place])
         # Without a write quorum only reads are served, and they need fewer drives.
         needed = view.geometry.write_quorum
         needed = needed if len(delays) >= needed else max(view.read_quorum, view.geometry.k)

@@ -8,6 +8,7 @@ import contextlib
 import ctypes
 import gc
 import os
+import random
 import resource
 import secrets
 import time
@@ -39,7 +40,8 @@ class SystemRng:
         self._random = secrets.SystemRandom()
 
     def uniform(self, low: float, high: float) -> float:
-        return self._random.uniform(low, high)
+        """For jitter, which is not worth a system call. The module's generator is seeded again after a fork."""
+        return random.uniform(low, high)
 
     def choice(self, items: Sequence[T]) -> T:
         return self._random.choice(items)

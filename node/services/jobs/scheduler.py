@@ -79,7 +79,7 @@ class JobScheduler:
         self.dispatcher.publish_slots()
         self._redundancy = [
             (
-                len(cluster.online_slots(view) - cluster.rebuilding_slots(view)) - view.geometry.k,
+                len(cluster.voting_slots(view)) - view.geometry.k,
                 view.n - view.geometry.k,
             )
             for view in cluster.views
