@@ -62,7 +62,7 @@ class RepairOutcome(enum.IntEnum):
 
 
 def effective_highest_epoch(register: KeyRegister, floor: bytes) -> bytes:
-    return register.highest if register.entries else max(register.highest, floor)
+    return register.highest if register.entries or register.highest > floor else floor
 
 
 def apply_commit(

@@ -43,6 +43,15 @@ class CommitAttempt:
     accepted it. Otherwise it is in doubt.
     """
 
+    # Python is slow to find the attributes and methods of an instance whose dictionary has over 30 entries.
+    __slots__ = (
+        "_cluster", "_encoded", "_fan_out", "_faults", "_latest", "_locks", "_missing_votes",
+        "_regardless_until", "_requests", "_resent_to", "_round", "_shards", "_staged", "_usual_yes",
+        "_view_number", "accepted", "began", "contacted", "full", "gone", "has_met_seal", "highest",
+        "is_found_aborted", "is_unanimous", "key", "no", "pending", "quorum", "record", "resend_until",
+        "skipped", "source", "uncertain", "unstaged", "view", "yes",
+    )  # fmt: skip
+
     def __init__(
         self,
         cluster: Cluster,

@@ -165,16 +165,17 @@ class CallGroup(msgspec.Struct, Generic[T], eq=False):
     cancel_late: Cancel | None = None
 
     def on_response(self, index: int, answer: bytes | HoldfastError) -> None:
-        if index not in self.sent:
+        sent = self.sent
+        if index not in sent:
             return  # already timed out, or the target was declared offline
-        target, ticket, answered = self.sent.pop(index)
+        target, ticket, answered = sent.pop(index)
         del target.waiting[answered], target.waiting_since[answered]
         self.row.running -= 1
         self.answers[index] = answer
         guard = self.guard
         now = guard.clock.monotonic()
         seconds = now - self.began
-        if isinstance(answer, BaseException):
+        if type(answer) is not bytes and isinstance(answer, BaseException):  # the first is quicker
             blames = _is_to_blame(guard, target, self.began, self.timeout_s)
             outcome = guard.record_error(target, ticket, answer, seconds, expired_blames=blames)
             guard.observer.record_call_durations(self.path, self.name, outcome, seconds)
@@ -188,10 +189,10 @@ class CallGroup(msgspec.Struct, Generic[T], eq=False):
                 guard.report_breaker_state(target)
         if self.cancel_bound is None:
             return
-        if not self.sent:
+        if not sent:
             self.cancel_bound()
             self.deliver_responses()
-        elif len(self.sent) <= min(self.good, self.max_late):
+        elif len(sent) <= self.good and len(sent) <= self.max_late:
             # Only successes count: a rejection does not show how long a response takes.
             if self.has_late_target and self._awaits_only_late_targets():
                 self.deliver_responses()

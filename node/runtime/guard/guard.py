@@ -225,9 +225,10 @@ class Guard:
             self, path, name, row, combine, stand_in, now, policy.attempt_s, deadline, late_s,
             len(sends) if max_late is None else max_late, future, answers,
         )  # fmt: skip
+        on_response = group.on_response
         for index, item in enumerate(sends):
             try:
-                if isinstance(item, HoldfastError):
+                if not isinstance(item, tuple):
                     raise item
                 target, send = item
                 if bound <= 0:
@@ -241,7 +242,7 @@ class Guard:
                 # The traceback would keep the payloads alive.
                 answers[index] = error.with_traceback(None)
                 continue
-            answered = partial(group.on_response, index)
+            answered = partial(on_response, index)
             group.sent[index] = target, ticket, answered
             target.waiting[answered] = answered
             target.waiting_since[answered] = now
@@ -253,7 +254,7 @@ class Guard:
             group.deliver_responses()
             return future
         group.cancel_bound = self.timers.add(now + bound, group.on_timeout)
-        if len(group.sent) <= min(group.good, group.max_late):
+        if group.good and len(group.sent) <= min(group.good, group.max_late):
             group.wait_for_late_responses(now)
         return future
 

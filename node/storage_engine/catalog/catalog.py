@@ -47,6 +47,15 @@ _NOTHING = KeyRegister()  # the register of an unknown key
 class Catalog:
     """The metadata database of one drive. Construction loads the indexes and may raise DriveError(CORRUPT)."""
 
+    # Python is slow to find the attributes and methods of an instance whose dictionary has over 30 entries.
+    __slots__ = (
+        "_rows", "_shards", "_unsynced", "_unsynced_most", "alone", "backlog", "bucket_index",
+        "cached_fences", "cached_registers", "deleted_runs", "durable", "engine", "file_space", "floor",
+        "garbage", "in_doubt", "is_converting", "is_move", "lacks_data", "marked", "no_parity", "placement",
+        "read_tombstone_clock", "rebuilding", "scrub", "sealed", "segments", "slot", "staged", "unlinks",
+        "usage", "uses_segments", "view", "wall", "was_clean", "written",
+    )  # fmt: skip
+
     def __init__(
         self,
         engine: RocksDatabase,
@@ -261,16 +270,22 @@ class Catalog:
 
     # ---- registers -------------------------------------------------------------------------------
     def load_key_state(self, key: bytes) -> KeyRegister:
+        data = self.load_register_row(key)
+        return _NOTHING if data is None else self.add_commit_flags(key, data)
+
+    def load_register_row(self, key: bytes) -> row_format.RegisterRow | None:
         if not 0 < len(key) <= MAX_KEY_BYTES:
             raise invalid_key_error(key)
         row = row_format.REGISTER + key
         value = self._rows[row] if row in self._rows else self.engine.get(row)
-        if value is None:
-            return _NOTHING
-        data = row_format.decode_register(row, value)
+        return None if value is None else row_format.decode_register(row, value)
+
+    def add_commit_flags(self, key: bytes, data: row_format.RegisterRow) -> KeyRegister:
         in_doubt = self.in_doubt.get(key, ())
-        entries = [RegisterEntry(e.epoch, e.epoch not in in_doubt, e) for e in data.entries]
-        return KeyRegister(data.highest, tuple(entries))
+        entries: tuple[RegisterEntry, ...] = ()
+        for entry in data.entries:  # there is mostly one, and a comprehension costs more than it
+            entries += (RegisterEntry(entry.epoch, entry.epoch not in in_doubt, entry),)
+        return KeyRegister(data.highest, entries)
 
     def store_in_doubt_write(self, key: bytes, register: KeyRegister, epoch: bytes) -> None:
         self.store_key_state(key, register)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable
+from operator import attrgetter
 
 from node.base.protocol import drive_ops
 from node.base.protocol import record as rec
@@ -31,6 +32,7 @@ OpResult = tuple[drive_ops.Reply, bool]
 
 _TOMBSTONE = int(rec.RecordKind.TOMBSTONE)  # enum lookups are slow
 _ADDED = drive_ops.RepairDone(reg.RepairOutcome.ADDED)
+_get_inline_shard_field = attrgetter("payload.shard")
 _ROW_BYTES = 1088  # approximate size of an inline record's rows, excluding the shard
 
 _NONCURRENT_PREFIX = rec.catalog_key(
@@ -52,10 +54,22 @@ class KeyOps:
 
     # ---- reading ---------------------------------------------------------------------------------
     def read(self, op: drive_ops.Read) -> OpResult:
-        register = self._catalog.load_key_state(op.key)
-        if self._catalog.rebuilding and not register.entries:
+        catalog, key = self._catalog, op.key
+        data = catalog.load_register_row(key)
+        if data is not None and len(data.entries) == 1 and key not in catalog.in_doubt:
+            row = data.entries[0]
+            shard = row_format.decode_inline_shard_field(row.shard)
+            if shard or not row.shard:  # the common case: the row has all that the reply needs
+                shard = shard if op.inline else b""
+                entry = drive_ops.StoredEntry(row.epoch, row.base, True, row.record, shard)
+                waits = catalog.marked > catalog.durable and catalog.is_unsynced(
+                    row_format.REGISTER + key
+                )
+                return drive_ops.KeyState(data.highest, catalog.floor, (entry,)), waits
+        register = KeyRegister() if data is None else catalog.add_commit_flags(key, data)
+        if catalog.rebuilding and not register.entries:
             raise _rebuilding_error()
-        return self._report_state(op.key, register, op.inline)
+        return self._report_state(key, register, op.inline)
 
     def _report_state(self, key: bytes, register: KeyRegister, inline: bool) -> OpResult:
         catalog, entries = self._catalog, []
@@ -350,12 +364,14 @@ class KeyOps:
             return
         register = catalog.cached_registers.get(key) or catalog.load_key_state(key)
         after, dropped_entries = reg.mark_committed(register, epoch)
-        plan = catalog.compute_refcount_changes(None, dropped_entries) if dropped_entries else []
+        has_no_files = all(map(_get_inline_shard_field, dropped_entries))
+        plan = [] if has_no_files else catalog.compute_refcount_changes(None, dropped_entries)
         catalog.usage.record_change(key, usage_of_key_state(register), usage_of_key_state(after))
         catalog.clear_in_doubt_marker(key, epoch)
         if dropped_entries:
             self._delete_dropped_version_rows(key, dropped_entries, after)
             catalog.store_key_state(key, after)
+        if plan:
             catalog.apply_refcount_changes(plan)
 
     def discard_aborted_write(self, op: drive_ops.Discard) -> OpResult:

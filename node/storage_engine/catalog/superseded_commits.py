@@ -19,13 +19,15 @@ class SupersededEpochs:
     def __init__(self, monotonic: Callable[[], float]) -> None:
         self._monotonic = monotonic
         self.since: OrderedDict[bytes, float] = OrderedDict()
-        self._complete_since = monotonic()
+        self._complete_since = self._expiry_at = monotonic()
 
     def add(self, epoch: bytes) -> None:
         now = self._monotonic()
         self.since[epoch] = now
-        while next(iter(self.since.values())) < now - DRIVE_RECALL_S:
-            self.since.popitem(last=False)
+        if now > self._expiry_at:
+            while (oldest := next(iter(self.since.values()))) < now - DRIVE_RECALL_S:
+                self.since.popitem(last=False)
+            self._expiry_at = oldest + DRIVE_RECALL_S
         if len(self.since) > DRIVE_SUPERSEDED_KEPT:
             _, since = self.since.popitem(last=False)
             self._complete_since = max(self._complete_since, since)
