@@ -35,12 +35,13 @@ NEW_KEYS = 4000  # for one window of PUTs
 MIXED_TIB = (10, 12, 12, 10, 10, 14, 10, 14, 14, 16, 10, 14, 16, 10, 14, 16, 12, 16, 12, 10)
 FOLDERS = 100
 FOLDER_KEYS = 20  # enough that a folder is in most sets
-LISTING_ROUNDS = 9
-# The bucket, the delimiter and the expected entries. BUCKET has the tombstones that moved keys leave for a while.
+LISTING_ROUNDS = 15
+# The bucket, the delimiter and the expected entries. BUCKET has larger folders, and the tombstones of moved keys.
 LISTINGS = {
     "page": ("folders", "", 1000),
     "folders": ("folders", "/", FOLDERS),
     "page of moved keys": (BUCKET, "", 1000),
+    "folders of moved keys": (BUCKET, "/", FOLDERS),
 }
 
 
@@ -99,7 +100,7 @@ def measure_idle_cores(cluster: ScaleCluster) -> float:
 def measure_puts(cluster: ScaleCluster, objects: int) -> tuple[float, float]:
     """Returns the CPU time of a PUT, with and without what the idle cluster would have used."""
     cluster.create_bucket(BUCKET)
-    generator = build_load_generator(cluster, "put", "", objects)
+    generator = build_load_generator(cluster, "put", "", objects, folders=FOLDERS)
     with cluster.measure() as cost:
         counters, _ = generator.run_phase("put", SATURATING_CONNECTIONS, objects)
     if counters.errors:
@@ -158,6 +159,8 @@ def measure_growth(objects: int, sizes_tib: Sequence[int]) -> dict[str, float]:
             resume_move(cluster)
             wait_until(lambda: not is_changing(cluster), TIMEOUT_S, "the move", 0.1)
         after = read_layout(cluster)
+        # Otherwise the listings would meet fewer tombstones, and be charged for collecting them.
+        cluster.call_admin("POST", "/admin/v1/jobs/tombstones", {"paused": True})
         move_s = cost.cpu_s - measure_idle_cores(cluster) * cost.elapsed_s
         put_folders(cluster)
         with start_cluster() as unchanged:
@@ -238,6 +241,7 @@ CASES = [
                 Figure("page of moved keys / 1 set", at_most=1.5),
                 Figure("folders, 1 set", "ms"),
                 Figure("folders / 1 set", at_most=3),
+                Figure("folders of moved keys / 1 set", at_most=3),
             ],
         )
         for name, sizes_tib in (("equal", ()), ("mixed", MIXED_TIB))

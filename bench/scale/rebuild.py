@@ -39,12 +39,12 @@ LOADED_WINDOW_S = 10.0  # a rebuild that takes longer beside clients is rated by
 
 
 def build_load_generator(
-    cluster: ScaleCluster, op: str, prefix: str, keys: int
+    cluster: ScaleCluster, op: str, prefix: str, keys: int, *, folders: int = 0
 ) -> s3load.LoadGenerator:
     argv = [part for endpoint in cluster.endpoints for part in ("--endpoint", endpoint)]
     argv += ["--access-key", cluster.access_key, "--secret-key", cluster.secret_key]
     argv += ["--bucket", BUCKET, "--prefix", prefix, "--op", op, "--auth", "presign"]
-    argv += ["--size", str(OBJECT_BYTES), "--keys", str(keys)]
+    argv += ["--size", str(OBJECT_BYTES), "--keys", str(keys), "--folders", str(folders)]
     return s3load.LoadGenerator(s3load.build_parser().parse_args(argv))
 
 
