@@ -1,7 +1,8 @@
 """Finds this node's drives under a stored layout, keeps their format.json current, and closes those that have left.
 
-The node starts with its listed paths, and opens the stored path of each drive that it does not find there. A path
-keeps its index until the node stops. The caller serializes the coroutines (node.cluster.state.bootstrap).
+The node starts with its listed paths, and opens the stored path of each drive that it does not find there. If one is
+still missing, it also opens the paths that the others have left. A path keeps its index until the node stops. The
+caller serializes the coroutines (node.cluster.state.bootstrap).
 """
 
 from __future__ import annotations
@@ -70,7 +71,7 @@ class DriveFinder:
         seen = set(range(len(self._listed) if is_listed_known else 0))
         if is_listed_known or not self._list_open_paths():
             self._open_paths_of_missing_drives(layout)
-        while due := [p for p in self._list_open_paths() if p.drive not in seen]:
+        while due := self._list_unread(seen) or self._widen_search(layout, seen):
             seen.update(probe.drive for probe in due)
             for probe, response in zip(due, await self._formats.read(due), strict=True):
                 old, new = self.probes[probe.drive], classify_response(probe, response)
@@ -81,6 +82,22 @@ class DriveFinder:
                     layout = layout.merge(new.format)
             self._open_paths_of_missing_drives(layout)
         return layout
+
+    def _list_unread(self, seen: Collection[int]) -> list[DriveClassification]:
+        return [probe for probe in self._list_open_paths() if probe.drive not in seen]
+
+    def _widen_search(
+        self, layout: DriveFormat, seen: Collection[int]
+    ) -> list[DriveClassification]:
+        for path in self._list_search_paths(layout):
+            self.open_path(path)
+        return self._list_unread(seen)
+
+    def _list_search_paths(self, layout: DriveFormat) -> list[str]:
+        """A missing drive may have swapped its mount with any other."""
+        if not self.is_any_drive_missing(layout):
+            return []
+        return [drive.path for drive in list_expected_drives(layout, self._node) if drive.path]
 
     def _open_paths_of_missing_drives(self, layout: DriveFormat) -> None:
         self.match(layout)
@@ -161,6 +178,7 @@ class DriveFinder:
         # A missing drive may yet appear at a newly listed path.
         may_appear = self.is_any_drive_missing(layout) or self._clock.monotonic() < self._started_by
         lost = {drive.path for drive in layout.drives_of(self._node)}
+        keep = {*keep, *self._list_search_paths(layout)}
         closed = []
         for probe in self._list_open_paths():
             if probe.member is not None or probe.path in keep:

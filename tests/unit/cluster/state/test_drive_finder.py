@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from itertools import permutations
 
 import pytest
 from msgspec.structs import replace
@@ -35,6 +36,22 @@ async def start(world: BootstrapCluster, node: str = ME, **settings: object) -> 
     return bootstrap
 
 
+class MountsByPath:
+    """Gives a node the drive at each path, in whichever order it opens them."""
+
+    def __init__(self, world: BootstrapCluster) -> None:
+        self._world, self.bootstrap = world, world.node(ME, self)[0]
+
+    def _locate(self, index: int) -> int:
+        return int(self.bootstrap.local[index].path[-1]) - 1 if self.bootstrap.local else index
+
+    async def read(self, node: str, drive: int, *, deadline: float) -> bytes:
+        return await self._world.read(node, self._locate(drive), deadline=deadline)
+
+    async def write(self, node: str, drive: int, data: bytes, *, deadline: float) -> None:
+        await self._world.write(node, self._locate(drive), data, deadline=deadline)
+
+
 def list_serving(bootstrap: ClusterBootstrap) -> dict[str, str]:
     assert bootstrap.cluster is not None
     bindings = build_bindings(bootstrap.cluster, bootstrap.local)
@@ -62,6 +79,25 @@ async def test_shuffled_drives_keep_their_slots_and_empty_ones_fill_the_rest(see
         assert wanted.items() <= layout.slots_by_drive.items() and not layout.spares
         actual = {f"/disk{n + 1}": world.format(ME, n).drive_id for n in range(4)}
         assert list_serving(bootstrap) == actual == {d.path: d.id for d in layout.drives_of(ME)}
+
+
+@pytest.mark.parametrize("is_one_absent", [False, True])
+async def test_listed_and_unlisted_drives_are_found_in_any_order(is_one_absent: bool) -> None:
+    for order in permutations(range(4)):
+        world = await form(listed=2)
+        disks = [world.content[ME, n] for n in order]
+        wanted = {f"/disk{at + 1}": world.format(ME, n).drive_id for at, n in enumerate(order)}
+        world.content.update({(ME, at): disk for at, disk in enumerate(disks)})
+        if is_one_absent:
+            world.content[ME, 3] = b""
+        bootstrap = MountsByPath(world).bootstrap
+        await bootstrap.run()
+        await bootstrap.recheck_drives()
+        assert {drive.path: drive.id for drive in world.format(ME, 0).drives_of(ME)} == wanted
+        if is_one_absent:
+            world.content[ME, 3] = disks[3]
+            await bootstrap.recheck_drives()
+        assert list_serving(bootstrap) == wanted and not bootstrap.waiting_for
 
 
 @pytest.mark.parametrize("writes", range(6))
