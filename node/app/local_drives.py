@@ -80,13 +80,21 @@ class LocalDrives:
                 found = await core.machine.files.run(core.machine.inspect_folder, path, online)
         except TimeoutError:
             raise ClientError(f"{path} does not respond: check its drive and its mount") from None
-        warnings = [self._check_contents(layout, found), self._check_limits(layout)]
+        warnings = [self._check_contents(layout, found)]
+        if not self.find_returning_drive(found):
+            warnings.append(self._check_limits(layout))
         if len(listed := core.settings.local_drive_paths) == 1 and path not in listed:
             warnings.append(
                 f"the node finds its drives through {listed[0]}: so that it can also start without that "
                 f"one, add {path} to its command line or HOLDFAST_VOLUMES"
             )
         return replace(found, warnings=(*found.warnings, *filter(None, warnings)))
+
+    def find_returning_drive(self, found: DriveInspection) -> str:
+        """Returns the id of the missing drive that an inspected folder holds, or ""."""
+        drive_id = decode_format(found.format).drive_id if found.format else ""
+        expected = list_expected_drives(self._require_layout(), self._core.settings.node)
+        return drive_id if any(drive.id == drive_id for drive in expected) else ""
 
     def _require_layout(self) -> DriveFormat:
         layout, me = self._bootstrap.cluster, self._core.settings.node

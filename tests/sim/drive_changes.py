@@ -57,3 +57,10 @@ async def settle(world: SimulatedCluster) -> None:
     await asyncio.sleep(7)  # virtual time, in which every node reviews its drives
     await world.wait_healthy(90)
     await world.until(lambda: not is_changing(layout(world)), 180)
+
+
+def swap(world: SimulatedCluster, one: SimDrive, two: SimDrive) -> None:
+    one.disk, two.disk = two.disk, one.disk
+    for drive in (one, two):
+        drive.disk.path = drive.path
+        world.room.files.disks[drive.path] = drive.disk

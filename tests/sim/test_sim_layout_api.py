@@ -12,6 +12,7 @@ import pytest
 from node.api.admin.models import ClusterStatus
 from node.api.console.health_summary import summarize_health
 from node.services.objects.capacity import FREE_DATA, summarize_drives
+from tests.sim.drive_changes import swap
 from tests.sim.world import SimulatedCluster, simulate
 
 BODY = b"x" * 5000
@@ -145,6 +146,27 @@ def test_drive_becomes_a_mirror_as_planned() -> None:
         await operator.call("jobs/rebuild", {"paused": False})
 
     run(scenario, nodes=1, drives=1)
+
+
+def test_moved_drive_is_planned_as_itself() -> None:
+    async def scenario(operator: Operator) -> None:
+        world, machine = operator.world, operator.world.machine
+        world.machine = lambda *of: replace(machine(*of), may_be_taken=lambda _: False)
+        await operator.start()
+        path = world.add_drive(1)
+        world.power_off(1)
+        swap(world, world.drive(1, 2), world.room.drive_at(path))
+        world.power_on(1)
+        await asyncio.sleep(15)
+        plan = await operator.apply("drives/add", drives=[path])
+        layout = await operator.wait()
+        assert len(plan["steps"]) == 1 and not plan["bytes_to_move"]
+        assert list_roles(layout) == ["active"] * 2
+        capacity_bytes = pytest.approx(layout["summary"]["capacity_bytes"], rel=0.01)
+        assert plan["after"] == layout["summary"] | {"capacity_bytes": capacity_bytes}
+        await operator.put()
+
+    run(scenario, nodes=1, drives=2)
 
 
 def test_half_of_the_nodes_are_replaced_without_a_quorum() -> None:

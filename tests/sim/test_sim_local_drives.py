@@ -16,7 +16,7 @@ from node.cluster.drives.members import MemberState
 from node.cluster.drives.set_edits import hand_over_slot
 from node.cluster.layout import changes
 from tests.sim.drive import SimDrive
-from tests.sim.drive_changes import OBJECTS, layout, node, run, settle, stored
+from tests.sim.drive_changes import OBJECTS, layout, node, run, settle, stored, swap
 from tests.sim.object_requests import put
 from tests.sim.world import SimulatedCluster
 
@@ -50,13 +50,6 @@ async def hand_over(world: SimulatedCluster, old: str, new: str) -> None:
         return layout_edits.set_drive_states(now, [old], MemberState.LOST)
 
     await world.change_layout(edit)
-
-
-def swap(world: SimulatedCluster, one: SimDrive, two: SimDrive) -> None:
-    one.disk, two.disk = two.disk, one.disk
-    for drive in (one, two):
-        drive.disk.path = drive.path
-        world.room.files.disks[drive.path] = drive.disk
 
 
 @pytest.mark.parametrize("workers", [1, 2])

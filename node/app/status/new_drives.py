@@ -27,7 +27,7 @@ _MAX_REQUESTS = 16
 
 
 class NewDrive(msgspec.Struct, array_like=True, frozen=True):
-    report: DriveReport  # as it would be once the drive is added
+    report: DriveReport  # as it would be once the drive is added; only a returning one has an id
     warnings: tuple[str, ...] = ()
 
 
@@ -81,7 +81,7 @@ class NewDriveHandler:
         report = DriveReport(
             index=0,
             path=found.path,
-            drive_id="",
+            drive_id=self._node.formation.drives.find_returning_drive(found),
             state="online",
             total_bytes=found.total_bytes,
             free_bytes=found.free_bytes,

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from functools import partial
 
 import msgspec
+from msgspec.structs import replace
 
 from node.api.admin import models
 from node.app.status import data_guards, node_logs
@@ -21,12 +22,13 @@ from node.app.status.layout import names, plans
 from node.app.status.layout.suggestions import suggest_codes
 from node.app.status.layout.summary import omit_lost_drives
 from node.app.status.new_drives import NewDrive
+from node.app.status.reports import DriveReport, SlotReport
 from node.base.errors import ClientError, CodedError, Unavailable
 from node.cluster.drives.format_file import DriveFormat, LayoutEdit
 from node.cluster.drives.layout_edits import find_free_drive_number, put_drive
 from node.cluster.drives.members import LayoutDrive, MemberState
 from node.cluster.layout import changes
-from node.cluster.layout.assessment import Facts
+from node.cluster.layout.assessment import Facts, measure_slot_bytes
 
 _AGREEMENT_TIMEOUT_S = 10.0
 _POLL_S = 0.25
@@ -190,17 +192,11 @@ class LayoutChanger:
         planned, warnings = self._layout, []
         for node in paths:
             for new in await self._call_drive_node(node, paths[node], add=False):
-                drive = LayoutDrive(
-                    id=f"{len(planned.drives):032x}",  # its node chooses the real one
-                    node=node,
-                    number=find_free_drive_number(planned, node),
-                    path=new.report.path,
-                    is_new=True,
-                )
+                drive, report = self._predict_drive(planned, node, new.report)
                 planned = put_drive(planned, drive)
-                self._drives.append(msgspec.structs.replace(new.report, drive_id=drive.id))
+                self._drives.append(report)
                 warnings += [f"{node}: {warning}" for warning in new.warnings]
-        if paths:
+        if len(planned.drives) > len(self._layout.drives):
             self._facts = omit_lost_drives(planned, derive_facts(self._drives))
             planned = await self._core.cpu.run(
                 changes.use_new_drives, planned, self._facts, self._list_overdue_drives()
@@ -217,13 +213,34 @@ class LayoutChanger:
                 ) from error
         return self._record_applied(plan, await self._wait_for_drives(paths))
 
+    def _predict_drive(
+        self, layout: DriveFormat, node: str, report: DriveReport
+    ) -> tuple[LayoutDrive, DriveReport]:
+        """A missing drive that returns at another path keeps its id and its shards."""
+        if known := layout.drives_by_id.get(report.drive_id):
+            slots = tuple(
+                SlotReport(s.id, measure_slot_bytes(layout.places_by_slot[s.id][0], self._facts))
+                for s in layout.slots_by_drive.get(known.id, ())
+            )
+            report = replace(report, slots=slots, live_bytes=sum(s.live_bytes for s in slots))
+            return replace(known, path=report.path), report
+        drive = LayoutDrive(
+            id=f"{len(layout.drives):032x}",  # its node chooses the real one
+            node=node,
+            number=find_free_drive_number(layout, node),
+            path=report.path,
+            is_new=True,
+        )
+        return drive, replace(report, drive_id=drive.id)
+
     def _list_overdue_drives(self) -> list[str]:
         """Returns the failed drives whose recovery only waits for room."""
         maintenance = self._node.maintenance
         if maintenance is None or maintenance.layout.takeover_problems:
             return []
         watch = maintenance.layout.watch
-        return [d.id for d in self._layout.drives if watch.seconds_until_recovery(d.id) == 0]
+        absent = (drive.id for drive in self._layout.drives if drive.id not in self._facts)
+        return [drive for drive in absent if watch.seconds_until_recovery(drive) == 0]
 
     def _group_new_paths(self, drives: Sequence[str]) -> dict[str, list[str]]:
         """Skips the drives that were added already, so that an interrupted command can be repeated."""

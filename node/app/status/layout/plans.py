@@ -169,6 +169,8 @@ def _list_member_steps(
         state = new.state if new else MemberState.REMOVED
         if state is not drive.state and drive.node not in changed:
             yield _STATE_STEPS[MemberState.LOST if drive.id in given_up else state].format(drive)
+        if new and new.path != drive.path:
+            yield f"use {drive} at its new path {new.path}"
     yield from (f"add {d}" for d in after.drives if d.id not in before.drives_by_id)
 
 
