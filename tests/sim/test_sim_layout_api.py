@@ -158,6 +158,10 @@ def test_moved_drive_is_planned_as_itself() -> None:
         swap(world, world.drive(1, 2), world.room.drive_at(path))
         world.power_on(1)
         await asyncio.sleep(15)
+        status = await operator.call("cluster")
+        present, absent = status["nodes"][0]["drives"]
+        assert (absent["state"], absent["total_bytes"]) == ("unformatted", None)
+        assert (await operator.call("pools"))["pools"][0]["total_bytes"] == present["total_bytes"]
         plan = await operator.apply("drives/add", drives=[path])
         layout = await operator.wait()
         assert len(plan["steps"]) == 1 and not plan["bytes_to_move"]

@@ -41,7 +41,7 @@ class PoolCommands:
         new_bytes *= pool.geometry.k * len(pool.sets)
         # Drives that do not serve yet report only their size, so sizes are compared.
         reports = self._exchange.reports_of_online_nodes().values()
-        drives = (drive for report in reports for drive in report.drives if drive.total_bytes)
+        drives = (d for r in reports for d in r.drives if d.total_bytes and not d.is_unmounted)
         sizes = {drive.drive_id: DriveFacts(capacity_bytes=drive.total_bytes) for drive in drives}
         if not (old_bytes := assess(self._layout, sizes).usable_bytes):
             raise _unknown_capacity_error("the cluster")

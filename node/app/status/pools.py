@@ -74,7 +74,7 @@ def _describe_unfinalized_pool(cluster: DriveFormat, number: int) -> models.Pool
 
 
 def _add_capacity(pool: models.Pool, drives: Mapping[str, tuple[DriveReport, ...]]) -> models.Pool:
-    known = [drive for node in pool.nodes for drive in drives.get(node, ())]
+    known = [d for node in pool.nodes for d in drives.get(node, ()) if not d.is_unmounted]
     total, free = sum(d.total_bytes for d in known), sum(d.free_bytes for d in known)
     return pool.model_copy(update={"total_bytes": total, "free_bytes": free})
 

@@ -46,6 +46,11 @@ class DriveReport(msgspec.Struct, array_like=True, frozen=True):
     location: DriveLocation = DriveLocation()
     slots: tuple[SlotReport, ...] = ()
 
+    @property
+    def is_unmounted(self) -> bool:
+        """Its sizes are then those of the file system below its mount point."""
+        return self.state == "unformatted"
+
 
 class ErasureSetScanReport(msgspec.Struct, array_like=True, frozen=True):
     """The result for one erasure set in a node's last redundancy scan."""

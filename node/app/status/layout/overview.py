@@ -116,8 +116,8 @@ class LayoutOverview:
                     role=drive.role,
                     state=drive.state,
                     sets=drive.sets,
-                    total_bytes=None if drive.state == "unformatted" else drive.total_bytes,
-                    free_bytes=None if drive.state == "unformatted" else drive.free_bytes,
+                    total_bytes=drive.total_bytes,
+                    free_bytes=drive.free_bytes,
                     live_bytes=drive.live_bytes,
                     share=loads.get(drive.drive_id, 0) / total_load,
                 )
