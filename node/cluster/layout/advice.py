@@ -11,6 +11,7 @@ from erasure.planning.spread import Spread
 from node.base.config.sizes import format_size
 from node.base.errors import ClientError
 from node.cluster.drives.format_file import DriveFormat
+from node.cluster.drives.layout_edits import set_drive_states
 from node.cluster.drives.members import MemberState
 from node.cluster.layout import changes, recovery
 from node.cluster.layout.assessment import (
@@ -89,9 +90,23 @@ def _describe_missing(layout: DriveFormat, facts: Facts, node: str, sizes: Count
         "; `holdfast layout cancel` would keep the drives that are leaving" if is_shrinking else ""
     )
     if not is_shrinking and all(each.is_mirror for each in layout.sets_with_keys):
-        otherwise = "; to go on without a mirror, remove it with --lost and run `holdfast layout set 1+0 --weaker`"
+        otherwise = _suggest_ending_mirror(layout, facts, sizes.keys())
     elif node not in layout.nodes and not all(
         recovery.has_write_quorum(layout, facts, each) for each in layout.sets_with_keys
     ):
         otherwise += "; to write with fewer nodes, add a drive to any node and run `holdfast layout set K+M --weaker`"
     return f"rebuilding {names} needs {drives} {' or '.join(places)}{otherwise}"
+
+
+def _suggest_ending_mirror(layout: DriveFormat, facts: Facts, absent: Collection[str]) -> str:
+    steps = (
+        [] if recovery.list_lost_drives(layout).issuperset(absent) else ["remove it with --lost"]
+    )
+    try:
+        changes.set_code(set_drive_states(layout, absent, MemberState.LOST), facts, 1, 0)
+    except ClientError:
+        if layout.sets_with_keys[1:]:
+            return ""  # the objects of several mirrors may fit no single drive
+        steps.append("borrow such a drive for any node (`holdfast drive add`)")
+    first = f"{', '.join(steps)} and " if steps else ""
+    return f"; to go on without a mirror, {first}run `holdfast layout set 1+0 --weaker`"

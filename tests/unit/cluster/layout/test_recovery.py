@@ -86,6 +86,19 @@ def test_advice_leads_from_a_broken_mirror_to_its_survivor(name):
     assert not hardware.plan(advice.list_missing_room)
 
 
+@pytest.mark.parametrize("stored_tb", [3, 5])
+def test_advice_for_a_lost_mirror_names_exactly_the_remaining_steps(stored_tb):
+    hardware = Hardware(2, 1, 1, stored_tb)
+    hardware.change(changes.remove_nodes, "n2:1", lost=True)
+    (missing,) = hardware.plan(advice.list_missing_room)
+    assert "--lost" not in missing and ("drive add" in missing) == (stored_tb == 5)
+    if "drive add" in missing:
+        hardware.add("n1:1", 6)
+        hardware.change(changes.use_new_drives)
+        assert "drive add" not in hardware.plan(advice.list_missing_room)[0]
+    hardware.change(changes.set_code, 1, 0)
+
+
 def lose_half_of_a_mirror(stored_tb):
     hardware = Hardware(1, 2, 1, stored_tb)
     hardware.change(changes.remove_drive, hardware.id_of("n1:1/d2"), lost=True)
