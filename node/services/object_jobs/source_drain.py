@@ -82,6 +82,7 @@ class SourceDrain:
         self._may_resume = True
         self._knows_all_copies = False  # each that the scan has found is deleted, pending or held
         self._stopped_at: bytes | None = None  # the scan continues here after the pending deletions
+        self._total_keys = 0  # the first estimate
         self._rescan_at = 0.0
         self._copied_at = -math.inf
         self._pending: dict[MisplacedKey, float] = {}  # monotonic deletion times
@@ -92,7 +93,10 @@ class SourceDrain:
         self.is_proven = False
         self.has_moved_objects = False
         self.failed = ""  # from the last complete scan
-        self.kept = ""  # a previous copy that could not be deleted, and why
+        self.kept = (
+            ""  # a previous copy that could not be deleted, and why; until a deletion succeeds
+        )
+        self._has_kept_copies = False
 
     @property
     def _view(self) -> SetView:
@@ -108,7 +112,9 @@ class SourceDrain:
         ids = {slot.slot_id for slot in known.slots} if known else set()
         reports = [each.usage for each in self._drives.local_slots() if each.slot_id in ids]
         total = max((report.keys_estimate for report in reports if report), default=0)
-        return self._job.track(self.subject, total=total, done=done)
+        # The catalog's estimate grows with the move's own writes, although no key is added.
+        self._total_keys = self._total_keys or total
+        return self._job.track(self.subject, total=min(total, self._total_keys), done=done)
 
     def _new_deadline(self) -> float:
         return self._clock.monotonic() + CURSOR_DEADLINE_S
@@ -143,6 +149,9 @@ class SourceDrain:
             self._pending_bytes = 0
             if deletions.failure:
                 self.kept, self._knows_all_copies = deletions.failure, False
+                self._has_kept_copies = True
+            elif self._pending.keys().isdisjoint(due):
+                self.kept = ""  # the next scan shows whether its cause remains
 
     async def _begin_or_resume_scan(self, is_proof: bool) -> _Scan:
         if is_proof and self._cluster.topology.has_layout:
@@ -187,7 +196,7 @@ class SourceDrain:
                 await self._documents.delete(self._cursor_name, expected=None, deadline=deadline)
         if not scan.misplaced:
             self.kept, self._rescan_at = "", self._clock.monotonic() + RESCAN_S
-            self.is_proven = scan.proof
+            self.is_proven, self._has_kept_copies = scan.proof, False
 
     def _measure_pending_limit(self) -> int:
         """Returns how many object bytes may exist twice, or 0 for any amount. Sets may share their drives."""
@@ -248,7 +257,7 @@ class SourceDrain:
         now = self._clock.monotonic()
         due = now + (DELETE_DELAY_S if self._cluster.topology.has_layout else MOVE_GRACE_S)
         for one in result.moved:
-            if not self.kept and one not in self._held:  # each scan finds those again
+            if not self._has_kept_copies and one not in self._held:  # each scan finds those again
                 self._status.moved += 1
             if not (self._holds_documents and one.is_document):
                 self._pending[one] = due

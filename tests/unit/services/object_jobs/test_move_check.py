@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import random
 from contextlib import suppress
+from unittest.mock import Mock
 
 import pytest
 
@@ -17,6 +18,7 @@ from node.base.protocol import drive_ops
 from node.base.protocol import record as records
 from node.cluster.shards.upload_bodies import BytesBody
 from node.services.object_jobs import move_check
+from node.services.object_jobs.source_drain import RebalanceStatus, SourceDrain
 from tests.fakes.in_process_cluster import make_data, simulate_with
 from tests.fakes.memory_drive import MemoryDisk
 from tests.fakes.mixed_pools import MixedPools
@@ -94,6 +96,33 @@ def test_deleting_at_a_write_quorum_is_detected(monkeypatch: pytest.MonkeyPatch)
     monkeypatch.setattr(move_check, "count_required_shards", lambda _, __, new: new.write_quorum)
     with pytest.raises(AssertionError, match="wrong copies were kept"):
         check_redundancy(0, ("1+1", "2+2"))
+
+
+def test_kept_copy_is_no_longer_reported_once_deletions_succeed() -> None:
+    async def scenario(world: MixedPools) -> None:
+        await world.bucket()
+        await world.put("k", make_data(SMALL))
+        refuse_writes(target := world.list_disks(1)[0], {"k"})
+        world.set_weights(0, 1)
+        assert "previous copy" in await move_until_blocked(world)
+        refuse_writes(target, set())
+        moving = asyncio.ensure_future(move(world))
+        await world.until(lambda: not live_keys(world, 0))
+        await asyncio.sleep(MOVE_GRACE_S / 8)  # before the next scan
+        assert not any(node.maintenance.rebalancer.status.problem for node in world.up())
+        await moving
+
+    simulate_with(MixedPools, scenario, codes=("1+1", "2+2"))
+
+
+def test_keys_left_do_not_grow_with_the_catalog_estimate() -> None:
+    slot, cluster, drives, job = Mock(), Mock(), Mock(), Mock()
+    cluster.topology.sets_by_index = {0: Mock(slots=[slot])}
+    drives.local_slots.return_value = [slot]
+    drain = SourceDrain(cluster, drives, Mock(), job, RebalanceStatus(1), 0)
+    for slot.usage.keys_estimate in (0, 100, 150, 80):
+        drain.track()
+    assert [call.kwargs["total"] for call in job.track.call_args_list] == [0, 100, 100, 80]
 
 
 @pytest.mark.parametrize("damaged", [1, 4])
