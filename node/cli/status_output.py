@@ -94,9 +94,10 @@ def _format_segments_step(upgrade: dict[str, Any]) -> str:
     converted, drives, left = (
         upgrade[name] for name in ("converted_drives", "drives", "unconverted_bytes")
     )
+    state = "partly finalized" if upgrade.get("layout") in ("off", "starting") else "finalized"
     if converted < drives and not left:
-        return "upgrade: finalized"  # the others are offline, or have yet to report
-    line = f"upgrade: finalized, {converted} of {drives} drives converted"
+        return f"upgrade: {state}"  # the others are offline, or have yet to report
+    line = f"upgrade: {state}, {converted} of {drives} drives converted"
     return line + (f", {format_bytes(left)} left" if left else "")
 
 

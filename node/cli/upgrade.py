@@ -39,10 +39,18 @@ def _finalize_upgrade(
         before = api.request("GET", "/upgrade")
         can_start_layout = before.get("layout") == "off" and not before["layout_blockers"]
         if (before.get("finalized") or before.get("blockers")) and not can_start_layout:
-            _print_steps(before, err=not before["finalized"])
-            raise typer.Exit(0 if before["finalized"] else 1)
+            is_refused = _is_refused(before)
+            _print_steps(before, err=is_refused)
+            raise typer.Exit(1 if is_refused else 0)
         _require_confirmation()
     _print_steps(api.request("POST", "/upgrade/finalize"))
+
+
+def _is_refused(upgrade: dict[str, Any]) -> bool:
+    """Agrees with the node's response to --yes: a step that a node's feature level rules out is not due."""
+    blockers = upgrade.get("layout_blockers", ())
+    is_held = any("feature level" in each for each in blockers)
+    return not upgrade["finalized"] or (bool(blockers) and not is_held)
 
 
 def _print_steps(upgrade: dict[str, Any], *, err: bool = False) -> None:

@@ -844,9 +844,11 @@ def test_finalizing_an_upgrade_needs_confirmation(node: str) -> None:
     # After 0.2.0, only the layout is left.
     code, output, methods = finalize(models.Upgrade(finalized=True, layout="off"))
     assert (code, methods) == (1, ["GET"]) and "irreversible" in output
-    held = models.Upgrade(finalized=True, layout="off", layout_blockers=("n:1 is held",))
-    code, output, methods = finalize(held)
-    assert (code, methods) == (0, ["GET"]) and "n:1 is held" in output
+    for blocker, expected in (("n:1 runs at feature level 6", 0), ("n:1 is offline", 1)):
+        held = models.Upgrade(finalized=True, layout="off", layout_blockers=(blocker,))
+        code, output, methods = finalize(held)
+        assert (code, methods) == (expected, ["GET"]) and blocker in output
+        assert "upgrade: finalized" not in output
 
 
 def test_drive_list_shows_load_and_space_and_what_is_unknown(node: str) -> None:
