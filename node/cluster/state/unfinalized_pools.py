@@ -258,7 +258,8 @@ class UnfinalizedPools:
         if held > room:
             raise ClientError(
                 f"pool {number + 1} holds up to {held} GiB and the others have {room} GiB "
-                "free: add a pool first, or use --force if other files use that space"
+                "free: add a pool first, or use --force if the objects fit. These sizes are rounded "
+                "to whole GiB, and include other files"
             )
 
     async def _wait_for_capacity_reports(self, nodes: Collection[str]) -> None:
