@@ -71,7 +71,7 @@ class LocalDrives:
             if drive.path == path and drive.state is DriveState.UNFORMATTED:
                 raise ClientError(
                     f"{path} is the path of a missing drive: to replace that one, run "
-                    f"`holdfast drive accept {core.settings.node}:{path}`"
+                    f"`holdfast drive accept {core.settings.node}{path}`"
                 )
             require_separate(path, drive.path, Path(path), Path(drive.path))
         online = tuple(drive.path for drive in drives if drive.state is DriveState.ONLINE)

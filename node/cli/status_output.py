@@ -189,7 +189,7 @@ def print_drives(
         console.print(shown)
     for node in nodes:
         for drive in node.get("drives", []):
-            name = f"{node.get('name', '?')}:{drive.get('path', '')}"
+            name = f"{node.get('name', '?')}{drive.get('path', '')}"
             if with_problems and drive.get("state") == "unformatted":
                 console.print(_format_empty_drive_advice(name))
             elif drive.get("problem") and (

@@ -159,6 +159,7 @@ def test_moved_drive_is_planned_as_itself() -> None:
         world.power_on(1)
         await asyncio.sleep(15)
         status = await operator.call("cluster")
+        assert "drive add" in status["actions"][0]["remedy"]
         present, absent = status["nodes"][0]["drives"]
         assert (absent["state"], absent["total_bytes"]) == ("unformatted", None)
         assert (await operator.call("pools"))["pools"][0]["total_bytes"] == present["total_bytes"]

@@ -104,11 +104,11 @@ def _list_hardware_actions(status: ClusterStatus) -> Iterator[RequiredAction]:
             yield RequiredAction(kind="node", problem=f"{node.name} is offline", remedy=remedy)
             continue
         for drive in (d for d in node.drives if f"{node.name}{d.path}" not in evicted):
-            name = f"{node.name}:{drive.path}"
+            name = f"{node.name}{drive.path}"
             if drive.role == "lost" and drive.set is not None:
                 continue  # it is named above, or its objects are moving
             if _has_failed(drive):
-                yield _describe_failed_drive(name, drive)
+                yield _describe_failed_drive(name, drive, has_layout=layout is not None)
             elif drive.full and drive.role in ("active", "leaving"):
                 full.append(name)
     if full and not _is_full(status):
@@ -116,7 +116,8 @@ def _list_hardware_actions(status: ClusterStatus) -> Iterator[RequiredAction]:
         yield RequiredAction(kind="space", problem=problem, remedy=FREE_SPACE)
 
 
-def _describe_failed_drive(name: str, drive: Drive) -> RequiredAction:
+def _describe_failed_drive(name: str, drive: Drive, *, has_layout: bool) -> RequiredAction:
+    moved = "; if it has moved, run `holdfast drive add` with its new path" if has_layout else ""
     if drive.role in ("lost", "spare"):
         remove = f"remove it with `holdfast drive remove {drive.drive_id[:8]}`"
         return RequiredAction(
@@ -135,7 +136,7 @@ def _describe_failed_drive(name: str, drive: Drive) -> RequiredAction:
         return RequiredAction(
             kind="drive",
             problem=f"{name} is empty, and no disk is mounted there",
-            remedy=f"mount the disk (then restart the container, if any). {otherwise}",
+            remedy=f"mount the disk (then restart the container, if any){moved}. {otherwise}",
         )
     problem = f"{name} is {drive.state}"
     if "`holdfast " in drive.problem:
@@ -149,10 +150,11 @@ def _describe_failed_drive(name: str, drive: Drive) -> RequiredAction:
             problem=f"{problem}, because its file system is full",
             remedy="enlarge it, or delete other programs' files there; the drive then returns automatically",
         )
+    check = _CHECK_DISK + (moved if os.strerror(errno.ENOENT) in drive.problem else "")
     return RequiredAction(
         kind="drive",
         problem=f"{problem} ({drive.problem})" if drive.problem else problem,
-        remedy=_MOUNT_CORRECT_DISK if drive.state == "wrong" else _CHECK_DISK,
+        remedy=_MOUNT_CORRECT_DISK if drive.state == "wrong" else check,
     )
 
 
@@ -166,7 +168,7 @@ def _list_job_actions(status: ClusterStatus, *, is_explained: bool) -> Iterator[
         return
     if not repair.paused and not status.unreadable:
         stuck = [
-            f"the rebuild of {each.node}:{each.path} is blocked ({each.problem})"
+            f"the rebuild of {each.node}{each.path} is blocked ({each.problem})"
             for each in repair.fills
             if each.problem
         ]

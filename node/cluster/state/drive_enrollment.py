@@ -139,7 +139,7 @@ class DriveEnrollment:
         if probe.member is None:
             return (
                 f"{probe.node}{probe.path}: is listed but not part of the cluster: to use it, run "
-                f"`holdfast drive add {probe.node}:{probe.path}`"
+                f"`holdfast drive add {probe.node}{probe.path}`"
             )
         return describe_empty_drive(probe, layout.is_alone_in_set(probe.node, probe.member.number))
 
@@ -151,7 +151,7 @@ def describe_empty_drive(probe: DriveClassification, is_alone_in_set: bool) -> s
     return (
         f"{found} in a formed cluster and not a whole file system: mount the drive "
         "(then restart the container, if any), or run "
-        f"`holdfast drive accept {probe.node}:{probe.path}`"
+        f"`holdfast drive accept {probe.node}{probe.path}`"
     )
 
 

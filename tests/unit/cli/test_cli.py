@@ -866,8 +866,8 @@ def test_drive_list_shows_load_and_space_and_what_is_unknown(node: str) -> None:
         "n:1/b saturated (1.5 s) 0 B 8 KiB 1 KiB 0 B",
         "n:1/c slow (9.0 s) 0 B 8 KiB 1 KiB 0 B",
         "n:1/old online 0 B, full 8 KiB unknown unknown",
-        "! n:1:/a is full: 2 KiB of deleted data will be freed",
-        "! n:1:/old is full",
+        "! n:1/a is full: 2 KiB of deleted data will be freed",
+        "! n:1/old is full",
         "saturated: 1 of 4 drives work at their limit, so clients are slowed down (operations "
         "wait up to 1.5 s)",
     ]

@@ -36,7 +36,7 @@ def test_a_pipe_gets_one_line_for_each_row(node: str) -> None:
 def test_status_names_the_command_for_an_unformatted_drive(node: str) -> None:
     Node.answers = {"/admin/v1/cluster": (200, cluster_with(state="unformatted"))}
     shown = run("status", "--console", node, **ROOT).stdout
-    assert f"`holdfast drive accept node4:9002:{LONG}`" in shown
+    assert f"`holdfast drive accept node4:9002{LONG}`" in shown
     Node.answers = {"/admin/v1/cluster": (200, cluster_with(state="online"))}
     assert "drive accept" not in run("status", "--console", node, **ROOT).stdout
 

@@ -65,7 +65,7 @@ def test_status_warns_once_about_an_unmounted_disk() -> None:
     with console.capture() as shown:
         print_status(status.model_dump(), console)
     assert shown.get().count("  ! ") == 1
-    assert "holdfast drive accept node1:9002:/data/disk1" in shown.get()
+    assert "holdfast drive accept node1:9002/data/disk1" in shown.get()
 
 
 @pytest.mark.parametrize(("state", "is_swapped"), [("wrong", True), ("condemned", False)])

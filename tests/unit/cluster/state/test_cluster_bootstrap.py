@@ -158,7 +158,7 @@ async def test_empty_directory_is_not_used_until_accepted() -> None:
     bootstrap, _, _ = world.node("node2:9002")
     await bootstrap.run()
     assert world.content["node2:9002", 1] == b""
-    assert "`holdfast drive accept node2:9002:/data/disk2`" in bootstrap.waiting_for[0]
+    assert "`holdfast drive accept node2:9002/data/disk2`" in bootstrap.waiting_for[0]
     assert bootstrap.left_empty == {1}
     await bootstrap.accept_empty_drive(1)
     assert not bootstrap.left_empty
