@@ -9,6 +9,7 @@ from dataclasses import replace
 import pytest
 
 from node.base.config.feature_levels import LAYOUT, NEWEST
+from node.base.limits import MIB
 from node.cluster.drives.members import MemberState
 from node.cluster.layout import changes
 from tests.sim.growth import Operator
@@ -138,6 +139,17 @@ def test_pool_with_its_own_code_is_added_and_the_first_one_removed(seed: int) ->
         await operator.check_objects()
 
     run(scenario, seed=seed)
+
+
+def test_pool_is_added_to_unfinalized_nodes_of_less_than_a_gib() -> None:
+    async def scenario(operator: ListOperator, world: SimulatedCluster) -> None:
+        for number in world.boxes:
+            world.drive(number, 1).disk.limit(200 * MIB)
+        await operator.start(LAYOUT - 1)
+        await operator.list_machines(2, pool=1)
+        assert (await operator.request("POST", "/pools"))["pools"][1]["state"] == "joining"
+
+    run(scenario)
 
 
 def test_node_with_shared_drives_is_replaced() -> None:

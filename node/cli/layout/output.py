@@ -48,7 +48,10 @@ def format_progress(layout: Json) -> list[str]:
         # The final scans follow the last byte.
         done = "" if progress["done"] is None else f"{min(progress['done'], 0.99):.0%} done; "
         size, share = format_bytes(progress["bytes_left"]), progress["share_left"]
-        lines.append(f"{done}about {size} left to move, in {share:.0%} of the objects")
+        if progress["bytes_left"]:
+            lines.append(f"{done}about {size} left to move, in {share:.0%} of the objects")
+        else:  # shards that keep their drive are not copied
+            lines.append(f"{done}{share:.0%} of the objects left to move")
     if (move := layout["move"]) and move["problem"]:
         lines.append(f"this step: {move['problem']}")
     elif move and move["left"]:

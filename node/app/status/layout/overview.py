@@ -57,7 +57,9 @@ class LayoutOverview:
         layout, reports = require_layout(self._node), self._exchange.reports_of_online_nodes()
         notes, advice = self.describe_notes() or models.LayoutNotes(), self._get_advice()
         is_paused = maintenance.engine.scheduler.is_paused("rebuild")
-        rebuild = "waits for `holdfast jobs resume rebuild`" if is_paused else "is being rebuilt"
+        rebuild = (
+            "waits for `holdfast jobs resume rebuild`" if is_paused else "receives rebuilt shards"
+        )
         members = (each for each in layout.members if each.state is not MemberState.REMOVED)
         move = describe_rebalance_progress(reports) if layout.former_ranges else None
         loads = measure_loads(layout.final_plan)

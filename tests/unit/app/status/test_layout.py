@@ -23,10 +23,13 @@ from node.app.status.layout.progress import (
     measure_progress,
 )
 from node.app.status.layout.summary import summarize
+from node.app.status.pools import describe_pools
 from node.app.status.reports import DriveReport, NodeReport, SlotReport
 from node.base.config.volumes import Volume
 from node.base.errors import ClientError
-from node.cli.layout.output import format_plan
+from node.cli.layout.output import format_plan, format_progress
+from node.cli.pools import print_pools
+from node.cli.terminal_output import make_plain_console
 from node.cluster.drives.format_file import DriveFormat, new_format, new_pool
 from node.cluster.drives.layout_edits import derive_layout, put_drive, put_node
 from node.cluster.drives.members import LayoutDrive, LayoutNode
@@ -268,3 +271,16 @@ def test_a_removal_is_pending_until_the_drive_is_closed() -> None:
     for each in (stale, NodeReport((), closing_paths=("/s1",))):
         assert list(list_closing_drives(layout, {"c:1": each})) == ["c:1/s1 is being closed"]
     assert not list(list_closing_drives(layout, {"c:1": NodeReport((report(C0),))}))
+
+
+def test_objects_whose_shards_stay_in_place_are_not_reported_as_no_work() -> None:
+    progress = {"done": 0.6, "bytes_left": 0, "share_left": 0.4}
+    (line,) = format_progress({"pending": [], "progress": progress, "move": None, "rebuilds": []})
+    assert "40%" in line and "0 B" not in line
+
+
+def test_a_pool_of_unequal_nodes_lists_its_real_number_of_drives(capsys) -> None:
+    for layout, count in ((LAYOUT, "6"), (Hardware(4, 2, 2).layout, "4 x 2")):
+        pools = [pool.model_dump() for pool in describe_pools(layout, (), {})]
+        print_pools({"pools": pools}, make_plain_console())
+        assert f" 0 B {count} " in " ".join(capsys.readouterr().out.split())
