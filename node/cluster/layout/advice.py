@@ -7,11 +7,13 @@ from collections.abc import Collection
 from contextlib import suppress
 
 from erasure.geometry import MAX_SET_DRIVES, Geometry
+from erasure.key_ranges import POINTS
 from erasure.planning.spread import Spread
 from node.base.config.sizes import format_size
 from node.base.errors import ClientError
 from node.cluster.drives.format_file import DriveFormat
 from node.cluster.drives.layout_edits import set_drive_states
+from node.cluster.drives.layout_sets import LayoutSet
 from node.cluster.drives.members import MemberState
 from node.cluster.layout import changes, recovery
 from node.cluster.layout.assessment import (
@@ -20,7 +22,9 @@ from node.cluster.layout.assessment import (
     assess,
     measure_intended_spread,
     measure_slot_bytes,
+    measure_stored_bytes,
 )
+from node.cluster.layout.move_steps import list_targets
 from node.cluster.layout.planning import choose_for_code
 
 _AMPLE_DRIVES = 2  # beyond this many failures, capacity is worth more
@@ -73,8 +77,15 @@ def list_missing_room(
         )
         if not is_moving and not facts.keys().isdisjoint(erasure_set.drives):
             sizes = needed.setdefault(layout.drives_by_id[slot.drive].node, Counter())
-            sizes[slot.drive] += measure_slot_bytes(erasure_set, facts)
+            sizes[slot.drive] += _measure_filled_slot_bytes(layout, facts, erasure_set)
     return [_describe_missing(layout, facts, node, sizes) for node, sizes in needed.items()]
+
+
+def _measure_filled_slot_bytes(layout: DriveFormat, facts: Facts, erasure_set: LayoutSet) -> int:
+    """The target of a running step also needs room for the keys that have yet to arrive."""
+    share = layout.shares[erasure_set.index] if erasure_set.index in list_targets(layout) else 0
+    filled_bytes = measure_stored_bytes(layout, facts) * share // POINTS // erasure_set.geometry.k
+    return max(measure_slot_bytes(erasure_set, facts), filled_bytes)
 
 
 def _describe_missing(layout: DriveFormat, facts: Facts, node: str, sizes: Counter[str]) -> str:
@@ -89,13 +100,21 @@ def _describe_missing(layout: DriveFormat, facts: Facts, node: str, sizes: Count
     otherwise = (
         "; `holdfast layout cancel` would keep the drives that are leaving" if is_shrinking else ""
     )
-    if not is_shrinking and all(each.is_mirror for each in layout.sets_with_keys):
+    if not is_shrinking and _has_only_mirrors_to_rebuild(layout, sizes.keys()):
         otherwise = _suggest_ending_mirror(layout, facts, sizes.keys())
     elif node not in layout.nodes and not all(
         recovery.has_write_quorum(layout, facts, each) for each in layout.sets_with_keys
     ):
         otherwise += "; to write with fewer nodes, add a drive to any node and run `holdfast layout set K+M --weaker`"
     return f"rebuilding {names} needs {drives} {' or '.join(places)}{otherwise}"
+
+
+def _has_only_mirrors_to_rebuild(layout: DriveFormat, absent: Collection[str]) -> bool:
+    """A change between 1+0 and a mirror has sets of both."""
+    return all(
+        each.is_mirror or (not each.parity and set(absent).isdisjoint(each.drives))
+        for each in layout.sets_with_keys
+    )
 
 
 def _suggest_ending_mirror(layout: DriveFormat, facts: Facts, absent: Collection[str]) -> str:
@@ -105,7 +124,7 @@ def _suggest_ending_mirror(layout: DriveFormat, facts: Facts, absent: Collection
     try:
         changes.set_code(set_drive_states(layout, absent, MemberState.LOST), facts, 1, 0)
     except ClientError:
-        if layout.sets_with_keys[1:]:
+        if sum(each.is_mirror for each in layout.sets_with_keys) > 1:
             return ""  # the objects of several mirrors may fit no single drive
         steps.append("borrow such a drive for any node (`holdfast drive add`)")
     first = f"{', '.join(steps)} and " if steps else ""

@@ -19,7 +19,12 @@ from node.cluster.drives.format_file import DriveFormat
 from node.cluster.layout.advice import list_missing_room
 from node.cluster.layout.assessment import Facts
 from node.cluster.layout.drive_watch import DriveWatch
-from node.cluster.layout.recovery import list_lost_drives, recover
+from node.cluster.layout.recovery import (
+    has_write_quorum,
+    list_absent_slots,
+    list_lost_drives,
+    recover,
+)
 from node.runtime.interfaces import Clock, CpuExecutor
 
 T = TypeVar("T")
@@ -94,7 +99,8 @@ class LayoutAdvisor:
         # A drive whose report is merely late has not failed.
         failed = watch.failed.intersection(layout.drives_by_id) - {d.drive_id for d in drives}
         due = {d for d in failed if watch.seconds_until_recovery(d) == 0} | list_lost_drives(layout)
-        key = _build_key(layout, drives), failed, due
+        due |= failed - layout.planned_drives  # nobody waits for a drive that the goal leaves out
+        key = _build_key(layout, drives), failed, due, list_absent_slots(layout, failed)
         compute = partial(_compute_outlook, layout, drives, failed, due)
         return self._outlook.get(key, derive_facts(drives), compute)
 
@@ -123,7 +129,9 @@ def _compute_outlook(
     facts = omit_lost_drives(layout, derive_facts(drives))
     # Until its delay has passed, a drive is expected back, and has a remedy of its own.
     awaited = layout.drives_by_id.keys() - due
+    after = recover(layout, facts, failed)
+    stuck = (s.drives for s in after.sets_with_keys if not has_write_quorum(after, facts, s))
     return Outlook(
-        recoverable=failed - recover(layout, facts, failed).planned_drives,
+        recoverable=failed.difference(after.planned_drives, *stuck),
         missing=tuple(list_missing_room(layout, facts, awaited)) if due else (),
     )

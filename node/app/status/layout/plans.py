@@ -77,6 +77,8 @@ def build_plan(
     abandoned = list(lost_targets.list_warnings(before, after))
     warnings = (*warnings, *online, *(abandoned or _list_write_outages(before, given_up, facts)))
     awaited = after.drives_by_id.keys() - list_lost_drives(after)
+    if _is_cancelled(before, after):  # the running step must still end
+        awaited &= after.planned_drives
     missing = list_missing_room(after, omit_lost_drives(after, facts), awaited)
     members = list(_list_member_steps(before, after, given_up))
     result = summarize(after, drives, known)

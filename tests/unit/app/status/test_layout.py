@@ -284,3 +284,28 @@ def test_a_pool_of_unequal_nodes_lists_its_real_number_of_drives(capsys) -> None
         pools = [pool.model_dump() for pool in describe_pools(layout, (), {})]
         print_pools({"pools": pools}, make_plain_console())
         assert f" 0 B {count} " in " ".join(capsys.readouterr().out.split())
+
+
+async def test_advice_leads_back_from_a_mirror_whose_new_drive_fails_during_the_step() -> None:
+    hardware = Hardware(nodes=1, drives=1, parity=0)
+    old, new = hardware.id_of("n1:1/d1"), hardware.add("n1:1")
+    goal = hardware.plan(changes.set_code, 1, 1)
+    moving = begin_step(add_sets(goal, goal.plan), {(0, 1): POINTS})
+    slots = tuple(SlotReport(s.id, TB * (s.id == old)) for s in moving.slots_by_drive[old])
+    drives = [replace(report(old, 8 * TB, live_bytes=TB), slots=slots)]
+    facts = derive_facts(drives)
+    advisor = LayoutAdvisor(InlineCpu(), SimpleNamespace(monotonic=lambda: 0.0))
+    watch = SimpleNamespace(failed=frozenset({new}), seconds_until_recovery=lambda _: 3600)
+
+    async def look(layout: DriveFormat):
+        advisor.get_outlook(layout, drives, watch)
+        await advisor.wait(10)
+        return advisor.get_outlook(layout, drives, watch)
+
+    outlook = await look(cancelled := changes.cancel(moving, facts))
+    assert not outlook.recoverable
+    assert outlook.missing == plans.build_plan(moving, cancelled, drives).warnings
+    assert "1.07 TiB" in outlook.missing[0] and "--lost" in outlook.missing[0]
+    lost = changes.remove_drive(cancelled, facts, new, lost=True)
+    assert "layout set 1+0" in (await look(lost)).missing[0]
+    assert not (await look(changes.set_code(lost, facts, 1, 0))).missing
