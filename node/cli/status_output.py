@@ -25,13 +25,14 @@ def print_status(answer: dict[str, Any], console: Console) -> None:
     if usage := answer.get("holds"):
         console.print(_format_usage(usage))
     if capacity := answer.get("capacity"):
-        free, protected = (
-            format_bytes(capacity[n]) for n in ("free_bytes", "protected_free_bytes")
-        )
-        detail = "" if free == protected else f", {protected} of it with full parity"
-        if (more := capacity.get("reclaimable_bytes", 0)) > capacity["free_bytes"] / 100:
+        free, protected = capacity["free_bytes"], capacity["protected_free_bytes"]
+        detail = ""
+        if free - protected > free / 100:
+            detail = f", and {format_bytes(free - protected)} more" if protected else ""
+            detail += " with less or no redundancy"
+        if (more := capacity.get("reclaimable_bytes", 0)) > free / 100:
             detail += f"; {format_bytes(more)} more once deleted and moved data is freed"
-        console.print(f"free: clients can store {free}{detail}")
+        console.print(f"free: clients can store {format_bytes(protected or free)}{detail}")
     repair = answer.get("repair")
     if repair:
         console.print(

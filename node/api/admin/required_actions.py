@@ -64,6 +64,12 @@ def _is_full(status: ClusterStatus) -> bool:
     return status.capacity is not None and status.capacity.full
 
 
+def _suggest_space(status: ClusterStatus) -> str:
+    if status.placement.change and status.capacity and status.capacity.reclaimable_bytes:
+        return f"wait, because the copies of moved objects are being freed; if that is not enough, {FREE_SPACE}"
+    return FREE_SPACE
+
+
 def _has_failed(drive: Drive) -> bool:
     return drive.state not in ("online", "starting", "unknown")
 
@@ -78,7 +84,7 @@ def _list_data_actions(status: ClusterStatus) -> Iterator[RequiredAction]:
         )
     if _is_full(status):
         problem = "storage is full, so uploads are rejected; reads and deletes work"
-        yield RequiredAction(kind="space", problem=problem, remedy=FREE_SPACE)
+        yield RequiredAction(kind="space", problem=problem, remedy=_suggest_space(status))
 
 
 def _list_hardware_actions(status: ClusterStatus) -> Iterator[RequiredAction]:
@@ -113,7 +119,7 @@ def _list_hardware_actions(status: ClusterStatus) -> Iterator[RequiredAction]:
                 full.append(name)
     if full and not _is_full(status):
         problem = f"new objects get fewer shards, because drives are full ({', '.join(full)})"
-        yield RequiredAction(kind="space", problem=problem, remedy=FREE_SPACE)
+        yield RequiredAction(kind="space", problem=problem, remedy=_suggest_space(status))
 
 
 def _describe_failed_drive(name: str, drive: Drive, *, has_layout: bool) -> RequiredAction:

@@ -43,6 +43,7 @@ from node.cluster.layout.recovery import list_lost_drives
 
 OUTDATED = "the layout has changed since the plan was made, so it was not applied: plan it again"
 _MIN_CAPACITY_SHARE = 0.95
+_TIGHT_FILL = 0.75
 _MOVEMENT_FACTOR, _MOVEMENT_MARGIN_PERCENT = 1.5, 10
 _ID = re.compile(r"([0-9a-f]+)-([0-9]{1,24})-([0-9]{1,9})")
 _STATE_STEPS = {
@@ -98,7 +99,7 @@ def build_plan(
         share_to_move=measure_moving_share(after.current_plan, after.final_plan),
         weaker=weaker,
         tolerance_note="; ".join(notes),
-        warnings=(*warnings, *shared, *missing),
+        warnings=(*warnings, *shared, *missing, *_list_tight_drives(before, after, facts)),
     )
 
 
@@ -143,6 +144,14 @@ def _list_write_outages(layout: DriveFormat, given_up: set[str], facts: Facts) -
     affected = (each for each in layout.sets_with_keys if given_up.intersection(each.drives))
     if any(len(remaining.intersection(s.drives)) < s.geometry.write_quorum for s in affected):
         yield "too few drives remain for writes, which fail until the lost shards are rebuilt"
+
+
+def _list_tight_drives(before: DriveFormat, after: DriveFormat, facts: Facts) -> Iterator[str]:
+    """A moved object takes space twice until its old copy is freed."""
+    used = after.planned_drives & facts.keys()
+    tight = {d for d in used if facts[d].stored_bytes > facts[d].capacity_bytes * _TIGHT_FILL}
+    if tight and after.plan and after.plan != before.plan:
+        yield f"space is short on {name_drives(after, tight)}, so uploads may be rejected at times while objects move"
 
 
 def _list_shared_disks(

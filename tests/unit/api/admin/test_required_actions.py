@@ -73,3 +73,16 @@ def test_a_swapped_disk_is_not_treated_as_a_failing_one(state: str, is_swapped: 
     status = healthy_status().model_copy(update=with_drive(state=state))
     (action,) = list_required_actions(status, models.Alerts())
     assert ("original path" in action.remedy) == is_swapped
+
+
+@pytest.mark.parametrize(("change", "freed"), [("moving", 9), ("moving", 0), ("", 9)])
+def test_waiting_is_the_remedy_while_a_change_frees_space(change: str, freed: int) -> None:
+    full = models.Capacity(free_bytes=0, protected_free_bytes=0, reclaimable_bytes=freed, full=True)
+    update = {"capacity": full, "placement": models.Pools(change=change)}
+    (action,) = list_required_actions(healthy_status().model_copy(update=update), models.Alerts())
+    assert action.remedy.startswith("wait") == bool(change and freed)
+
+
+def test_status_names_the_fully_protected_space_first(capsys: pytest.CaptureFixture[str]) -> None:
+    print_status({"capacity": {"free_bytes": 500, "protected_free_bytes": 200}}, Console(width=400))
+    assert "store 200 B, and 300 B more" in capsys.readouterr().out

@@ -309,3 +309,12 @@ async def test_advice_leads_back_from_a_mirror_whose_new_drive_fails_during_the_
     lost = changes.remove_drive(cancelled, facts, new, lost=True)
     assert "layout set 1+0" in (await look(lost)).missing[0]
     assert not (await look(changes.set_code(lost, facts, 1, 0))).missing
+
+
+@pytest.mark.parametrize("percent", [50, 88])
+def test_a_move_on_nearly_full_drives_warns_of_rejected_uploads(percent) -> None:
+    used = TB * percent // 100
+    drives = [replace(report(A, live_bytes=used), free_bytes=TB - used), *DRIVES[1:]]
+    plan = plans.build_plan(LAYOUT, plan_mirror(LAYOUT, A, C0), drives)
+    assert ["a:1/d" in each for each in plan.warnings] == [True] * (percent == 88)
+    assert not plans.build_plan(LAYOUT, LAYOUT, drives).warnings
