@@ -11,7 +11,7 @@ from erasure.planning.model import Drive
 from erasure.planning.planner import plan_sets
 from erasure.planning.spread import choose_option, find_lowest_spread, list_options, measure_spread
 from node.base.config.sizes import parse_decimal_or_binary_size
-from node.base.limits import MAX_NODE_DRIVES
+from node.base.limits import MAX_NODE_DRIVES, MIB
 from node.cli.status_output import format_bytes
 from node.cli.terminal_output import make_plain_console, make_table, print_line
 
@@ -42,8 +42,10 @@ def _parse_node(node: int, text: str) -> list[Drive]:
         repeated = re.fullmatch(r"([0-9]{1,4})x(.*)", part)
         count, size = (int(repeated[1]), repeated[2]) if repeated else (1, part)
         sizes += [parse_decimal_or_binary_size(size)] * count
-    if not (0 < len(sizes) <= MAX_NODE_DRIVES and all(sizes)):
-        raise ValueError(f"{text!r}: a node has 1 to {MAX_NODE_DRIVES} drives, each larger than 0")
+    if not 0 < len(sizes) <= MAX_NODE_DRIVES:
+        raise ValueError(f"{text!r}: a node has 1 to {MAX_NODE_DRIVES} drives")
+    if min(sizes) < MIB:
+        raise ValueError(f"{text!r}: a drive has at least 1MiB; give a unit, such as 4TB")
     return [
         Drive(id=f"{node}/{number}", node=str(node), site=site.strip(), capacity_bytes=size)
         for number, size in enumerate(sizes)

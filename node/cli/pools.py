@@ -19,7 +19,7 @@ Number = Annotated[int, typer.Argument(help="Pool number, as shown by `holdfast 
 
 _STEPS = {
     "starting": "the nodes of the new pool are starting",
-    "moving": "objects are moving to their new pools",
+    "moving": "objects are moving",
 }
 
 

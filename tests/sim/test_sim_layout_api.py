@@ -110,6 +110,7 @@ def test_drive_becomes_a_mirror_as_planned() -> None:
         plan = await operator.apply("code", code="1+1")
         assert plan["bytes_to_move"] >= len(BODY) and plan["share_to_move"] == 1
         await operator.wait(stays_healthy=True)
+        assert "set 1+1" not in str((await operator.call("layout/code", {"code": "1+0"}))["advice"])
 
         plan = await operator.add_drives(1)
         layout = await operator.wait(stays_healthy=True)

@@ -32,6 +32,7 @@ def test_capacity_and_tolerance(words, row):
         "big",
         "4TB,",
         "4TB,0",
+        "4,8",
         "65x4TB",
         "a=4TB --node 4TB",
         "4TB --code 1+1",

@@ -102,6 +102,8 @@ class LayoutChanger:
             plans.require_confirmation(plan, wanted)
             return plan
         advice = await run(suggest_codes, planned, self._drives)
+        for code in set(plan.before.codes) - set(plan.after.codes):  # the operator is leaving it
+            advice = tuple(line for line in advice if f"set {code}`" not in line)
         return plan.model_copy(update={"advice": advice})
 
     async def _plan_or_apply(
