@@ -93,9 +93,7 @@ class SourceDrain:
         self.is_proven = False
         self.has_moved_objects = False
         self.failed = ""  # from the last complete scan
-        self.kept = (
-            ""  # a previous copy that could not be deleted, and why; until a deletion succeeds
-        )
+        self.kept = ""  # a previous copy that the latest deletions had to keep, and why
         self._has_kept_copies = False
 
     @property
