@@ -96,9 +96,7 @@ def build_main_process_jobs(
         reports = exchange.reports_of_online_nodes()
         return maintenance.unreadable.count > 0 or may_have_unreadable_keys(engine.cluster, reports)
 
-    set_metrics = SetMetricsUpdater(
-        engine.cluster, exchange.reports_of_online_nodes, core.metrics.quorum
-    )
+    set_metrics = SetMetricsUpdater(core, maintenance, exchange)
 
     async def gauges() -> None:
         maintenance.publish_heartbeat_values()

@@ -2,38 +2,41 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-
-from node.app.status.reports import NodeReport
-from node.app.status.sets import assess_sets, update_set_metrics
-from node.cluster.quorum.cluster import Cluster
-from node.runtime.observe.metrics.quorum import QuorumMetrics
-
-REFRESH_S = (
-    2.0  # free space and missing shards come from checks and reports that are rarer than this
-)
+from node.app.core import ProcessCore
+from node.app.maintenance import Maintenance
+from node.app.status.exchange import StatusExchange
+from node.app.status.sets import assess_sets, sum_free_bytes
 
 
 class SetMetricsUpdater:
-    """Assesses the sets whenever a slot fails or returns, and otherwise every REFRESH_S."""
+    """Assesses the sets only after something has changed, because that visits every slot."""
 
     def __init__(
-        self,
-        cluster: Cluster,
-        collect_reports: Callable[[], Mapping[str, NodeReport]],
-        metrics: QuorumMetrics,
+        self, core: ProcessCore, maintenance: Maintenance, exchange: StatusExchange
     ) -> None:
-        self._cluster = cluster
-        self._collect_reports = collect_reports
-        self._metrics = metrics
-        self._slots: object = None
-        self._refresh_at = 0.0
+        self._core = core
+        self._cluster = maintenance.engine.cluster
+        self._repairs = maintenance.repairs
+        self._exchange = exchange
+        self._inputs: object = None
 
     def update(self) -> None:
-        cluster, now = self._cluster, self._cluster.clock.monotonic()
-        slots = [
-            (v.index, cluster.online_slots(v), cluster.rebuilding_slots(v)) for v in cluster.views
-        ]
-        if slots != self._slots or now >= self._refresh_at:
-            update_set_metrics(self._metrics, assess_sets(cluster, self._collect_reports()))
-            self._slots, self._refresh_at = slots, now + REFRESH_S
+        cluster, metrics = self._cluster, self._core.metrics.quorum
+        inputs = (
+            [
+                (v.revision, cluster.online_slots(v), cluster.rebuilding_slots(v))
+                for v in cluster.views
+            ],
+            [drive.checked_at for drive in self._core.dispatcher.local_drives()],
+            [received_at for received_at, _ in self._exchange.cached.values()],
+            self._repairs.count_fewest_shards(),
+        )
+        if inputs == self._inputs:
+            return
+        sets = assess_sets(cluster, self._exchange.reports_of_online_nodes())
+        for each in sets:
+            index = each.view.index
+            metrics.record_set_health(index, each.online, each.read_tolerance, each.write_tolerance)
+            metrics.set_full(index, each.is_full)
+        metrics.set_free_bytes(sum_free_bytes(sets)[0])
+        self._inputs = inputs

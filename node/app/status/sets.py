@@ -18,7 +18,6 @@ from node.base.config.drive_reserve import DEFAULT_RESERVE
 from node.base.limits import MIB
 from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.state.topology import Topology
-from node.runtime.observe.metrics.quorum import QuorumMetrics
 from node.services.objects.capacity import measure_drive_loads
 from node.services.repair.unreadable import STUCK_AFTER_S, count_drives_to_read
 
@@ -130,14 +129,6 @@ def measure_free_after_reclaim(cluster: Cluster, reports: Mapping[str, NodeRepor
 
     later = {node: replace(r, drives=tuple(map(reclaim, r.drives))) for node, r in reports.items()}
     return sum_free_bytes(assess_sets(cluster, later))[0]
-
-
-def update_set_metrics(metrics: QuorumMetrics, sets: Sequence[SetState]) -> None:
-    for each in sets:
-        index = each.view.index
-        metrics.record_set_health(index, each.online, each.read_tolerance, each.write_tolerance)
-        metrics.set_full(index, each.is_full)
-    metrics.set_free_bytes(sum_free_bytes(sets)[0])
 
 
 def may_have_unreadable_keys(cluster: Cluster, reports: Mapping[str, NodeReport]) -> bool:
