@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from functools import partial
+from operator import itemgetter
 
 import msgspec
 
@@ -198,7 +199,9 @@ class KeyLister:
     ) -> tuple[list[drive_ops.ListingEntry], PageEnd | None]:
         """Returns the live entries in order, and where they end if checking all of them would take too long."""
         live: list[drive_ops.ListingEntry] = []
-        wanted_kinds, names = _list_wanted_kinds(scan), sorted(found)
+        wanted_kinds, names = _list_wanted_kinds(scan), list(found)
+        # Bytes are merged faster than pairs, and only a common prefix can share its name with a key.
+        names.sort(key=None if scan.delimiter else itemgetter(0))
         for position, name in enumerate(names):
             view, entry = found[name]
             if not (entry.key in proven if entry.kind == GROUP else entry.decided):
@@ -307,7 +310,7 @@ class KeyLister:
         """Returns each set's listing. Together they cover `scan.limit` entries, unless that takes too much work."""
         listings = [SetListing() for _ in views]
         sizes = {
-            position: min(scan.limit, add_margin(scan.limit * share))
+            position: min(scan.limit, add_margin(scan.limit * share, share))
             for position, share in enumerate(self._estimate_shares(views, scan))
         }
         for _ in range(1 + _MAX_REFILLS):

@@ -140,9 +140,10 @@ def find_earliest_end(listings: Iterable[SetListing]) -> PageEnd | None:
     return min(ends, key=lambda end: end.sort_position, default=None)
 
 
-def add_margin(expected_keys: float) -> int:
+def add_margin(expected_keys: float, share: float = 0.0) -> int:
     """Returns a page size that a set's random share of the keys exceeds less than once in a hundred times."""
-    return min(math.ceil(expected_keys + 2.5 * math.sqrt(expected_keys)) + 1, MAX_ROUND_KEYS)
+    deviation = math.sqrt(expected_keys * max(1 - share, 0))
+    return min(math.ceil(expected_keys + 2.5 * deviation) + 1, MAX_ROUND_KEYS)
 
 
 def plan_refills(

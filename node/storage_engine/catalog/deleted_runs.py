@@ -110,7 +110,7 @@ class RunTracker:
         if (run := self.run) is not None:
             if self._has_collected_keys:
                 run.end = end
-            if (run.rows >= MIN_RUN_ROWS or self._runs.runs) and run.start < run.end:
+            if run.start < run.end:
                 self._runs.add(run)
         self.run, self._has_collected_keys = None, False
 

@@ -29,6 +29,7 @@ from node.storage_engine.catalog.rocksdb import Cursor, TooManyDeletedRows
 _MAX_PAGE = 10_000
 _MAX_DELETED_RUN = 200  # obsolete RocksDB entries between two rows
 MAX_GARBAGE_BYTES = 4 * MIB  # crossed after a longer run; at most about 25,000 collected keys
+UNTRACKED_ROWS = 12  # hidden ones after a listed row; most gaps between moved keys are shorter
 _STEPS_PER_SEEK = 8  # they cost about the same
 _TOMBSTONE, _MARKER = int(rec.RecordKind.TOMBSTONE), int(rec.RecordKind.MARKER)
 
@@ -197,7 +198,7 @@ class ListingScan:
         op, in_doubt, tracker = self._op, self._catalog.in_doubt, self._tracker
         hidden_kinds = (_TOMBSTONE,) if op.markers else (_TOMBSTONE, _MARKER)
         peek_kind, hide_below = row_format.peek_kind_of_only_entry, op.hide_below
-        previous = b""
+        previous, untracked = b"", 0
         try:
             for item in self._read_rows(start):
                 row, value = item
@@ -210,13 +211,16 @@ class ListingScan:
                     row_format.verify_checksum(row, value)  # corruption must not hide a key
                     self._hidden += 1
                     self._skipped += 1
-                    if kind == _TOMBSTONE:
+                    if untracked:
+                        untracked -= 1
+                    elif kind == _TOMBSTONE:
                         tracker.add_tombstone(row, epoch, previous, start)
                     elif tracker.run is not None:
                         tracker.finish(row)
                 elif kind or row_format.decode_newest_epoch(row, value):
                     if tracker.run is not None:
                         tracker.finish(row)
+                    untracked = UNTRACKED_ROWS
                     yield item
                 else:
                     self._skipped += 1

@@ -79,6 +79,7 @@ def test_scans_list_exactly_the_live_keys(
     monkeypatch.setattr(deleted_runs, "MIN_RUN_ROWS", 2)
     monkeypatch.setattr(deleted_runs, "MAX_RUNS", 8)
     monkeypatch.setattr(listing_scan, "_MAX_DELETED_RUN", 10)
+    monkeypatch.setattr(listing_scan, "UNTRACKED_ROWS", seed)
     rng = random.Random(seed)
     names = sorted(b"%d" % number for number in range(400))  # some are prefixes of others
     for _ in range(600):
