@@ -27,7 +27,7 @@ RELEASE = "4c66aa2b"  # 0.2.0
 ROUNDS = 16
 GETS_PER_ROUND = 600
 PAGES_PER_NODE = 3
-NOISE = 0.02  # between two clusters of the same version
+NOISE = 0.02  # an allowance for the error of the median
 
 Work = Callable[[ScaleCluster, int], None]  # takes the number of the round
 
