@@ -137,7 +137,6 @@ def format_iso_date(now_s: float) -> str:
     return datetime.fromtimestamp(now_s, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
-@lru_cache(maxsize=64)  # requests of the same second share it
 def parse_amz_date(value: str) -> float:
     """Parses YYYYMMDDTHHMMSSZ into Unix time. Raises ValueError for an invalid date."""
     return datetime(
