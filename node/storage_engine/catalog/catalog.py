@@ -47,15 +47,6 @@ _NOTHING = KeyRegister()  # the register of an unknown key
 class Catalog:
     """The metadata database of one drive. Construction loads the indexes and may raise DriveError(CORRUPT)."""
 
-    # Python is slow to find the attributes and methods of an instance whose dictionary has over 30 entries.
-    __slots__ = (
-        "_rows", "_shards", "_unsynced", "_unsynced_most", "alone", "backlog", "bucket_index",
-        "cached_fences", "cached_registers", "deleted_runs", "durable", "engine", "file_space", "floor",
-        "garbage", "in_doubt", "is_converting", "is_move", "lacks_data", "marked", "no_parity", "placement",
-        "read_tombstone_clock", "rebuilding", "scrub", "sealed", "segments", "slot", "staged", "unlinks",
-        "usage", "uses_segments", "view", "wall", "was_clean", "written",
-    )  # fmt: skip
-
     def __init__(
         self,
         engine: RocksDatabase,
