@@ -99,7 +99,7 @@ class LayoutAdvisor:
         # A drive whose report is merely late has not failed.
         failed = watch.failed.intersection(layout.drives_by_id) - {d.drive_id for d in drives}
         due = {d for d in failed if watch.seconds_until_recovery(d) == 0} | list_lost_drives(layout)
-        due |= failed - layout.planned_drives  # nobody waits for a drive that the goal leaves out
+        due |= failed - layout.planned_drives  # a drive outside the plan is not expected back
         key = _build_key(layout, drives), failed, due, list_absent_slots(layout, failed)
         compute = partial(_compute_outlook, layout, drives, failed, due)
         return self._outlook.get(key, derive_facts(drives), compute)
