@@ -34,8 +34,11 @@ from node.runtime.observe.health import IDENTITIES_NOT_LOADED
 
 PREFIX = "/admin/v1"
 
+# With "model", FastAPI would build a validator for each status of each route. So only /cluster declares the model.
+_ERROR_SCHEMA = {"$ref": f"#/components/schemas/{models.ErrorResponse.__name__}"}
 ERROR_RESPONSES: dict[int | str, dict[str, Any]] = {
-    status: {"model": models.ErrorResponse} for status in (400, 401, 403, 404, 409, 503)
+    status: {"content": {"application/json": {"schema": _ERROR_SCHEMA}}}
+    for status in (400, 401, 403, 404, 409, 503)
 }
 
 
@@ -86,7 +89,11 @@ async def get_cluster_status(services: RouteServices) -> models.ClusterStatus:
 def _add_status_routes(router: APIRouter, services: RouteServices, access: AccessControl) -> None:
     requires = access.require_action
 
-    @router.get("/cluster", dependencies=requires("GetCluster"))
+    @router.get(
+        "/cluster",
+        dependencies=requires("GetCluster"),
+        responses={400: {"model": models.ErrorResponse}},
+    )
     async def get_cluster() -> models.ClusterStatus:
         """Returns this node's view of nodes, drives, erasure sets, circuit breakers and repair."""
         return await get_cluster_status(services)
