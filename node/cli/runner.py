@@ -6,7 +6,7 @@ import sys
 
 from node.base.config.settings import InvalidConfig
 from node.base.errors import ConfigError
-from node.cli.app import app
+from node.cli.app import select_app
 from node.cli.client import RequestFailed
 from node.cli.serve import normalize_minio_command_line
 from node.cli.terminal_output import enable_output_escaping, print_line
@@ -19,7 +19,8 @@ def run_command() -> None:
     """Runs the command. Exits with code 2 on a configuration error and code 1 on a failed request."""
     enable_output_escaping()
     try:
-        app(normalize_minio_command_line(sys.argv[1:]))
+        words = normalize_minio_command_line(sys.argv[1:])
+        select_app(words[0] if words else "")(words)
     except InvalidConfig as error:
         print_line("holdfast: invalid configuration:", err=True)
         for problem in error.problems:

@@ -14,15 +14,18 @@ import os
 import socket
 import struct
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 import msgspec
 
 from node.app.launch.folders import run_on_each_folder
-from node.app.launch.prepare import Launch
 from node.app.launch.secrets_file import CopyState, SecretsCopy, read_copies
 from node.app.launch.stored_secrets import MINIO_DEFAULT
 from node.base.config.options import Secret
 from node.base.limits import MAX_CONFIG_BYTES
+
+if TYPE_CHECKING:  # every command imports this module, and only `serve` needs that one
+    from node.app.launch.prepare import Launch
 
 _TIMEOUT_S = 10.0
 _PEER_CREDENTIALS = struct.Struct("iII")  # pid, uid, gid
