@@ -8,7 +8,7 @@ import json
 import ssl
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from functools import cache
+from functools import cache, partial
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -23,6 +23,7 @@ from node.runtime.network.tls import read_pem, temporary_pem_file
 from node.runtime.system.system_resources import SystemClock
 
 TIMEOUT_S = 10.0
+_READ_RETRIES = 2
 _NOT_TLS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE")  # depends on the OpenSSL version
 _EXPLANATIONS = {
     "SignatureDoesNotMatch": "the password in HOLDFAST_ROOT_PASSWORD is wrong for HOLDFAST_ROOT_USER",
@@ -133,9 +134,7 @@ class AdminClient:
         )
         kind = "octet-stream" if isinstance(body, bytes) else "json"
         try:
-            status, content = send_signed_request(
-                self._config, console, method, path, query, data, f"application/{kind}"
-            )
+            status, content = self._send(method, path, query, data, f"application/{kind}")
         except ConnectionFailed:
             _reject_console_as_s3_endpoint(self._config)
             raise
@@ -152,6 +151,24 @@ class AdminClient:
             return json.loads(content)
         except ValueError:
             raise RequestFailed(f"{console} did not respond with JSON", status) from None
+
+    def _send(
+        self, method: str, path: str, query: Sequence[tuple[str, str]], data: bytes, kind: str
+    ) -> tuple[int, bytes]:
+        """Repeats a read that times out while the node is alive.
+
+        A node loads its admin API on the first request, which can outlast the timeout on a busy machine.
+        """
+        config = self._config
+        send = partial(send_signed_request, config, config.console, method, path, query, data, kind)
+        for _ in range(_READ_RETRIES if method == "GET" and config.timeout_s is None else 0):
+            try:
+                return send()
+            except RequestFailed as error:
+                timed_out = isinstance(error.__cause__, TimeoutError)
+                if not timed_out or probe_http_status(config.s3, "/health/live") != 200:
+                    raise
+        return send()
 
 
 def _reject_console_as_s3_endpoint(config: ClientConfig) -> None:
