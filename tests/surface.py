@@ -23,9 +23,7 @@ from typing import Any
 
 import typer.main
 import yaml
-from fastapi.routing import APIRoute
-from prometheus_client import CollectorRegistry
-from prometheus_client.registry import Collector
+from starlette.routing import Route
 
 from node.api.iam.actions import ACTIONS
 from node.api.s3.operations.table import CONTROL, IMPLEMENTED
@@ -67,7 +65,7 @@ def current_surface() -> Surface:
         "pages without a signature": {
             route.path: tuple(sorted(route.methods))
             for route in S3TestServer().app.routes
-            if isinstance(route, APIRoute)
+            if isinstance(route, Route)
         },
         "metrics": dict(_metrics()),
         "alerts": dict(_alerts()),
@@ -132,13 +130,7 @@ def _admin(schema: dict[str, Any]) -> Iterator[tuple[str, Parts]]:
 
 
 def _metrics() -> Iterator[tuple[str, Parts]]:
-    class Book(CollectorRegistry):
-        def register(self, collector: Collector) -> None:
-            found.append(collector)
-
-    found: list[Any] = []
-    Metrics(Book())
-    for family in found:
+    for family in Metrics().registry.collectors:
         [described] = family.describe()
         suffix = "_total" if described.type == "counter" else ""
         yield family.name + suffix, (described.type, *sorted(family.labels))

@@ -2,9 +2,6 @@
 
 from typing import Any
 
-from prometheus_client import CollectorRegistry
-from prometheus_client.registry import Collector
-
 from node.runtime.observe.metrics import Metrics
 from scripts.docs.markup import format_help, format_names, format_table
 
@@ -21,21 +18,12 @@ Each node serves its own metrics at `/metrics` on the S3 port, without authentic
 """
 
 
-class _RecordingRegistry(CollectorRegistry):
-    """Keeps the collectors, because a scrape shows no labels for a metric without series."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.collectors: list[Any] = []
-
-    def register(self, collector: Collector) -> None:
-        self.collectors.append(collector)
-
-
 def render_page() -> str:
-    registry, rows = _RecordingRegistry(), []
-    Metrics(registry)
-    for collector in registry.collectors:
+    collectors: list[Any] = (
+        Metrics().registry.collectors
+    )  # a scrape omits the labels of an empty family
+    rows = []
+    for collector in collectors:
         (family,) = collector.describe()
         name = family.name + ("_total" if family.type == "counter" else "")
         labels = format_names(collector.labels)

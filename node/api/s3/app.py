@@ -12,6 +12,7 @@ from typing import Any, Protocol
 
 from fastapi import FastAPI, Request, Response
 from fastapi.responses import JSONResponse
+from starlette.routing import Route
 
 from node.api.http.asgi import RELAYED, App, Receive, Scope, Send
 from node.api.http.middleware_adapter import ADAPTER, MiddlewareAdapter
@@ -90,7 +91,9 @@ class S3App(FastAPI):
         if not callable(health):
             _add_health_routes(self, health)
             for path in (*METRICS_PATHS, BUCKET_PREFIX + "{rest:path}"):
-                self.add_api_route(path, self._serve_metrics)
+                route = Route(path, self._serve_metrics)
+                route.methods = {"GET"}  # Starlette adds HEAD, which is for the bucket of that name
+                self.router.routes.append(route)
         self.mount("/", pipeline)
         self._match_route = self.router.middleware_stack
         self.router.middleware_stack = self._dispatch_after_middleware
@@ -228,20 +231,21 @@ def create_app(
 
 
 def _add_health_routes(app: FastAPI, health: HealthChecks) -> None:
+    """Adds plain routes, because FastAPI's validating ones are slow to build and these need no validation."""
+
     def respond(found: HealthResult, otherwise: int = 503) -> JSONResponse:
         healthy, details = found
         return JSONResponse(details, 200 if healthy else otherwise, minio_quorum_headers(details))
 
-    async def live() -> JSONResponse:
+    async def live(_: Request) -> JSONResponse:
         return respond(health.check_live())
 
-    async def ready() -> JSONResponse:
+    async def ready(_: Request) -> JSONResponse:
         return respond(health.check_read_ready())
 
-    async def ready_write() -> JSONResponse:
+    async def ready_write(_: Request) -> JSONResponse:
         return respond(health.check_write_ready())
 
-    # Parsed manually: a declared parameter would load much of FastAPI's validation code at startup.
     async def cluster(request: Request) -> JSONResponse:
         maintenance = request.query_params.get("maintenance", "").lower() not in _NO
         # Load balancers that were set up for MinIO probe its path, which is about quorum alone.
@@ -249,7 +253,7 @@ def _add_health_routes(app: FastAPI, health: HealthChecks) -> None:
             return respond(health.check_cluster_accepts_uploads())
         return respond(health.check_cluster_write_quorum(maintenance), 412 if maintenance else 503)
 
-    async def cluster_read() -> JSONResponse:
+    async def cluster_read(_: Request) -> JSONResponse:
         return respond(health.check_cluster_read_quorum())
 
     endpoints: dict[str, Callable[..., Any]] = {
@@ -260,4 +264,4 @@ def _add_health_routes(app: FastAPI, health: HealthChecks) -> None:
         "/cluster/read": cluster_read,
     }
     for path, check in _HEALTH_PATHS.items():
-        app.add_api_route(path, endpoints[check], methods=["GET", "HEAD"])
+        app.add_route(path, endpoints[check], methods=["GET", "HEAD"])

@@ -43,6 +43,9 @@ class ValueCell:
     def __init__(self) -> None:
         self.value = 0.0
 
+    def list_sample_values(self) -> list[float]:
+        return [self.value]
+
 
 class HistogramCell:
     """The buckets of one histogram. `bounds` ascend, and the last count is the overflow bucket."""
@@ -58,6 +61,10 @@ class HistogramCell:
         for value in values:
             self.counts[bisect_left(self.bounds, value)] += 1
             self.sum += value
+
+    def list_sample_values(self) -> list[float]:
+        """Returns the buckets, the count and the sum, in the order of the text format."""
+        return [*accumulate(self.counts), sum(self.counts), self.sum]
 
     def cumulative_counts(self) -> list[tuple[str, float]]:
         bounds = (*map(floatToGoString, self.bounds), "+Inf")

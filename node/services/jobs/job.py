@@ -145,5 +145,7 @@ class JobHandle:
 
     def build_reports(self) -> list[ProgressReport]:
         """Returns the reports of the runs, blocked ones first."""
+        if not self._runs:
+            return []
         runs = sorted(self._runs.values(), key=lambda run: not run.blocked)
         return [run.build_report() for run in runs[:MAX_REPORTED_RUNS]]

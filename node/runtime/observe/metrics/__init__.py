@@ -12,9 +12,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from prometheus_client import CollectorRegistry, generate_latest
-
 from node.runtime.interfaces import Clock
+from node.runtime.observe.exposition import MetricsRegistry
 from node.runtime.observe.metric_types import MetricFamily
 from node.runtime.observe.metrics.buckets import BucketMetrics, DeliveryMetrics
 from node.runtime.observe.metrics.calls_and_peers import CallMetrics
@@ -34,9 +33,9 @@ class Metrics:
     """All metrics of one process, on their own registry. Without a `clock`, the time-based ones are not exported."""
 
     def __init__(
-        self, registry: CollectorRegistry | None = None, *, clock: Clock | None = None
+        self, registry: MetricsRegistry | None = None, *, clock: Clock | None = None
     ) -> None:
-        self.registry = r = registry if registry is not None else CollectorRegistry()
+        self.registry = r = registry if registry is not None else MetricsRegistry()
         self.cascades = CascadeMetrics(r, clock)
         self.condition = HealthScoreMetrics(r)
         self.requests = RequestMetrics(r, self.cascades)
@@ -56,7 +55,7 @@ class Metrics:
         self.process = ProcessMetrics(r, clock)
 
     def render(self) -> bytes:
-        return generate_latest(self.registry)
+        return self.registry.render()
 
     def list_families(self) -> list[MetricFamily[Any]]:
         members = (each for subsystem in vars(self).values() for each in vars(subsystem).values())

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from prometheus_client import CollectorRegistry, generate_latest
-
 from node.runtime.observe.cascading_failures import FailureEvent
+from node.runtime.observe.exposition import MetricsRegistry
 from node.runtime.observe.metric_types import (
     REQUEST_BOUNDS_S,
     CounterFamily,
@@ -25,7 +24,7 @@ _SERVER_ERROR = 500
 class RequestMetrics:
     """Records the request metrics of the S3 API and the other APIs."""
 
-    def __init__(self, r: CollectorRegistry, cascades: CascadeMetrics) -> None:
+    def __init__(self, r: MetricsRegistry, cascades: CascadeMetrics) -> None:
         self._registry = r
         self._cascades = cascades
         self._cells: dict[tuple[str, int], tuple[ValueCell, HistogramCell, HistogramCell]] = {}
@@ -64,7 +63,7 @@ class RequestMetrics:
 
     def render(self) -> bytes:
         """Returns the metrics of all subsystems, for the S3 port's /metrics route."""
-        return generate_latest(self._registry)
+        return self._registry.render()
 
     def record_request(
         self, operation: str, status: int, seconds: float, first_byte_s: float | None = None
