@@ -8,7 +8,7 @@ from hypothesis import HealthCheck, settings
 
 from node.runtime.system.system_resources import tune_malloc
 
-pytest_plugins = ["tests.framework_caches"]
+pytest_plugins = ["tests.early_failures", "tests.framework_caches"]
 
 # A busy machine must not fail a property test, so neither profile has a time limit. The default profile repeats the
 # same examples in every run. `make test-full` selects "explore", which draws new ones.
