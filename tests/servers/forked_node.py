@@ -2,14 +2,16 @@
 
 Imports are half of the CPU time of a node's start, and the tests start hundreds of nodes. A forked node runs the same
 `main` with its own arguments, environment and drive processes, and restarts with exec. It shares memory and its hash
-seed with the others, so the laboratory, containers, packages, releases and memory tests start theirs with exec.
+seed with the others, so the laboratory, containers, packages and memory tests start theirs with exec.
 """
 
 from __future__ import annotations
 
 import atexit
 import contextlib
+import fcntl
 import gc
+import hashlib
 import importlib
 import os
 import resource
@@ -17,11 +19,14 @@ import signal
 import socket
 import subprocess
 import sys
+import tempfile
+import time
 import traceback
 from collections.abc import Mapping, Sequence
-from functools import cache
+from functools import cache, partial
 from multiprocessing.connection import Connection, Pipe
 from pathlib import Path
+from types import SimpleNamespace
 from typing import NoReturn
 
 START_S = 120.0
@@ -32,7 +37,12 @@ _PRELOADED = (
     "node.api.console.app",
     "node.app.status.cluster_view",
     "node.api.minio.api",
+    "node.app.announce",
+    "pydantic.v1",  # FastAPI imports it for its first validator
+    "yaml",
 )
+_PRELOADED_OF_RELEASES = ("node.cli.app", "node.compose", "node.app.process", "node.console.app")
+_CHECKOUT = Path(__file__).resolve().parents[2]
 
 
 class ForkedNode:
@@ -41,8 +51,10 @@ class ForkedNode:
     def __init__(self, args: Sequence[str], env: Mapping[str, str], cwd: Path, log: Path) -> None:
         self.args, self.returncode = args, None
         self._parent, theirs = Pipe()
+        tree = Path(env.get("PYTHONPATH", _CHECKOUT))
+        server = _start_fork_server(tree, (tree / "pyproject.toml").stat().st_ctime_ns)
         with theirs:
-            socket.send_fds(_start_fork_server(), [b"."], [theirs.fileno()])
+            socket.send_fds(server, [b"."], [theirs.fileno()])
         files = resource.getrlimit(resource.RLIMIT_NOFILE)
         self._parent.send((args, env, cwd, log, _read_umask(), files))
         assert self._parent.poll(START_S), "the fork server does not respond"
@@ -76,25 +88,59 @@ def _read_umask() -> int:
 
 
 @cache
-def _start_fork_server() -> socket.socket:
+def _start_fork_server(tree: Path, _unpacked_ns: int) -> socket.socket:
+    """A test may put another release at the same path, which then needs another server."""
     ours, theirs = socket.socketpair()
     with theirs:
         server = subprocess.Popen(
             [sys.executable, "-P", __file__],
             stdin=theirs,
             stdout=subprocess.DEVNULL,
-            env={"LC_ALL": "C.UTF-8"},
+            env={"LC_ALL": "C.UTF-8", "PYTHONPATH": str(tree)},
         )
     atexit.register(server.wait, START_S)
     atexit.register(ours.close)
     return ours
 
 
-def _serve_fork_requests() -> None:
+def _preload(tree: Path) -> None:
+    if tree.resolve() == _CHECKOUT:
+        for name in _PRELOADED:
+            importlib.import_module(name)
+        sys.modules["node.api.console.pages.rendering"].PageRenderer(None, None, ())  # templates
+    else:
+        for name in _PRELOADED_OF_RELEASES:
+            if (tree / f"{name.replace('.', '/')}.py").exists():
+                importlib.import_module(name)
+    modules = [each for name, each in sys.modules.items() if name.startswith("node.")]
+    assert all(Path(each.__file__).is_relative_to(tree) for each in modules)
+
+
+def _share_derived_keys(folder: Path) -> None:
+    """Runs scrypt once for each input, instead of at every start of each of a cluster's nodes."""
+    secrets = sys.modules["iam.secrets"]
+    scrypt = secrets.Scrypt
+
+    def derive(options: dict[str, object], secret: bytes) -> bytes:
+        file = folder / hashlib.sha256(repr((options, secret)).encode()).hexdigest()
+        with file.open("a+b") as stored:
+            for _ in range(100):  # bounded, because a test may freeze the node that has the lock
+                with contextlib.suppress(BlockingIOError):
+                    fcntl.flock(stored, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                    break
+                time.sleep(0.03)
+            stored.seek(0)
+            if not (key := stored.read(options["length"])):
+                stored.write(key := scrypt(**options).derive(secret))
+        return key
+
+    secrets.Scrypt = lambda **options: SimpleNamespace(derive=partial(derive, options))
+
+
+def _serve_fork_requests(scratch: Path) -> None:
     gc.disable()
-    for name in _PRELOADED:
-        importlib.import_module(name)
-    sys.modules["node.api.console.pages.rendering"].PageRenderer(None, None, ())  # the templates
+    _preload(Path(os.environ.pop("PYTHONPATH")))
+    _share_derived_keys(scratch)
     gc.freeze()
     assert len(os.listdir("/proc/self/task")) == 1, "a fork would lose the threads of an import"
     requests = socket.socket(fileno=os.dup(0))
@@ -148,4 +194,5 @@ def _run_node(args, env, cwd, log, umask, files) -> NoReturn:
 
 
 if __name__ == "__main__":
-    _serve_fork_requests()
+    with tempfile.TemporaryDirectory(prefix="holdfast-forks-") as scratch:
+        _serve_fork_requests(Path(scratch))

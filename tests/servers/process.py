@@ -197,8 +197,6 @@ class Servers(contextlib.ExitStack):
     def start_node(self, name: str, *arguments: Any, verb: str = "serve", **env: Any) -> Process:
         """Starts `holdfast serve ARGUMENTS`, of the release in PYTHONPATH if that is not this checkout."""
         command = [str(word) for word in (PROGRAM, verb, *arguments)]
-        if env.get("PYTHONPATH") not in (None, ROOT):
-            return self.start(name, command, **env)
         (log := self.dir / f"{name}.log").touch()
         process = ForkedNode(command, self._environment(env), self.dir, log)
         self.callback(stop, process)
