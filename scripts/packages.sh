@@ -33,8 +33,9 @@ echo "packages: generating the SBOM"
 cyclonedx_version=9.0.0
 sbom="var/tools/sbom-$cyclonedx_version"
 if ! [ -x "$sbom/bin/cyclonedx-py" ]; then
-  "$system_python" -m venv --clear "$sbom"
-  "$sbom/bin/pip" --disable-pip-version-check install --quiet "cyclonedx-bom==$cyclonedx_version"
+  "$system_python" -m venv --clear --without-pip "$sbom"
+  .venv/bin/pip --disable-pip-version-check --python "$sbom/bin/python" install --quiet --no-compile \
+    "cyclonedx-bom==$cyclonedx_version"
 fi
 mkdir -p "$home/share"
 "$sbom/bin/cyclonedx-py" environment --output-reproducible --output-file "$home/share/sbom.cdx.json" "$home/bin/python"

@@ -38,7 +38,7 @@ class LedgerClient:
             )
 
         wanted = written() + count
-        self.world.until(lambda: written() >= wanted, f"{count} more writes")
+        self.world.until(lambda: written() >= wanted, f"{count} more writes", step_s=0.3)
 
     def stop(self) -> dict[str, Any]:
         """Returns the statistics of the run, in which no read may have returned wrong data."""

@@ -93,7 +93,13 @@ class SimDisk:
 
     def measure_free_bytes(self) -> int:
         if self.is_limited:
-            inodes = {inode for _, inode in self.files()}
+            inodes, pending = set(), [self.root]
+            while pending:  # `files` is too slow for this
+                for each in pending.pop().names.values():
+                    if type(each) is Inode:
+                        inodes.add(each)
+                    elif each.names:
+                        pending.append(each)
             self.used_bytes = sum(len(each.data) - len(each.holes) * _PAGE for each in inodes)
         return 0 if self.full else max(0, self.size_bytes - self.used_bytes)
 

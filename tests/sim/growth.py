@@ -156,11 +156,13 @@ class Operator:
 
     def _describe_unfinished(self) -> str:
         layout, world = self.layout, self.world
-        if unready := [number for number in self.clients.nodes if not self._is_ready(number)]:
-            return f"nodes {unready} are not ready"
+        if stopped := [number for number in self.clients.nodes if not world.boxes[number].serving]:
+            return f"nodes {stopped} do not serve"
         if is_changing(layout):
             every = map(world.maintenance, self.clients.nodes)
             return f"changing: {[(m.layout.awaited, m.rebalancer.status.problem) for m in every]}"
+        if unready := [number for number in self.clients.nodes if not self._is_ready(number)]:
+            return f"nodes {unready} are not ready"
         running = {world.boxes[number].name for number in self.running}
         for drive in (each for each in layout.drives if each.node in running):
             if drive.state is MemberState.ACTIVE and drive.path not in self.failed_paths:
