@@ -252,9 +252,11 @@ def test_scrub_repairs_a_truncated_segment_of_another_node(world: DevCluster) ->
     world.client().create_bucket(Bucket="scrubbed")
     world.client().put_object(Bucket="scrubbed", Key="k", Body=bytes(range(256)) * 200)
     world.wait_repaired()
+    world.command("heal", "pause")  # a write may reveal the truncation before the scrub does
     for file in world.drive(2, 1).glob("segments/*"):
         os.truncate(file, 0)
     drives = json.loads(world.run("heal", "scrub", "--json").stdout)["drives"]
+    world.command("heal", "resume")
     damaged = [each["drive"] for each in drives if each["faults"]]
     assert damaged == [f"{world.name(2)}{world.drive(2, 1)}"]
     world.wait_repaired()

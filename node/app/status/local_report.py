@@ -53,12 +53,13 @@ class LocalReporter:
         # The scrubber's own state is newer than the last drive check.
         newer = maintenance.scrubber.get_drive_state(drive.drive_id) if maintenance else None
         scrub = newer or usage.scrub
+        is_requested = bool(maintenance and maintenance.scrubber.is_about_to_start(drive.drive_id))
         return DriveReport(
             *known,
             usage.total_bytes,
             usage.free_bytes,
             scrub.finished_s,
-            scrub.started_s > 0,
+            scrub.started_s > 0 or is_requested,
             scrub.faults,
             usage.full,
             scrub.keys,

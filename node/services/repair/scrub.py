@@ -86,6 +86,10 @@ class Scrubber:
             drive.drive_id for drive in self._drives.local_drives() if drive.drive_id
         }
 
+    def is_about_to_start(self, drive_id: bytes) -> bool:
+        """Returns whether a requested pass is waiting. Until it has run, a new date does not mean that it has ended."""
+        return drive_id in self._requested and drive_id in self._passes
+
     def get_drive_state(self, drive_id: bytes) -> ScrubState | None:
         """Returns the totals of a drive's slots, or None if the latest run has skipped the drive."""
         slots = self._passes.get(drive_id)
