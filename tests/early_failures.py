@@ -2,7 +2,7 @@
 
 import pytest
 
-LAST_LINES = 25
+MAX_LINES = 25
 
 
 class EarlyFailures:
@@ -14,7 +14,7 @@ class EarlyFailures:
         if report.failed and (terminal := self._plugins.get_plugin("terminalreporter")):
             lines = report.longreprtext.splitlines()
             reasons = [line for line in lines if line.startswith((">", "E "))] or lines
-            terminal.write_line("\n".join(["", f"FAILED {report.nodeid}", *reasons[-LAST_LINES:]]))
+            terminal.write_line("\n".join(["", f"FAILED {report.nodeid}", *reasons[:MAX_LINES]]))
 
 
 def pytest_configure(config):
