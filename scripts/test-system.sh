@@ -32,7 +32,8 @@ esac
 memory=
 if [ "$CASES" = ci ] && [ "$(df --output=avail -B1G /dev/shm 2>/dev/null | tail -1)" -ge 12 ] 2>/dev/null; then
   export POWER_LAB_DIR=${POWER_LAB_DIR:-/dev/shm/holdfast-lab}
-  findmnt --options noexec /dev/shm >/dev/null || memory=$(mktemp -d -p /dev/shm)
+  # Without the plus, findmnt reads "no" as a negation and matches every mount.
+  findmnt --options +noexec /dev/shm >/dev/null || memory=$(mktemp -d -p /dev/shm)
 fi
 
 # Writes to memory take a quarter less CPU time. `tmp_path` stays on the disk, for the tests of the storage engine.
@@ -48,7 +49,14 @@ run_tests() { # STAGE
     containers) scripts/test-engine.sh "${pytest[@]}" -m "$cases" tests/containers ;;
     operations) "${pytest[@]}" -m "$cases and light and not exclusive" tests/cluster ;;
     clusters)
-      with_servers_in_memory "${pytest[@]}" -m "$cases and not light and not exclusive" "${by_file[@]}" tests/cluster
+      # Linux divides CPU time among sessions first, and each drive process has its own. So while dozens of them
+      # start, the nodes of other tests stand still for seconds.
+      local many_drives=tests/cluster/test_many_drives.py
+      with_servers_in_memory "${pytest[@]}" -m "$cases" "$many_drives"
+      local alone=$?
+      with_servers_in_memory "${pytest[@]}" -m "$cases and not light and not exclusive" "${by_file[@]}" \
+        --ignore="$many_drives" tests/cluster &&
+        [[ $alone == [05] ]]
       ;;
     interop)
       "${pytest[@]}" -m "$cases and exclusive" tests/interop # needs an idle disk
@@ -58,7 +66,7 @@ run_tests() { # STAGE
         [[ $exclusive == [05] ]]
       ;;
     simulation)
-      # Linux divides CPU time among sessions first, so the low priority must also apply to a session of its own.
+      # The low priority must also apply to a session of its own.
       # Other stages can leave this one without CPU time for many minutes, which the timeout must not take for a hang.
       local timeout_s=1800 folders=(tests/{crash,property,sim})
       # The folders of the core tests have long cases, but no system tests.
