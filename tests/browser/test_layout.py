@@ -40,7 +40,7 @@ def test_layout_is_changed_on_a_phone(visit: Visit, world: DevCluster) -> None:
     show_plan(page, "Set erasure code", "1+1")
     expect(page.get_by_role("alert")).to_contain_text("needs 2 usable drives")
     page.keyboard.press("Escape")
-    second, third = world.dir / "<b>second", world.dir / "third"
+    second, third = world.dir / ("<b>" + "long" * 20), world.dir / "third"
     second.mkdir()
     third.mkdir()
     plan = show_plan(page, "Add drive", str(second))
