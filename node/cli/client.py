@@ -55,7 +55,7 @@ class ClientConfig:
     region: str
     ca: str = ""  # PEM file of CAs to trust in addition to the system's
     verify_tls: bool = True
-    timeout_s: float | None = None  # for requests that may be silent for longer than TIMEOUT_S
+    timeout_s: float | None = None  # replaces TIMEOUT_S, and turns off the retries of reads
 
 
 def load_client_config(

@@ -19,9 +19,8 @@ Each node serves its own metrics at `/metrics` on the S3 port, without authentic
 
 
 def render_page() -> str:
-    collectors: list[Any] = (
-        Metrics().registry.collectors
-    )  # a scrape omits the labels of an empty family
+    # A scrape would show no labels for a metric without series.
+    collectors: list[Any] = Metrics().registry.collectors
     rows = []
     for collector in collectors:
         (family,) = collector.describe()

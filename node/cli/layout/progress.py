@@ -7,7 +7,7 @@ from dataclasses import replace
 from urllib.parse import urlsplit
 
 from node.base.limits import NODE_POLL_INTERVAL_S, NODE_RESTART_TIMEOUT_S
-from node.cli.client import AdminClient, ClientConfig, RequestFailed
+from node.cli.client import TIMEOUT_S, AdminClient, ClientConfig, RequestFailed
 from node.cli.layout.output import Json, format_progress
 from node.cli.terminal_output import print_line
 
@@ -69,7 +69,8 @@ class LayoutWatcher:
         problems = []
         for console in dict.fromkeys((self._console, self._config.console, *others)):
             try:
-                found = self._fetch(console)
+                # An explicit timeout turns off the client's retries, which would delay trying the next node.
+                found = self._fetch(console, TIMEOUT_S)
             except RequestFailed as error:
                 if console == self._config.console and error.status in (401, 403):
                     raise
@@ -84,7 +85,7 @@ class LayoutWatcher:
                 return ""
         return problems[0]
 
-    def _fetch(self, console: str) -> Json:
-        client = AdminClient(replace(self._config, console=console))
+    def _fetch(self, console: str, timeout_s: float | None = None) -> Json:
+        client = AdminClient(replace(self._config, console=console, timeout_s=timeout_s))
         layout: Json = client.request("GET", "/admin/v1/layout")
         return layout

@@ -7,6 +7,7 @@ import pytest
 
 from node.base.config.options import Secret
 from node.cli.client import AdminClient, ClientConfig, RequestFailed
+from node.cli.layout import progress
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -33,7 +34,7 @@ def node(monkeypatch):
         threading.Thread(target=node.serve_forever, args=(0.05,)).start()
         url = f"http://127.0.0.1:{node.server_port}"
         config = ClientConfig(s3=url, console=url, user="u", password=Secret("p"), region="r")
-        node.client, node.requests = AdminClient(config), []
+        node.config, node.client, node.requests = config, AdminClient(config), []
         yield node
         node.shutdown()
 
@@ -51,3 +52,14 @@ def test_attempts_are_limited_and_a_change_is_sent_once(node, method, live_statu
     with pytest.raises(RequestFailed, match="timed out"):
         node.client.request(method, "/admin/v1/layout")
     assert node.requests == [method] * attempts
+
+
+def test_a_layout_watcher_tries_each_node_once_in_a_round(node, monkeypatch):
+    node.live_status, node.unanswered = 200, 10
+    monkeypatch.setattr(progress, "TIMEOUT_S", 1.0)
+    monkeypatch.setattr(progress, "NODE_RESTART_TIMEOUT_S", 0.0)
+    layout = {"revision": 1, "nodes": []}
+    monkeypatch.setattr(progress.LayoutWatcher, "_fetch_first", lambda _: layout)
+    with pytest.raises(RequestFailed, match="timed out"):
+        progress.LayoutWatcher(node.config).wait()
+    assert node.requests == ["GET"]
