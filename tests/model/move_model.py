@@ -43,8 +43,8 @@ RULES = {
     "mover_rechecks": "after fencing home, a mover checks that the former home still has the key",
     "scan_newest": "a set that has seen a revision refuses the listings of older ones",
     "sources_first": "a listing scans the former home first",
-    "see_fence": "a read of the former home alone counts only if the key is not fenced there",
-    "freeze_before_guess": "a write that guesses its base fences the former home first",
+    "see_floor": "a read of the former home before home counts only if the top at home is not above the beginning",
+    "seal_before_guess": "a write leaves out the former home only once that is sealed",
     "guess_above": "a guessed base is at least the beginning of this placement",
     "copy_on_beginning": "a copy without a fence at home has the beginning as its base, not the top",
 }
@@ -234,7 +234,7 @@ class Model:
             else {0: home, 1: former, 3: home}
         )
         if op.shortcut:
-            reads = {0: former}
+            reads = {"get": {0: former, 1: home}, "put": {}, "mover": {0: former}}[op.kind]
         is_lookup = op.revision == 1 and op.kind != "list" and op.step in reads
         return is_lookup and self._newer(op, reads[op.step])
 
@@ -338,20 +338,27 @@ class Model:
     def _shortcut(self, state: State, index: int, op: Op):
         """The first steps of a get, put or page of copies that saves a round. It continues as a usual one."""
         former, usual = state.former, replace(op, shortcut=False)
-        if op.kind == "get":
-            is_fenced = former.top >= self._horizon and self.on("see_fence")
-            if former.value > 0 and not is_fenced:
-                yield self._answer(state, index, former.value)
+        if op.kind == "get" and op.step == 0:
+            # Either set may respond first. If home does, these are the usual steps.
+            yield f"get{index} begins at home", self._with(state, index, usual)
+            read = replace(op, step=1, seen=(former.value,))
+            yield f"get{index} reads the former home", self._with(state, index, read)
+        elif op.kind == "get":
+            home = state.home
+            if self._is_written(home):
+                yield self._answer(state, index, max(home.value, 0))
+            elif home.top > self._beginning and self.on("see_floor"):
+                yield f"get{index} reads again", self._with(state, index, replace(usual, seen=(0,)))
             else:
-                yield f"get{index} turns home", self._with(state, index, usual)
+                yield self._answer(state, index, max(op.seen[0], 0))
+        elif op.kind == "put" and state.sealed < op.revision and self.on("seal_before_guess"):
+            yield f"put{index} finds no seal", self._with(state, index, usual)
         elif op.kind == "put":
-            if self.on("freeze_before_guess"):
-                former = fence(former, self._horizon)
             least = self._beginning if self.on("guess_above") else 0
             for guess in (0, state.home.top, state.home.top + 1):
                 if guess < self._horizon + HORIZON:
                     ready = replace(usual, step=2, seen=(max(guess, least),))
-                    yield f"put{index} guesses", self._with(state, index, ready, former=former)
+                    yield f"put{index} guesses", self._with(state, index, ready)
         elif op.step == 0:
             yield from self._mover(state, index, op)
         elif not self._is_written(state.home):
@@ -511,12 +518,15 @@ SEALED_RUNS: dict[str, tuple[tuple[Op, ...], int]] = {
     "shortcuts: put, delete, get": ((QUICK_PUT, DELETE, QUICK_GET), RETURNING),
     "shortcuts: put, create, get": ((QUICK_PUT, CREATE, QUICK_GET), 0),
     "shortcuts: delete, get, 2 pages": ((DELETE, QUICK_GET, PAGE, PAGE), 1),
+    "shortcuts: put, list, page": ((QUICK_PUT, LIST, PAGE), 1),
+    "shortcuts: 2 puts, get, page": ((QUICK_PUT, put(3), QUICK_GET, PAGE), 1),
+    "shortcuts: delete, get, mover, sweep": ((DELETE, QUICK_GET, MOVER, SWEEP), 1),
     "shortcuts: delete, page, mover, sweep": ((DELETE, PAGE, MOVER, SWEEP), 1),
 }
 
 SHOWN_BY = {
-    "see_fence": "shortcuts: put, get",
-    "freeze_before_guess": "shortcuts: put, get",
+    "see_floor": "shortcuts: delete, get, mover, sweep",
+    "seal_before_guess": "shortcuts: put, get",
     "guess_above": "shortcuts: put, delete, get",
     "copy_on_beginning": "shortcuts: delete, page, mover, sweep",
     "seal": "sealed: put, get",

@@ -2,7 +2,8 @@
 
 A coordinator with the old placement sends one commit to each drive at any time. Meanwhile the set is sealed and
 scanned, drives lose power, and one is replaced and rebuilt. Once a scan has found no key, that write must never be
-acknowledged, and the coordinator must never find a read quorum again. move_model assumes exactly this.
+acknowledged. Once a majority has confirmed the seal, the coordinator must never find a read quorum again. move_model
+assumes exactly this.
 
 The replacement and the seal are revisions of one layout, so the node that acts on the later one knows both.
 """
@@ -73,7 +74,9 @@ def list_steps(s: State, n: int, without: str) -> Iterator[tuple[str, State]]:
 def is_violation(s: State, n: int) -> bool:
     read_quorum = n - n // 2
     readable = set(range(n)) - s.sealed - (set() if s.rebuild in ("", "done") else {REPLACED})
-    return len(s.scanned) >= read_quorum and (len(s.votes) > n // 2 or len(readable) >= read_quorum)
+    is_scanned = len(s.scanned) >= read_quorum
+    is_closed = is_scanned or len(s.confirmed) > n // 2
+    return (is_scanned and len(s.votes) > n // 2) or (is_closed and len(readable) >= read_quorum)
 
 
 def find_counterexample(n: int, without: str = "") -> tuple[str, ...] | None:

@@ -166,6 +166,11 @@ class SetView:
         """Keys move only to sets of a higher rank."""
         return int(bool(self.stamp) and self.index in self._topology.targets)
 
+    @property
+    def carries_seal(self) -> bool:
+        """Whether its requests make the drives refuse all earlier placements."""
+        return bool(self.stamp) and self._topology.sealed >= self.revision
+
     def is_stray_write(self, key: bytes, epoch: bytes) -> bool:
         """Returns whether a write is from a sealed placement, and its key has belonged to another set since."""
         topology, (bucket, name) = self._topology, records.split_catalog_key(key)

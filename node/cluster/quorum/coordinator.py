@@ -64,7 +64,7 @@ from node.cluster.quorum.key_locks import (
     new_lock_round,
 )
 from node.cluster.quorum.lookup import LookupResult, QuorumLookup
-from node.cluster.quorum.moving_keys import try_fence_previous_set
+from node.cluster.quorum.moving_keys import SealedSources
 from node.cluster.quorum.write_check import check_write_quorum
 from node.runtime.observe.metrics.quorum import QuorumMetrics
 
@@ -94,6 +94,7 @@ class WriteCoordinator:
         self._lookup = lookup
         self.locks = locks
         self.fencer = KeyFencer(cluster, lookup, locks, attempts)
+        self._sources = SealedSources(cluster)
         self._attempts = attempts
         self._observer = observer
         self.epochs = epochs
@@ -138,9 +139,7 @@ class WriteCoordinator:
         if confirm is None and not token:
             guess = self._predict_latest_epoch(view, name, key, condition, skip_absent)
         if former is not None and guess is not None:
-            if not skip_absent and await try_fence_previous_set(
-                self._cluster, former, key, deadline
-            ):
+            if not skip_absent and self._sources.is_sealed(former):
                 former, least = None, ep.min_epoch_after_relocation(view.revision)
                 guess = EpochPrediction(max(guess.base, least), guess.kind, guess.likely)
             else:

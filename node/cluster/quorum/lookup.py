@@ -148,6 +148,8 @@ class _Responses(msgspec.Struct):
 
     def determine_read_result(self) -> ReadResult:
         quorums = self.quorums
+        if not quorums:
+            return ReadResult(ReadOutcome.ABSENT, unanswered=self.view.n - len(self.states))
         if len(quorums) == 1:
             # Fast path: nearly always, all drives hold the same committed version.
             flags = [entry.decided for state in self.states.values() for entry in state.entries]

@@ -1,4 +1,4 @@
-"""Guesses whether a key has already left its previous erasure set, so that a read asks the right set first."""
+"""Guesses whether a key has already left its previous erasure set, so that a read need not ask that set."""
 
 from __future__ import annotations
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import nullcontext
-from dataclasses import replace
 from functools import partial
 from random import Random
 
@@ -12,6 +11,7 @@ import pytest
 
 from node.base.errors import NoSuchKey, Unavailable
 from node.base.protocol import drive_ops
+from node.base.protocol.record import SYSTEM_BUCKET, catalog_key
 from node.cluster.quorum import move_hints
 from node.storage_engine.errors import DriveError
 from tests.fakes.catalog_rows import count_work
@@ -46,10 +46,10 @@ async def list_read_pools(world: MixedPools, data: dict[str, bytes]) -> set[int]
     return asked
 
 
-def test_reads_ask_only_the_set_that_has_the_keys() -> None:
+def test_reads_of_moved_keys_ask_only_the_new_set() -> None:
     async def scenario(world: MixedPools) -> None:
         data = await begin_sealed_move(world)
-        assert await list_read_pools(world, data) == {0}
+        assert await list_read_pools(world, data) == {0, 1}
         await world.spawn(world.node(1).process, move_range(world))
         assert await list_read_pools(world, {"k0": data["k0"]}) == {0, 1}
         assert await list_read_pools(world, data) == {1}
@@ -57,24 +57,13 @@ def test_reads_ask_only_the_set_that_has_the_keys() -> None:
     run(scenario)
 
 
-@pytest.mark.parametrize(("code", "durability"), [("1+0", "strict"), ("2+1", "relaxed")])
-def test_reads_do_not_rely_on_a_fence_that_may_be_lost(code: str, durability: str) -> None:
-    async def scenario(world: MixedPools) -> None:
-        data = await begin_sealed_move(world)
-        cluster = world.node(1).engine.cluster
-        cluster.update_topology(replace(cluster.topology, durability=durability))
-        assert await list_read_pools(world, data) == {0, 1}
-
-    run(scenario, codes=(code, "2+2"))
-
-
-def test_a_write_fences_and_commits_without_reading() -> None:
+def test_a_write_only_commits_once_the_seal_is_stored() -> None:
     async def scenario(world: MixedPools) -> None:
         await begin_sealed_move(world)
         await world.put("k0", b"new")
         with count_work(world) as work:
             await world.put("k1", b"new")
-        assert [work.ops[name] for name in ("Read", "Fence", "Commit")] == [0, 2, 4]
+        assert [work.ops[name] for name in ("Read", "Fence", "Commit")] == [0, 0, 4]
 
     run(scenario)
 
@@ -97,10 +86,11 @@ def test_a_first_write_needs_a_majority_of_the_previous_set(failed: int) -> None
     async def scenario(world: MixedPools) -> None:
         data = await begin_sealed_move(world)
         for disk in world.list_disks(0)[:failed]:
-            disk.seen = partial(_fail_objects, b"bucket")
-        with pytest.raises(Unavailable) if failed == 2 else nullcontext():
-            await world.put("k0", b"new")
-            data["k0"] = b"new"
+            disk.seen = partial(_fail_objects, (b"bucket", catalog_key(SYSTEM_BUCKET, "probe")))
+        for key in ("k0", "k1"):  # the second follows an attempt to store the seal
+            with pytest.raises(Unavailable) if failed == 2 else nullcontext():
+                await world.put(key, b"new")
+                data[key] = b"new"
         for disk in world.list_disks(0):
             disk.seen = lambda op: None
         assert {await world.get("k0", at=at) for at in range(1, 5)} == {data["k0"]}
@@ -108,7 +98,7 @@ def test_a_first_write_needs_a_majority_of_the_previous_set(failed: int) -> None
     run(scenario, codes=("2+2", "2+1"))
 
 
-def _fail_objects(prefix: bytes, op: drive_ops.DriveOp) -> None:
+def _fail_objects(prefix: bytes | tuple[bytes, ...], op: drive_ops.DriveOp) -> None:
     if getattr(op, "key", b"").startswith(prefix):
         raise DriveError(drive_ops.DriveFault.CORRUPT, "planted")
 
