@@ -6,8 +6,8 @@ replies. Replies that arrive during a flush wait for the next.
 Changes that no reply waits for are flushed within DRIVE_LAZY_SYNC_S.
 
 On a device with a protected cache the handover costs more than the flush, so the serving thread flushes inline.
-When flushes average more than DRIVE_INLINE_SYNC_MAX_S for each log (a journal is a second one), they move back to the
-flusher so that reads are not blocked.
+When flushes wait for the device longer than DRIVE_INLINE_SYNC_MAX_S for each log (a journal is a second one), they move
+back to the flusher so that reads are not blocked.
 """
 
 from __future__ import annotations
@@ -24,6 +24,9 @@ from node.storage_engine.errors import DriveError
 EncodedReply = tuple[int, bytes]  # call id, encoded reply
 
 _WEIGHT = 1 / 8  # weight of one flush in the moving average
+# A busy machine delays single flushes, and threads would only add to its load. A slow device delays them all.
+_SLOW_IN_A_ROW = 3
+_STALL_S = 0.1  # one such flush is enough
 
 
 class WalFlusher:
@@ -47,14 +50,15 @@ class WalFlusher:
         self._callbacks: list[Callable[[], None]] = []
         self._lazy_until: float | None = None
         self._stopping = False
-        self._flush_s = limits.DRIVE_INLINE_SYNC_MAX_S  # moving average
+        self._wait_s = limits.DRIVE_INLINE_SYNC_MAX_S  # moving average
+        self._latest_waits_s: tuple[float, ...] = ()
         self.inline_flushes = 0.0  # how many such flushes the serving thread has time for
         self._thread = threading.Thread(target=self._flush_loop, name="syncer", daemon=True)
         self._thread.start()
 
     def flush(self, *, answers: bool) -> None:
         """Makes all writes durable. `answers` means that replies wait for it. A DriveError condemns the drive."""
-        began, catalog = time.monotonic(), self._catalog
+        began, catalog = _read_waiting_clock(), self._catalog
         written = catalog.written
         catalog.sync_segments()
         newest = catalog.engine.latest_sequence_number()  # includes the synced mark
@@ -64,9 +68,13 @@ class WalFlusher:
             self._ack_record.acknowledged = newest
         # A race with the other thread can only lower this value, which costs one extra flush.
         catalog.durable = max(catalog.durable, written)
-        self._flush_s += (time.monotonic() - began - self._flush_s) * _WEIGHT
-        logs = 2 if catalog.no_parity else 1
-        self.inline_flushes = logs * limits.DRIVE_INLINE_SYNC_MAX_S / max(self._flush_s, 1e-6)
+        self._record_wait(_read_waiting_clock() - began)
+
+    def _record_wait(self, wait_s: float) -> None:
+        latest = self._latest_waits_s = (*self._latest_waits_s, wait_s)[-_SLOW_IN_A_ROW:]
+        self._wait_s += ((wait_s if wait_s > _STALL_S else min(latest)) - self._wait_s) * _WEIGHT
+        logs = 2 if self._catalog.no_parity else 1
+        self.inline_flushes = logs * limits.DRIVE_INLINE_SYNC_MAX_S / max(self._wait_s, 1e-6)
 
     def reply_after_flush(self, answers: Sequence[EncodedReply]) -> None:
         """Sends these replies after the next flush that starts."""
@@ -122,3 +130,8 @@ class WalFlusher:
                 self._send(answers)
             for action in afterwards:
                 action()
+
+
+def _read_waiting_clock() -> float:
+    """Advances only while this thread does not run, because another thread would not save its CPU time."""
+    return time.monotonic() - time.thread_time()
