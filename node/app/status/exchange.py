@@ -1,8 +1,8 @@
 """Exchanges status reports and administrative requests between nodes.
 
 Peers are polled in the background with a 2 s timeout, and their reports are cached with their age, so a page never
-waits for an offline node. Polling is frequent while a user views the status, the layout changes or repair is in
-progress. Otherwise it slows down, because it is a sixth of an idle cluster's work.
+waits for an offline node. Polling is frequent while a user views the status, the layout needs a decision or repair is
+in progress. Otherwise it slows down, because it is a sixth of an idle cluster's work.
 """
 
 from __future__ import annotations
@@ -114,10 +114,7 @@ class StatusExchange:
         reported = self.reports_of_online_nodes()
         # Under load, some writes are always in doubt for a moment.
         return len(reported) <= len(self._core.membership.online_peers()) or any(
-            f.queue
-            or f.list_runs("rebuild")
-            or f.move.moved
-            or f.undecided_oldest_s > RESOLVE_INTERVAL_S
+            f.queue or f.list_runs("rebuild") or f.undecided_oldest_s > RESOLVE_INTERVAL_S
             for f in reported.values()
         )
 

@@ -19,7 +19,7 @@ SLOTS_REBUILDING = f"{SLOT_FIELDS}rebuilding_"  # unlike another slot of the dri
 
 def is_drive_rebuilding(drive: MonitoredDrive) -> bool:
     """Returns whether all slots of the drive are being rebuilt."""
-    if drive.usage is None or not (drive.usage.rebuilding or drive.usage.slots):
+    if drive.usage is None or not drive.usage.rebuilding:
         return False
     return all(drive.is_slot_rebuilding(slot.slot_id) for slot in drive.slots)
 

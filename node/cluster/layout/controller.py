@@ -88,7 +88,9 @@ class LayoutController:
         if self._idle_revision != layout.revision and not _has_work(layout):
             self._idle_revision = layout.revision
         has_problems = self.watch.failed or self.awaited or self.takeover_problems
-        return bool(has_problems) or self._idle_revision != layout.revision
+        # A step may take hours, in which only the leader has anything to decide.
+        is_bystander = bool(layout.former_ranges) and not self._cluster.is_leader()
+        return bool(has_problems) or (self._idle_revision != layout.revision and not is_bystander)
 
     async def run_once(self) -> None:
         layout = self._bootstrap.cluster

@@ -47,10 +47,7 @@ class QuorumDelayMeter:
         by_node = {peer: self._measure_peer(peer) for peer in cluster.membership.online_peers()}
         self._check_drives_if_peers_stall()
         by_node[cluster.me] = 0.0, stripes_s
-        views = cluster.views if self._is_anything_delayed(local_s, by_node) else ()
-        by_drive: dict[tuple[str, int], _Delays] = {}  # sets share drives
-        by_set = [self._measure_set(view, local_s, by_node, by_drive) for view in views]
-        drives_s, calls_s, streams_s = map(max, zip((0.0, 0.0, 0.0), *by_set, strict=True))
+        drives_s, calls_s, streams_s = self._measure_sets(local_s, by_node)
         now = cluster.clock.monotonic()
         if streams_s >= _BRIEF_DELAY_S:
             self._waiting_until = now + _WAITING_HOLD_S
@@ -66,13 +63,24 @@ class QuorumDelayMeter:
             is_waiting=now < self._waiting_until,
         )
 
-    def _is_anything_delayed(
+    def _measure_sets(
         self, local_s: dict[int, float], by_node: dict[str, tuple[float, float]]
-    ) -> bool:
-        """Spares a healthy cluster the visit to every slot of every set."""
+    ) -> _Delays:
+        """Visits every slot of every set only if some delay is noticeable."""
         longest_s = max([*local_s.values(), *map(max, by_node.values())])
+        is_noticeable = longest_s >= NOTICEABLE_DELAY_S or self._do_peers_report_drive_delays()
+        by_drive: dict[tuple[str, int], _Delays] = {}  # sets share drives
+        by_set = [(0.0, 0.0, 0.0)]
+        for view in self._cluster.views if is_noticeable or longest_s >= _BRIEF_DELAY_S else ():
+            by_set.append(self._measure_set(view, local_s, by_node, by_drive))
+            if not is_noticeable and max(by_set[-1]) >= _BRIEF_DELAY_S:
+                break
+        drives_s, calls_s, streams_s = map(max, zip(*by_set, strict=True))
+        return drives_s, calls_s, streams_s
+
+    def _do_peers_report_drive_delays(self) -> bool:
         membership, prefix = self._cluster.membership, DRIVE_DELAY.format("")
-        return longest_s >= min(_BRIEF_DELAY_S, NOTICEABLE_DELAY_S) or any(
+        return any(
             value and name.startswith(prefix)
             for peer in membership.online_peers()
             for name, value in membership.peer_state(peer).versions.items()

@@ -34,6 +34,7 @@ from node.services.object_jobs.key_mover import DeleteRequest, MisplacedKey, Mov
 DELETE_DELAY_S = 0.25
 RESCAN_S = 60.0  # after a scan that found nothing, while earlier requests may still add keys
 DELETE_RANGE_KEYS = REDUNDANCY_SCAN_PAGE
+BUSY_RANGE_KEYS = 128  # clients wait while a drive lists a range
 CURSOR_DEADLINE_S = 10.0
 CURSOR_PREFIX = "rebalance/set-"
 MAX_PENDING_BYTES = 16 * GIB
@@ -214,7 +215,8 @@ class SourceDrain:
 
     # ---- the ranges of a scan ----
     async def plan_range(self, cursor: bytes) -> tuple[bytes, bytes | None]:
-        scan, view, keys = self._scan, self._view, REDUNDANCY_SCAN_PAGE
+        scan, view = self._scan, self._view
+        keys = BUSY_RANGE_KEYS if self._job.are_clients_busy else REDUNDANCY_SCAN_PAGE
         assert scan is not None
         limit = self._measure_pending_limit()
         is_over = len(self._pending) >= MAX_PENDING_MOVE_DELETES or 0 < limit <= self._pending_bytes
