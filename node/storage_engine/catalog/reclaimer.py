@@ -1,6 +1,6 @@
 """Frees the space of deleted data in the catalog, which RocksDB frees only when new writes trigger a compaction.
 
-A health check starts a thread after any change. If enough was deleted, the thread flushes the memtables, so that the
+Every health check starts a thread. If enough was deleted, the thread flushes the memtables, so that the
 write-ahead log can go, and compacts what compaction_plan chooses: ranges of register rows, the tombstone index, and
 the blob files that hold the inline shards of a drive without segments. Except for the index, it resumes after restarts.
 
@@ -89,20 +89,10 @@ class CatalogReclaimer:
         return rows + shards - reclaimable, reclaimable
 
     def start_if_idle(self) -> None:
-        """Calls `run_once` in a thread, unless the previous one is still at work or nothing has changed."""
-        if (self._thread is None or not self._thread.is_alive()) and self._may_have_work():
+        """Calls `run_once` in a thread, unless the previous one is still at work."""
+        if self._thread is None or not self._thread.is_alive():
             self._thread = threading.Thread(target=self.run_once, name="reclaim", daemon=True)
             self._thread.start()
-
-    def _may_have_work(self) -> bool:
-        """Does no I/O. Starting a thread holds up all of the drive's requests until that thread has had a CPU."""
-        free_bytes = self._space.free_bytes
-        situation = self._describe_situation(self._choose_cost_ratio(), free_bytes)
-        return situation != self._planned_for or self._choose_sizes(free_bytes) != self._sizes
-
-    def _describe_situation(self, cost_ratio: int, free_bytes: int) -> object:
-        # More free space can allow a plan that did not fit.
-        return self._deletes, cost_ratio, free_bytes.bit_length()
 
     def stop(self, timeout_s: float) -> None:
         """Abandons the compaction in progress. The catalog must be closed next."""
@@ -128,7 +118,8 @@ class CatalogReclaimer:
         _, free_bytes = self._space.refresh()
         self._adapt_sizes(free_bytes)
         cost_ratio = self._choose_cost_ratio()
-        situation = self._describe_situation(cost_ratio, free_bytes)
+        # More free space can allow a plan that did not fit.
+        situation = (self._deletes, cost_ratio, free_bytes.bit_length())
         if situation == self._planned_for:
             return False
         self._update_sampling_step()
@@ -161,7 +152,7 @@ class CatalogReclaimer:
         step_bytes = min(self._sizes.file_bytes // 256, self._rows.size_bytes() // 1024)
         self._samples.step_bytes = max(4 * KIB, step_bytes)
 
-    def _choose_sizes(self, free_bytes: int) -> CatalogSizes:
+    def _adapt_sizes(self, free_bytes: int) -> None:
         """Uses the default sizes for the top levels, which write less, while a small drive has space for them."""
         usual, catalogs = CatalogSizes(), self._count_catalogs()
         roomy = replace(
@@ -177,10 +168,7 @@ class CatalogReclaimer:
         )
         margin_bytes = 0 if self._sizes == roomy else 16 * MIB  # prevents flapping
         tight = self._tight_sizes.divide(catalogs)
-        return roomy if free_bytes > needed_bytes + margin_bytes else tight
-
-    def _adapt_sizes(self, free_bytes: int) -> None:
-        wanted = self._choose_sizes(free_bytes)
+        wanted = roomy if free_bytes > needed_bytes + margin_bytes else tight
         if wanted != self._sizes and free_bytes > MIB:  # RocksDB stores its options in a file
             self._sizes = wanted
             self._engine.resize(wanted)
