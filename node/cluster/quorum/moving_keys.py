@@ -23,7 +23,7 @@ async def find_moving_key(
     inline: bool,
     deadline: float,
 ) -> LookupResult:
-    """Like `QuorumLookup.find_in_current_or_previous_set`, but asks both sets at once unless the key has likely moved."""
+    """Like `QuorumLookup.find_in_current_or_previous_set`, but in one round if the hint for the key is right."""
     hints = former.move_hints
     if hints.has_moved(key):
         found = await lookup.find_in_current_or_previous_set(

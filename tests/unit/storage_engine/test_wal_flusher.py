@@ -1,4 +1,4 @@
-"""Tests that the flusher's thread misses no wake-up."""
+"""Tests that the flusher's thread misses no wake-up, and when it takes over from the serving thread."""
 
 import queue
 import threading
@@ -9,6 +9,7 @@ import pytest
 
 from node.base import limits
 from node.storage_engine.ack_record import AckRecord
+from node.storage_engine.catalog import wal_flusher
 from node.storage_engine.catalog.wal_flusher import WalFlusher
 
 TIMEOUT_S = 30.0
@@ -67,3 +68,19 @@ def test_reply_that_arrives_during_a_sync_gets_its_own_sync_before_the_thread_st
     may_finish.set()
     assert flusher.stop(TIMEOUT_S)
     assert events == ["sync", (1, b""), "sync", (2, b"")]
+
+
+@pytest.mark.parametrize(
+    ("waits_s", "stays_inline"),
+    [([0.0, 0.02, 0.02] * 9, True), ([0.008] * 3, False), ([1.0], False)],
+    ids=["busy machine", "slow device", "stall"],
+)
+def test_only_a_slow_device_ends_inline_flushes(monkeypatch, waits_s, stays_inline):
+    waits_s = [0.0] * 30 + waits_s
+    moments = (moment for wait_s in waits_s for moment in (0.0, wait_s))
+    monkeypatch.setattr(wal_flusher, "_read_waiting_clock", lambda: next(moments))
+    flusher = start_flusher(pytest.fail)
+    for _ in waits_s:
+        flusher.flush(answers=True)
+    assert flusher.inline_flushes > 8 if stays_inline else flusher.inline_flushes < 1
+    assert flusher.stop(TIMEOUT_S)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from functools import partial
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 
@@ -15,6 +16,7 @@ from node.base.model.objects import DeleteRequest, NewObjectMetadata
 from node.base.protocol import drive_ops
 from node.base.protocol import record as records
 from node.cluster.quorum.group_commit import GroupCommitter
+from node.cluster.quorum.moving_keys import find_moving_key
 from node.cluster.quorum.old_views import OLD_VIEW_S
 from node.cluster.shards.upload_bodies import BytesBody
 from node.services.object_jobs.page_mover import PageMover
@@ -40,6 +42,14 @@ async def return_with(world: InProcessCluster, number: int, topology) -> None:
 def inform_all(world: InProcessCluster) -> None:
     world.uninformed.clear()
     world.publish_topology()
+
+
+async def collect_in_target(world: InProcessCluster, key: bytes) -> None:
+    async with asyncio.timeout(20 * COLLECT_GRACE_S):
+        while any(world.node(n).drives[0].catalog.load_key_state(key).entries for n in (4, 5)):
+            await asyncio.sleep(COLLECT_GRACE_S / 4)
+            for node in world.up():
+                await world.spawn(node.process, node.maintenance.collector.run_once())
 
 
 def delete_bucket(world: InProcessCluster, at: int = 1):
@@ -427,14 +437,55 @@ def test_a_mover_that_resumes_after_the_move_restores_no_deleted_key(is_paged: b
         await asyncio.sleep(1)
         await world.delete("k", at=2)
         await finish_move(world)
-        async with asyncio.timeout(20 * COLLECT_GRACE_S):
-            while world.node(4).drives[0].catalog.load_key_state(key).entries:
-                await asyncio.sleep(COLLECT_GRACE_S / 4)
-                for node in world.up():
-                    await world.spawn(node.process, node.maintenance.collector.run_once())
+        await collect_in_target(world, key)
         resume.set()
         await moving
         assert await world.keys() == []
+
+    run(scenario)
+
+
+def test_a_read_that_reaches_the_new_set_after_the_move_returns_no_deleted_key() -> None:
+    async def scenario(world: InProcessCluster) -> None:
+        await world.bucket()
+        await world.put("k", b"data")
+        world.set_weights(0, 1)
+        await world.delete("k", at=2)
+        path, resume = world.node(1).engine.data_path, asyncio.Event()
+        (source, target), key = path.cluster.views, records.catalog_key("bucket", "k")
+
+        async def find(view, key, **options):
+            if view is target:
+                await resume.wait()
+            return await path.lookup.find(view, key, **options)
+
+        lookup = SimpleNamespace(find=find)
+        work = find_moving_key(path.cluster, lookup, target, key, source, inline=True, deadline=1e9)
+        reading = world.spawn(world.node(1).process, work)
+        await finish_move(world)
+        await collect_in_target(world, key)
+        resume.set()
+        assert (await reading).record is None
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("is_sealed", [False, True])
+def test_a_node_that_missed_the_start_of_a_move_reads_no_overwritten_key(is_sealed: bool) -> None:
+    async def scenario(world: InProcessCluster) -> None:
+        await world.bucket()
+        for key in "ab":
+            await world.put(key, b"old")
+        world.uninformed.add(world.names[0])
+        world.set_weights(0, 1)
+        world.sealed = world.revision if is_sealed else 0
+        world.publish_topology()
+        for key in "ab":  # the second write knows whether the drives have a seal
+            await world.put(key, b"new", at=4)
+            with pytest.raises(PlacementChanged):
+                await world.get(key, at=1)
+        inform_all(world)
+        assert await world.get("b", at=1) == b"new"
 
     run(scenario)
 
