@@ -239,7 +239,7 @@ class Scan(msgspec.Struct, array_like=True, frozen=True, tag=10):
     markers: bool = False  # delete markers are not hidden
     # Common prefixes that another set proves. Any row under one lists it, without an epoch.
     proven: tuple[bytes, ...] = ()
-    wants_row_digest: bool = False  # for a page with scattered tombstones
+    wants_writes: bool = False  # of a page with scattered tombstones, for `listing_row_digest`
     known_rows: RowDigest | None = None  # like `known`, and tried first; released drives ignore it
 
 
@@ -744,7 +744,7 @@ class ListingPage(msgspec.Struct, array_like=True, frozen=True, tag=105):
     more: bool
     end: bytes = b""
     hidden: int = 0
-    rows: RowDigest | None = None
+    writes: tuple[bytes, ...] = ()  # one for each row, hidden or not; it ends with the row's epoch
 
 
 class DigestMatch(msgspec.Struct, array_like=True, frozen=True, tag=116):
@@ -1022,6 +1022,23 @@ def listing_page_digest(page: ListingPage) -> bytes:
         for entry in page.entries
     ]
     return hash_listing(names, more=page.more, end=page.end, hidden=page.hidden)
+
+
+def listing_row_digest(page: ListingPage) -> RowDigest | None:
+    """Returns the digest for Scan.known_rows. The page's `writes` may continue beyond its last entry.
+
+    A digest that ends with the write of its last key cannot match on a drive whose iterator has failed.
+    """
+    count, last_key = len(page.writes), b""
+    if count and page.more:
+        last_key = page.entries[-1].key
+        while count and not page.writes[count - 1].endswith(page.entries[-1].epoch):
+            count -= 1
+    return hash_rows(page.writes[:count], last_key) if count else None
+
+
+def hash_rows(writes: Sequence[bytes], last_key: bytes) -> RowDigest:
+    return RowDigest(last_key, len(writes), hash_page_keys(writes, more=bool(last_key)))
 
 
 def hash_listing(names: list[bytes], *, more: bool, end: bytes, hidden: int) -> bytes:

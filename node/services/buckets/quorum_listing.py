@@ -143,7 +143,7 @@ class QuorumPageFetcher:
         if not slots:
             return
         one: FanOut[str, Response] = FanOut()
-        scan = msgspec.structs.replace(self._scan, wants_row_digest=self._view.read_quorum > 1)
+        scan = msgspec.structs.replace(self._scan, wants_writes=self._view.read_quorum > 1)
         one.add(member.node, self._sender.send(member, [self._view.slot_ids[slots[0]]], scan))
         timeout_s = self._hedge_timeout_s((member.node,))
         await one.wait_until(lambda: False, min(timeout_s, self._seconds_to_deadline()))
@@ -155,11 +155,13 @@ class QuorumPageFetcher:
     def end_reference_page(self, last_key: bytes) -> None:
         """Ends the page with its first entry from `last_key` on, as if no more had been requested."""
         first = self._first
-        if first is None or first.hidden:  # the digest tells whether the shorter page hides a key
+        # Only the row digest is right whether or not the shorter page hides a key.
+        if first is None or (first.hidden and not first.writes):
             return
         size = bisect_left(first.entries, last_key, key=lambda entry: entry.key) + 1
         if size < len(first.entries):
-            self.size, self._first = size, drive_ops.ListingPage(first.entries[:size], more=True)
+            self.size, entries = size, first.entries[:size]
+            self._first = drive_ops.ListingPage(entries, True, b"", first.hidden, first.writes)
             self.pages = dict.fromkeys(self.pages, self._first)
 
     def leave_proofs_to_others(self, taken: set[bytes]) -> None:
@@ -191,7 +193,10 @@ class QuorumPageFetcher:
         # The page may be shorter than requested: pages with records also have a byte limit.
         limit = len(page.entries) if page.more and not page.end else self._scan.limit
         return msgspec.structs.replace(
-            self._scan, known=drive_ops.listing_page_digest(page), known_rows=page.rows, limit=limit
+            self._scan,
+            known=drive_ops.listing_page_digest(page),
+            known_rows=drive_ops.listing_row_digest(page),
+            limit=limit,
         )
 
     async def fetch_until_quorum(self) -> list[drive_ops.ListingPage]:

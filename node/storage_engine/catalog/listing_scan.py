@@ -53,11 +53,15 @@ class ListingScan:
         self._proven = frozenset(op.proven)
         self._step_credit = 4
         self._end = b""  # see ListingPage
+        # Those of all rows so far, unless the scan has left some out.
+        self._writes: list[bytes] | None = [] if op.wants_writes and not op.delimiter else None
 
     def run(self) -> drive_ops.ListingPage | drive_ops.DigestMatch:
         op = self._op
-        if (known := op.known_rows) and self._hash_rows(known.last_key, known.count) == known:
-            return drive_ops.DigestMatch()
+        if known := op.known_rows:
+            writes = self._read_writes(known.last_key, known.count)
+            if drive_ops.hash_rows(writes, known.last_key) == known:
+                return drive_ops.DigestMatch()
         rows = self._iterate_listed_rows(self._base + _first_scan_key(op))
         if op.known and not op.delimiter:
             first_rows = list(islice(rows, self._limit + 1))
@@ -67,26 +71,22 @@ class ListingScan:
         page = self._build_page(rows)
         if op.known and drive_ops.listing_page_digest(page) == op.known:
             return drive_ops.DigestMatch()
-        return self._add_row_digest(page) if op.wants_row_digest else page
+        return self._add_writes(page) if op.wants_writes else page
 
-    def _add_row_digest(self, page: drive_ops.ListingPage) -> drive_ops.ListingPage:
+    def _add_writes(self, page: drive_ops.ListingPage) -> drive_ops.ListingPage:
         """Leaves out pages with long runs of tombstones, which every drive should remember and seek past."""
         listed = len(page.entries)
         is_scattered = MIN_RUN_ROWS <= self._skipped < MIN_RUN_ROWS * listed
         if not is_scattered or page.end or self._op.delimiter:
             return page
-        last = page.entries[-1]
-        last_key, last_epoch = (last.key, last.epoch) if page.more else (b"", b"")
         most = 2 * (listed + self._skipped)  # the scan has not counted the rows of known runs
-        return replace(page, rows=self._hash_rows(last_key, most, last_epoch))
+        writes = self._writes or self._read_writes(page.entries[-1].key if page.more else b"", most)
+        if len(writes) > _MAX_PAGE or row_format.has_several_entries(writes):
+            return page
+        return replace(page, writes=tuple(writes))
 
-    def _hash_rows(
-        self, last_key: bytes, most: int, last_epoch: bytes = b""
-    ) -> drive_ops.RowDigest | None:
-        """Returns None if the range has more than `most` rows or much garbage, or does not end with `last_epoch`.
-
-        A digest that ends with the write of `last_key` cannot match on a drive whose iterator has failed.
-        """
+    def _read_writes(self, last_key: bytes, most: int) -> list[bytes]:
+        """Returns none if the range has more than `most` rows or much garbage. With `last_key`, it may end early."""
         engine, start = self._catalog.engine, self._base + _first_scan_key(self._op)
         if last_key:
             end = self._base + last_key + b"\0"
@@ -96,13 +96,10 @@ class ListingScan:
             values = (value for _, value in rows)
         most = min(max(most, 0), _MAX_PAGE)
         try:
-            names = row_format.name_only_writes(islice(values, most + 1))
+            writes = list(map(row_format.get_only_write, islice(values, most + 1)))
         except TooManyDeletedRows:
-            return None
-        if not names or len(names) > most or not names[-1].endswith(last_epoch):
-            return None
-        digest = drive_ops.hash_page_keys(names, more=bool(last_key))
-        return drive_ops.RowDigest(last_key, len(names), digest)
+            return []
+        return writes if len(writes) <= most else []
 
     def _compute_digest(self, rows: list[Row]) -> bytes:
         """Returns the digest of a page without common prefixes, at a sixth of the cost of building it."""
@@ -188,7 +185,7 @@ class ListingScan:
             runs.mark_used(run)
             self._tracker.finish(start)
             self._hidden += bool(run.newest_epoch)
-            start = run.end
+            start, self._writes = run.end, None
         return min(start, self._upper_bound), self._upper_bound
 
     def _iterate_until_known_run(
@@ -198,10 +195,12 @@ class ListingScan:
         op, in_doubt, tracker = self._op, self._catalog.in_doubt, self._tracker
         hidden_kinds = (_TOMBSTONE,) if op.markers else (_TOMBSTONE, _MARKER)
         peek_kind, hide_below = row_format.peek_kind_of_only_entry, op.hide_below
-        previous, untracked = b"", 0
+        previous, untracked, writes = b"", 0, self._writes
         try:
             for item in self._read_rows(start):
                 row, value = item
+                if writes is not None:
+                    writes.append(row_format.get_only_write(value))
                 kind = peek_kind(value)
                 if (
                     kind in hidden_kinds
@@ -259,7 +258,7 @@ class ListingScan:
         )
         if self._boundary:
             self._upper_bound = self._boundary + b"\0"
-        self._max_deleted_run, self._cursor = 0, None
+        self._max_deleted_run, self._cursor, self._writes = 0, None, None
 
 
 def _iterate_from(cursor: Cursor, start: bytes) -> Iterator[Row]:

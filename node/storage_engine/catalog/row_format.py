@@ -174,7 +174,8 @@ _ONE_ENTRY = slice(3 + ep.EPOCH_BYTES, 7 + ep.EPOCH_BYTES)
 ONLY_EPOCH = slice(_ONE_ENTRY.stop, _ONE_ENTRY.stop + ep.EPOCH_BYTES)
 _ONE_ENTRY_HEAD = b"\x91\x94\xc4\x18"
 _TWO_ENTRIES = b"\x92"
-_get_only_write = itemgetter(slice(_ONE_ENTRY.start, ONLY_EPOCH.stop))
+# Identifies the write or promise of a register, unless it has several entries.
+get_only_write = itemgetter(slice(_ONE_ENTRY.start, ONLY_EPOCH.stop))
 # The entry's base follows, and then its record, whose MessagePack header has one or two bytes for the length.
 _ITS_RECORD = ONLY_EPOCH.stop + 2 + ep.EPOCH_BYTES
 _HEAD_AND_KIND_AT = {
@@ -246,10 +247,9 @@ def decode_newest_epoch(row: bytes, value: bytes) -> bytes:
     return entries[-1].epoch if entries else b""
 
 
-def name_only_writes(values: Iterable[bytes]) -> list[bytes] | None:
-    """Returns the bytes that identify each register's write or promise, or None if one has several entries."""
-    names = list(map(_get_only_write, values))
-    return names if max(names, default=b"") < _TWO_ENTRIES else None
+def has_several_entries(writes: Iterable[bytes]) -> bool:
+    """Returns whether any result of `get_only_write` is from a register with several entries."""
+    return max(writes, default=b"") >= _TWO_ENTRIES
 
 
 def peek_kind_of_only_entry(value: bytes) -> int:

@@ -8,9 +8,11 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from node.base.protocol import drive_ops
 from node.base.protocol import epoch as ep
+from node.base.protocol.drive_ops import listing_row_digest
 from node.storage_engine.catalog import deleted_runs, listing_scan
 from node.storage_engine.catalog.scans import ScanOps
 from tests.contract.drive_harness import object_record, tombstone
@@ -135,20 +137,37 @@ def test_a_row_digest_matches_until_a_covered_key_changes(
             drive_ops.Commit(b"b\0" + b"002", object_record(in_doubt, base))
         ),
     ):
-        page, _ = run(scan(wants_row_digest=True))
-        assert run(scan(known_rows=page.rows))[0] == drive_ops.DigestMatch()
+        digest = listing_row_digest(run(scan(wants_writes=True))[0])
+        assert run(scan(known_rows=digest))[0] == drive_ops.DigestMatch()
         change()
-        assert run(scan(known_rows=page.rows))[0] == run(scan())[0]
+        assert run(scan(known_rows=digest))[0] == run(scan())[0]
+
+
+def test_a_shortened_page_has_the_row_digest_of_a_shorter_scan(bucket: Bucket) -> None:
+    for number in range(200):
+        bucket.write(b"%03d" % number, is_live=number % 5 == 0)
+    run = ScanOps(bucket.drive.catalog).list_objects
+    scan = partial(drive_ops.Scan, "b", hide_below=HORIZON, wants_writes=True)
+    whole, _ = run(scan())
+    for size in range(10, 40):
+        digest = listing_row_digest(replace(whole, entries=whole.entries[:size], more=True))
+        assert digest == listing_row_digest(run(scan(limit=size))[0])
+        assert run(scan(known_rows=digest))[0] == drive_ops.DigestMatch()
 
 
 def test_an_iterator_that_ends_early_gives_no_row_digest(
     bucket: Bucket, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for number in range(200):
-        bucket.write(b"%03d" % number, is_live=number % 5 == 0)
+    for number in range(300):  # later scans seek past the first 100, and read the rows separately
+        bucket.write(b"%03d" % number, is_live=number % 5 == 0 and number >= 100)
     run, engine = ScanOps(bucket.drive.catalog).list_objects, bucket.drive.engine
-    scan = partial(drive_ops.Scan, "b", limit=20, hide_below=HORIZON)
-    digest, scan_values = run(scan(wants_row_digest=True))[0].rows, engine.scan_values
+    scan = partial(drive_ops.Scan, "b", limit=30, hide_below=HORIZON)
+
+    def fetch_digest():
+        return listing_row_digest(run(scan(wants_writes=True))[0])
+
+    digest, scan_values = fetch_digest(), engine.scan_values
+    assert digest and fetch_digest() == digest
     monkeypatch.setattr(engine, "scan_values", lambda *a, **k: list(scan_values(*a, **k))[:-1])
-    assert digest and run(scan(wants_row_digest=True))[0].rows is None
+    assert fetch_digest() is None
     assert run(scan(known_rows=digest))[0] == run(scan())[0]
