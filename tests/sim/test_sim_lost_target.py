@@ -10,7 +10,7 @@ from erasure.planning.model import PlannedSet
 from node.base.errors import QuorumLost
 from node.base.limits import GIB, MIB
 from node.cluster.drives.set_edits import set_plan
-from node.cluster.layout.changes import remove_drive
+from node.cluster.layout.changes import cancel, remove_drive, remove_nodes, set_code
 from node.services.object_jobs.page_mover import PageMover
 from node.services.repair.relocate import KeyRelocator
 from tests.sim.growth import Operator
@@ -127,6 +127,33 @@ def test_a_forced_removal_loses_only_what_the_lost_target_had(targets, nodes, se
             await operator.wait_for_end()
 
     assert simulate(scenario, seed=seed, nodes=nodes, drives=1, console=True).anomalies == []
+
+
+def test_a_change_to_more_parity_can_be_cancelled_after_its_new_node_is_lost(stuck):
+    async def scenario(world):
+        await world.start()
+        operator = Operator(world)
+        await operator.clients.prepare()
+        await operator.change(set_code, 2, 1)
+        await send(world, "PUT", "/data")
+        await send(world, "PUT", "/data/stuck", b"data")
+        await call_admin(world, "POST", "heal", paused=True)  # the new node gets no keys at 2+1
+        await operator.add_node()
+        await world.until(lambda: not any(d.is_new for d in operator.layout.drives), 60)
+        await operator.begin(set_code, 2, 2)
+        await call_admin(world, "POST", "heal", paused=False)
+        await world.until(lambda: operator.layout.former_ranges, 60)
+        operator.switch_off(4)
+        await asyncio.sleep(15)
+        await operator.begin(remove_nodes, world.boxes[4].name, lost=True)
+        await operator.begin(cancel)
+        stuck.clear()
+        await operator.wait_for_end()
+        assert [each.geometry.n for each in operator.layout.sets] == [3]
+        assert await send(world, "GET", "/data/stuck") == b"data"
+        await operator.check_objects()
+
+    assert simulate(scenario, seed=1, nodes=3, drives=1, console=True).anomalies == []
 
 
 def test_clients_leave_a_step_the_space_that_it_needs(stuck):

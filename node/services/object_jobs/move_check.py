@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from contextlib import suppress
+from itertools import accumulate
+from operator import le
 
 from erasure.geometry import Geometry
 from node.base.errors import HoldfastError, NoSuchBucket, QuorumLost
@@ -29,12 +31,26 @@ from node.services.repair.shard_reuse import verify_moved_version
 from node.services.repair.verify import verify_version
 
 
-def count_required_shards(had: int, old: Geometry, new: Geometry) -> int:
+def count_required_shards(had: int, old: Geometry, new: Geometry, vacant: int = 0) -> int:
     """Returns how many intact shards a new copy needs before an old copy with `had` shards is deleted.
 
     As far as its code allows, it has as many shards, as many spare ones and no more missing ones than the old copy.
+    `vacant` slots do not count as missing, because even a cancellation would otherwise have to wait for new hardware.
     """
-    return min(new.n, max(had, new.k + had - old.k, new.n - (old.n - had), new.write_quorum))
+    return min(
+        new.n, max(had, new.k + had - old.k, new.n - vacant - (old.n - had), new.write_quorum)
+    )
+
+
+def _count_tolerated_failures(copy: LookupResult, intact: set[int]) -> list[int]:
+    """Returns how many nodes, and how many sites, a copy can lose."""
+    assert copy.record is not None
+    spare, view = len(intact) - copy.record.k, copy.view
+    counts = []
+    for domains in ([member.slots for member in view.members], view.slots_by_site):
+        sizes = sorted((len(intact.intersection(slots)) for slots in domains), reverse=True)
+        counts.append(sum(lost <= spare for lost in accumulate(sizes)))
+    return counts
 
 
 def describe_obstacle(cluster: Cluster, view: SetView, slots: Collection[int]) -> str:
@@ -123,10 +139,15 @@ class MoveChecker:
         # A shard on an offline drive counts, because the drive may return.
         _, lost = await verify_version(cluster, old)
         lost.update(at for at, slot in enumerate(old.view.slots) if slot.is_vacant)
-        codes = (each.view.geometry_for(placed_by[0]) for each in (old, new))
-        needed = count_required_shards(old.view.n - len(lost), *codes)
+        had = set(range(old.view.n)) - lost
+        is_as_tolerant = bool(intact) and all(
+            map(le, _count_tolerated_failures(old, had), _count_tolerated_failures(new, intact))
+        )
+        old_code, new_code = (each.view.geometry_for(placed_by[0]) for each in (old, new))
+        vacant = len(view.vacant) if is_as_tolerant else 0
+        needed = count_required_shards(len(had), old_code, new_code, vacant)
         missing = tuple(at for at in range(view.n) if at not in intact)
-        if new.record is not None:
+        if new.record is not None and not view.vacant.issuperset(missing):
             entry = drive_ops.EnqueueRepair(new.key, new.record.epoch, missing)
             cluster.send_one_way_ops(view, new.holders, entry, deadline=self._new_deadline())
         if len(intact) < needed:

@@ -192,7 +192,7 @@ def _list_data_steps(before: DriveFormat, after: DriveFormat) -> Iterator[str]:
     if lost_targets.find_abandoned(before, after):
         yield "end the change, and serve the objects that had not moved"
     elif _is_cancelled(before, after):
-        yield "cancel the change, and move back the objects that have moved"
+        yield "cancel the change: finish its running step, and then move the objects back"
     elif after.plan != before.plan:
         nodes = {after.drives_by_id[drive].node for drive in after.planned_drives}
         yield (

@@ -93,7 +93,9 @@ def test_old_copy_is_kept_exactly_while_it_is_safer(seed: int) -> None:
 
 
 def test_deleting_at_a_write_quorum_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(move_check, "count_required_shards", lambda _, __, new: new.write_quorum)
+    monkeypatch.setattr(
+        move_check, "count_required_shards", lambda _, __, new, ___: new.write_quorum
+    )
     with pytest.raises(AssertionError, match="wrong copies were kept"):
         check_redundancy(0, ("1+1", "2+2"))
 
@@ -195,7 +197,26 @@ def test_unusable_target_drive_is_named_and_a_full_source_drains(state: str) -> 
         assert len(list_intact_shards(world, 1, "k")) == 4
         assert {one: await versioning.get(world, "k", one) for one in data} == data
 
-    simulate_with(MixedPools, scenario, codes=("1+1", "2+2"))
+    simulate_with(MixedPools, scenario, codes=("1+1", "3+1" if state == "lost" else "2+2"))
+
+
+@pytest.mark.parametrize(
+    ("codes", "is_as_safe"),
+    [(("2+1", "2+2"), True), (("2+1", "4+2"), False)],  # 4+2 has two shards on each node
+)
+def test_a_lost_target_drive_blocks_only_a_move_that_lowers_safety(
+    codes: tuple[str, str], is_as_safe: bool
+) -> None:
+    async def scenario(world: MixedPools) -> None:
+        await world.bucket()
+        await world.put("k", data := make_data(SMALL))
+        world.vacant = {world.list_disks(1)[3].drive_id}
+        world.set_weights(0, 1)
+        await move_until_blocked(world)
+        assert live_keys(world, 0) == (set() if is_as_safe else {"k"})
+        assert await world.get("k") == data
+
+    simulate_with(MixedPools, scenario, codes=codes)
 
 
 @pytest.mark.parametrize(
