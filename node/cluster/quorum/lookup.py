@@ -43,6 +43,7 @@ from node.cluster.quorum.slot_requests import SkipNode, run_ops_on_slots
 _highest = attrgetter("highest")
 
 _RESOLVE_ROUNDS = 6
+_IN_FLIGHT_PAUSE_S = 0.015  # it grows with each round, to 0.3 s in all
 _ROUNDS_BEFORE_WAITING = 2  # evaluations without stragglers before waiting for them again
 _MAX_RETRIES = 3  # retries of unresponsive drives when the others do not suffice
 _RETRY_TIMEOUT_S = 1.0  # timeout of each retry
@@ -266,7 +267,8 @@ class QuorumLookup:
             resolving_rounds += 1
             if resolving_rounds > _RESOLVE_ROUNDS:
                 raise Undecided("the latest write of this key is in doubt")
-            await self.resolve_in_doubt(collected, verdict, forwarded, deadline)
+            pause_s = 0.0 if everywhere else _IN_FLIGHT_PAUSE_S * resolving_rounds
+            await self._resolve_or_await_writer(collected, verdict, forwarded, pause_s, deadline)
 
     async def find_many_on_all_drives(
         self, view: SetView, keys: Sequence[bytes], *, deadline: float
@@ -571,6 +573,24 @@ class QuorumLookup:
         await self._query_slots(
             collected, sorted(collected.states), drive_ops.Read(collected.key, True), deadline
         )
+
+    async def _resolve_or_await_writer(
+        self,
+        collected: _Responses,
+        verdict: ReadResult,
+        forwarded: set[bytes],
+        pause_s: float,
+        deadline: float,
+    ) -> None:
+        """While drives are offline, a write that is merely in flight may be neither completed nor ruled out."""
+        try:
+            await self.resolve_in_doubt(collected, verdict, forwarded, deadline)
+        except Undecided:
+            if not 0 < pause_s < deadline - self._clock.monotonic():
+                raise
+            await self._clock.sleep(pause_s)
+            read = drive_ops.Read(collected.key, True)
+            await self._query_slots(collected, sorted(collected.states), read, deadline)
 
     async def resolve_in_doubt(
         self, collected: _Responses, verdict: ReadResult, forwarded: set[bytes], deadline: float
