@@ -147,6 +147,7 @@ def test_a_change_to_more_parity_can_be_cancelled_after_its_new_node_is_lost(stu
         await asyncio.sleep(15)
         await operator.begin(remove_nodes, world.boxes[4].name, lost=True)
         await operator.begin(cancel)
+        assert "needs another drive" in str((await call_admin(world, "GET", "layout"))["problems"])
         stuck.clear()
         await operator.wait_for_end()
         assert [each.geometry.n for each in operator.layout.sets] == [3]

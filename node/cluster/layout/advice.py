@@ -72,9 +72,9 @@ def list_missing_room(
     needed: dict[str, Counter[str]] = {}
     for slot in recovery.list_absent_slots(layout, absent):
         erasure_set, _ = layout.places_by_slot[slot.id]
-        is_moving = slot.drive not in layout.planned_drives and recovery.has_write_quorum(
-            layout, facts, erasure_set
-        )
+        # The running step must end before its targets can be left, even after a cancellation.
+        is_needed = slot.drive in layout.planned_drives or erasure_set.index in list_targets(layout)
+        is_moving = not is_needed and recovery.has_write_quorum(layout, facts, erasure_set)
         if not is_moving and not facts.keys().isdisjoint(erasure_set.drives):
             sizes = needed.setdefault(layout.drives_by_id[slot.drive].node, Counter())
             sizes[slot.drive] += _measure_filled_slot_bytes(layout, facts, erasure_set)
