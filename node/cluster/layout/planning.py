@@ -160,9 +160,12 @@ def _list_fitting_options(
 ) -> list[Option]:
     if not (options := list_options(drives, geometry)):
         narrower = ", or a narrower code (`holdfast layout set K+M`)" if drives else ""
+        known = {*facts, *(drive.id for drive in drives)}
+        absent = [d for d in layout.drives if d.state is MemberState.ACTIVE and d.id not in known]
+        first = f"bring back {absent[0]}, or " if absent else ""
         raise ClientError(
             f"{format_code(geometry)} needs {geometry.n} usable {'drives' if geometry.n > 1 else 'drive'}, "
-            f"and would have {len(drives)}: use {ADD_DRIVES}{narrower}"
+            f"and would have {len(drives)}: {first}use {ADD_DRIVES}{narrower}"
         )
     now = assess(layout, facts)
     needed_bytes = _measure_needed_bytes(now, facts, max_fill)

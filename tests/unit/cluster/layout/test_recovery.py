@@ -65,6 +65,13 @@ def test_a_slot_counts_as_a_copy_only_once_it_is_rebuilt():
         changes.remove_drive(layout, facts, hardware.id_of("n1:1/d2"), lost=True)
 
 
+def test_the_refusal_of_a_wider_code_names_an_offline_spare():
+    hardware = Hardware(1, 2, 1)
+    hardware.offline.add(hardware.add("n1:1"))
+    with pytest.raises(ClientError, match="would have 2: bring back n1:1/"):
+        hardware.plan(changes.set_code, 2, 1)
+
+
 def test_the_survivor_of_two_nodes_becomes_a_local_mirror_on_request():
     hardware = Hardware(2, 1, 1)
     hardware.add("n1:1")
