@@ -43,7 +43,7 @@ from node.cluster.quorum.slot_requests import SkipNode, run_ops_on_slots
 _highest = attrgetter("highest")
 
 _RESOLVE_ROUNDS = 6
-_IN_FLIGHT_PAUSE_S = 0.015  # it grows with each round, to 0.3 s in all
+_IN_FLIGHT_PAUSE_S = 0.02  # it grows with each round, to 0.3 s in all
 _ROUNDS_BEFORE_WAITING = 2  # evaluations without stragglers before waiting for them again
 _MAX_RETRIES = 3  # retries of unresponsive drives when the others do not suffice
 _RETRY_TIMEOUT_S = 1.0  # timeout of each retry
@@ -267,7 +267,8 @@ class QuorumLookup:
             resolving_rounds += 1
             if resolving_rounds > _RESOLVE_ROUNDS:
                 raise Undecided("the latest write of this key is in doubt")
-            pause_s = 0.0 if everywhere else _IN_FLIGHT_PAUSE_S * resolving_rounds
+            may_wait = not everywhere and resolving_rounds < _RESOLVE_ROUNDS
+            pause_s = _IN_FLIGHT_PAUSE_S * resolving_rounds if may_wait else 0.0
             await self._resolve_or_await_writer(collected, verdict, forwarded, pause_s, deadline)
 
     async def find_many_on_all_drives(
