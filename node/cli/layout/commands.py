@@ -29,7 +29,7 @@ Lost = Annotated[
     typer.Option(
         "--lost",
         help="It has failed for good: give it up, and rebuild its data elsewhere. "
-        "With --wait, exits with code 1 if that data fits nowhere.",
+        "With --wait, exits with code 1 if that data fits nowhere, once any running change has ended.",
     ),
 ]
 Force = Annotated[
