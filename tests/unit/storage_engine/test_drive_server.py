@@ -403,6 +403,9 @@ class Stopwatch:
     def monotonic(self) -> float:
         return self.now_s
 
+    def thread_time(self) -> float:
+        return 0.0
+
 
 @pytest.fixture
 def stopwatch(monkeypatch: pytest.MonkeyPatch) -> Stopwatch:
