@@ -118,7 +118,8 @@ def stop_and_verify(world: DevCluster, ledger: LedgerClient) -> None:
     """Checks that no request failed at every node, and that every acknowledged write is fully redundant."""
     result = ledger.stop()
     assert result["failed"] == 0, f"{result['failures']}\n{logged_problems(world)}"
-    assert result["ok"]["put"] > 100 and result["longest_stall_s"] < 15
+    assert result["ok"]["put"] > 100
+    assert result["longest_stall_s"] < 15, f"{result['slowest']}\n{logged_problems(world)}"
     ledger.verify()
     world.wait_repaired()
 
