@@ -25,7 +25,8 @@ async def find_moving_key(
 ) -> LookupResult:
     """Like `QuorumLookup.find_in_current_or_previous_set`, but in one round if the hint for the key is right."""
     hints = former.move_hints
-    if hints.has_moved(key):
+    # Without a stored layout, older releases may write here, at epochs that the shortcut does not expect.
+    if former.stamp is None or hints.has_moved(key):
         found = await lookup.find_in_current_or_previous_set(
             view, key, former, inline=inline, deadline=deadline
         )

@@ -66,7 +66,7 @@ class QuorumDelayMeter:
     def _measure_sets(
         self, local_s: dict[int, float], by_node: dict[str, tuple[float, float]]
     ) -> _Delays:
-        """Visits every slot of every set only if some delay is noticeable."""
+        """Unless some delay is noticeable, only `is_waiting` needs the result, and one waiting set settles that."""
         longest_s = max([*local_s.values(), *map(max, by_node.values())])
         is_noticeable = longest_s >= NOTICEABLE_DELAY_S or self._do_peers_report_drive_delays()
         by_drive: dict[tuple[str, int], _Delays] = {}  # sets share drives
