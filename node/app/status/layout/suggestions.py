@@ -64,11 +64,12 @@ def suggest_spreading(layout: DriveFormat, drives: Sequence[DriveReport]) -> tup
                 continue
             planned = planning.plan_code(layout, facts, code)
             found = assess(planned, facts)
-            cost = f", but tolerates only {describe_tolerance(found)}"
+            flag = cost = ""
+            if is_weaker(planned, layout):
+                flag, cost = " --weaker", f", but tolerates only {describe_tolerance(found)}"
             line = (
-                f"`holdfast layout set {found.codes[0]}` uses the drives by their size, and raises the "
-                f"capacity from {format_size(now.capacity_bytes)} to {format_size(found.usable_bytes)}"
-                f"{cost if is_weaker(planned, layout) else ''}"
+                f"`holdfast layout set {found.codes[0]}{flag}` uses the drives by their size, and raises the "
+                f"capacity from {format_size(now.capacity_bytes)} to {format_size(found.usable_bytes)}{cost}"
             )
             return (line,) if found.usable_bytes > now.capacity_bytes else ()
     return ()

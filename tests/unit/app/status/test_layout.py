@@ -161,7 +161,7 @@ def test_progress_covers_all_steps() -> None:
 
 
 def test_advice_names_what_adds_capacity() -> None:
-    assert "layout set 1+1" in suggestions.suggest_spreading(LAYOUT, DRIVES)[0]
+    assert "layout set 1+1`" in suggestions.suggest_spreading(LAYOUT, DRIVES)[0]
     assert not suggestions.suggest_spreading(changes.set_code(LAYOUT, FACTS, 1, 1), DRIVES)
     for size, place in ((TB, "on every node"), (3 * TB, "on a:1 adds")):
         (line,) = suggestions.suggest_addition(LAYOUT, derive_facts([report(A), report(B, size)]))
@@ -173,7 +173,7 @@ def test_one_set_of_unequal_drives_is_told_of_a_narrower_code() -> None:
     layout = set_plan(LAYOUT, (PlannedSet(drives=ids, parity=2, share=POINTS),))
     assert not suggestions.suggest_spreading(layout, list(map(report, ids)))
     (line,) = suggestions.suggest_spreading(layout, list(map(report, ids, (TB, 4 * TB) * 2)))
-    assert "layout set 1+1" in line and "tolerates only 1 failed drive" in line
+    assert "layout set 1+1 --weaker`" in line and "tolerates only 1 failed drive" in line
 
 
 def test_polling_plans_once_for_each_state() -> None:
