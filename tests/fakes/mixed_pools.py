@@ -1,4 +1,4 @@
-"""An in-process cluster with a stored layout, whose pools have different widths and codes and may share nodes."""
+"""An in-process cluster whose pools have different widths and codes and may share nodes."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.fakes.memory_drive import MemoryDisk
 class MixedPools(InProcessCluster):
     """Each of `codes`, such as "4+2", is a pool of one set on as many of the four nodes as divide its width."""
 
-    def __init__(self, *, codes: Sequence[str], **options: Any) -> None:
+    def __init__(self, *, codes: Sequence[str], has_layout: bool = True, **options: Any) -> None:
         used = Counter[int]()
         self._shapes: list[tuple[Geometry, list[tuple[int, int]]]] = []
         for code in codes:
@@ -26,7 +26,7 @@ class MixedPools(InProcessCluster):
             places = [(at, used[at] + drive) for at in range(nodes) for drive in range(n // nodes)]
             used.update(at for at, _ in places)
             self._shapes.append((Geometry(k=k, n=n), places))
-        super().__init__(drives=used[0], has_layout=True, **options)
+        super().__init__(drives=used[0], has_layout=has_layout, **options)
         self.weights = (1, *(0 for _ in codes[1:]))
 
     def list_disks(self, pool: int) -> list[MemoryDisk]:

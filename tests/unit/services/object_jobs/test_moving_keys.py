@@ -57,6 +57,16 @@ def test_reads_of_moved_keys_ask_only_the_new_set() -> None:
     run(scenario)
 
 
+@pytest.mark.parametrize(("has_layout", "asked"), [(True, {0, 1}), (False, {1})])
+def test_only_a_stored_layout_lets_a_read_ask_both_sets_at_once(has_layout, asked) -> None:
+    async def scenario(world: MixedPools) -> None:
+        await begin_sealed_move(world)
+        await world.put("k0", b"new", at=2)
+        assert await list_read_pools(world, {"k0": b"new"}) == asked
+
+    run(scenario, has_layout=has_layout)
+
+
 def test_a_write_only_commits_once_the_seal_is_stored() -> None:
     async def scenario(world: MixedPools) -> None:
         await begin_sealed_move(world)
