@@ -35,7 +35,7 @@ NEW_KEYS = 4000  # for one window of PUTs
 MIXED_TIB = (10, 12, 12, 10, 10, 14, 10, 14, 14, 16, 10, 14, 16, 10, 14, 16, 12, 16, 12, 10)
 FOLDERS = 100
 FOLDER_KEYS = 20  # enough that a folder is in most sets
-LISTING_ROUNDS = 15
+LISTING_ROUNDS = 60  # one round's ratio varies by more than the distance to its target
 # The bucket, the delimiter and the expected entries. BUCKET has larger folders, and the tombstones of moved keys.
 LISTINGS = {
     "page": ("folders", "", 1000),
