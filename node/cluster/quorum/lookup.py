@@ -190,14 +190,16 @@ class QuorumLookup:
         inline: bool = False,
         everywhere: bool = False,
         fence: bytes = b"",
+        needed: int = 0,
         deadline: float,
     ) -> LookupResult:
         """Returns the resolved version of a key. Raises QuorumLost or Undecided (503) if it cannot be determined.
 
         `inline`: also collect k inline shards. `everywhere`: wait for all reachable members. `fence`: first raise
-        the highest epoch of every responding drive to this epoch, for a conditional write.
+        the highest epoch of every responding drive to this epoch, for a conditional write. `needed`: wait for this
+        many drives as patiently as for a read quorum.
         """
-        collected = _Responses(view, key)
+        collected, needed = _Responses(view, key), needed or view.read_quorum
         fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut(self._took, self._clock.monotonic)
         queue = self._cluster.members_by_preference(view)
         if self._cluster.reachability(view).slots < view.read_quorum:
@@ -207,20 +209,21 @@ class QuorumLookup:
             )
         request = drive_ops.Fence(key, fence) if fence else drive_ops.Read(key, inline)
         op = drive_ops.encode(request)
-        wanted = view.n if everywhere else view.read_quorum
+        wanted = view.n if everywhere else needed
         resolving_rounds = late_rounds = retries = 0
         forwarded: set[bytes] = set()
         while True:
             wait_for_slow = late_rounds >= _ROUNDS_BEFORE_WAITING
             await self._query_members(
-                collected, fan_out, queue, op, wanted, deadline, wait_for_slow=wait_for_slow
+                collected, fan_out, queue, op, wanted, needed, deadline, wait_for_slow=wait_for_slow
             )
-            if len(collected.states) < view.read_quorum:
+            if len(collected.states) < needed:
                 if retries < _MAX_RETRIES and await self._retry_unanswered_drives(
                     collected, request, deadline
                 ):
                     retries += 1
                     continue
+                check_not_refused(collected.failures)
                 self._check_quorum(collected)
             verdict = collected.determine_read_result()
             if verdict.outcome is ReadOutcome.VERSION:
@@ -261,7 +264,7 @@ class QuorumLookup:
                 await self._retry_without_stragglers(
                     collected, verdict, forwarded, late_rounds > 1, deadline
                 )
-                wanted = view.read_quorum if late_rounds <= _ROUNDS_BEFORE_WAITING else view.n
+                wanted = needed if late_rounds <= _ROUNDS_BEFORE_WAITING else view.n
                 continue
             check_not_refused(collected.failures)
             resolving_rounds += 1
@@ -373,7 +376,7 @@ class QuorumLookup:
         queue = self._cluster.members_by_preference(view)
         op = drive_ops.encode(request)
         await self._query_members(
-            collected, fan_out, queue, op, wanted, deadline, wait_for_slow=False
+            collected, fan_out, queue, op, wanted, wanted, deadline, wait_for_slow=False
         )
         for _ in range(_MAX_RETRIES):
             if len(collected.states) >= wanted or not await self._retry_unanswered_drives(
@@ -410,14 +413,21 @@ class QuorumLookup:
         A reader that uses the old placement sees the fence and learns of the new one. Raises QuorumLost.
         """
         horizon = ep.first_epoch_of_revision(former.revision)
+        needed = former.n - former.read_quorum + 1  # in a set of even size, one more than R
         version = await self.find(
-            former, key, inline=inline, everywhere=True, fence=horizon, deadline=deadline
+            former,
+            key,
+            inline=inline,
+            everywhere=True,
+            fence=horizon,
+            needed=needed,
+            deadline=deadline,
         )
         frozen = sum(state.highest >= horizon for state in version.responses.values())
-        if frozen <= former.n - former.read_quorum:
+        if frozen < needed:
             raise QuorumLost(
                 f"cannot fence the key in its previous erasure set: {frozen} of {former.n} drives "
-                f"responded, {former.n - former.read_quorum + 1} needed"
+                f"responded, {needed} needed"
             )
         return version
 
@@ -428,13 +438,14 @@ class QuorumLookup:
         queue: list[SetMember],
         op: bytes,
         wanted: int,
+        needed: int,
         deadline: float,
         *,
         wait_for_slow: bool,
     ) -> None:
         """Queries nodes until `wanted` drives have responded or none is left, hedging when a response is late.
 
-        `wait_for_slow`: beyond the quorum, wait for quiet and slow nodes like any other.
+        `wait_for_slow`: beyond the `needed` drives, wait for quiet and slow nodes like any other.
         """
         view = collected.view
 
@@ -450,10 +461,10 @@ class QuorumLookup:
         def or_only_quiet_left() -> bool:
             if enough():
                 return True
-            has_quorum = len(collected.states) >= view.read_quorum
+            has_quorum = len(collected.states) >= needed
             return has_quorum and all(map(self._cluster.is_straggler, fan_out.pending))
 
-        done = enough if wait_for_slow or wanted <= view.read_quorum else or_only_quiet_left
+        done = enough if wait_for_slow or wanted <= needed else or_only_quiet_left
         while not enough():
             promised = len(collected.states)
             for node in fan_out.pending:
@@ -468,14 +479,14 @@ class QuorumLookup:
             late_s = self._cluster.latencies.adaptive_timeout_s(RequestKind.READ, fan_out.pending)
             wait_s = min(left, late_s) if queue else left
             # The quorum is enough to evaluate. The rest of `wanted` gets only the adaptive timeout.
-            if len(collected.states) >= view.read_quorum:
+            if len(collected.states) >= needed:
                 wait_s = min(left, late_s)
             if await fan_out.wait_until(done, wait_s):
                 return
             if queue and fan_out.pending:
                 self.hedged("lookup")
                 self._send_to_member(fan_out, queue.pop(0), op, deadline)
-            elif left <= wait_s or len(collected.states) >= view.read_quorum:
+            elif left <= wait_s or len(collected.states) >= needed:
                 return
 
     @staticmethod
