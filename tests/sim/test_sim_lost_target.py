@@ -102,7 +102,8 @@ def test_a_forced_removal_loses_only_what_the_lost_target_had(targets, nodes, se
             await asyncio.sleep(1)
             world.power_on(1)
         await asyncio.sleep(40)
-        assert "--lost --force" in str((await call_admin(world, "GET", "cluster"))["actions"])
+        remedy = str((await call_admin(world, "GET", "cluster"))["actions"])
+        assert remedy.index("Start") < remedy.index("--lost --force") < remedy.index("that loses")
         wanted = {"drive": drives[0], "lost": True}
         with pytest.raises(AssertionError, match="add --force"):
             await call_admin(world, "POST", "layout/drives/remove", **wanted)
@@ -129,24 +130,57 @@ def test_a_forced_removal_loses_only_what_the_lost_target_had(targets, nodes, se
     assert simulate(scenario, seed=seed, nodes=nodes, drives=1, console=True).anomalies == []
 
 
+async def cancel_after_losing_new_node(world, k, m):
+    """A fourth node is lost for good while the objects move from 2+1 to a code that needs it."""
+    await world.start()
+    operator = Operator(world)
+    await operator.clients.prepare()
+    await operator.change(set_code, 2, 1)
+    await send(world, "PUT", "/data")
+    await send(world, "PUT", "/data/stuck", b"data")
+    await call_admin(world, "POST", "heal", paused=True)  # the new node gets no keys at 2+1
+    await operator.add_node()
+    await world.until(lambda: not any(d.is_new for d in operator.layout.drives), 60)
+    await operator.begin(set_code, k, m)
+    await call_admin(world, "POST", "heal", paused=False)
+    await world.until(lambda: operator.layout.former_ranges, 60)
+    operator.switch_off(4)
+    await asyncio.sleep(15)
+    await operator.begin(remove_nodes, world.boxes[4].name, lost=True)
+    await operator.begin(cancel)
+    return operator
+
+
+def test_a_blocked_step_ends_without_a_new_node_if_the_operator_accepts_the_risk(stuck):
+    async def scenario(world):
+        async def read_remedies():
+            await asyncio.sleep(10)
+            return str((await call_admin(world, "GET", "cluster"))["actions"])
+
+        operator = await cancel_after_losing_new_node(world, 3, 1)
+        stuck.clear()
+        command = "run `holdfast layout set 2+1 --weaker`"
+        assert f"add a drive to any node and {command}" in await read_remedies()
+        await operator.add_drive(1)
+        assert f"have moved, {command}" in await read_remedies()
+        shown = await call_admin(world, "POST", "layout/code", code="2+1")
+        wanted = {"code": "2+1", "confirm": shown["id"]}
+        with pytest.raises(AssertionError, match="--weaker"):
+            await call_admin(world, "POST", "layout/code", **wanted)
+        await call_admin(world, "POST", "layout/code", **wanted, weaker=True)
+        await operator.wait_for_end()
+        node_of = {drive.id: drive.node for drive in operator.layout.drives}
+        for each in operator.layout.sets:
+            assert len({node_of[drive] for drive in each.drives}) == each.geometry.n == 3
+        assert await send(world, "GET", "/data/stuck") == b"data"
+        await operator.check_objects()
+
+    assert simulate(scenario, seed=1, nodes=3, drives=1, console=True).anomalies == []
+
+
 def test_a_change_to_more_parity_can_be_cancelled_after_its_new_node_is_lost(stuck):
     async def scenario(world):
-        await world.start()
-        operator = Operator(world)
-        await operator.clients.prepare()
-        await operator.change(set_code, 2, 1)
-        await send(world, "PUT", "/data")
-        await send(world, "PUT", "/data/stuck", b"data")
-        await call_admin(world, "POST", "heal", paused=True)  # the new node gets no keys at 2+1
-        await operator.add_node()
-        await world.until(lambda: not any(d.is_new for d in operator.layout.drives), 60)
-        await operator.begin(set_code, 2, 2)
-        await call_admin(world, "POST", "heal", paused=False)
-        await world.until(lambda: operator.layout.former_ranges, 60)
-        operator.switch_off(4)
-        await asyncio.sleep(15)
-        await operator.begin(remove_nodes, world.boxes[4].name, lost=True)
-        await operator.begin(cancel)
+        operator = await cancel_after_losing_new_node(world, 2, 2)
         assert "needs another drive" in str((await call_admin(world, "GET", "layout"))["problems"])
         stuck.clear()
         await operator.wait_for_end()

@@ -96,7 +96,7 @@ def _list_hardware_actions(status: ClusterStatus) -> Iterator[RequiredAction]:
         remedy = "; ".join(layout.problems) or "see `holdfast layout`"
         yield RequiredAction(kind="drive", problem=problem, remedy=remedy)
     elif layout and status.placement.move and not status.write_ready and layout.problems:
-        problem, remedy = "hardware has failed during a change", "; ".join(layout.problems)
+        problem, remedy = "drives are not online during a change", "; ".join(layout.problems)
         yield RequiredAction(kind="drive", problem=problem, remedy=remedy)
     evicted = layout.evicted if layout else ()  # no object depends on them
     for node in (each for each in status.nodes if each.name not in evicted):

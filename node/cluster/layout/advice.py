@@ -20,6 +20,7 @@ from node.cluster.layout.assessment import (
     Assessment,
     Facts,
     assess,
+    format_code,
     measure_intended_spread,
     measure_slot_bytes,
     measure_stored_bytes,
@@ -106,7 +107,19 @@ def _describe_missing(layout: DriveFormat, facts: Facts, node: str, sizes: Count
         recovery.has_write_quorum(layout, facts, each) for each in layout.sets_with_keys
     ):
         otherwise += "; to write with fewer nodes, add a drive to any node and run `holdfast layout set K+M --weaker`"
+    elif layout.planned_drives.isdisjoint(sizes):
+        otherwise += _suggest_ending_step(layout, facts)
     return f"rebuilding {names} needs {drives} {' or '.join(places)}{otherwise}"
+
+
+def _suggest_ending_step(layout: DriveFormat, facts: Facts) -> str:
+    """The goal fits without the lost drives, so only the running step needs a drive, and any will do."""
+    if not (slots := recovery.list_lost_target_slots(layout)):
+        return ""
+    rebuilt = recovery.hand_over_slots(layout, facts, slots, may_weaken=True)
+    first = "add a drive to any node and " if recovery.list_lost_target_slots(rebuilt) else ""
+    command = f"holdfast layout set {format_code(layout.final_plan[0].geometry)} --weaker"
+    return f"; to accept a lower tolerance until the objects have moved, {first}run `{command}`"
 
 
 def _has_only_mirrors_to_rebuild(layout: DriveFormat, absent: Collection[str]) -> bool:

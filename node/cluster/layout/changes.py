@@ -35,11 +35,13 @@ def use_new_drives(layout: DriveFormat, facts: Facts, failed: Collection[str] = 
 def set_code(layout: DriveFormat, facts: Facts, k: int, m: int) -> DriveFormat:
     """Spreads the objects over all drives and as many nodes as possible, with this code."""
     geometry = _require_code(k, m)
+    in_targets = recovery.list_lost_target_slots(layout)
     # Keys cannot leave such a set before it is rebuilt, so any drive will do.
     stuck = [
         slot
         for slot in recovery.list_absent_slots(layout)
-        if not recovery.has_write_quorum(layout, facts, layout.places_by_slot[slot.id][0])
+        if slot in in_targets
+        or not recovery.has_write_quorum(layout, facts, layout.places_by_slot[slot.id][0])
     ]
     layout = recovery.hand_over_slots(layout, facts, stuck, may_weaken=True)
     layout = planning.plan_code(layout, facts, geometry)

@@ -24,6 +24,7 @@ from node.cluster.layout.assessment import (
     measure_slot_bytes,
     measure_stored_bytes,
 )
+from node.cluster.layout.move_steps import list_targets
 from node.cluster.layout.planning import plan_shrinking
 
 MAX_FILL = 0.85
@@ -39,6 +40,12 @@ def list_absent_slots(layout: DriveFormat, failed: Collection[str] = ()) -> list
     absent = list_lost_drives(layout).union(failed)
     sets = sorted(layout.sets_with_keys, key=lambda s: s.parity - len(absent & set(s.drives)))
     return [slot for each in sets for slot in each.slots if slot.drive in absent]
+
+
+def list_lost_target_slots(layout: DriveFormat) -> list[Slot]:
+    """Returns the slots on lost drives that can keep the running step from ending."""
+    targets = list_targets(layout)
+    return [s for s in list_absent_slots(layout) if layout.places_by_slot[s.id][0].index in targets]
 
 
 def has_write_quorum(layout: DriveFormat, facts: Facts, erasure_set: LayoutSet) -> bool:

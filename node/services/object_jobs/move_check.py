@@ -60,7 +60,7 @@ def describe_obstacle(cluster: Cluster, view: SetView, slots: Collection[int]) -
         slot = view.slots[at]
         drive = f"drive {slot.path} of {slot.node}"
         if slot.is_vacant:
-            return f"{drive} is lost: add the drive that `holdfast status` asks for"
+            return f"{drive} is lost: `holdfast status` names the remedies"
         if at not in online:
             return f"{drive} is offline: bring it back, or replace it"
         if at in full:

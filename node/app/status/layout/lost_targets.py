@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from erasure.key_ranges import POINTS, measure_moves, measure_shares
+from erasure.planning.spread import Spread
 from node.app.status.layout.summary import name_drives
 from node.cluster.drives.format_file import DriveFormat
+from node.cluster.layout.assessment import measure_intended_spread, measure_set_spread
 from node.cluster.layout.move_steps import list_targets
 from node.cluster.layout.recovery import list_lost_drives
 
@@ -20,10 +22,23 @@ def list_remedies(layout: DriveFormat, failed: set[str], rebuilding: set[str]) -
             drives |= (failed - lost).intersection(each.drives)
     if drives:
         yield (
-            f"objects that are moving cannot be read without {name_drives(layout, drives)}. For each that is "
-            "gone for good, run `holdfast drive remove DRIVE --lost --force` (for a whole node, `holdfast node "
-            "remove NODE --lost --force`): the objects that had not moved are then served again"
+            f"objects that are moving cannot be read without {name_drives(layout, drives)}. Start and connect "
+            "their nodes and drives, and the change continues. Only for one that is gone for good, run `holdfast "
+            "drive remove DRIVE --lost --force` (for a whole node, `holdfast node remove NODE --lost --force`): "
+            "that loses the objects that had moved, and serves the others again"
         )
+
+
+def is_rebuilt_weaker(before: DriveFormat, after: DriveFormat) -> bool:
+    """Returns whether a target's lost slot goes to a node or site that has too many of its shards."""
+    intended = measure_intended_spread(before)
+    for index in list_targets(before) & after.sets_by_index.keys():
+        old, new = before.sets_by_index[index], after.sets_by_index[index]
+        was = measure_set_spread(before, old.geometry, old.drives)
+        now = measure_set_spread(after, new.geometry, new.drives)
+        if old.drives != new.drives and not now.covers(Spread(*map(min, was, intended))):
+            return True
+    return False
 
 
 def find_abandoned(before: DriveFormat, after: DriveFormat) -> set[int]:

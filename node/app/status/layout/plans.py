@@ -74,7 +74,9 @@ def build_plan(
     notes = ["lower until the lost shards are rebuilt"] if online else []
     if weaker and before.planned_drives & list_lost_drives(before):
         notes.append(f"before drives were lost: {describe_tolerance(assess_intact(before, {}))}")
-    weaker = weaker or bool(online)
+    if is_target_weaker := lost_targets.is_rebuilt_weaker(before, after):
+        notes.append("lower until the objects have moved")
+    weaker = weaker or bool(online) or is_target_weaker
     abandoned = list(lost_targets.list_warnings(before, after))
     warnings = (*warnings, *online, *(abandoned or _list_write_outages(before, given_up, facts)))
     awaited = after.drives_by_id.keys() - list_lost_drives(after)

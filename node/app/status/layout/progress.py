@@ -26,7 +26,7 @@ from node.cluster.layout.assessment import (
 )
 from node.cluster.layout.controller import is_changing
 from node.cluster.layout.drive_watch import DriveWatch
-from node.cluster.layout.recovery import list_lost_drives
+from node.cluster.layout.recovery import list_lost_drives, list_lost_target_slots
 from node.cluster.layout.voters import find_wanted_voters
 
 _MIN_MEASURABLE_BYTES = 4 * MIB  # less is mostly the size of the catalogs
@@ -40,7 +40,8 @@ def describe_progress(
 ) -> models.LayoutNotes:
     """`reports` are those of the online nodes."""
     controller = maintenance.layout
-    lost = (layout.drives_by_id[d] for d in list_lost_drives(layout) & layout.planned_drives)
+    needed = layout.planned_drives.union(slot.drive for slot in list_lost_target_slots(layout))
+    lost = (layout.drives_by_id[d] for d in list_lost_drives(layout) & needed)
     evicted = dict(_list_evicted(layout, controller.watch, reports))
     rebuilding = {
         s.id for r in reports.values() for d in r.drives for s in d.slots if s.is_rebuilding

@@ -19,7 +19,7 @@ from node.cluster.drives.format_file import DriveFormat
 from node.cluster.layout import changes, planning
 from node.cluster.layout.advice import suggest_code
 from node.cluster.layout.assessment import Facts, assess, measure_intended_spread
-from node.cluster.layout.recovery import list_lost_drives
+from node.cluster.layout.recovery import list_lost_drives, list_lost_target_slots
 
 _MUCH_MORE = 1.2
 _MIN_USED_SHARE = 0.25  # of the space of an addition that helps
@@ -40,7 +40,7 @@ def _lacks_sizes(layout: DriveFormat, facts: Facts) -> bool:
 
 def suggest_codes(layout: DriveFormat, drives: Sequence[DriveReport]) -> tuple[str, ...]:
     facts = derive_facts(drives)
-    if _lacks_sizes(layout, facts):
+    if _lacks_sizes(layout, facts) or list_lost_target_slots(layout):  # that has its own remedy
         return ()
     if (best := suggest_code(layout, facts)) is None:
         return suggest_spreading(layout, drives)
