@@ -131,7 +131,9 @@ def print_pools(answer: dict[str, Any], console: Console) -> None:
         )
     console.print(shown)
     if any(pool.get("state") == "listed" for pool in answer.get("pools", [])):
-        console.print("a listed pool is not in use yet; run `holdfast pool add` to add it")
+        console.print(
+            "a listed pool is not in use: run `holdfast pool add` or, if it has left, remove it from HOLDFAST_VOLUMES"
+        )
     if answer.get("change"):
         console.print(
             f"{_STEPS.get(answer['change'], answer['change'])}{_format_rebalance_progress(answer.get('move'))}"
