@@ -108,17 +108,17 @@ def test_a_first_write_needs_a_majority_of_the_previous_set(failed: int) -> None
     run(scenario, codes=("2+2", "2+1"))
 
 
-@pytest.mark.parametrize("code", ["2+2", "4+4", "3+1"])
+@pytest.mark.parametrize("code", ["1+1", "2+2", "4+4", "3+1"])
 @pytest.mark.parametrize("delay_s", [0.05, 0.6])
 def test_a_slow_node_beside_an_offline_one_fails_no_request(code: str, delay_s: float) -> None:
     async def scenario(world: MixedPools) -> None:
         data = await begin_sealed_move(world)
         world.power_off(4)
         await world.detect_failures()
-        for disk in world.disks[world.names[2]]:
+        for disk in world.disks[world.names[1]]:
             disk.delay_s = delay_s
         for node in world.up():
-            node.engine.cluster.latencies.is_slow = lambda name: name == world.names[2]
+            node.engine.cluster.latencies.is_slow = lambda name: name == world.names[1]
         for at in (1, 2, 3):
             data[f"k{at}"] = b"new"
             await world.put(f"k{at}", b"new", at=at)
