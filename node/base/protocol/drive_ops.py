@@ -241,6 +241,7 @@ class Scan(msgspec.Struct, array_like=True, frozen=True, tag=10):
     proven: tuple[bytes, ...] = ()
     wants_writes: bool = False  # of a page with scattered tombstones, for `listing_row_digest`
     known_rows: RowDigest | None = None  # like `known`, and tried first; released drives ignore it
+    may_be_cut: bool = False  # by the sender, which then wants the writes even without tombstones
 
 
 class ListEntries(msgspec.Struct, array_like=True, frozen=True, tag=11):

@@ -350,8 +350,11 @@ class KeyLister:
             if scan.delimiter and len(views) > 1 and self._cluster.topology.has_layout:
                 await divide_proofs(fetchers, set().union(*(one.proven for one in listings)))
             else:
-                await asyncio.gather(*(each.fetch_page_from_one_drive() for each in fetchers))
-                if len(fetchers) > 1 and not scan.delimiter and not self._cluster.is_rebalancing:
+                cuts = len(fetchers) > 1 and not scan.delimiter and not self._cluster.is_rebalancing
+                await asyncio.gather(
+                    *(each.fetch_page_from_one_drive(may_be_cut=cuts) for each in fetchers)
+                )
+                if cuts:
                     drop_surplus(fetchers, scan.limit, _list_wanted_kinds(scan))
         fetched = await asyncio.gather(*(each.fetch_until_quorum() for each in fetchers))
         disputed = {}

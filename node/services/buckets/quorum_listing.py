@@ -134,7 +134,7 @@ class QuorumPageFetcher:
         proven = tuple(prefixes[start : start + self._scan.limit])
         self._scan = msgspec.structs.replace(self._scan, proven=proven)
 
-    async def fetch_page_from_one_drive(self) -> None:
+    async def fetch_page_from_one_drive(self, *, may_be_cut: bool = False) -> None:
         """Fetches the reference page from a nearby drive. If it is slow, the others send full pages."""
         if not self._queue:
             return
@@ -143,7 +143,9 @@ class QuorumPageFetcher:
         if not slots:
             return
         one: FanOut[str, Response] = FanOut()
-        scan = msgspec.structs.replace(self._scan, wants_writes=self._view.read_quorum > 1)
+        scan = msgspec.structs.replace(
+            self._scan, wants_writes=self._view.read_quorum > 1, may_be_cut=may_be_cut
+        )
         one.add(member.node, self._sender.send(member, [self._view.slot_ids[slots[0]]], scan))
         timeout_s = self._hedge_timeout_s((member.node,))
         await one.wait_until(lambda: False, min(timeout_s, self._seconds_to_deadline()))

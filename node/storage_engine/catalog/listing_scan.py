@@ -6,7 +6,8 @@ with `max_skipped` limits all three, and its page then reports how far the scan 
 stepped over only once (node.storage_engine.catalog.deleted_runs).
 
 Scattered tombstones, such as those of moved keys, are judged by one drive only. The others compare a digest of all
-rows: an epoch identifies one write of one key, so a drive with the same epochs has the same page.
+rows: an epoch identifies one write of one key, so a drive with the same epochs has the same page. That
+digest also serves for a page that the coordinator cuts to its set's share.
 """
 
 from __future__ import annotations
@@ -75,9 +76,8 @@ class ListingScan:
 
     def _add_writes(self, page: drive_ops.ListingPage) -> drive_ops.ListingPage:
         """Leaves out pages with long runs of tombstones, which every drive should remember and seek past."""
-        listed = len(page.entries)
-        is_scattered = MIN_RUN_ROWS <= self._skipped < MIN_RUN_ROWS * listed
-        if not is_scattered or page.end or self._op.delimiter:
+        listed, least = len(page.entries), 0 if self._op.may_be_cut else MIN_RUN_ROWS
+        if not least <= self._skipped < MIN_RUN_ROWS * listed or page.end or self._op.delimiter:
             return page
         most = 2 * (listed + self._skipped)  # the scan has not counted the rows of known runs
         writes = self._writes or self._read_writes(page.entries[-1].key if page.more else b"", most)

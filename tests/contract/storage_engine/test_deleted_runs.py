@@ -143,11 +143,12 @@ def test_a_row_digest_matches_until_a_covered_key_changes(
         assert run(scan(known_rows=digest))[0] == run(scan())[0]
 
 
-def test_a_shortened_page_has_the_row_digest_of_a_shorter_scan(bucket: Bucket) -> None:
+@pytest.mark.parametrize("deleted", [[], [20], [number for number in range(200) if number % 5]])
+def test_a_shortened_page_has_the_row_digest_of_a_shorter_scan(bucket: Bucket, deleted) -> None:
     for number in range(200):
-        bucket.write(b"%03d" % number, is_live=number % 5 == 0)
+        bucket.write(b"%03d" % number, is_live=number not in deleted)
     run = ScanOps(bucket.drive.catalog).list_objects
-    scan = partial(drive_ops.Scan, "b", hide_below=HORIZON, wants_writes=True)
+    scan = partial(drive_ops.Scan, "b", hide_below=HORIZON, wants_writes=True, may_be_cut=True)
     whole, _ = run(scan())
     for size in range(10, 40):
         digest = listing_row_digest(replace(whole, entries=whole.entries[:size], more=True))
