@@ -21,7 +21,8 @@ from node.base.protocol.drive_ops import DriveFault, DriveHealthReport
 from node.storage_engine import layout
 from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog import row_format
-from node.storage_engine.catalog.batched_ops import OpResult, run_batched_ops
+from node.storage_engine.catalog.batched_ops import OpResult, run_batch_as_page
+from node.storage_engine.catalog.commit_pages import accept_plain_commits
 from node.storage_engine.catalog.handlers import build_catalog_handlers
 from node.storage_engine.catalog.placement_gate import PlacementGate
 from node.storage_engine.catalog.reclaimer import CatalogReclaimer
@@ -178,7 +179,7 @@ class DriveStore:
     def run_catalog_op(self, op: drive_ops.DriveOp) -> tuple[drive_ops.Reply, bool] | None:
         """Runs a catalog operation and returns (reply, wait for flush), or None for a file operation."""
         if type(op) is drive_ops.Batch:
-            return run_batched_ops(self.run_catalog_op, op)
+            return run_batch_as_page(self.run_catalog_op, self._accept_plain_commits, op)
         function = self._handlers.get(type(op))
         if not self._accepts_all_ops and not isinstance(op, _ALLOWED_BEFORE_ROLLBACK_CHECK):
             if not self.serves_keys and not isinstance(op, _ALLOWED_WITHOUT_SET):
@@ -189,6 +190,12 @@ class DriveStore:
         if self.catalog.placement:
             self._gate.check(op)
         return None if function is None else function(op)
+
+    def _accept_plain_commits(self, commits: Sequence[drive_ops.Commit]) -> dict[bytes, bytes]:
+        if not self._accepts_all_ops:
+            return {}
+        self._gate.check(commits[0])
+        return accept_plain_commits(self.catalog, self._space, commits)
 
     def set_serving(self, serves_keys: bool) -> None:
         """The top store stays open when it is in no erasure set."""

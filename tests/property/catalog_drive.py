@@ -56,8 +56,8 @@ class Drive:
     def open(self) -> None:
         self.engine = RocksDatabase(str(self.path / "catalog"))
         self.catalog = Catalog(self.engine, DRIVE, lambda: 1000.0, SegmentDirectory(str(self.path)))
-        space = FreeSpace(str(self.path), NO_RESERVE)
-        self.handlers = build_catalog_handlers(self.catalog, space, time.monotonic)
+        self.space = FreeSpace(str(self.path), NO_RESERVE)
+        self.handlers = build_catalog_handlers(self.catalog, self.space, time.monotonic)
         self.purge = self.handlers[drive_ops.Commit].__self__.purge_tombstones
         self.synced = self.log_sizes()
 

@@ -12,7 +12,7 @@ threads).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping
 from operator import attrgetter
 
 from node.base.protocol import drive_ops
@@ -33,7 +33,7 @@ from node.storage_engine.catalog.usage_counters import UsageCounters
 from node.storage_engine.errors import DriveError, UnsupportedCatalogError
 from node.storage_engine.segment_files import SegmentDirectory
 
-DRIVE_REGISTERS_KEPT = 1024  # decoded registers cached for the next operation
+DRIVE_REGISTERS_KEPT = 2048  # decoded registers cached for the next operation
 DRIVE_FENCES_KEPT = 4096  # buckets whose fence, or lack of one, is cached
 
 # Reference changes of shard files: (data id, new row, whether a staged file is consumed).
@@ -286,6 +286,23 @@ class Catalog:
         self._rows[row] = row_format.encode_timestamp(row, since_s)
         self.in_doubt.setdefault(key, {})[epoch] = since_s
 
+    def store_in_doubt_writes(self, registers: Mapping[bytes, row_format.RegisterRow]) -> None:
+        """Like `store_in_doubt_write`, for keys that had no write in doubt and are not in the bucket index.
+
+        Rows of one kind are added together, because RocksDB inserts neighbors faster.
+        """
+        rows, since_s = [row_format.REGISTER + key for key in registers], self.wall()
+        self._rows.update(zip(rows, map(row_format.encode, rows, registers.values()), strict=True))
+        self.mark_unsynced(rows[0])
+        self._unsynced.update(dict.fromkeys(rows, self.marked))
+        for key, register in registers.items():
+            self.cached_registers.pop(key, None)
+            if self.deleted_runs.runs:
+                self.deleted_runs.exclude(row_format.REGISTER + key)
+            row = row_format.make_in_doubt_row_key(key, register.highest)
+            self._rows[row] = row_format.encode_timestamp(row, since_s)
+            self.in_doubt[key] = {register.highest: since_s}
+
     def cache_key_state(self, key: bytes, register: KeyRegister) -> None:
         """Caches a register until the key changes, to save the next operation a read."""
         if len(self.cached_registers) >= DRIVE_REGISTERS_KEPT:
@@ -395,6 +412,13 @@ class Catalog:
         if not known:
             self.backlog.record_tombstone_change(row, 1)
         self.put(row, row_format.encode_timestamp(row, self.read_tombstone_clock()))
+
+    def index_new_tombstones(self, keys: Collection[bytes]) -> None:
+        since_s = self.read_tombstone_clock()
+        for key in keys:
+            row = row_format.TOMBSTONE + key
+            self.backlog.record_tombstone_change(row, 1)
+            self._rows[row] = row_format.encode_timestamp(row, since_s)
 
     def ensure_tombstone_indexed(self, key: bytes) -> None:
         """Restores a tombstone's row if it is missing. The scrub calls this."""

@@ -33,7 +33,7 @@ OpResult = tuple[drive_ops.Reply, bool]
 _TOMBSTONE = int(rec.RecordKind.TOMBSTONE)  # enum lookups are slow
 _ADDED = drive_ops.RepairDone(reg.RepairOutcome.ADDED)
 _get_inline_shard_field = attrgetter("payload.shard")
-_ROW_BYTES = 1088  # approximate size of an inline record's rows, excluding the shard
+ROW_BYTES = 1088  # approximate size of an inline record's rows, excluding the shard
 
 _NONCURRENT_PREFIX = rec.catalog_key(
     rec.SYSTEM_BUCKET, rec.VERSION_PREFIX
@@ -207,11 +207,11 @@ class KeyOps:
             # records without data; otherwise users could not free space on a full drive.
             if catalog.is_move or not key.startswith(_NONCURRENT_PREFIX):
                 try:
-                    self._space.reserve_space(len(shard) + _ROW_BYTES, catalog.is_move)
+                    self._space.reserve_space(len(shard) + ROW_BYTES, catalog.is_move)
                 except DriveError:
                     if catalog.is_move or not _may_use_reserve(key, record.mtime_ns, register):
                         raise
-                    self._space.use_reserve(len(shard) + _ROW_BYTES)
+                    self._space.use_reserve(len(shard) + ROW_BYTES)
         elif isinstance(record, rec.Record):
             plan = catalog.compute_refcount_changes(record, ())
             if plan and catalog.backlog.repairs:
@@ -268,7 +268,7 @@ class KeyOps:
             )
             return drive_ops.RepairDone(verdict), waits
         if op.shard:  # a record without data may use the reserve
-            self._space.reserve_space(len(op.shard) + _ROW_BYTES, catalog.is_move)
+            self._space.reserve_space(len(op.shard) + ROW_BYTES, catalog.is_move)
         if known is not None:  # its references are recounted with the new record's
             dropped_entries = (*dropped_entries, known)
         plan = catalog.compute_refcount_changes(record, dropped_entries, bare=op.bare)
@@ -302,7 +302,7 @@ class KeyOps:
         )
         if is_refused or key in catalog.in_doubt or catalog.get(row) is not None:
             return False
-        self._space.reserve_space(len(op.shard) + _ROW_BYTES, catalog.is_move)
+        self._space.reserve_space(len(op.shard) + ROW_BYTES, catalog.is_move)
         field = row_format.encode_inline_shard_field(op.shard)
         if field == row_format.SHARD_APART:
             field = catalog.store_inline_shard(key, epoch, op.shard)
@@ -363,6 +363,11 @@ class KeyOps:
             catalog.clear_in_doubt_marker(key, epoch)
             return
         register = catalog.cached_registers.get(key) or catalog.load_key_state(key)
+        entries = register.entries
+        is_successor = len(entries) == 2 and entries[0].decided and entries[1].epoch == epoch
+        if is_successor and row_format.is_embedded(entries[0].payload.shard):
+            self._drop_small_object(key, register)
+            return
         after, dropped_entries = reg.mark_committed(register, epoch)
         has_no_files = all(map(_get_inline_shard_field, dropped_entries))
         plan = [] if has_no_files else catalog.compute_refcount_changes(None, dropped_entries)
@@ -373,6 +378,15 @@ class KeyOps:
             catalog.store_key_state(key, after)
         if plan:
             catalog.apply_refcount_changes(plan)
+
+    def _drop_small_object(self, key: bytes, register: KeyRegister) -> None:
+        """Commits the second of two entries. The first has nothing outside the row, as for most deletes of a move."""
+        catalog, (old, new), usage = self._catalog, register.entries, rec.decode_usage_contribution
+        catalog.usage.record_change(key, usage(old.payload.record), usage(new.payload.record))
+        catalog.clear_in_doubt_marker(key, new.epoch)
+        catalog.garbage.record_dropped_entries(key, (old,))
+        catalog.store_key_state(key, KeyRegister(register.highest, (new,)))
+        self._superseded.add(old.epoch)
 
     def discard_aborted_write(self, op: drive_ops.Discard) -> OpResult:
         catalog, key = self._catalog, _validate_key(op.key)

@@ -701,3 +701,15 @@ def test_a_placement_and_a_seal_are_durable_before_any_reply(served: ServerThrea
         assert is_refused(scan) and is_refused(placed(1, 0, scan))
         assert is_refused(read) == is_refused(placed(1, 0, commit(KEY, 1))) == bool(sealed)
         assert not is_refused(placed(2, 0, scan))
+
+
+def test_a_page_of_commits_obeys_the_seal_and_waits_for_the_flush(served: ServerThread) -> None:
+    page = drive_ops.Batch(tuple(drive_ops.encode(commit(key, 1)) for key in (KEY, OTHER)))
+    read = drive_ops.Placed(2, 2, drive_ops.encode(drive_ops.Read(KEY)))
+    served.ask(read)
+    for old in (page, drive_ops.Placed(1, 0, drive_ops.encode(page))):
+        assert drive_ops.is_placement_refusal(served.ask(old))
+    assert not served.ask(read).entries
+    served.broken = DriveError(DriveFault.IO, "planted", condemns=True)
+    reply = served.ask(drive_ops.Placed(2, 2, drive_ops.encode(page)))
+    assert isinstance(reply, drive_ops.Failed) and "planted" in reply.detail
