@@ -46,6 +46,7 @@ RULES = {
     "see_floor": "a read of the former home before home counts only if the top at home is not above the beginning",
     "seal_before_guess": "a write leaves out the former home only once that is sealed",
     "guess_above": "a guessed base is at least the beginning of this placement",
+    "seal_before_read": "a page reads the former home without a fence only once that is sealed",
     "copy_on_beginning": "a copy without a fence at home has the beginning as its base, not the top",
 }
 
@@ -361,6 +362,11 @@ class Model:
                     yield f"put{index} guesses", self._with(state, index, ready)
         elif op.step == 0:
             yield from self._mover(state, index, op)
+            if former.value > 0 and (
+                state.sealed == op.revision or not self.on("seal_before_read")
+            ):
+                read = replace(op, step=1, seen=(former.value, max(former.top, self._horizon)))
+                yield f"mover{index} reads the former home", self._with(state, index, read)
         elif not self._is_written(state.home):
             base = max(self._beginning, 0 if self.on("copy_on_beginning") else state.home.top)
             ready = replace(usual, step=2, seen=(*op.seen, base))
@@ -525,6 +531,7 @@ SEALED_RUNS: dict[str, tuple[tuple[Op, ...], int]] = {
 }
 
 SHOWN_BY = {
+    "seal_before_read": "shortcuts: put, list, page",
     "see_floor": "shortcuts: delete, get, mover, sweep",
     "seal_before_guess": "shortcuts: put, get",
     "guess_above": "shortcuts: put, delete, get",

@@ -166,7 +166,7 @@ class KeyMover:
     # ---- copying ----
     async def _move_keys(self, request: MoveRequest) -> MoveResult:
         async with self._job.step():
-            entries, rest_after = await self._list_newest_entries(request)
+            entries, final_epochs, rest_after = await self._list_newest_entries(request)
         # An in-doubt tombstone counts as misplaced until it is resolved.
         entries_left = [e for e in entries if not (e.kind == RecordKind.TOMBSTONE and e.decided)]
         parts = records.catalog_key(SYSTEM_BUCKET, PART_PREFIX)
@@ -200,7 +200,7 @@ class KeyMover:
         async def move_page(page: dict[bytes, Name]) -> None:
             if must_stop():
                 return
-            copied = await self._pages.copy_page(*self._get_sets(request, page), page)
+            copied = await self._pages.copy_page(*self._get_sets(request, page), page, final_epochs)
             result.moved += map(todo.pop, copied)
             result.moved_bytes += sum(copied.values())
 
@@ -250,11 +250,13 @@ class KeyMover:
                 target = self._cluster.set_for_key(*one.placed_by)
                 by_target.setdefault(target.index, []).append((one.key, one.placed_by))
         size = BUSY_PAGE_KEYS if self._job.are_clients_busy else PAGE_KEYS
-        return [
-            dict(some[at : at + size])
-            for some in by_target.values()
-            for at in range(0, len(some), size)
-        ]
+        pages = []
+        for some in by_target.values():
+            # A remainder of a few keys would take as many messages as a page.
+            count = max(round(len(some) / size), 1)
+            even = math.ceil(len(some) / count)
+            pages += [dict(some[at : at + even]) for at in range(0, len(some), even)]
+        return pages
 
     def _get_sets(
         self, request: MoveRequest | DeleteRequest, page: dict[bytes, Name]
@@ -290,11 +292,11 @@ class KeyMover:
 
     async def _list_newest_entries(
         self, request: MoveRequest
-    ) -> tuple[list[drive_ops.CatalogEntry], bytes | None]:
-        """Returns one page of the range in key order, and the cursor after it if the range continues."""
+    ) -> tuple[list[drive_ops.CatalogEntry], dict[bytes, bytes], bytes | None]:
+        """Returns one page of the range in key order, its final epochs (see PageMover), and the cursor of the rest."""
         view, op = self._get_view(request), drive_ops.ListEntries(request.after, request.limit)
-        may_be_proof = bool(request.sealed) or not self._cluster.topology.has_layout
-        pages = await self._fetch_pages(view, op, view.n if may_be_proof else view.read_quorum)
+        asks_all = view.carries_seal or not self._cluster.topology.has_layout  # as any proof does
+        pages = await self._fetch_pages(view, op, view.n if asks_all else view.read_quorum)
         if len(pages) < view.read_quorum:
             raise QuorumLost("too few drives respond to rebalance their erasure set")
         horizon = min((p.entries[-1].key for p in pages if p.more and p.entries), default=None)
@@ -308,7 +310,8 @@ class KeyMover:
                     known = newest.get(entry.key, entry)
                     if (entry.newest, entry.decided) >= (known.newest, known.decided):
                         newest[entry.key] = entry
-        return [newest[key] for key in sorted(newest)], horizon
+        final = _find_common_epochs(pages) if view.carries_seal and len(pages) == view.n else {}
+        return [newest[key] for key in sorted(newest)], final, horizon
 
     async def _fetch_pages(
         self, view: SetView, op: drive_ops.ListEntries, wanted: int
@@ -401,6 +404,11 @@ class KeyMover:
             skip_absent=True,
             deadline=self._new_deadline(),
         )
+
+
+def _find_common_epochs(pages: Sequence[drive_ops.CatalogPage]) -> dict[bytes, bytes]:
+    versions = [{(e.key, e.newest) for e in page.entries} for page in pages if not page.same]
+    return dict(set.intersection(*versions))
 
 
 def _find_placing_name(name: Name, uploads: dict[str, Name]) -> Name | None:

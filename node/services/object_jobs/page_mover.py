@@ -2,9 +2,12 @@
 
 The steps are those of node.services.repair.relocate (decision 0013), and use the same drive operations:
 
-    copy      fence the source on a majority, which returns small shards; read the others; lock; check the target on
+    copy      fence the source on a majority, unless the version is final; read k shards; lock; check the target on
               a read quorum; commit
     delete    verify all n new shards; commit tombstones in the source
+
+A version is final if all n drives have reported it as their newest after storing the seal. A majority is not enough,
+because a reader may still complete a write that one of the others holds.
 
 A key stays in the page only while every drive that responds holds the same committed version of it, or none, so no
 read rule is needed here. All other keys are left to the caller, which moves them singly.
@@ -14,8 +17,9 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from itertools import compress
 
 import msgspec
 
@@ -99,16 +103,55 @@ class PageMover:
                 agreed[op.key] = one
         return agreed
 
+    async def _read_pages(
+        self, view: SetView, slots: Sequence[int], keys: list[bytes]
+    ) -> AsyncIterator[dict[bytes, _AgreedKey]]:
+        """Yields the versions without shard files that all `slots` have committed. `keys` must be sorted."""
+        while keys and slots:
+            read = drive_ops.ReadRepairPage(keys=tuple(keys), limit=len(keys), shards=True)
+            ops = dict.fromkeys(slots, (read,))
+            ops[slots[0]] = (msgspec.structs.replace(read, records=True),)
+            responses = await run_ops_awaiting_slow_drives(
+                self._cluster, view, ops, deadline=self._new_deadline()
+            )
+            replies = (reply for slot in slots for reply in responses.get(slot, ()))
+            pages = [reply for reply in replies if isinstance(reply, drive_ops.RepairPage)]
+            if len(pages) < len(slots):
+                return
+            yield dict(_select_agreed_versions(view, slots, pages))
+            end = min((page.keys[-1] for page in pages if page.more), default=keys[-1])
+            keys = [key for key in keys if key > end]
+
     # ---- copying ----
     async def copy_page(
-        self, source: SetView, target: SetView, placed_by: Mapping[bytes, Name]
+        self,
+        source: SetView,
+        target: SetView,
+        placed_by: Mapping[bytes, Name],
+        final_epochs: Mapping[bytes, bytes],
     ) -> dict[bytes, int]:
         """Returns the bytes copied for each catalog key that `target` now has a record of."""
+        k, majority = source.geometry.k, source.n // 2 + 1
+        slots = self._choose_slots(source, max(majority, k))
+        copied: dict[bytes, int] = {}
+        final = sorted(placed_by.keys() & final_epochs)
+        async for page in self._read_pages(source, slots[:k], final):
+            frozen = {key: one for key, one in page.items() if one.highest == final_epochs[key]}
+            copied |= await self._copy_frozen(source, target, frozen, placed_by)
         horizon = ep.first_epoch_of_revision(source.revision)
-        fences = [drive_ops.Fence(key, horizon, embedded=True) for key in placed_by]
-        majority = source.n // 2 + 1
-        slots = self._choose_slots(source, max(majority, source.geometry.k))
-        frozen = await self._find_agreed(source, slots, fences, majority)
+        if rest := [key for key in placed_by if key not in copied]:
+            fences = [drive_ops.Fence(key, horizon, embedded=True) for key in rest]
+            frozen = await self._find_agreed(source, slots, fences, majority)
+            copied |= await self._copy_frozen(source, target, frozen, placed_by)
+        return copied
+
+    async def _copy_frozen(
+        self,
+        source: SetView,
+        target: SetView,
+        frozen: Mapping[bytes, _AgreedKey],
+        placed_by: Mapping[bytes, Name],
+    ) -> dict[bytes, int]:
         small = {key: r for key, one in frozen.items() if (r := one.record) and _is_small(r)}
         copied: dict[bytes, int] = {}
         for batch in _split_by_size(small, _BATCH_BYTES * target.geometry.k // target.n):
@@ -210,7 +253,7 @@ class PageMover:
     ) -> set[bytes]:
         """Deletes from `source` the versions that are intact on every drive of `target`. Returns their keys."""
         complete = await self._find_complete_copies(target, sorted(keys))
-        # One drive suffices: a version that both sets have was copied after the fence, so it is the source's last.
+        # One drive suffices: a version that both sets have was copied once it was frozen, so it is the source's last.
         reads = [drive_ops.Read(key) for key in complete]
         previous = await self._find_agreed(source, self._choose_slots(source, 1), reads, 1)
         make = tombstone_factory(int(self._clock.now() * 1e9), MOVED_GENERATION)
@@ -228,22 +271,13 @@ class PageMover:
 
     async def _find_complete_copies(self, view: SetView, keys: list[bytes]) -> dict[bytes, Record]:
         """Returns the versions without shard files that every drive has committed, with an intact shard."""
-        complete: dict[bytes, Record] = {}
-        while keys:
-            read = drive_ops.ReadRepairPage(keys=tuple(keys), limit=len(keys), shards=True)
-            ops = dict.fromkeys(range(view.n), (read,))
-            ops[0] = (msgspec.structs.replace(read, records=True),)
-            responses = await run_ops_awaiting_slow_drives(
-                self._cluster, view, ops, deadline=self._new_deadline()
-            )
-            replies = (responses[slot][0] for slot in sorted(responses))
-            pages = [reply for reply in replies if isinstance(reply, drive_ops.RepairPage)]
-            if len(pages) < view.n:
-                break
-            complete.update(_select_intact_versions(view, pages))
-            end = min((page.keys[-1] for page in pages if page.more), default=keys[-1])
-            keys = [key for key in keys if key > end]
-        return complete
+        return {
+            key: one.record
+            async for page in self._read_pages(view, range(view.n), keys)
+            for key, one in page.items()
+            if is_object_or_delete_marker(one.record)
+            and _has_all_shards(view, one.record, one.shards)
+        }
 
 
 def _find_agreement(states: Mapping[int, drive_ops.KeyState]) -> _AgreedKey | None:
@@ -264,26 +298,29 @@ def _find_agreement(states: Mapping[int, drive_ops.KeyState]) -> _AgreedKey | No
     return _AgreedKey(record, highest, shards) if is_decided else None
 
 
-def _select_intact_versions(
-    view: SetView, pages: Sequence[drive_ops.RepairPage]
-) -> Iterator[tuple[bytes, Record]]:
-    """`pages` has the page of each slot, in order. The first one has the records."""
+def _select_agreed_versions(
+    view: SetView, slots: Sequence[int], pages: Sequence[drive_ops.RepairPage]
+) -> Iterator[tuple[bytes, _AgreedKey]]:
+    """`pages` has the page of each of `slots`. The first one has the records."""
     agreed = find_agreed_keys(pages)
-    shards = [dict(zip(page.keys, page.shards, strict=True)) for page in pages]
-    for key, encoded in zip(pages[0].keys, pages[0].records, strict=True):
+    # The drives list keys in the same order.
+    columns = [compress(page.shards, map(agreed.__contains__, page.keys)) for page in pages]
+    listed = [e for e in zip(pages[0].keys, pages[0].records, strict=True) if e[0] in agreed]
+    for (key, encoded), *shards in zip(listed, *columns, strict=True):
         try:
             record = records.decode(encoded)
         except records.RecordError:  # or withheld, as is every object that is not inline
             continue
-        if key not in agreed or record.epoch >= view.horizon:
-            continue
-        if record.size and record.parts:
-            numbers = view.shards[record.rotation % view.n]
-            frames = {number: each[key] for number, each in zip(numbers, shards, strict=True)}
-            if len(verify_frames(frames, data_id=record.parts[0].data_id, block=0)) < view.n:
-                continue
-        if is_object_or_delete_marker(record):
-            yield key, record
+        if record.epoch < view.horizon:
+            yield key, _AgreedKey(record, record.epoch, dict(zip(slots, shards, strict=True)))
+
+
+def _has_all_shards(view: SetView, record: Record, shards: Mapping[int, drive_ops.Shard]) -> bool:
+    if not record.size or not record.parts:
+        return True
+    shard_at = view.shards[record.rotation % view.n]
+    frames = {shard_at[slot]: shard for slot, shard in shards.items()}
+    return len(verify_frames(frames, data_id=record.parts[0].data_id, block=0)) == view.n
 
 
 def _is_small(record: Record) -> bool:

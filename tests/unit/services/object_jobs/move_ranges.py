@@ -22,6 +22,13 @@ async def put_small_keys(world: InProcessCluster, count: int) -> dict[str, bytes
     return data
 
 
+def seal_move(world: MixedPools) -> None:
+    """Starts a move to the second set, and seals the earlier placements."""
+    world.set_weights(0, 1)
+    world.sealed = world.revision
+    world.publish_topology()
+
+
 async def move_range(world: InProcessCluster, deleter: int = 1) -> None:
     """Copies the bucket's keys out of the first set and deletes them there. It must run in node 1."""
     copy, delete = (

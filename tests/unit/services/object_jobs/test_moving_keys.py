@@ -11,14 +11,18 @@ import pytest
 
 from node.base.errors import NoSuchKey, Unavailable
 from node.base.protocol import drive_ops
+from node.base.protocol import epoch as ep
+from node.base.protocol import record as records
 from node.base.protocol.record import SYSTEM_BUCKET, catalog_key
 from node.cluster.quorum import move_hints
+from node.services.object_jobs import key_mover
 from node.storage_engine.errors import DriveError
 from tests.fakes.catalog_rows import count_work
-from tests.fakes.in_process_cluster import simulate_with
+from tests.fakes.in_process_cluster import make_data, simulate_with
 from tests.fakes.mixed_pools import MixedPools
 from tests.unit.services.object_jobs.move_events import finish_move
-from tests.unit.services.object_jobs.move_ranges import move_range, put_small_keys
+from tests.unit.services.object_jobs.move_ranges import move_range, put_small_keys, seal_move
+from tests.unit.services.object_jobs.rebalancing import live_keys
 
 run = partial(simulate_with, MixedPools, codes=("2+1", "2+2"))
 
@@ -26,9 +30,7 @@ run = partial(simulate_with, MixedPools, codes=("2+1", "2+2"))
 async def begin_sealed_move(world: MixedPools) -> dict[str, bytes]:
     await world.bucket()
     data = await put_small_keys(world, 6)
-    world.set_weights(0, 1)
-    world.sealed = world.revision
-    world.publish_topology()
+    seal_move(world)
     return data
 
 
@@ -74,6 +76,53 @@ def test_a_write_only_commits_once_the_seal_is_stored() -> None:
         with count_work(world) as work:
             await world.put("k1", b"new")
         assert [work.ops[name] for name in ("Read", "Fence", "Commit")] == [0, 0, 4]
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("code", ["1+0", "1+1", "2+1", "4+4"])
+def test_a_sealed_source_whose_drives_agree_needs_no_fence(code: str) -> None:
+    async def scenario(world: MixedPools) -> None:
+        await world.bucket()
+        # Their shards take several pages of a drive.
+        data = {f"k{n}": make_data(n * 1500, n) for n in range(40)}
+        for key, value in data.items():
+            await world.put(key, value)
+        await asyncio.sleep(2)
+        seal_move(world)
+        with count_work(world) as work:
+            await world.spawn(world.node(1).process, move_range(world))
+        assert not work.ops["Fence"] and not live_keys(world, 0)
+        assert {key: await world.get(key) for key in await world.keys()} == data
+
+    run(scenario, codes=(code, "2+2"))
+
+
+@pytest.mark.parametrize("answers_scan", [True, False])
+def test_a_copy_rules_out_an_interrupted_write_on_one_drive(answers_scan: bool) -> None:
+    """Otherwise a reader could complete the delete, and the copy would bring the object back."""
+
+    async def scenario(world: MixedPools) -> None:
+        await begin_sealed_move(world)
+        key, disks = catalog_key("bucket", "k0"), world.list_disks(0)
+        *others, holder = (disk.siblings[disk.drive_id] for disk in disks)
+        base = holder.catalog.load_key_state(key).highest
+        epoch = ep.make_epoch(ep.epoch_number(base) + 1, bytes(ep.ATTEMPT_BYTES))
+        old = records.decode(holder.catalog.load_key_state(key).entries[0].payload.record)
+        marker = records.replace(old, epoch=epoch, base=base, kind=records.RecordKind.MARKER)
+        commit = drive_ops.Commit(key, records.encode(marker))
+        assert holder.answer(holder.disk.drive_id + drive_ops.encode(commit))[0].accepted
+        if not answers_scan:
+            holder.disk.refuse = lambda op: (
+                drive_ops.DriveFault.IO if type(op) is drive_ops.ListEntries else None
+            )
+        request = key_mover.encode(
+            key_mover.MoveRequest(world.revision, 0, 0.0, b"bucket", None, 9)
+        )
+        copy = world.node(1).engine.scheduler.executor.handlers["rebalance"]
+        result = await world.spawn(world.node(1).process, copy(request))
+        assert len(key_mover.decode_move_result(result).moved) == 6
+        assert all(each.catalog.load_key_state(key).highest > base for each in others)
 
     run(scenario)
 

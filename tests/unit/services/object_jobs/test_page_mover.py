@@ -8,7 +8,7 @@ from contextlib import suppress
 
 import pytest
 
-from node.base.errors import PlacementChanged, QuorumLost
+from node.base.errors import DeadlineExceeded, PlacementChanged, QuorumLost
 from node.services.object_jobs import key_mover, page_mover
 from tests.fakes.catalog_rows import count_work
 from tests.fakes.in_process_cluster import make_data, simulate_with
@@ -71,7 +71,10 @@ def test_a_page_is_deleted_through_a_drive_that_missed_a_write(missed: str) -> N
     simulate_with(MixedPools, scenario, codes=CODES)
 
 
-def test_client_wins_before_each_round_of_a_page(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("is_sealed", [False, True])
+def test_client_wins_before_each_round_of_a_page(
+    monkeypatch: pytest.MonkeyPatch, is_sealed: bool
+) -> None:
     """The page's locks have expired, and node 4 still has the old placement."""
     run_ops, commit = page_mover.run_ops_on_slots, page_mover.GroupCommitter.commit
     interrupted: list[int] = []
@@ -81,6 +84,9 @@ def test_client_wins_before_each_round_of_a_page(monkeypatch: pytest.MonkeyPatch
         data = await put_small_keys(world, 4)
         world.uninformed = {world.names[3]}
         world.set_weights(0, 1, only=(1, 2, 3))
+        if is_sealed:
+            world.sealed = world.revision
+            world.publish_topology(only=(1, 2, 3))
         rounds = itertools.count()
 
         async def interrupt() -> None:
@@ -91,7 +97,7 @@ def test_client_wins_before_each_round_of_a_page(monkeypatch: pytest.MonkeyPatch
             await world.delete("k1", at=3)
             data["k0"] = b"new"
             del data["k1"]
-            with suppress(PlacementChanged):
+            with suppress(PlacementChanged, *([DeadlineExceeded] if is_sealed else [])):
                 await world.put("k2", b"stale", at=4)
                 data["k2"] = b"stale"
             await asyncio.sleep(1)
@@ -112,7 +118,7 @@ def test_client_wins_before_each_round_of_a_page(monkeypatch: pytest.MonkeyPatch
         await move(world)
         assert {key: await world.get(key) for key in await world.keys()} == data
 
-    for chosen in range(6):
+    for chosen in range(4 if is_sealed else 6):
         simulate_with(MixedPools, scenario, codes=CODES)
         assert interrupted[-1] == chosen
 
