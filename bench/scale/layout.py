@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import os
 import statistics
 import time
@@ -29,6 +30,7 @@ from node.cluster.drives.format_file import DriveFormat, decode_format
 TIMEOUT_S = 7200.0
 IDLE_WINDOWS, IDLE_WINDOW_S = 2, 2.0
 LATENCY_ROUNDS = 3
+MOVE_ROUNDS, MOVED_OBJECTS = 3, 24_000  # a move is repeated until it reaches either
 WINDOW_S = 4.0
 CONTROL_DELAY_S = 1.5  # until all nodes follow a pause or its end
 NEW_KEYS = 4000  # for one window of PUTs
@@ -150,32 +152,43 @@ def compare_listings(unchanged: ScaleCluster, grown: ScaleCluster) -> dict[str, 
     return {name: statistics.median(values) for name, values in samples.items()}
 
 
+def measure_move(cluster: ScaleCluster, objects: int) -> tuple[float, float, float]:
+    """Charges the moved keys for the whole change. Returns the figures of `measure_puts`, and keys per second."""
+    before = read_layout(cluster)
+    prepare_move(cluster)
+    with cluster.measure() as cost:
+        resume_move(cluster)
+        wait_until(lambda: not is_changing(cluster), TIMEOUT_S, "the move", 0.1)
+    # Otherwise the listings would meet fewer tombstones, and be charged for collecting them.
+    cluster.call_admin("POST", "/admin/v1/jobs/tombstones", {"paused": True})
+    moved = objects * measure_moves(before.ranges, read_layout(cluster).ranges).total() / POINTS
+    idle_s = measure_idle_cores(cluster) * cost.elapsed_s
+    return cost.cpu_s / moved, (cost.cpu_s - idle_s) / moved, moved / cost.elapsed_s
+
+
 def measure_growth(objects: int, sizes_tib: Sequence[int]) -> dict[str, float]:
-    """Charges the moved keys for the whole change. PUTs on one set are measured before and after it."""
-    with start_with_sizes(sizes_tib) as cluster:
-        first_puts, before = measure_puts(cluster, objects), read_layout(cluster)
-        prepare_move(cluster)
-        with cluster.measure() as cost:
-            resume_move(cluster)
-            wait_until(lambda: not is_changing(cluster), TIMEOUT_S, "the move", 0.1)
-        after = read_layout(cluster)
-        # Otherwise the listings would meet fewer tombstones, and be charged for collecting them.
-        cluster.call_admin("POST", "/admin/v1/jobs/tombstones", {"paused": True})
-        move_s = cost.cpu_s - measure_idle_cores(cluster) * cost.elapsed_s
+    """Alternates PUTs on one set with moves, and compares their means."""
+    puts, moves = [], []
+    with contextlib.ExitStack() as running:
+        for _ in range(min(MOVE_ROUNDS, math.ceil(MOVED_OBJECTS / objects))):
+            running.close()
+            cluster = running.enter_context(start_with_sizes(sizes_tib))
+            puts.append(measure_puts(cluster, objects))
+            moves.append(measure_move(cluster, objects))
         put_folders(cluster)
-        with start_cluster() as unchanged:
-            both = zip(first_puts, measure_puts(unchanged, objects), strict=True)
-            gross_put_s, put_s = map(statistics.mean, both)
-            put_folders(unchanged)
-            listings = compare_listings(unchanged, cluster)
-    moved = objects * measure_moves(before.ranges, after.ranges).total() / POINTS
+        unchanged = running.enter_context(start_cluster())
+        puts.append(measure_puts(unchanged, objects))
+        put_folders(unchanged)
+        listings, sets = compare_listings(unchanged, cluster), len(read_layout(cluster).shares)
+    gross_put_s, put_s = map(statistics.mean, zip(*puts, strict=True))
+    gross_move_s, move_s, rate = map(statistics.mean, zip(*moves, strict=True))
     return listings | {
-        "sets": len(after.shares),
+        "sets": sets,
         "PUT, CPU": 1000 * put_s,
-        "move, CPU": 1000 * move_s / moved,
-        "move / PUT": move_s / moved / put_s,
-        "move / PUT, with idle CPU": cost.cpu_s / moved / gross_put_s,
-        "rate": moved / cost.elapsed_s,
+        "move, CPU": 1000 * move_s,
+        "move / PUT": move_s / put_s,
+        "move / PUT, with idle CPU": gross_move_s / gross_put_s,
+        "rate": rate,
     }
 
 
