@@ -156,13 +156,14 @@ def measure_move(cluster: ScaleCluster, objects: int) -> tuple[float, float, flo
     """Charges the moved keys for the whole change. Returns the figures of `measure_puts`, and keys per second."""
     before = read_layout(cluster)
     prepare_move(cluster)
+    paused_cores = measure_idle_cores(cluster)  # afterwards, compactions can fill every window
     with cluster.measure() as cost:
         resume_move(cluster)
         wait_until(lambda: not is_changing(cluster), TIMEOUT_S, "the move", 0.1)
     # Otherwise the listings would meet fewer tombstones, and be charged for collecting them.
     cluster.call_admin("POST", "/admin/v1/jobs/tombstones", {"paused": True})
     moved = objects * measure_moves(before.ranges, read_layout(cluster).ranges).total() / POINTS
-    idle_s = measure_idle_cores(cluster) * cost.elapsed_s
+    idle_s = min(paused_cores, measure_idle_cores(cluster)) * cost.elapsed_s
     return cost.cpu_s / moved, (cost.cpu_s - idle_s) / moved, moved / cost.elapsed_s
 
 
