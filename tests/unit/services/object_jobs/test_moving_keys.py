@@ -98,6 +98,20 @@ def test_a_sealed_source_whose_drives_agree_needs_no_fence(code: str) -> None:
     run(scenario, codes=(code, "2+2"))
 
 
+@pytest.mark.parametrize("has_layout", [True, False])
+def test_a_source_without_the_seal_is_fenced(has_layout: bool) -> None:
+    async def scenario(world: MixedPools) -> None:
+        await world.bucket()
+        await put_small_keys(world, 1)
+        world.set_weights(0, 1)
+        ops = []
+        world.list_disks(0)[0].seen = ops.append
+        await world.spawn(world.node(1).process, move_range(world))
+        assert catalog_key("bucket", "k0") in {op.key for op in ops if type(op) is drive_ops.Fence}
+
+    run(scenario, codes=("1+0", "2+2"), has_layout=has_layout)
+
+
 @pytest.mark.parametrize("answers_scan", [True, False])
 def test_a_copy_rules_out_an_interrupted_write_on_one_drive(answers_scan: bool) -> None:
     """Otherwise a reader could complete the delete, and the copy would bring the object back."""
