@@ -35,6 +35,7 @@ from node.services.repair.tombstones import passes
 from node.services.repair.work_assignment import rendezvous_rank
 
 MOVE_RUN_S = 50.0
+BLOCKED_RUN_S = 5.0  # a problem, and its remedy, are shown until the next run ends
 RETRY_S = 3.0  # between runs while blocked; shorter problems are normal while a new layout spreads
 PLACEMENT = "placement"  # heartbeat field: the node's placement revision
 PLACING = "placing"  # heartbeat field: the oldest revision that its requests still use
@@ -109,7 +110,8 @@ class Rebalancer:
 
     async def _advance(self, own: list[SourceDrain]) -> str:
         """Returns what blocks the move. A blocked source does not hold up the others, which may free its space."""
-        turns = [partial(self._drain, each, MOVE_RUN_S / len(own)) for each in own]
+        run_s = MOVE_RUN_S if self._blocked_since is None else min(MOVE_RUN_S, BLOCKED_RUN_S)
+        turns = [partial(self._drain, each, run_s / len(own)) for each in own]
         parts: list[Callable[[], Awaitable[None]]] = [self._seal_if_due, *turns, self._end_if_due]
         problems = []
         for part in parts:

@@ -15,6 +15,7 @@ from node.base.protocol import drive_ops
 from node.base.protocol import record as records
 from node.cluster.shards.upload_bodies import BytesBody
 from node.services.object_jobs import source_drain
+from node.services.object_jobs.rebalance import Rebalancer
 from node.services.object_jobs.unreadable_moves import allow_moves_without_data
 from node.services.repair.relocate import KeyRelocator
 from tests.fakes.in_process_cluster import make_data, simulate_with
@@ -220,5 +221,30 @@ def test_a_locked_unreadable_version_moves_once_it_is_given_up(size: int) -> Non
         await versioning.hold(world, version, on=False)
         await versioning.delete(world, "k", version)
         assert await count_unreadable(world) == 0
+
+    run(scenario)
+
+
+def test_a_solved_problem_is_not_shown_for_a_whole_run(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its remedy may be to give up a node that has returned."""
+    errors = [Unavailable("a voter is offline")] * 2
+
+    async def seal(_self) -> None:
+        if errors:
+            raise errors.pop()
+
+    monkeypatch.setattr(Rebalancer, "_seal_if_due", seal)
+    monkeypatch.setattr(Rebalancer, "_is_coordinator", lambda *_: True)
+    monkeypatch.setattr(Rebalancer, "_drain", lambda _self, _drain, run_s: asyncio.sleep(run_s))
+
+    async def scenario(world: MixedPools) -> None:
+        world.set_weights(0, 1, 0)
+        await publish_drive_states(world)
+        process, rebalancer = world.node(1).process, world.node(1).maintenance.rebalancer
+        for _ in range(2):
+            await world.spawn(process, rebalancer.run_once())
+        assert rebalancer.status.problem == "a voter is offline"
+        await asyncio.wait([world.spawn(process, rebalancer.run_once())], timeout=10)
+        assert not rebalancer.status.problem
 
     run(scenario)
