@@ -76,7 +76,7 @@ def describe_added_drives(path: str) -> str:
         return ""
     return (
         f"{path} holds no drive, but its store has others: start the node with `holdfast serve "
-        f"{shlex.join(drives)}`, or delete {record} to create a new, empty store"
+        f"{shlex.join(drives)}`, or delete {record} to create a new, empty store or to join a cluster"
     )
 
 

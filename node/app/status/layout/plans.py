@@ -207,6 +207,8 @@ def _list_data_steps(before: DriveFormat, after: DriveFormat) -> Iterator[str]:
             if (old := before.drives_by_id.get(drive.id)) is None:
                 spares[f": {explain_spare(after, drive.node)}"].append(drive.id)
             elif drive.id in before.planned_drives or (old.is_new and not drive.is_new):
-                spares[""].append(drive.id)
+                spares[
+                    ", which later changes may use; `holdfast drive remove` prevents that"
+                ].append(drive.id)
     for reason, ids in spares.items():
         yield f"keep {name_drives(after, ids)} as {'spares' if ids[1:] else 'a spare'}{reason}"
