@@ -33,8 +33,9 @@ def stuck(monkeypatch):
             raise QuorumLost("stuck, for the test")
         return await original(self, name, *arguments, **options)
 
-    def copy_others(self, source, target, page):
-        return copy_page(self, source, target, {k: n for k, n in page.items() if not is_stuck(n)})
+    def copy_others(self, source, target, page, final_epochs):
+        others = {key: name for key, name in page.items() if not is_stuck(name)}
+        return copy_page(self, source, target, others, final_epochs)
 
     original = KeyRelocator.relocate
     monkeypatch.setattr(KeyRelocator, "relocate", relocate)

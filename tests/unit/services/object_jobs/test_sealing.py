@@ -430,7 +430,7 @@ def test_a_mover_that_resumes_after_the_move_restores_no_deleted_key(is_paged: b
         if is_paged:
             committer = GroupCommitter(path.cluster, path.lookup, path.writer)
             mover = PageMover(path.cluster, committer, path.writer.locks, path.buckets)
-            work = mover.copy_page(source, target, {key: name})
+            work = mover.copy_page(source, target, {key: name}, {})
         else:
             work = path.relocator.relocate(name, target, source, deadline=1e9)
         moving = world.spawn(world.node(1).process, work)
