@@ -59,7 +59,8 @@ run_tests() { # STAGE
         [[ $alone == [05] ]]
       ;;
     interop)
-      "${pytest[@]}" -m "$cases and exclusive" tests/interop # needs an idle disk
+      # These need an idle drive, and the simulation stage still uses the disk.
+      with_servers_in_memory "${pytest[@]}" -m "$cases and exclusive" tests/interop
       local exclusive=$?
       with_servers_in_memory "${pytest[@]}" -m "$cases and not exclusive" "${by_file[@]}" -o timeout=600 \
         tests/{compat,interop,browser,contract} &&
