@@ -45,12 +45,12 @@ def make_scratch_dir(*, on_disk: bool = False) -> Path:
     return Path(tempfile.mkdtemp(prefix="holdfast-bench-"))
 
 
-def list_drives(folder: Path, nodes: int = NODES) -> list[Path]:
+def list_drives(folder: Path, nodes: int = NODES, drives: int = DRIVES) -> list[Path]:
     """Returns the drive directories of a cluster in `folder`, node by node."""
     return [
         folder / "data" / f"node{node}" / f"disk{drive}"
         for node in range(1, nodes + 1)
-        for drive in range(1, DRIVES + 1)
+        for drive in range(1, drives + 1)
     ]
 
 
@@ -70,8 +70,11 @@ class ClusterFailed(LabError):
 class Cluster(abc.ABC):
     """The processes and files of any system. Nodes are numbered from 1. `with` runs it and then removes `folder`."""
 
-    def __init__(self, folder: Path, addresses: list[tuple[str, int]]) -> None:
+    def __init__(
+        self, folder: Path, addresses: list[tuple[str, int]], drives: int = DRIVES
+    ) -> None:
         self.folder, self.addresses, self.nodes = folder, addresses, len(addresses)
+        self.drives = drives  # per node
         self.endpoints = [f"http://{host}:{port}" for host, port in addresses]
         # Garage accepts only keys of this form.
         self.access_key, self.secret_key = f"GK{secrets.token_hex(12)}", secrets.token_hex(32)
@@ -120,10 +123,10 @@ class Cluster(abc.ABC):
 
     def create_drives(self) -> list[tuple[tuple[str, int], Path]]:
         """Creates any missing drive directories, and returns each with its node's S3 address."""
-        drives = list_drives(self.folder)
+        drives = list_drives(self.folder, self.nodes, self.drives)
         for drive in drives:
             drive.mkdir(parents=True, exist_ok=True)
-        return [(self.addresses[n // DRIVES], drive) for n, drive in enumerate(drives)]
+        return [(self.addresses[n // self.drives], drive) for n, drive in enumerate(drives)]
 
     def spawn(self, node: int, argv: Sequence[str], **env: str) -> None:
         self._spawn(argv, self.node_folder(node), self.node_folder(node) / "log", self.env | env)
@@ -232,8 +235,8 @@ class BenchCluster(Cluster):
         checkout: Path = ROOT,
         drives: int = DRIVES,
     ) -> None:
-        super().__init__(folder, find_free_addresses("127.0.0.1", nodes))
-        self.settings, self.checkout, self.drives = settings, checkout, drives
+        super().__init__(folder, find_free_addresses("127.0.0.1", nodes), drives)
+        self.settings, self.checkout = settings, checkout
         self.base_port = self.addresses[0][1]
         self.start_s = 0.0  # from the last start until the cluster accepted writes
 

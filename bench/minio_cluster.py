@@ -5,7 +5,7 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
-from bench.cluster import BUCKET, DRIVES, NODES, ROOT, Cluster, find_free_addresses, list_drives
+from bench.cluster import BUCKET, ROOT, Cluster, find_free_addresses, list_drives
 from chaos.lab.linux_helpers import CLONE_NEWNET, LabError, libc, run_command
 
 ADDRESS = "10.99.0.1"  # in a container, MinIO does not form a cluster on loopback addresses
@@ -29,16 +29,19 @@ def find_minio() -> str | None:
 
 
 def start_minio(cluster: Cluster, **settings: str) -> None:
-    """Starts one erasure set of 8+8, without update checks and telemetry, and waits for a write quorum."""
+    """Starts one erasure set with half parity, without update checks and telemetry, and waits for a write quorum."""
     settings |= {
         "MINIO_ROOT_USER": cluster.access_key,
         "MINIO_ROOT_PASSWORD": cluster.secret_key,
-        "MINIO_STORAGE_CLASS_STANDARD": f"EC:{NODES * DRIVES // 2}",
+        "MINIO_STORAGE_CLASS_STANDARD": f"EC:{cluster.nodes * cluster.drives // 2}",
         "MINIO_UPDATE": "off",
         "MINIO_CALLHOME_ENABLE": "off",
         "MINIO_BROWSER": "off",
     }
-    volumes = [f"http://{host}:{port}{drive}" for (host, port), drive in cluster.create_drives()]
+    volumes = [
+        f"http://{host}:{port}{drive}" if cluster.nodes > 1 else str(drive)
+        for (host, port), drive in cluster.create_drives()
+    ]
     for node, (host, port) in enumerate(cluster.addresses, 1):
         argv = [str(find_minio()), "server", "--address", f"{host}:{port}", *volumes]
         cluster.spawn(node, argv, **settings)
@@ -47,7 +50,8 @@ def start_minio(cluster: Cluster, **settings: str) -> None:
 
 def is_on_every_drive(cluster: Cluster, key: str) -> bool:
     """MinIO reports readiness before its nodes have connected to all drives, and writes fewer shards until then."""
-    return all((drive / BUCKET / key / "xl.meta").exists() for drive in list_drives(cluster.folder))
+    drives = list_drives(cluster.folder, cluster.nodes, cluster.drives)
+    return all((drive / BUCKET / key / "xl.meta").exists() for drive in drives)
 
 
 class MinioCluster(Cluster):

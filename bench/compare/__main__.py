@@ -1,11 +1,12 @@
 """Measures Holdfast beside MinIO, Garage and SeaweedFS, and prints Markdown: make bench. Needs root.
 
-  python -m bench.compare                  everything, about 20 minutes
+  python -m bench.compare                  everything, about 40 minutes
+  python -m bench.compare --layout 1x1     one node with one drive
   python -m bench.compare --system holdfast --system minio --case put-4k-32 --rounds 2
   python -m bench.compare --system holdfast --case get-1m-8 --checkout ../other-version
   python -m bench.compare --system holdfast --system holdfast-workers --case link-cut
 
-In each round, every system gets a new cluster of four nodes and runs alone; the order rotates. --checkout, --python
+In each round, every system gets a new node or cluster and runs alone; the order rotates. --checkout, --python
 and --versus add a second Holdfast, "Holdfast B". The case `workers` is bench.core_scaling.
 
 Without --rounds, Holdfast and MinIO run three rounds, and Garage and SeaweedFS one, or two where a target names either.
@@ -17,14 +18,15 @@ from __future__ import annotations
 
 import argparse
 import sys
+from dataclasses import replace
 
 from bench import cli, core_scaling
 from bench.compare import command
 from bench.compare.cases import CASES, IDLE, LINK_CUT, Case
-from bench.compare.cluster import System
+from bench.compare.cluster import FOUR_NODES, Layout, System
 from bench.compare.meter import BRIEF_IDLE_S, IDLE_S
 from bench.compare.report import format_comparison
-from bench.compare.rounds import Results
+from bench.compare.rounds import Results, Runner
 from bench.compare.systems import GARAGE, SEAWEEDFS, Garage, Minio, SeaweedFS
 from bench.rounds import interleave
 from chaos.lab.linux_helpers import LabError
@@ -32,12 +34,13 @@ from chaos.lab.linux_helpers import LabError
 ROUNDS = 3
 WORKERS_CASE = "workers"
 PEERS = {"minio": Minio, "garage": Garage, "seaweedfs": SeaweedFS}
+LAYOUTS = {str(layout): layout for layout in CASES}
 SYSTEMS = ("holdfast", *PEERS, "holdfast-workers")
 
 
-def plan_systems(args: argparse.Namespace) -> list[tuple[System, list[Case]]]:
+def plan_systems(args: argparse.Namespace, layout: Layout) -> list[tuple[System, list[Case]]]:
     """Returns the selected systems that are installed, each with its cases."""
-    cases = [case for case in CASES if not args.case or case.name in args.case]
+    cases = [case for case in CASES[layout] if not args.case or case.name in args.case]
     variants = command.list_holdfast_variants(args)
     plan: list[tuple[System, list[Case]]] = []
     for name in dict.fromkeys(args.system or SYSTEMS):
@@ -52,36 +55,51 @@ def plan_systems(args: argparse.Namespace) -> list[tuple[System, list[Case]]]:
             raise LabError(f"{peer.name} is not installed: run `make test-setup`")
         else:
             print(f"{peer.name} is skipped: to install it, run `make test-setup`", file=sys.stderr)
-    return plan
+    return [(system, cases) for system, cases in plan if cases]
 
 
 def count_default_rounds(system: System, case: Case) -> int:
-    """Three rounds of everything would take half an hour."""
+    """Three rounds of everything would take over an hour."""
     if system.name in (GARAGE, SEAWEEDFS):
         return 2 if case.below else 1
     return 1 if case == LINK_CUT else ROUNDS
 
 
-def main() -> int:
-    parser = command.build_parser(
-        "bench.compare", __doc__, [*(case.name for case in CASES), WORKERS_CASE]
-    )
-    parser.add_argument("--system", action="append", choices=SYSTEMS, help="default: all")
-    args, runner = command.parse_options(parser)
-    plan = plan_systems(args)
-    report = command.describe_setup(runner, [system for system, _ in plan])
-    results, workers = Results(), Results()
+def compare(args: argparse.Namespace, runner: Runner, results: Results) -> str:
+    """Measures the runner's layout into `results`, and returns its part of the report."""
+    if not (plan := plan_systems(args, runner.layout)):
+        return ""
+    report = f"## {runner.layout} (nodes x drives)\n\n"
+    report += command.describe_setup(runner, [system for system, _ in plan])
     for number, (system, cases) in interleave(plan, args.rounds or ROUNDS):
         if not args.rounds:
             cases = [case for case in cases if number < count_default_rounds(system, case)]
         if cases:
             idle_s = IDLE_S if IDLE in cases else BRIEF_IDLE_S
             runner.run_turn(results, system, cases, number, idle_s)
-    report += format_comparison(results, [system.name for system, _ in plan])
-    if WORKERS_CASE in args.case if args.case else not args.system:
+    names = [system.name for system, _ in plan]
+    return report + format_comparison(results, names, CASES[runner.layout])
+
+
+def main() -> int:
+    names = dict.fromkeys(case.name for cases in CASES.values() for case in cases)
+    parser = command.build_parser("bench.compare", __doc__, [*names, WORKERS_CASE])
+    parser.add_argument("--system", action="append", choices=SYSTEMS, help="default: all")
+    parser.add_argument(
+        "--layout", action="append", choices=LAYOUTS, help="nodes x drives (default: all)"
+    )
+    args, runner = command.parse_options(parser)
+    layouts = [LAYOUTS[name] for name in dict.fromkeys(args.layout or LAYOUTS)]
+    report, results, workers = "", Results(), Results()
+    for layout in layouts:
+        report += compare(args, replace(runner, layout=layout), measured := Results())
+        results.rows += [row | {"layout": str(layout)} for row in measured.rows]
+    if FOUR_NODES in layouts and (WORKERS_CASE in args.case if args.case else not args.system):
         variants = command.list_holdfast_variants(args)
         workers = core_scaling.measure(runner, variants, core_scaling.CASES, args.rounds or 1)
         report += core_scaling.format_report(workers, variants)
+    if not report:
+        parser.error("the selected layouts have none of the selected cases")
     return command.publish("compare", args.json, report, comparison=results, workers=workers)
 
 

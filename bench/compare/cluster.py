@@ -1,4 +1,4 @@
-"""Starts a four-node cluster of any system on a private network, and removes it afterwards."""
+"""Starts a node or a cluster of any system on a private network, and removes it afterwards."""
 
 from __future__ import annotations
 
@@ -12,12 +12,24 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
-from bench.cluster import START_TIMEOUT_S, Cluster, ClusterFailed
+from bench.cluster import DRIVES, NODES, START_TIMEOUT_S, Cluster, ClusterFailed
 from bench.compare.network import ADDRESSES, Network, create_network
 from bench.loop_drives import sync_file_system
 
 S3_PORT = 9000
+
+
+class Layout(NamedTuple):
+    nodes: int
+    drives: int  # per node
+
+    def __str__(self) -> str:
+        return f"{self.nodes}x{self.drives}"
+
+
+ONE_DRIVE, FOUR_DRIVES, FOUR_NODES = Layout(1, 1), Layout(1, DRIVES), Layout(NODES, DRIVES)
 
 
 class System(abc.ABC):
@@ -27,7 +39,7 @@ class System(abc.ABC):
     start_attempts = 1
 
     @abc.abstractmethod
-    def describe(self) -> str:
+    def describe(self, layout: Layout) -> str:
         """Returns the version and the settings."""
 
     @abc.abstractmethod
@@ -41,10 +53,11 @@ class System(abc.ABC):
 class NetworkCluster(Cluster):
     """A running system whose nodes each have a network namespace."""
 
-    def __init__(self, system: System, folder: Path, network: Network) -> None:
-        super().__init__(folder, [(address, S3_PORT) for address in ADDRESSES.values()])
+    def __init__(self, system: System, layout: Layout, folder: Path, network: Network) -> None:
+        self.hosts = {node: ADDRESSES[node] for node in range(1, layout.nodes + 1)}
+        super().__init__(folder, [(host, S3_PORT) for host in self.hosts.values()], layout.drives)
         self.system, self.network = system, network
-        for node in ADDRESSES:
+        for node in self.hosts:
             self.node_folder(node).mkdir(parents=True)
 
     def start(self) -> None:
@@ -84,7 +97,9 @@ def _remove_folder(folder: Path) -> None:
 
 
 @contextlib.contextmanager
-def start_cluster(system: System, parent: Path, *, keep: bool = False) -> Iterator[NetworkCluster]:
+def start_cluster(
+    system: System, layout: Layout, parent: Path, *, keep: bool = False
+) -> Iterator[NetworkCluster]:
     """Runs a new cluster below `parent` in which every node writes to BUCKET. `keep` leaves its data and logs."""
     with contextlib.ExitStack() as cleanup:
         # Otherwise the kernel would write back these files, or their removal, while the next system is measured.
@@ -94,7 +109,7 @@ def start_cluster(system: System, parent: Path, *, keep: bool = False) -> Iterat
         )
         if not keep:
             cleanup.callback(_remove_folder, folder)
-        cluster = NetworkCluster(system, folder, cleanup.enter_context(create_network()))
+        cluster = NetworkCluster(system, layout, folder, cleanup.enter_context(create_network()))
         cleanup.callback(cluster.kill)  # the data is discarded, and a shutdown takes many seconds
         cluster.start()
         cluster.wait_until_writable(probe=os.urandom(4096))

@@ -81,7 +81,7 @@ def describe_setup(runner: Runner, systems: Sequence[System]) -> str:
     lines = [
         f"Machine: {cli.machine_name()}",
         f"Data of all systems: {kind} on {'memory, not a disk' if kind == 'tmpfs' else device}",
-        *(f"{system.name}: {system.describe()}" for system in systems),
+        *(f"{system.name}: {system.describe(runner.layout)}" for system in systems),
         f"Cases start requests for {runner.seconds:g} s. Figures are the median (lowest to highest) "
         "of the rounds without errors; those without a range are from one round.",
     ]

@@ -119,7 +119,7 @@ class Meter:
         if case.op == "put" and case.size == LARGE:
             # The first use of a buffer costs page faults. New connections may reach other processes of a node.
             steps = [(every_node, every_node.connections)] * (1 + (case.connections >= NODES))
-        elif case.op == "put" and case.size > MIB:
+        elif case.op == "put" and case.size > LARGE:
             steps = [(every_node, min(missing, NODES))]
         if case.op == "get":
             steps.append((every_node, READ_KEYS[case.size]))

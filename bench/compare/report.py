@@ -10,7 +10,6 @@ from bench.compare.cases import (
     IDLE_TARGET_PERCENT,
     LINK_CUT,
     LINK_CUT_TARGET_S,
-    TRANSFERS,
     Case,
 )
 from bench.compare.meter import CUT_S
@@ -43,30 +42,37 @@ def judge_case(results: Results, case: Case, system: str) -> str:
     )
 
 
-def _format_transfers(results: Results, systems: Sequence[str]) -> str:
-    systems = [
-        name for name in systems if any(results.select(case.name, name) for case in TRANSFERS)
-    ]
+def judge_rate(results: Results, case: Case, system: str) -> str:
+    if not case.rate_target:
+        return ""
+    ratios = results.list_ratios(case.name, system, MINIO, "rate")
+    errors = results.count_errors(case.name, system)
+    return f"{case.rate_target:g}: {judge(ratios, case.rate_target, errors, at_least=True)}"
+
+
+def _format_transfers(results: Results, systems: Sequence[str], cases: Sequence[Case]) -> str:
+    systems = [name for name in systems if any(results.select(case.name, name) for case in cases)]
     own = [name for name in systems if name.startswith(HOLDFAST)]
     pairs = [(name, MINIO) for name in own if MINIO in systems] + [
         (name, own[0]) for name in own[1:]
     ]
-    costs, rates = [], []
-    for case in TRANSFERS:
+    costs: list[list[str]] = []
+    rates: list[list[str]] = []
+    for case in cases:
         if not any(results.select(case.name, name) for name in systems):
             continue
-        cost, rate = (
-            [format_spread(results.list_values(case.name, name, figure)) for name in systems]
-            for figure in ("cpu_ms", "rate")
-        )
-        ratios = [format_spread(results.list_ratios(case.name, *pair)) for pair in pairs]
-        verdicts = [judge_case(results, case, name) for name in own[:1]]
-        costs.append([case.name, f"ms/{case.unit}", *cost, *ratios, *verdicts])
-        rates.append([case.name, f"{case.unit}/s", *rate])
+        for rows, figure, unit, verdict in (
+            (costs, "cpu_ms", f"ms/{case.unit}", judge_case),
+            (rates, "rate", f"{case.unit}/s", judge_rate),
+        ):
+            values = [results.list_values(case.name, name, figure) for name in systems]
+            values += [results.list_ratios(case.name, *pair, figure) for pair in pairs]
+            verdicts = [verdict(results, case, name) for name in own[:1]]
+            rows.append([case.name, unit, *map(format_spread, values), *verdicts])
     head = ["case", "unit", *systems]
     more = [*(" / ".join(pair) for pair in pairs), *(f"target for {name}" for name in own[:1])]
     text = format_table("Server CPU:", head + more, costs)
-    return text + format_table("Throughput, with the client on the same cores:", head, rates)
+    return text + format_table("Throughput, with the client on the same cores:", head + more, rates)
 
 
 def _format_idle(results: Results, systems: Sequence[str]) -> str:
@@ -110,6 +116,11 @@ def format_problems(results: Results) -> str:
     return "".join(lines) + "\n" if lines else ""
 
 
-def format_comparison(results: Results, systems: Sequence[str]) -> str:
-    sections = (_format_transfers, _format_idle, _format_link_cut)
-    return "".join(section(results, systems) for section in sections) + format_problems(results)
+def format_comparison(results: Results, systems: Sequence[str], cases: Sequence[Case]) -> str:
+    transfers = [case for case in cases if case not in (IDLE, LINK_CUT)]
+    return (
+        _format_transfers(results, systems, transfers)
+        + _format_idle(results, systems)
+        + _format_link_cut(results, systems)
+        + format_problems(results)
+    )

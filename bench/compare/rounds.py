@@ -16,7 +16,7 @@ from pathlib import Path
 
 from bench.cluster import ClusterFailed
 from bench.compare.cases import Case
-from bench.compare.cluster import System, start_cluster
+from bench.compare.cluster import FOUR_NODES, Layout, System, start_cluster
 from bench.compare.meter import Meter
 from bench.rounds import Figures
 
@@ -65,6 +65,7 @@ class Runner:
     folder: Path
     seconds: float
     keep: bool
+    layout: Layout = FOUR_NODES
     started_at: float = field(default_factory=time.monotonic)
 
     def run_turn(
@@ -89,13 +90,13 @@ class Runner:
             )
             elapsed_s = time.monotonic() - self.started_at
             print(
-                f"{elapsed_s:4.0f} s  round {round_number + 1}, {system.name}, {case.name}: {text}",
+                f"{elapsed_s:4.0f} s  {self.layout}, round {round_number + 1}, {system.name}, {case.name}: {text}",
                 file=sys.stderr,
             )
 
         for _ in range(system.start_attempts):
             try:
-                with start_cluster(system, self.folder, keep=self.keep) as cluster:
+                with start_cluster(system, self.layout, self.folder, keep=self.keep) as cluster:
                     meter = Meter(cluster, idle_s)
                     while remaining:
                         try:

@@ -11,8 +11,7 @@ from functools import partial
 from pathlib import Path
 
 from bench.cluster import DRIVES, NODES, ROOT, load_consoles
-from bench.compare.cluster import S3_PORT, NetworkCluster, System
-from bench.compare.network import ADDRESSES
+from bench.compare.cluster import S3_PORT, Layout, NetworkCluster, System
 from bench.minio_cluster import find_server, is_on_every_drive, start_minio
 from chaos.lab.linux_helpers import run_command
 
@@ -32,8 +31,9 @@ class Holdfast(System):
         name = f"{self.name} with {count} workers" if count > 1 else self.name
         return replace(self, name=name, settings=self.settings | {"HOLDFAST_WORKERS": str(count)})
 
-    @property
-    def _all_settings(self) -> dict[str, str]:
+    def _list_settings(self, nodes: int) -> dict[str, str]:
+        if nodes == 1:
+            return self.settings
         defaults = {
             "HOLDFAST_PARITY": str(NODES * DRIVES // 2),
             "HOLDFAST_DURABILITY": "strict",
@@ -41,15 +41,18 @@ class Holdfast(System):
         }
         return defaults | self.settings
 
-    def describe(self) -> str:
+    def describe(self, layout: Layout) -> str:
         git = ("git", "-C", str(self.checkout), "describe", "--always", "--dirty")
         commit = run_command(*git, check=False).strip() if shutil.which("git") else ""
         python = run_command(self.python, "--version").strip()
-        settings = " ".join(f"{name}={value}" for name, value in self._all_settings.items())
-        return f"{commit or 'unknown commit'} on {python}; {NODES} x {DRIVES} drives, {settings}"
+        settings = " ".join(map("=".join, self._list_settings(layout.nodes).items()))
+        return f"{commit or 'unknown commit'} on {python}; {settings or 'default settings'}"
 
     def start(self, cluster: NetworkCluster) -> None:
-        volumes = [f"{host}:{PEER_PORT}{drive}" for (host, _), drive in cluster.create_drives()]
+        volumes = [
+            f"{host}:{PEER_PORT}{drive}" if cluster.nodes > 1 else str(drive)
+            for (host, _), drive in cluster.create_drives()
+        ]
         shared = {
             "PYTHONPATH": str(self.checkout),
             "HOLDFAST_VOLUMES": " ".join(volumes),
@@ -59,15 +62,11 @@ class Holdfast(System):
             "HOLDFAST_S3_LISTEN": f"0.0.0.0:{S3_PORT}",
             "HOLDFAST_CONSOLE_LISTEN": f"0.0.0.0:{CONSOLE_PORT}",
             "HOLDFAST_PEER_LISTEN": f"0.0.0.0:{PEER_PORT}",
-            **self._all_settings,
+            **self._list_settings(cluster.nodes),
         }
-        for node, address in ADDRESSES.items():
-            cluster.spawn(
-                node,
-                [self.python, "-m", "node.cli", "server"],
-                HOLDFAST_NODE=f"{address}:{PEER_PORT}",
-                **shared,
-            )
+        for node, address in cluster.hosts.items():
+            own = {"HOLDFAST_NODE": f"{address}:{PEER_PORT}"} if cluster.nodes > 1 else {}
+            cluster.spawn(node, [self.python, "-m", "node.cli", "server"], **shared, **own)
         cluster.wait_for_quorum()
         load_consoles(cluster)
 
@@ -82,14 +81,24 @@ class Peer(System):
     def __init__(self) -> None:
         self.program = find_server(self.program_name) or ""
 
-    def describe(self) -> str:
+    def describe(self, layout: Layout) -> str:
         version = run_command(self.program, self.version_option).splitlines()[0]
-        return f"{version.split(' [')[0].split(' (')[0]}; {self.summary}"
+        summary = self.summary.format(
+            parity=layout.nodes * layout.drives // 2,
+            replicas="three replicas" if layout.nodes > 1 else "no redundancy",
+        )
+        return f"{version.split(' [')[0].split(' (')[0]}; {summary}"
+
+
+def _list_data_folders(cluster: NetworkCluster, node: int) -> list[Path]:
+    """Garage and SeaweedFS replicate only between nodes, so a cluster gains nothing from more folders."""
+    count = cluster.drives if cluster.nodes == 1 else 1
+    return [cluster.node_folder(node) / f"disk{number + 1}" for number in range(count)]
 
 
 class Minio(Peer):
     name, program_name = MINIO, "minio"
-    summary = "4 x 4 drives, EC:8, every write synced"
+    summary = "EC:{parity}, every write synced"
 
     def start(self, cluster: NetworkCluster) -> None:
         start_minio(cluster, MINIO_CI_CD="1")  # accepts drives on the root file system
@@ -100,19 +109,19 @@ class Minio(Peer):
 
 class Garage(Peer):
     name, program_name = GARAGE, "garage"
-    summary = "three replicas, LMDB, metadata and data synced, no compression"
+    summary = "{replicas}, LMDB, metadata and data synced, no compression"
 
     def start(self, cluster: NetworkCluster) -> None:
         def command(node: int) -> list[str]:
             return [self.program, "-c", str(cluster.node_folder(node) / "garage.toml")]
 
         secret = secrets.token_hex(32)
-        for node in ADDRESSES:
+        for node in cluster.hosts:
             self._write_configuration(cluster, node, secret)
             # By default it logs every request, which the others do not.
             cluster.spawn(node, [*command(node), "server"], RUST_LOG="warn")
         identities = {}
-        for node in ADDRESSES:
+        for node in cluster.hosts:
             cluster.wait_for("Garage", partial(cluster.run, *command(node), "status", check=False))
             for earlier in identities.values():
                 cluster.run(*command(node), "node", "connect", earlier)
@@ -132,12 +141,11 @@ class Garage(Peer):
 
     @staticmethod
     def _write_configuration(cluster: NetworkCluster, node: int, secret: str) -> None:
-        folder, address = cluster.node_folder(node), ADDRESSES[node]
+        folder, address = cluster.node_folder(node), cluster.hosts[node]
         settings = {
             "metadata_dir": str(folder / "meta"),
-            "data_dir": str(folder / "blocks"),
             "db_engine": "lmdb",
-            "replication_factor": 3,
+            "replication_factor": min(3, cluster.nodes),
             "metadata_fsync": True,
             "data_fsync": True,
             "compression_level": "none",
@@ -148,6 +156,8 @@ class Garage(Peer):
             "s3_api.api_bind_addr": f"{address}:{S3_PORT}",
         }
         lines = [f"{name} = {json.dumps(value)}\n" for name, value in settings.items()]
+        for each in _list_data_folders(cluster, node):
+            lines.append(f'[[data_dir]]\npath = {json.dumps(str(each))}\ncapacity = "100G"\n')
         (folder / "garage.toml").write_text("".join(lines))
 
 
@@ -155,7 +165,7 @@ class SeaweedFS(Peer):
     """A volume server and an S3 gateway on each node, and the master and the filer on the first."""
 
     name, program_name, version_option = SEAWEEDFS, "weed", "version"
-    summary = "three replicas, synced by `chattr +S`; index and the one metadata copy unsynced"
+    summary = "{replicas}, synced by `chattr +S`; index and the one metadata copy unsynced"
     start_attempts = 2  # a new cluster occasionally stays busy without requests
     MASTER_PORT, FILER_PORT = 9333, 8888
 
@@ -169,10 +179,10 @@ class SeaweedFS(Peer):
     def start(self, cluster: NetworkCluster) -> None:
         def spawn(node: int, *argv: str) -> None:
             cluster.spawn(
-                node, [self.program, "-logtostderr", *argv, f"-ip.bind={ADDRESSES[node]}"]
+                node, [self.program, "-logtostderr", *argv, f"-ip.bind={cluster.hosts[node]}"]
             )
 
-        first, keys = ADDRESSES[1], cluster.credentials
+        first, keys = cluster.hosts[1], cluster.credentials
         master, filer = f"-master={first}:{self.MASTER_PORT}", f"-filer={first}:{self.FILER_PORT}"
         identity = {
             "name": "root",
@@ -188,15 +198,20 @@ class SeaweedFS(Peer):
             "-mdir=.",
             "-peers=none",
             "-telemetry=false",
-            "-defaultReplication=002",
+            f"-defaultReplication=00{min(3, cluster.nodes) - 1}",
         )
         cluster.wait_for_page(first, self.MASTER_PORT, "/dir/status")
-        for node, address in ADDRESSES.items():
-            self._create_synced_folder(cluster, cluster.node_folder(node) / "volumes")
-            spawn(node, "volume", f"-ip={address}", master, "-dir=volumes", "-dir.idx=.", "-max=99")
+        for node, address in cluster.hosts.items():
+            folders = _list_data_folders(cluster, node)
+            for folder in folders:
+                self._create_synced_folder(cluster, folder)
+            names = ",".join(folder.name for folder in folders)
+            spawn(
+                node, "volume", f"-ip={address}", master, f"-dir={names}", "-dir.idx=.", "-max=99"
+            )
         spawn(1, "filer", f"-ip={first}", master, "-localSocket=filer.sock")
         cluster.wait_for_page(first, self.FILER_PORT, "/")
-        for node in ADDRESSES:
+        for node in cluster.hosts:
             spawn(
                 node,
                 "s3",

@@ -30,7 +30,10 @@ def test_another_objects_bytes_are_an_error(store: FaultyS3Server, size: int) ->
     assert client.run(get, count=4).errors == {"bytes differ": 4}
 
 
-def test_a_short_comparison_reports_both_systems_and_leaves_no_data(tmp_path: Path) -> None:
+@pytest.mark.parametrize("layout", ["1x4", "4x4"])
+def test_a_short_comparison_reports_both_systems_and_leaves_no_data(
+    tmp_path: Path, layout: str
+) -> None:
     find_program("garage")  # the peer that starts fastest
     try:
         with create_network():
@@ -41,6 +44,7 @@ def test_a_short_comparison_reports_both_systems_and_leaves_no_data(tmp_path: Pa
     argv = [sys.executable, "-m", "bench.compare", "--system=holdfast", "--system=garage"]
     argv += [
         "--case=get-1m-8",
+        f"--layout={layout}",
         "--rounds=1",
         "--seconds=0.2",
         f"--dir={tmp_path}",

@@ -9,7 +9,7 @@ from bench.compare.cases import Case
 from bench.compare.cli_transfers import ComparingFile
 from bench.compare.meter import Usage
 from bench.compare.projection import compute_limits, compute_share
-from bench.compare.report import judge_case
+from bench.compare.report import judge_case, judge_rate
 from bench.compare.rounds import Results, format_spread
 from bench.http_engine import MIB, DistinctBodies
 from bench.rounds import interleave
@@ -69,6 +69,14 @@ def test_a_higher_cost_or_an_error_misses_the_target() -> None:
     results = build_results(Holdfast=[6], Failing=[1, None], MinIO=[10, 10], Garage=[7])
     assert judge_case(results, CASE, "Holdfast") == "0.5: missed; below Garage: met"
     assert judge_case(results, CASE, "Failing").count("missed (errors)") == 2
+
+
+def test_throughput_must_reach_its_target() -> None:
+    results = build_results(Fast=[1], Slow=[2], MinIO=[1])
+    for row in results.rows:
+        row["rate"] = 1 / row["cpu_ms"]
+    verdicts = [judge_rate(results, Case(name="put", rate_target=0.8), n) for n in ("Fast", "Slow")]
+    assert verdicts == ["0.8: met", "0.8: missed"]
 
 
 def test_each_system_goes_first_in_turn() -> None:
