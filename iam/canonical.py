@@ -32,6 +32,21 @@ _CANONICAL = re.compile(
         rb"(?:[A-Za-z0-9\-._~]++|%(?:[0189A-F][0-9A-F]|2[0-9A-CF]|3[A-F]|40|5[B-E]|60|7[B-DF]))",
     )
 )
+# Matches a canonical query whose only escapes are those that every presigned URL has.
+_PLAIN = re.compile(
+    rb"(?:T++=(?:T++|%2F|%3B)*+(?:&(?!\Z)|\Z))++".replace(b"T", rb"[A-Za-z0-9\-._~]")
+)
+
+
+@lru_cache(maxsize=4)  # routing, parsing and verification ask in turn
+def split_plain_query(raw_query: bytes) -> Mapping[str, str] | None:
+    """Quickly decodes a typical query. Returns None if it repeats a name or needs the general decoder."""
+    if not _PLAIN.fullmatch(raw_query):
+        return None
+    text = raw_query.decode().replace("%2F", "/").replace("%3B", ";")
+    fields = text.replace("=", "&").split("&")
+    query = dict(zip(fields[::2], fields[1::2], strict=True))
+    return query if 2 * len(query) == len(fields) else None
 
 
 def canonical_path(raw_path: bytes) -> str:
@@ -61,6 +76,10 @@ def canonical_query(raw_query: bytes, leave_out: bytes = b"", *, sort_values: bo
     """
     if not raw_query:
         return ""
+    if sort_values and (plain := split_plain_query(raw_query)):
+        kept = dict(zip(plain, raw_query.split(b"&"), strict=True))
+        kept.pop(leave_out.decode("latin-1"), None)
+        return b"&".join(map(kept.__getitem__, sorted(kept))).decode()
     if sort_values and _CANONICAL.fullmatch(raw_query):
         sent = sorted([pair.split(b"=") for pair in raw_query.split(b"&")])
         return b"&".join([b"=".join(pair) for pair in sent if pair[0] != leave_out]).decode("ascii")

@@ -9,9 +9,17 @@ import re
 from collections.abc import Callable, Mapping
 from datetime import UTC
 from email.utils import parsedate_to_datetime
+from functools import lru_cache
 from typing import TypeAlias
 
-from .canonical import ALGORITHM, MAX_EXPIRES_S, TERMINATOR, UNSIGNED_PAYLOAD, decode_query
+from .canonical import (
+    ALGORITHM,
+    MAX_EXPIRES_S,
+    TERMINATOR,
+    UNSIGNED_PAYLOAD,
+    decode_query,
+    split_plain_query,
+)
 from .claim import PAYLOAD_NAMES, V2_MESSAGE, Authentication, AuthKind, PayloadKind, RequestParts
 from .errors import AuthError
 
@@ -23,6 +31,12 @@ _ErrorMaker: TypeAlias = Callable[[str, Mapping[str, str] | None], AuthError]
 _HEX64 = re.compile(r"[0-9a-f]{64}")
 _SIGNED_HEADERS = re.compile(r"[!#$%&'*+.^_`|~0-9a-z\-]+(?:;[!#$%&'*+.^_`|~0-9a-z\-]+)*")
 _ISO_BASIC = re.compile(r"[0-9]{8}T[0-9]{6}Z")
+_USUAL_AUTHORIZATION = re.compile(
+    ALGORITHM
+    + r" Credential=(?P<Credential>[!-+\--~]++), ?SignedHeaders=(?P<SignedHeaders>[!-+\--~]++),"
+    r" ?Signature=(?P<Signature>[0-9a-f]++)"
+)
+_FIELDS_KEPT = 64  # parsed values of each field that a client repeats in every request
 _QUERY_FIELDS = (
     "X-Amz-Algorithm",
     "X-Amz-Credential",
@@ -159,6 +173,8 @@ def _split_authorization_header(value: str) -> dict[str, str]:
         raise AuthError("AccessDenied", "The Authorization header is empty")
     if len(value) > MAX_AUTHORIZATION_BYTES:
         raise malformed_header_error(f"it is longer than {MAX_AUTHORIZATION_BYTES} bytes.")
+    if usual := _USUAL_AUTHORIZATION.fullmatch(value):
+        return usual.groupdict()
     algorithm, _, rest = value.partition(" ")
     if algorithm != ALGORITHM:
         if algorithm == "AWS":
@@ -202,12 +218,13 @@ def split_credential(value: str, error: _ErrorMaker) -> list[str]:
     return found
 
 
-def _parse_credential(value: str, error: _ErrorMaker) -> list[str]:
+@lru_cache(maxsize=_FIELDS_KEPT)
+def _parse_credential(value: str, error: _ErrorMaker) -> tuple[str, ...]:
     """Returns the access key, date, region and service."""
     *fields, terminator = split_credential(value, error)
     if terminator != TERMINATOR:
         raise error(f'incorrect terminal "{terminator}". This endpoint uses "{TERMINATOR}".', None)
-    return fields
+    return tuple(fields)
 
 
 def _check_scope_date(date: str, when: str, error: _ErrorMaker) -> None:
@@ -216,6 +233,7 @@ def _check_scope_date(date: str, when: str, error: _ErrorMaker) -> None:
         raise error(f'Invalid credential date "{date}". {problem}', None)
 
 
+@lru_cache(maxsize=_FIELDS_KEPT)
 def _parse_signed_headers(value: str, error: _ErrorMaker) -> tuple[str, ...]:
     if not _SIGNED_HEADERS.fullmatch(value):
         raise error("SignedHeaders must be lower-case header names separated by semicolons.", None)
@@ -244,7 +262,12 @@ def _parse_date_header(value: str) -> str:
         return _check_amz_date("")
 
 
-def _extract_auth_parameters(raw_query: bytes) -> dict[str, str]:
+def _extract_auth_parameters(raw_query: bytes) -> Mapping[str, str]:
+    if not raw_query:
+        return {}
+    plain = split_plain_query(raw_query) or {}
+    if "X-Amz-Algorithm" in plain and "Signature" not in plain and "AWSAccessKeyId" not in plain:
+        return plain
     if not (b"Amz-" in raw_query or b"Signature=" in raw_query or b"AWSAccessKeyId" in raw_query):
         return {}
     found: dict[str, str] = {}
@@ -295,7 +318,7 @@ def _parse_sigv2_header(
     )
 
 
-def _parse_sigv2_query(query: dict[str, str], header_sha256: str) -> Authentication:
+def _parse_sigv2_query(query: Mapping[str, str], header_sha256: str) -> Authentication:
     expires = query.get("Expires", "")
     if not (query.get("AWSAccessKeyId") and query.get("Signature") and expires):
         raise AuthError(
@@ -316,29 +339,28 @@ def _parse_sigv2_query(query: dict[str, str], header_sha256: str) -> Authenticat
     )
 
 
-def _parse_sigv4_query(query: dict[str, str], header_sha256: str) -> Authentication:
+def _query_credential_error(message: str, details: Mapping[str, str] | None) -> AuthError:
+    return malformed_query_error(
+        f"Error parsing the X-Amz-Credential parameter; {message}", details
+    )
+
+
+def _parse_sigv4_query(query: Mapping[str, str], header_sha256: str) -> Authentication:
     if "AWSAccessKeyId" in query or "Signature" in query:
         return _parse_sigv2_query(query, header_sha256)
-    for name in _QUERY_FIELDS:
-        if not query.get(name):
-            raise malformed_query_error(_QUERY_INCOMPLETE)
+    if not all(map(query.get, _QUERY_FIELDS)):
+        raise malformed_query_error(_QUERY_INCOMPLETE)
     if query["X-Amz-Algorithm"] != ALGORITHM:
         raise malformed_query_error(f'X-Amz-Algorithm only supports "{ALGORITHM}"')
-
-    def bad_credential(message: str, details: Mapping[str, str] | None) -> AuthError:
-        return malformed_query_error(
-            f"Error parsing the X-Amz-Credential parameter; {message}", details
-        )
-
     access_key, scope_date, region, service = _parse_credential(
-        query["X-Amz-Credential"], bad_credential
+        query["X-Amz-Credential"], _query_credential_error
     )
     when = query["X-Amz-Date"]
     if not _ISO_BASIC.fullmatch(when):
         raise malformed_query_error(
             "X-Amz-Date must be in the ISO8601 Long Format \"yyyyMMdd'T'HHmmss'Z'\""
         )
-    _check_scope_date(scope_date, when, bad_credential)
+    _check_scope_date(scope_date, when, _query_credential_error)
     stated = query.get("X-Amz-Content-Sha256") or query.get("X-Amz-Content-SHA256")
     payload, digest = _parse_payload_hash(stated or header_sha256 or UNSIGNED_PAYLOAD)
     return Authentication(
@@ -357,6 +379,7 @@ def _parse_sigv4_query(query: dict[str, str], header_sha256: str) -> Authenticat
     )
 
 
+@lru_cache(maxsize=_FIELDS_KEPT)
 def _parse_expires(value: str) -> int:
     digits = value[1:] if value.startswith("-") else value
     if not digits or len(digits) > 18 or not (digits.isascii() and digits.isdigit()):

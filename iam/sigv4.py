@@ -10,7 +10,9 @@ Source: "Authenticating Requests (AWS Signature Version 4)" in the Amazon S3 API
 from __future__ import annotations
 
 import hmac
+import re
 from collections.abc import Sequence
+from functools import lru_cache
 
 import msgspec
 
@@ -59,6 +61,8 @@ __all__ = [
 SKEW_S = 900
 
 _CONTENT_SHA256 = "x-amz-content-sha256"
+_HASH_IN_QUERY = re.compile(rb"&X-Amz-Content-S(?:ha|HA)256=").search
+_parse_recent_date = lru_cache(maxsize=256)(parse_amz_date)
 _UNSIGNED_MESSAGE = "There were headers present in the request which were not signed"
 
 
@@ -132,10 +136,7 @@ def verify(
 
 
 def _states_payload_hash(auth: Authentication, parts: RequestParts) -> bool:
-    return _CONTENT_SHA256 in auth.signed_headers or any(
-        pair.startswith((b"X-Amz-Content-Sha256=", b"X-Amz-Content-SHA256="))
-        for pair in parts.raw_query.split(b"&")
-    )
+    return _CONTENT_SHA256 in auth.signed_headers or bool(_HASH_IN_QUERY(b"&" + parts.raw_query))
 
 
 def _check_credential_scope(
@@ -161,7 +162,7 @@ def _check_credential_scope(
 
 def _check_request_time(auth: Authentication, now_s: float, skew_s: float, presigned: bool) -> None:
     try:
-        when_s = parse_amz_date(auth.amz_date)
+        when_s = _parse_recent_date(auth.amz_date)
     except (ValueError, OverflowError):
         raise AuthError(
             "AccessDenied", "AWS authentication requires a valid Date or x-amz-date header"

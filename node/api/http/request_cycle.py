@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import socket
 import struct
 from collections import deque
@@ -18,6 +19,7 @@ from node.runtime.observe.log import get_logger
 
 CLIENT_READ_AHEAD_BYTES = 256 * limits.KIB  # received but not yet read by the application
 _SMALL_WRITE = 64 * limits.KIB  # up to this size, headers and body are sent in one write
+_FRAMING_HEADERS = re.compile(rb"(\r\n(?i:content-length: ([^\r]+)|connection: ([^\r]*)))").findall
 _FAILED = b"Internal Server Error"
 
 
@@ -324,33 +326,26 @@ class RequestResponseCycle:
     def _prepare_response_head(self, status: int, headers: Iterable[tuple[bytes, bytes]]) -> None:
         """Builds the status line and headers, which are sent with the first body chunk."""
         keep_alive = self.keep_alive and not self._must_close_connection()
+        fields = list(map(b": ".join, headers))
+        block = b"\r\n".join([b"", *fields, b""])
+        if len(block) - len(block.translate(None, b"\r\n\0")) != 2 * len(fields) + 2:
+            raise RuntimeError("a response header contains a line break or NUL")
         length: int | None = None
-        parts = [STATUS_LINES[status]]
-        lines = 2  # the status line and the final blank line
-        for name, value in headers:
-            lower = name.lower()
-            if lower == b"content-length":
-                length = int(value)
-            elif lower == b"connection":
-                keep_alive = keep_alive and b"close" not in value.lower()
-                continue
-            parts += (name, b": ", value, b"\r\n")
-            lines += 1
+        for line, size, options in _FRAMING_HEADERS(block):
+            if size:
+                length = int(size)
+            else:
+                keep_alive = keep_alive and b"close" not in options.lower()
+                block = block.replace(line, b"", 1)
         chunked = until_closed = False
         if length is None and self._method != "HEAD":
             until_closed = self._is_http_10
             chunked = not until_closed and status not in (204, 304)
         if chunked:
-            parts.append(b"Transfer-Encoding: chunked\r\n")
-            lines += 1
+            block += b"Transfer-Encoding: chunked\r\n"
         if not keep_alive:
-            parts.append(b"Connection: close\r\n")
-            lines += 1
-        parts.append(b"\r\n")
-        head = b"".join(parts)
-        if head.count(b"\n") != lines or head.count(b"\r") != lines or b"\0" in head:
-            raise RuntimeError("a response header contains a line break or NUL")
-        self._head = head
+            block += b"Connection: close\r\n"
+        self._head = STATUS_LINES[status] + block[2:] + b"\r\n"
         self._owed = 0 if self._method == "HEAD" else length or 0
         self._chunked, self._until_closed = chunked, until_closed
         self.keep_alive = keep_alive

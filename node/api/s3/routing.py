@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from urllib.parse import unquote_to_bytes
 
 from iam import sigv2
+from iam.canonical import split_plain_query
 from node.api.s3.messages import codec, header_support
 from node.api.s3.messages.headers import CHECKSUM_HEADERS
 from node.api.s3.operations.unsupported import FOREIGN_SUBRESOURCES
@@ -64,6 +65,8 @@ def parse_query(raw: bytes) -> tuple[dict[str, str], dict[str, CodedError]]:
 
     Such an error matters only if S3 defines the parameter.
     """
+    if plain := split_plain_query(raw):
+        return dict(plain), {}
     query: dict[str, str] = {}
     invalid: dict[str, CodedError] = {}
     for pair in raw.split(b"&"):

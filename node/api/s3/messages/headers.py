@@ -177,6 +177,8 @@ def parse_tagging_header(text: str) -> dict[str, str]:
 def parse_checksums(headers: Mapping[str, str]) -> dict[str, str]:
     """Returns the base64 value of the x-amz-checksum-* header by algorithm, after validating its syntax."""
     found: dict[str, str] = {}
+    if CHECKSUM_HEADERS.keys().isdisjoint(headers):
+        return found
     for header, algorithm in CHECKSUM_HEADERS.items():
         value = headers.get(header)
         if value is None:

@@ -43,6 +43,7 @@ class RequestMetrics:
             r, "holdfast_received_bytes", "Bytes of S3 request bodies."
         )
         self.sent_bytes = CounterFamily(r, "holdfast_sent_bytes", "Bytes of S3 response bodies.")
+        self._received, self._sent = self.received_bytes.cell(), self.sent_bytes.cell()
         self._in_flight = GaugeFamily(
             r, "holdfast_requests_in_flight", "S3 requests in progress.", ["operation"]
         )
@@ -90,11 +91,11 @@ class RequestMetrics:
                 self._cascades.record_event(FailureEvent.UPLOAD_FAILED)
 
     def count_received_bytes(self, size_bytes: int) -> int:
-        self.received_bytes.cell().value += size_bytes
+        self._received.value += size_bytes
         return size_bytes
 
     def count_sent_bytes(self, size_bytes: int) -> int:
-        self.sent_bytes.cell().value += size_bytes
+        self._sent.value += size_bytes
         return size_bytes
 
     def adjust_in_flight(self, operation: str, delta: int) -> None:
