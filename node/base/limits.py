@@ -67,7 +67,7 @@ TRANSFER_LIMIT_S = 7 * 86400.0  # total limit of a transfer that keeps making pr
 SYNC_BUDGET_S = 30.0  # checking or syncing a rebuilt shard file
 BUFFER_WAIT_S = 10.0  # wait for stripe buffers when memory is exhausted
 CPU_WORK_S = 10.0  # one task on a thread, such as encoding a stripe or deriving a key
-SMALL_BODY_BYTES = 64 * KIB  # hashed and encoded on the event loop; a thread would cost more
+SMALL_BODY_BYTES = 64 * KIB  # a body that arrives or leaves in one piece
 STRIPES_IN_FLIGHT = 3  # most stripe buffers per upload or download
 STRIPE_BATCH = 4  # stripes per drive operation, if memory allows
 

@@ -14,12 +14,18 @@ from functools import partial
 
 from node.base.errors import HoldfastError, Shed, TargetFailed
 from node.base.limits import DRIVE_QUEUE_CALLS
+from node.base.protocol import drive_ops
 from node.runtime.system.scheduling import call_after_pending_io
 from node.storage_engine.message_reader import HEAD, FramingError, MessageReader
 
 Answered = Callable[[bytes | HoldfastError], None]
 
 _FAILED_TAG = 100  # node.base.protocol.drive_ops.Failed
+# Reads share no sync, so a larger batch would only make the two processes take turns instead of working together.
+_READS_PER_BATCH = {
+    drive_ops.encode(op)[1:2]: count
+    for op, count in ((drive_ops.Read(b""), 12), (drive_ops.ShardRead(b"", 0, 0, 0), 1))
+}
 _VECTOR = 512  # buffers per system call, below any IOV_MAX
 _SOCKET_BYTES = 1024 * 1024
 
@@ -84,7 +90,11 @@ class DriveConnection:
         call = self._next_call = (self._next_call + 1) & 0xFFFFFFFF
         self._calls[call] = on_reply
         self._out += HEAD.pack(len(frame) + 4, call), frame
-        if not self._flush_planned and not self._writing:
+        if self._writing:
+            return
+        if len(self._out) >= 2 * _READS_PER_BATCH.get(frame[17:18], DRIVE_QUEUE_CALLS):
+            self._flush_send_buffer()
+        elif not self._flush_planned:
             self._flush_planned = True
             call_after_pending_io(loop, self._flush_send_buffer)
 

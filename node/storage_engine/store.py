@@ -213,6 +213,11 @@ class DriveStore:
                 data = self.catalog.get_shard_file_row(_validate_data_id(op.data_id))
                 staged = op.data_id in self.catalog.staged
                 self.files.open(op, referenced=data is not None, staged=staged, finish=finish)
+            case drive_ops.StageFile(sync=sync):
+                exists = self.catalog.is_file_referenced(_validate_data_id(sync.data_id))
+                on_durable = partial(self._on_file_synced, sync.data_id, sync.size)
+                finish = partial(self._reply_after_flush, call)
+                self.files.write_whole_file(op, on_durable, finish, rebuild=exists)
             case drive_ops.StageWrite():
                 self.files.write(op, finish)
             case drive_ops.StageSync():

@@ -288,6 +288,8 @@ class MemoryDrive:
             return self._gate.run_placed_op(self._done, op)
         if isinstance(op, drive_ops.Batch):
             return run_batched_ops(self._done, op)
+        if isinstance(op, drive_ops.StageFile):
+            return [self._done(step) for step in (op.open, op.write, op.sync)][-1]
         self._gate.check(op)
         self.disk.seen(op)
         fault = self.disk.refuse(op)

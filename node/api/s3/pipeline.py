@@ -59,6 +59,7 @@ from node.api.s3.types import BodyKind, Operation, Reply, Request, S3Services
 from node.base import limits
 from node.base.errors import CodedError, DeadlineExceeded, HoldfastError, Shed, Unavailable
 from node.base.model.objects import ObjectReader
+from node.cluster.shards.object_reader import InMemoryReader
 from node.runtime.guard.guard import Guard
 from node.runtime.guard.remote_waits import current_permit
 from node.runtime.observe import audit
@@ -339,6 +340,11 @@ class S3Pipeline:
             responder.first_byte_at = self._services.clock.monotonic()
             if reply.stream is None:  # a stream follows after the permit is released
                 await responder.send_response(reply.status, reply.headers, reply.body)
+            return
+        if type(reading) is InMemoryReader and reading.min_memory_bytes <= limits.SMALL_BODY_BYTES:
+            responder.first_byte_at = self._services.clock.monotonic()
+            await responder.send_headers(reply.status, reply.headers)
+            await responder.end_response(reading.data)
             return
         size = reading.end - reading.start
         if max(size, reading.min_memory_bytes) > limits.SMALL_BODY_BYTES:

@@ -91,5 +91,7 @@ class ResponseWriter:
         if ends_later:
             await self.client.track_transfer(self.end_response(), lambda _: 0)
 
-    async def end_response(self) -> None:
-        await self._send({"type": "http.response.body", "body": b"", "more_body": False})
+    async def end_response(self, rest: bytes | memoryview = b"") -> None:
+        """`rest` must be small and immutable, because it may stay buffered."""
+        await self._send({"type": "http.response.body", "body": rest, "more_body": False})
+        self.sent_bytes += self._metrics.count_sent_bytes(len(rest))

@@ -387,6 +387,17 @@ class StageSync(msgspec.Struct, array_like=True, frozen=True, tag=22):
     size: int
 
 
+class StageFile(msgspec.Struct, array_like=True, frozen=True, tag=34):
+    """Runs `open`, `write` and a StageSync, for a file that `write` completes. It is never sent to a peer."""
+
+    open: StageOpen
+    write: StageWrite
+
+    @property
+    def sync(self) -> StageSync:
+        return StageSync(self.open.data_id, self.write.offset + self.write.length)
+
+
 class StageDrop(msgspec.Struct, array_like=True, frozen=True, tag=23):
     """Removes a staged file unless a record refers to it. Returns Done."""
 
@@ -652,7 +663,7 @@ DriveOp = (
     | CheckTombstoneAges | PurgeTombstones | ResetContents
     | MarkRepaired | EnqueueRepair | StageOpen | StageWrite | StageSync | StageDrop | ShardRead
     | ShardCheck | ShardScan | ShardPin | Scrub | SaveScrubState | HealthCheck | FormatRead
-    | VotesRead | VotesWrite | StageLink | LinkCheck
+    | VotesRead | VotesWrite | StageLink | LinkCheck | StageFile
     | IdentityLogList | IdentityLogRead | IdentityLogWrite | IdentityLogDelete
     | FormatWrite | FinishRebuild | IdentityRead | IdentityWrite | RetireContents | ReadUsage
     | Recount | StoreWatermarks | Batch | AcceptRollback | CommitCopy | EnableSegments
@@ -668,7 +679,7 @@ _LABELS = {
     "EnqueueRepair": "Enqueue", "ShardPin": "ShardKeep", "HealthCheck": "Check",
     "FinishRebuild": "Filled", "ReadUsage": "Tallies", "StoreWatermarks": "Remember",
     "AcceptRollback": "Believe", "RetireContents": "Retire", "Batch": "Several",
-    "SaveScrubState": "ScrubMark", "Placed": "Several",
+    "SaveScrubState": "ScrubMark", "Placed": "Several", "StageFile": "StageSync",
 }  # fmt: skip
 
 

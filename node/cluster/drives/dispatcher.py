@@ -480,7 +480,8 @@ def may_leave_shard_file_open(op: drive_ops.DriveOp, failed: drive_ops.Failed) -
     A drive discards a file whose operation failed, and a late StageSync leaves a complete file that a commit may
     use.
     """
-    return failed.fault == DriveFault.IO and not isinstance(op, drive_ops.StageSync)
+    is_last = isinstance(op, drive_ops.StageSync | drive_ops.StageFile)
+    return failed.fault == DriveFault.IO and not is_last
 
 
 def peek_operation_name(data: bytes) -> str | None:

@@ -116,6 +116,7 @@ class SetView:
             for name in names
         )
         self.by_node = {member.node: member for member in self.members}
+        self.is_local = names == [topology.me]  # as on a single node
         self.drive_masks = dict.fromkeys(names, 0)  # by node, as in its heartbeats
         for at in self.occupied:
             self.drive_masks[self.node_of[at]] |= 1 << self.slots[at].drive

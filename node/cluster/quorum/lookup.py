@@ -200,8 +200,6 @@ class QuorumLookup:
         many drives as patiently as for a read quorum.
         """
         collected, needed = _Responses(view, key), needed or view.read_quorum
-        fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut(self._took, self._clock.monotonic)
-        queue = self._cluster.members_by_preference(view)
         if self._cluster.reachability(view).slots < view.read_quorum:
             raise QuorumLost(
                 f"no read quorum: {self._cluster.reachability(view).slots} of {view.n} drives reachable, "
@@ -209,6 +207,13 @@ class QuorumLookup:
             )
         request = drive_ops.Fence(key, fence) if fence else drive_ops.Read(key, inline)
         op = drive_ops.encode(request)
+        if view.is_local:
+            if version := await self._query_own_drives(collected, op, needed, inline, deadline):
+                return version
+            queue = []
+        else:
+            queue = self._cluster.members_by_preference(view)
+        fan_out: FanOut[str, tuple[bytes, ...] | bytes] = FanOut(self._took, self._clock.monotonic)
         wanted = view.n if everywhere else needed
         resolving_rounds = late_rounds = retries = 0
         forwarded: set[bytes] = set()
@@ -273,6 +278,26 @@ class QuorumLookup:
             may_wait = not everywhere and resolving_rounds < _RESOLVE_ROUNDS
             pause_s = _IN_FLIGHT_PAUSE_S * resolving_rounds if may_wait else 0.0
             await self._resolve_or_await_writer(collected, verdict, forwarded, pause_s, deadline)
+
+    async def _query_own_drives(
+        self, collected: _Responses, op: bytes, needed: int, inline: bool, deadline: float
+    ) -> LookupResult | None:
+        """The first round for a set without peers, which has no one to hedge to. Returns a version that it settles."""
+        (member,) = collected.view.members
+        replies = await self._cluster.member.run_on_each_drive(
+            member.drives, op, member.stamp, deadline=deadline
+        )
+        collected.add_replies(zip(member.slots, map(drive_ops.decode_reply, replies), strict=True))
+        if len(collected.states) < needed:
+            return None
+        verdict = collected.determine_read_result()
+        if verdict.outcome is not ReadOutcome.VERSION:
+            return None
+        version = self._build_result(collected, verdict)
+        if inline and not self._has_enough_shards(version):
+            return None
+        self._cluster.check_placement_is_current(version.highest_epoch, collected.view)
+        return version
 
     async def find_many_on_all_drives(
         self, view: SetView, keys: Sequence[bytes], *, deadline: float

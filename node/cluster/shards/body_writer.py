@@ -8,11 +8,13 @@ one while it waits for a slow client.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable
+from functools import partial
 
 import msgspec
 
 from erasure.geometry import Geometry
-from erasure.stripe import StripeLayout
+from erasure.stripe import CHECKSUM_BYTES, StripeLayout
 from node.base.errors import QuorumLost, Shed
 from node.base.limits import (
     BUFFER_WAIT_S,
@@ -20,7 +22,6 @@ from node.base.limits import (
     KIB,
     LARGE_STRIPE_DATA_BYTES,
     MIB,
-    SMALL_BODY_BYTES,
     STRIPE_DATA_BYTES,
     STRIPES_IN_FLIGHT,
     TRANSFER_LIMIT_S,
@@ -33,6 +34,7 @@ from node.cluster.quorum.cluster import Cluster, SetView, ignore_result
 from node.cluster.shards import stripes
 from node.cluster.shards.buffers import wait_for_buffer
 from node.cluster.shards.download_streams import ShardStreamFactory
+from node.cluster.shards.upload_receiver import plan_single_stripe
 from node.cluster.shards.upload_writers import ShardAssignment, ShardWriters, Stripe
 from node.runtime.guard.adaptive_window import AdaptiveWindow
 from node.runtime.guard.thread_timeout import await_with_timeout
@@ -48,6 +50,7 @@ MAX_STAGING_UPLOADS = 64  # bodies of any origin that hold stripe buffers
 UPLOAD_BUFFER_TIMEOUT_S = 60.0
 # Commits with larger inline shards wait for `commit_window`. For smaller ones, admission keeps the queue short.
 THROTTLED_SHARD_BYTES = 16 * KIB
+_LOOP_ENCODING_BYTES = 256 * KIB  # handing less to a thread costs the event loop as much
 _COMMIT_TARGET_S = 1.0  # the commits in flight should take no longer than this
 
 
@@ -167,7 +170,7 @@ class BodyWriter:
         data = bytearray(body.size)
         memory = memoryview(data)
         await body.readinto(memory)
-        if body.size <= SMALL_BODY_BYTES:
+        if body.size <= _LOOP_ENCODING_BYTES:
             frames = _hash_and_encode(body, memory, data_id, geometry)
         else:
             frames = await await_with_timeout(
@@ -209,13 +212,16 @@ class BodyWriter:
             needed=geometry.write_quorum,
             deadline=self._clock.monotonic() + TRANSFER_LIMIT_S,
         )
-        writers.start()
-        try:
-            await self._stream_stripes(writers, layout, view.n, data_id, body)
-            result = await body.finish_and_verify()
-            staged = await writers.sync(self._clock.monotonic() + budget_s)
-        finally:
-            writers.close()
+        if view.is_local and layout.stripes == 1:
+            result, staged = await self._store_single_stripe(writers, layout, view.n, data_id, body)
+        else:
+            writers.start()
+            try:
+                await self._stream_stripes(writers, layout, view.n, data_id, body)
+                result = await body.finish_and_verify()
+                staged = await writers.sync(self._clock.monotonic() + budget_s)
+            finally:
+                writers.close()
         return StagedBody(
             part=Part(number, body.size, data_id, stripe_bytes, result.md5_hex, result.checksums),
             result=result,
@@ -223,6 +229,36 @@ class BodyWriter:
             staged=staged,
             geometry=geometry,
             rotation=rotation,
+        )
+
+    async def _store_single_stripe(
+        self, writers: ShardWriters, layout: StripeLayout, n: int, data_id: bytes, body: Body
+    ) -> tuple[BodyDigests, frozenset[int]]:
+        """With one stripe and no peers there is nothing to overlap, so it needs no tasks and no second buffer."""
+        places = plan_single_stripe(layout, n)
+        slab = await self._wait_for_buffer(places[-1].stop)
+        try:
+            frames = [slab.view[place] for place in places]
+            for row, carried in layout.data_bytes_per_row(0):
+                if carried:
+                    await body.readinto(frames[row][CHECKSUM_BYTES : CHECKSUM_BYTES + carried])
+            encode = partial(stripes.encode_frames, frames, layout, 0, data_id, body.update_digests)
+            if body.size <= _LOOP_ENCODING_BYTES:
+                encode()
+            else:
+                work = asyncio.ensure_future(self._cpu.run(encode))
+                slab.pin()  # a thread cannot be cancelled
+                work.add_done_callback(lambda _: slab.unpin())
+                await await_with_timeout(work)
+            result = await body.finish_and_verify()
+            return result, await writers.write_single_stripe(slab, places)
+        finally:
+            slab.release()
+
+    def _wait_for_buffer(self, nbytes: int) -> Awaitable[Slab]:
+        backpressure = self._cluster.backpressure
+        return wait_for_buffer(
+            self._arena, backpressure, nbytes, SlabQuota.CLIENT, UPLOAD_BUFFER_TIMEOUT_S
         )
 
     async def _stream_stripes(
@@ -235,13 +271,7 @@ class BodyWriter:
         try:
             for index in range(layout.stripes):
                 frame_bytes = layout.frame_bytes(index)
-                slab = await wait_for_buffer(
-                    self._arena,
-                    self._cluster.backpressure,
-                    n * frame_bytes,
-                    SlabQuota.CLIENT,
-                    UPLOAD_BUFFER_TIMEOUT_S,
-                )
+                slab = await self._wait_for_buffer(n * frame_bytes)
                 rows = stripes.shard_payload_views(slab.view, layout.k, frame_bytes)
                 for row, carried in layout.data_bytes_per_row(index):
                     if carried:

@@ -287,8 +287,8 @@ class ShardStreamFactory:
     def __init__(self, cluster: Cluster, dispatcher: DriveDispatcher, arena: Arena) -> None:
         self.cluster = cluster
         self.active_reads = ActiveReads(cluster)
-        self._drives = dispatcher
-        self._arena = arena
+        self.drives = dispatcher
+        self.arena = arena
         # Each row is buffered several times in transit.
         self.row_reads = asyncio.Semaphore(ROW_READ_CONCURRENCY)
         self.rebuilding = asyncio.Semaphore(ROW_REBUILD_CONCURRENCY)  # each holds a whole stripe
@@ -308,7 +308,7 @@ class ShardStreamFactory:
         stream = ShardStream(node, shards, first, last)
         if node == self.cluster.me:
             local = LocalShardReader(
-                self._drives, self._arena, self.cluster.clock, data_id, drives, layout, bulk=bulk
+                self.drives, self.arena, self.cluster.clock, data_id, drives, layout, bulk=bulk
             )
             frames = local.read_stripes(first, last)
         else:

@@ -8,6 +8,7 @@ smallest unit that can be verified, so a slow client holds one row.
     to read-ahead   when the client took QUICK_BYTES at QUICK_BYTES_PER_S or more, and memory is free
 
 A range no longer than a row is always read row by row. An unavailable row is reconstructed from k other shards.
+A single node first tries to read a short range at once (node.cluster.shards.local_reads).
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ from node.base.model.objects import MemoryCredit
 from node.base.protocol.record import Part, Record
 from node.cluster.quorum.lookup import LookupResult
 from node.cluster.shards.download_streams import ShardStreamFactory, StripeFrames
+from node.cluster.shards.local_reads import MAX_LOCAL_READ_BYTES, LateRows, read_local_range
 from node.cluster.shards.lost_files import find_lost_files
 from node.cluster.shards.stripe_reader import ReadRepair, StripeReader, check_recoverable
 from node.runtime.guard.extensible_timeout import ExtensibleTimeout
@@ -130,8 +132,14 @@ class ShardedObjectReader:
         slices = split_range_by_part(self.record, self.start, self.end)
         data_ids = [part_slice.part.data_id for part_slice in slices]
         self._end = self._sources.active_reads.register_read(self._found.view, data_ids)
+        is_local = self._found.view.is_local and self.end - self.start <= MAX_LOCAL_READ_BYTES
         try:
             for part_slice in slices:
+                if is_local and (chunks := await self._read_at_once(part_slice)):
+                    for chunk in chunks:
+                        yield chunk
+                    self._release_frames()
+                    continue
                 layout = StripeLayout(
                     part_slice.part.size, self.record.k, part_slice.part.stripe_bytes
                 )
@@ -166,6 +174,23 @@ class ShardedObjectReader:
         self._on_client_block_done()
         self._release_frames()
         self._stop_read_ahead()
+
+    async def _read_at_once(self, wanted: PartSlice) -> list[memoryview]:
+        """Returns the chunks of a short range on local drives, or none if that fails."""
+        part = wanted.part
+        try:
+            read = await read_local_range(
+                self._sources, self._found, part, wanted.start, wanted.end
+            )
+        except LateRows as late:
+            for row, slot in late.slots_by_row.items():
+                self._read_repair(slot, "late")
+                self._failed_rows[row] = wanted.start // part.stripe_bytes + _SKIP_FAILED_STRIPES
+            return []
+        if read is None:
+            return []
+        self._held = [StripeFrames(0, [], read.slab)]
+        return read.chunks
 
     # ---- whole stripes, read ahead -------------------------------------------------------------------
     async def _read_stripe(
@@ -335,15 +360,12 @@ class InMemoryReader:
         self.record = record
         self.start = start
         self.end = end
-        self._data = memoryview(data).toreadonly()
-
-    @property
-    def min_memory_bytes(self) -> int:
-        return len(self._data)
+        self.data = memoryview(data).toreadonly()[start:end]
+        self.min_memory_bytes = len(data)
 
     async def chunks(self, credit: MemoryCredit | None = None) -> AsyncIterator[bytes | memoryview]:
         if self.start < self.end:
-            yield self._data[self.start : self.end]
+            yield self.data
 
     async def close(self) -> None:
         return None

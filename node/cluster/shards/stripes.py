@@ -38,9 +38,22 @@ def encode_stripe(
     data_id: bytes,
     digest: Callable[[memoryview], None] | None,
 ) -> None:
+    """Encodes a stripe buffer in place."""
+    size = layout.frame_bytes(stripe)
+    frames = [buffer[shard * size : (shard + 1) * size] for shard in range(n)]
+    encode_frames(frames, layout, stripe, data_id, digest)
+
+
+def encode_frames(
+    frames: Sequence[memoryview],
+    layout: StripeLayout,
+    stripe: int,
+    data_id: bytes,
+    digest: Callable[[memoryview], None] | None,
+) -> None:
     """Hashes the data rows, zeroes the padding, computes parity and checksums all n frames in place."""
-    k, frame_bytes = layout.k, layout.frame_bytes(stripe)
-    rows = shard_payload_views(buffer, n, frame_bytes)
+    k, n = layout.k, len(frames)
+    rows = [each[CHECKSUM_BYTES:] for each in frames]
     for row, carried in layout.data_bytes_per_row(stripe):
         if digest is not None and carried:
             digest(rows[row][:carried])
@@ -49,11 +62,8 @@ def encode_stripe(
             rows[row][carried:] = bytes(padding)
     if n > k:
         get_codec(k, n).encode(rows[:k], rows[k:])
-    for shard in range(n):
-        begin = shard * frame_bytes
-        frame.write_checksum(
-            buffer[begin : begin + frame_bytes], data_id=data_id, shard=shard, block=stripe
-        )
+    for shard, each in enumerate(frames):
+        frame.write_checksum(each, data_id=data_id, shard=shard, block=stripe)
 
 
 def encode_inline_shards(
@@ -62,6 +72,8 @@ def encode_inline_shards(
     """Returns the n framed shards of a single-stripe object."""
     if not data:
         return [b""] * n
+    if n == 1:
+        return [frame.encode_inline(data, data_id=data_id, shard=0)]
     size = -(-len(data) // k)  # block size of a single stripe (erasure.stripe)
     padded = memoryview(data if len(data) == size * k else bytes(data).ljust(size * k, b"\0"))
     rows = [padded[at : at + size] for at in range(0, size * k, size)]
@@ -99,6 +111,8 @@ def reconstruct_shards(
 
 def decode_single_stripe(payloads: Mapping[int, memoryview], size: int, k: int, n: int) -> bytes:
     """Decodes a single-stripe object from at least k payloads. Raises NotEnoughShards."""
+    if k == 1 and 0 in payloads:
+        return bytes(payloads[0][:size])
     missing = [shard for shard in range(k) if shard not in payloads]
     if missing:
         payloads = {**payloads, **reconstruct_shards(payloads, k, n, missing)}

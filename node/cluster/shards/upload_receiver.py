@@ -12,7 +12,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from erasure.stripe import StripeLayout
+from erasure.stripe import HEADER_BYTES, StripeLayout
 from node.base.errors import TargetFailed
 from node.base.limits import BUFFER_WAIT_S, MAX_CALL_S, STRIPES_IN_FLIGHT, SYNC_BUDGET_S
 from node.base.protocol import drive_ops
@@ -47,6 +47,12 @@ class _StripeBatch:
 
     def buffer_bytes(self, rows: int) -> int:
         return self.shard_offset_in_buffer(rows - 1) + self.length
+
+
+def plan_single_stripe(layout: StripeLayout, rows: int) -> list[slice]:
+    """Returns where the frames of a part's only stripe belong in a slab, so that drives can write them in place."""
+    batch = _StripeBatch(range(1), HEADER_BYTES, layout.frame_bytes(0))
+    return [slice(at, at + batch.length) for at in map(batch.shard_offset_in_buffer, range(rows))]
 
 
 class ShardReceiver:
@@ -122,6 +128,17 @@ class ShardReceiver:
         sync_op = drive_ops.StageSync(self._data_id, self._layout.shard_file_bytes)
         await self._send_to_drives(dict.fromkeys(rows, sync_op))
         return tuple(drive_ops.encode(self.faults.get(row, drive_ops.Done())) for row in rows)
+
+    async def write_single_stripe(self, slab: Slab, frames: Sequence[slice]) -> None:
+        """Replaces `open`, `send` and `finish` for a part of one stripe. Rows without a fault are then durable."""
+        files: dict[int, drive_ops.DriveOp] = {}
+        for row, ((_, head), frame) in enumerate(zip(self._rows, frames, strict=True)):
+            start, length = slab.offset + frame.start, frame.stop - frame.start
+            files[row] = drive_ops.StageFile(
+                drive_ops.StageOpen(self._data_id, head, self._is_move),
+                drive_ops.StageWrite(self._data_id, HEADER_BYTES, start, length),
+            )
+        await self._send_to_drives(files, slab)
 
     def abort(self) -> None:
         """Cancels the upload and drops its staged files."""
@@ -203,7 +220,7 @@ class ShardReceiver:
             return self._drives.submit_to_drives(
                 [(self._rows[row][0], drive_ops.encode(ops_by_row[row])) for row in chosen],
                 tuple,
-                operation=type(ops_by_row[chosen[0]]).__name__,
+                operation=drive_ops.metric_label(type(ops_by_row[chosen[0]])),
                 deadline=self._clock.monotonic() + MAX_CALL_S,
                 max_late=self._max_late,
                 slabs=(slab,) if slab is not None else (),

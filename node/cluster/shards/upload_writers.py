@@ -130,6 +130,13 @@ class LocalSink(ShardSink):
     async def finish(self) -> Sequence[bytes]:
         return await self._receiver.finish()
 
+    async def write_single_stripe(self, slab: Slab, frames: Sequence[slice]) -> list[int]:
+        """Returns the slots whose shards are durable."""
+        await self._receiver.write_single_stripe(slab, [frames[each.row] for each in self.rows])
+        faults = self._receiver.faults
+        self._record_out_of_space_drives(faults.items())
+        return [each.slot for index, each in enumerate(self.rows) if index not in faults]
+
     def abort(self) -> None:
         self._receiver.abort()
 
@@ -407,21 +414,39 @@ class ShardWriters:
             await self._wait_for_slower_syncs(fan_out, late)
         for task in tasks.values():
             task.cancel()
-        shard_count = len(slots())
+        return self._require_durable_quorum(frozenset(slots()), fan_out.errors)
+
+    async def write_single_stripe(self, slab: Slab, frames: Sequence[slice]) -> frozenset[int]:
+        """Replaces `start`, `write` and `sync` for a part of one stripe, if all drives are on this node."""
+        (sink,) = self.sinks
+        assert isinstance(sink, LocalSink)
+        try:
+            slots = await sink.write_single_stripe(slab, frames)
+            if sink.full:
+                self._check_quorum()
+            return self._require_durable_quorum(frozenset(slots), {})
+        except BaseException:
+            sink.abort()
+            raise
+
+    def _require_durable_quorum(
+        self, slots: frozenset[int], errors: Mapping[str, BaseException]
+    ) -> frozenset[int]:
+        shard_count = len(slots)
         if shard_count < self._needed:
             message = (
                 f"no write quorum: {shard_count} drives stored the data, {self._needed} needed"
             )
-            lost = self._quorum_error(shard_count, message, fan_out.errors)
+            lost = self._quorum_error(shard_count, message, errors)
             if lost.drives_full or not self._can_reconstruct(shard_count):
                 # A peer that has synced its files no longer hears of an abort, and would keep them for a day.
                 drop = drive_ops.StageDrop(self._data_id)
                 self._cluster.send_one_way_ops(
-                    self._view, slots(), drop, deadline=self._clock.monotonic() + BUFFER_WAIT_S
+                    self._view, slots, drop, deadline=self._clock.monotonic() + BUFFER_WAIT_S
                 )
                 raise lost
         self._synced = True
-        return frozenset(slots())
+        return slots
 
     async def _wait_for_slower_syncs(
         self, fan_out: FanOut[str, tuple[int, ...]], waited_for: set[str]

@@ -47,7 +47,8 @@ class DirectFile:
 
     def preallocate(self, end: int) -> None:
         """Preallocates space, so that concurrently written files are not fragmented."""
-        if self._allocated < min(end, self._size):
+        is_only_write = not self.offset and end >= self._size
+        if not is_only_write and self._allocated < min(end, self._size):
             begin, self._allocated = self.offset, min(end + DRIVE_ALLOCATE_AHEAD_BYTES, self._size)
             with contextlib.suppress(OSError):  # the write will report the error
                 os.posix_fallocate(self._descriptor, begin, self._allocated - begin)

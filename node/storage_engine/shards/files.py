@@ -212,6 +212,21 @@ class ShardFiles:
         create = partial(self._create_file, op=op)
         self._begin_file(op.data_id, create, finish, rebuild=referenced or staged)
 
+    def write_whole_file(
+        self,
+        op: drive_ops.StageFile,
+        on_durable: Callable[[], None],
+        finish: ResultCallback,
+        *,
+        rebuild: bool,
+    ) -> None:
+        def create(stage: StagedFile) -> drive_ops.Reply:
+            self._create_file(stage, op.open)
+            self._write_range(stage, op.write)
+            return self._sync_file(stage, op.sync.size, on_durable)
+
+        self._begin_file(op.open.data_id, create, finish, rebuild=rebuild)
+
     def link(
         self,
         op: drive_ops.StageLink,
@@ -397,8 +412,9 @@ class ShardFiles:
         try:
             if stage.descriptor < 0:
                 stage.descriptor = _create_new_file(stage.path)
-            stage.close_direct_file()
-            os.ftruncate(stage.descriptor, 0)
+            else:
+                stage.close_direct_file()
+                os.ftruncate(stage.descriptor, 0)
             stage.started = 0
             stage.written = [(0, len(header))]
             stage.direct = self._open_for_direct_io(stage.path, header)

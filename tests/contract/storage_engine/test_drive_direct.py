@@ -52,7 +52,7 @@ class Drive:
             raise OSError(self.refuses, os.strerror(self.refuses))
         return self._pwritev(descriptor, views, offset)
 
-    def _ask(self, call, *arguments, **named):
+    def ask(self, call, *arguments, **named):
         done = queue.SimpleQueue()
         call(*arguments, finish=done.put, **named)
         return done.get(timeout=LONG_S)
@@ -63,15 +63,15 @@ class Drive:
         self.size = cut.shard_file_bytes
         self.content = header + random.Random(shard_bytes).randbytes(self.size - HEADER_BYTES)
         op = drive_ops.StageOpen(DATA, header)
-        assert self._ask(self.files.open, op, referenced=False, staged=False) == drive_ops.Done()
+        assert self.ask(self.files.open, op, referenced=False, staged=False) == drive_ops.Done()
 
     def write(self, begin: int, end: int, *, askew: int = 0):
         at = begin % mmap.PAGESIZE + askew
         self.arena[at : at + end - begin] = self.content[begin:end]
-        return self._ask(self.files.write, drive_ops.StageWrite(DATA, begin, at, end - begin))
+        return self.ask(self.files.write, drive_ops.StageWrite(DATA, begin, at, end - begin))
 
     def is_whole(self) -> bool:
-        synced = self._ask(self.files.sync, drive_ops.StageSync(DATA, self.size), lambda: None)
+        synced = self.ask(self.files.sync, drive_ops.StageSync(DATA, self.size), lambda: None)
         return synced == drive_ops.Done() and self.path.read_bytes() == self.content
 
     def descriptors(self) -> int:
@@ -159,3 +159,29 @@ def test_no_direct_io_on_other_file_systems():
         == direct_io.direct_io_block_size("/no/such/folder")
         == 0
     )
+
+
+@pytest.mark.parametrize("size", [200_001, MIB])
+@pytest.mark.parametrize("is_full", [False, True])
+def test_one_operation_leaves_a_whole_synced_file_or_none(drive, monkeypatch, size, is_full):
+    header = ShardHeader.from_layout(
+        StripeLayout(size, 1, MIB), data_id=DATA, shard=0, n=1
+    ).encode()
+    content = header + random.Random(size).randbytes(size + 16)
+    drive.arena[: len(content)] = content
+    write = drive_ops.StageWrite(DATA, HEADER_BYTES, HEADER_BYTES, size + 16)
+    op, events = drive_ops.StageFile(drive_ops.StageOpen(DATA, header), write), []
+
+    def refuse(*_):
+        raise OSError(errno.ENOSPC, "full")
+
+    monkeypatch.setattr(os, "fsync", lambda fd: events.append(os.fstat(fd).st_ino))
+    if is_full:
+        monkeypatch.setattr(os, "pwritev", refuse)
+    reply = drive.ask(drive.files.write_whole_file, op, lambda: events.append("row"), rebuild=False)
+    assert not drive.files.count_open_files()
+    if is_full:
+        assert reply.fault == DriveFault.NO_SPACE and not events and not drive.path.exists()
+    else:
+        assert reply == drive_ops.Done() and drive.path.read_bytes() == content
+        assert events == [drive.path.stat().st_ino, drive.path.parent.stat().st_ino, "row"]
