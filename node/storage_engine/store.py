@@ -216,7 +216,6 @@ class DriveStore:
             case drive_ops.StageFile(sync=sync):
                 exists = self.catalog.is_file_referenced(_validate_data_id(sync.data_id))
                 on_durable = partial(self._on_file_synced, sync.data_id, sync.size)
-                finish = partial(self._reply_after_flush, call)
                 self.files.write_whole_file(op, on_durable, finish, rebuild=exists)
             case drive_ops.StageWrite():
                 self.files.write(op, finish)

@@ -289,7 +289,7 @@ class MemoryDrive:
         if isinstance(op, drive_ops.Batch):
             return run_batched_ops(self._done, op)
         if isinstance(op, drive_ops.StageFile):
-            return [self._done(step) for step in (op.open, op.write, op.sync)][-1]
+            return [self._done(step)[0] for step in (op.open, op.write, op.sync)][-1], False
         self._gate.check(op)
         self.disk.seen(op)
         fault = self.disk.refuse(op)

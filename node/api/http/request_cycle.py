@@ -18,7 +18,7 @@ from node.base import limits
 from node.runtime.observe.log import get_logger
 
 CLIENT_READ_AHEAD_BYTES = 256 * limits.KIB  # received but not yet read by the application
-_SMALL_WRITE = 64 * limits.KIB  # up to this size, headers and body are sent in one write
+_SMALL_WRITE = 64 * limits.KIB  # up to this size, a body is copied behind the headers
 _FRAMING_HEADERS = re.compile(rb"(\r\n(?i:content-length: ([^\r]+)|connection: ([^\r]*)))").findall
 _FAILED = b"Internal Server Error"
 
@@ -372,10 +372,9 @@ class RequestResponseCycle:
                 raise RuntimeError("the response is longer than its Content-Length")
         if head and len(body) <= _SMALL_WRITE:
             self._transport.write(head + body if body else head)
-            return
-        if head:
-            self._transport.write(head)
-        if body:
+        elif head:
+            self._transport.writelines((head, body))
+        elif body:
             self._transport.write(body)
 
     def _finish_response(self) -> None:

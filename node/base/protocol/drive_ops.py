@@ -388,7 +388,11 @@ class StageSync(msgspec.Struct, array_like=True, frozen=True, tag=22):
 
 
 class StageFile(msgspec.Struct, array_like=True, frozen=True, tag=34):
-    """Runs `open`, `write` and a StageSync, for a file that `write` completes. It is never sent to a peer."""
+    """Runs `open`, `write` and a StageSync, for a file that `write` completes. It is never sent to a peer.
+
+    The staged row is not synced. Nothing relies on it before the commit, whose sync covers it, and a drive that has
+    lost it refuses the commit.
+    """
 
     open: StageOpen
     write: StageWrite
