@@ -290,6 +290,9 @@ class ColdStorageJob:
                 return
             self._sweep_began, self._has_moved, self._sweep_problem = now, False, ""
             self._hung_targets.clear()
+            is_unused = document is not None and not self._classes and not sweep.last_objects
+            if is_unused and not any(await self._list_cold_object_documents("")):
+                return  # storing only a new date would wake resting drives every day
         self._is_sweeping = True
         progress = self._job.track(total=sweep.last_objects, done=sweep.objects)
         progress.blocked = ""

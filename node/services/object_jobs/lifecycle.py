@@ -274,8 +274,11 @@ class LifecycleJob:
             progress.day, progress.daily = self._get_today(), LifecycleScan()
             progress.changed, progress.changes_known_s = set(), now_s
         elif changed is None:
-            progress.changed |= await self._find_changed_buckets(progress.changes_known_s)
-            progress.changes_known_s = now_s
+            missed = await self._find_changed_buckets(progress.changes_known_s)
+            progress.changed |= missed
+            # Storing only a new time would wake resting drives every hour.
+            if missed or not progress.changes_known_s:
+                progress.changes_known_s = now_s
         else:
             progress.changed |= changed  # a notice does not prove that no earlier one was lost
         if (
