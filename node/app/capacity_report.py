@@ -15,4 +15,4 @@ async def run_capacity_report_loop(core: ProcessCore, engine: NodeEngine) -> Non
         drives = {d.drive_id: d.usage for d in core.dispatcher.local_drives() if d.usage}
         for name, value in summarize_drives(engine.topology, drives).items():
             core.membership.set_heartbeat_value(name, value)
-        await core.clock.sleep(align_delay_to_tick(core.clock.monotonic(), INTERVAL_S))
+        await core.guard.pacer.sleep(align_delay_to_tick(core.clock.monotonic(), INTERVAL_S))

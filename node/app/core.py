@@ -129,6 +129,7 @@ class ProcessCore:
             clock=self.clock,
             observer=self.metrics.guard,
             incarnations=incarnations,
+            is_idle=lambda: guard.pacer.is_idle,
         )
         peers.set_timeout_extension_source(lambda: membership.timeout_extension_s)
         guard.set_breaker_open_veto(
@@ -154,6 +155,7 @@ class ProcessCore:
         self.peers.set_peers(table.peers, table.address)
         self.inbound.set_peers(table.peers)
         self.membership.set_peers(table)
+        self.guard.pacer.set_has_peers(bool(table.peers))
 
     @property
     def node_names(self) -> tuple[str, ...]:

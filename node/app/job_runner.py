@@ -110,4 +110,4 @@ class JobRunner:
                 await self.run_once(job)
             # Jitter keeps the nodes from doing the same thing at the same moment.
             interval_s = SCHEDULES[job.name].interval_s * self._rng.uniform(0.8, 1.2)
-            await self._clock.sleep(align_delay_to_tick(self._clock.monotonic(), interval_s))
+            await self._guard.pacer.sleep(align_delay_to_tick(self._clock.monotonic(), interval_s))

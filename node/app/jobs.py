@@ -96,6 +96,11 @@ def build_main_process_jobs(
         reports = exchange.reports_of_online_nodes()
         return maintenance.unreadable.count > 0 or may_have_unreadable_keys(engine.cluster, reports)
 
+    def is_upload_cleanup_due() -> bool:
+        return maintenance.upload_sweep.is_due(
+            are_drives_resting=core.guard.pacer.are_drives_resting
+        )
+
     set_metrics = SetMetricsUpdater(core, maintenance, exchange)
 
     async def gauges() -> None:
@@ -144,7 +149,7 @@ def build_main_process_jobs(
         PeriodicJob(
             "upload-cleanup",
             lambda deadline: maintenance.upload_sweep.run_once(deadline=deadline),
-            once_serving(maintenance.upload_sweep.is_due),
+            once_serving(is_upload_cleanup_due),
         ),
         # bucket features
         PeriodicJob("usage", usage),

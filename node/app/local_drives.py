@@ -57,7 +57,7 @@ class LocalDrives:
     async def review(self) -> None:
         drives = self._core.dispatcher.local_drives
         await self._bootstrap.recheck_drives(
-            lambda index: any(drive.index == index and drive.saturated for drive in drives())
+            lambda index: any(d.index == index and (d.saturated or d.resting) for d in drives())
         )
 
     async def inspect(self, path: str) -> DriveInspection:

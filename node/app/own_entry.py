@@ -85,7 +85,7 @@ class OwnEntry:
     async def _run(self) -> None:
         bootstrap = self._formation.bootstrap
         while True:
-            await self._core.clock.sleep(CHECK_INTERVAL_S)
+            await self._core.guard.pacer.sleep(CHECK_INTERVAL_S)
             if not any(drive.kind is DriveStartupState.OURS for drive in bootstrap.local):
                 await self._identify_by_late_drives()
             if bootstrap.cluster and self._update_entry(bootstrap.cluster) is not bootstrap.cluster:

@@ -74,7 +74,7 @@ class PeerDiscovery:
 
     async def run(self) -> None:
         for round_number in itertools.count(1):
-            await self._core.clock.sleep(PROBE_INTERVAL_S)
+            await self._core.guard.pacer.sleep(PROBE_INTERVAL_S)
             if self._duplicate:
                 raise self._duplicate
             # The original of a copy may have been too slow for the check at the start.

@@ -59,7 +59,9 @@ async def run_topology_sync_loop(
                 CAPACITY, total_bytes and max(total_bytes // GIB, 1)
             )
             core.membership.set_heartbeat_value(FREE, free_bytes // GIB)
-        await core.clock.sleep(align_delay_to_tick(core.clock.monotonic(), REVISION_INTERVAL_S))
+        await core.guard.pacer.sleep(
+            align_delay_to_tick(core.clock.monotonic(), REVISION_INTERVAL_S)
+        )
 
 
 async def _handshake_with_peers(

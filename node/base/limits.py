@@ -141,6 +141,8 @@ STATUS_REPORT_IDLE_INTERVAL_S = 5.0  # the same after this long without a viewer
 # ---- drives --------------------------------------------------------------------------------------
 DRIVE_QUEUE_CALLS = 8192
 DRIVE_STATE_CHECK_S = 3.0
+DRIVE_REST_AFTER_S = 60.0  # without use; health checks then leave the disk alone
+IDLE_TICK_S = 3 * DRIVE_STATE_CHECK_S  # between the jobs' polls on a single node whose drives rest
 DRIVE_UNRESPONSIVE_CHECK_S = 1.5  # between checks of an unresponsive drive
 LATE_DRIVE_S = 0.25  # a drive this far behind half of its node's drives is unresponsive
 DRIVE_MESSAGE_BYTES = 16 * MIB  # largest message to or from a drive process

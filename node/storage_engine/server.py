@@ -33,6 +33,7 @@ from node.storage_engine.drive_opening import DriveOptions
 from node.storage_engine.drive_resources import DriveResources
 from node.storage_engine.errors import CATALOG_DAMAGE, DriveError, add_remedy
 from node.storage_engine.message_reader import HEAD, Message, MessageReader
+from node.storage_engine.rest import DriveRest, is_poll
 from node.storage_engine.slot_list import parse_slot_list
 from node.storage_engine.slot_stores import SlotStores
 from node.storage_engine.store import DriveStore, ReplyChannel
@@ -80,6 +81,7 @@ class DriveServer:
         self.condemned: DriveError | None = None
         self._is_locked_out = False  # another process serves the drive
         self._swept_id = b""
+        self._rest = DriveRest()
 
     @property
     def store(self) -> DriveStore | None:
@@ -116,11 +118,14 @@ class DriveServer:
         """Runs the operations, and returns the replies that need not wait."""
         now: list[EncodedReply] = []
         batch = self._batch = {}
+        rest = self._rest
         for call, frame in frames:
             replies = now
             try:
                 op = drive_ops.decode_op(frame[DRIVE_ID_BYTES:])
                 drive_id = frame[:DRIVE_ID_BYTES].tobytes()
+                if not rest.was_used and not is_poll(op):
+                    rest.was_used = True
                 result = None
                 if (store := self.stores.get(drive_id)) is not None and self.condemned is None:
                     if store not in batch:
@@ -139,6 +144,7 @@ class DriveServer:
             except DriveError as error:
                 if error.condemns:
                     self._mark_drive_failed(error)
+                rest.was_used = True  # the next check must test the disk
                 reply = error.to_reply()
             except msgspec.MsgspecError as error:
                 reply = drive_ops.Failed(DriveFault.BAD_REQUEST, str(error))
@@ -177,6 +183,8 @@ class DriveServer:
         if isinstance(op, drive_ops.HealthCheck | drive_ops.FormatRead):
             if self.store is None:
                 self.try_open_drive()
+            elif (reply := self._reply_if_resting(drive_id, op)) is not None:
+                return reply
             else:
                 self._restore_format()
         if isinstance(op, drive_ops.FormatWrite):
@@ -195,6 +203,23 @@ class DriveServer:
             raise DriveError(DriveFault.WRONG_DRIVE, detail)
         return None
 
+    def _reply_if_resting(
+        self, drive_id: bytes, op: drive_ops.HealthCheck | drive_ops.FormatRead
+    ) -> drive_ops.Reply | None:
+        drive, rest = self._drive, self._rest
+        assert drive is not None
+        try:
+            if isinstance(op, drive_ops.FormatRead):
+                data = rest.get_cached_format(drive.shared)
+                return drive_ops.FileContents(data) if data else None
+            is_changing = self._is_reconciling or drive.lacks_space
+            if is_changing or drive_id != drive.drive_id or drive.find_corruption():
+                rest.was_used = True
+            return rest.check(drive.shared, self.stores.values())
+        except DriveError:  # the full operation finds the cause, and the right fault for it
+            rest.was_used = True
+            return None
+
     def _start_health_check(self, call: int, drive: SlotStores) -> None:
         stores = list(self.stores.values())
         for store in stores:
@@ -212,6 +237,7 @@ class DriveServer:
                     if drive is not self._drive:
                         raise _reopening_error()
                     reply = check_drive(drive.drive_id, drive.shared, stores)
+                    self._rest.passed_check = reply
             except DriveError as error:
                 if error.condemns:
                     self._mark_drive_failed(error)

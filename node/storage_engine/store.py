@@ -31,7 +31,7 @@ from node.storage_engine.catalog.watermarks import WatermarkStore
 from node.storage_engine.drive_opening import DriveOptions, open_drive
 from node.storage_engine.drive_resources import DriveResources
 from node.storage_engine.errors import DriveError
-from node.storage_engine.salvage.journaled_database import get_journal_problem
+from node.storage_engine.salvage.journaled_database import get_journal_upkeep
 from node.storage_engine.segments.maintenance import DriveHooks, SegmentMaintenance
 from node.storage_engine.shards import direct_io, orphan_sweep
 from node.storage_engine.shards.file_reclaimer import FileReclaimer
@@ -96,6 +96,7 @@ class DriveStore:
     ) -> None:
         """`drive_id` is the slot's id. See Catalog for `slot`, `new_cluster` and `fresh`."""
         self.drive_id = drive_id
+        self.path = options.path
         self.siblings = siblings  # the drive's open stores, by id; needs the serving lock
         self.serves_keys = True
         self._shared = shared
@@ -116,6 +117,7 @@ class DriveStore:
         )
         self.catalog = opened.catalog
         self._directory = opened.directory
+        self._journal_upkeep = get_journal_upkeep(self.catalog.engine)
         self._space = shared.space
         is_direct = options.direct_io and not options.relaxed
         self.files = ShardFiles(
@@ -338,7 +340,7 @@ class DriveStore:
             self._reclaimer.start_if_idle()
 
     def run_upkeep(self, *, has_turn: bool) -> None:
-        """Continues to free deleted data. Every health check calls this, so it needs no other traffic."""
+        """Continues to free deleted data. Every full health check calls this, so it needs no other traffic."""
         is_due = has_turn or self._written_at_upkeep != self.catalog.written
         self._written_at_upkeep = self.catalog.written
         if self._is_catalog_trusted():
@@ -352,6 +354,21 @@ class DriveStore:
             self._run_housekeeping()
         if is_due:
             self._maintenance.wake()
+
+    @property
+    def has_upkeep(self) -> bool:
+        """Whether background work is running, or waits for a later `run_upkeep`."""
+        return (
+            self._sweeping
+            or bool(self.catalog.file_space.released or self._shared.discarded_bytes)
+            or self._reclaimer.has_work
+            or self._maintenance.has_work
+            or (self._journal_upkeep is not None and self._journal_upkeep.has_work)
+        )
+
+    def set_resting(self, is_resting: bool) -> None:
+        if self._journal_upkeep is not None:
+            self._journal_upkeep.set_resting(is_resting)
 
     def _measure_space(self) -> tuple[int, int]:
         """Returns the drive's (live, reclaimable) bytes, from counters."""
@@ -515,7 +532,7 @@ class DriveStore:
             needs_recount=catalog.usage.needs_checksums,
             uses_segments=catalog.uses_segments,
             unconverted_bytes=catalog.estimate_unconverted_bytes(),
-            journal_problem=get_journal_problem(catalog.engine),
+            journal_problem=self._journal_upkeep.problem if self._journal_upkeep else "",
         )
 
     def _check_open_files(self) -> None:

@@ -28,6 +28,7 @@ from node.storage_engine import (
     drive_opening,
     drive_reset,
     layout,
+    rest,
     segment_files,
     server,
     store,
@@ -170,6 +171,8 @@ class SimEngine:
 
 class SimReclaimer:
     """Replaces `CatalogReclaimer`, because the simulated catalog has no files to compact."""
+
+    has_work = False
 
     def __init__(self, *_: object) -> None:
         pass
@@ -688,6 +691,7 @@ def patch_storage_engine(room: SimDrives) -> Iterator[SimDrives]:
             segment_files,
             files,
             layout,
+            rest,
             store,
             orphan_sweep,
             vectored_io,
@@ -701,11 +705,12 @@ def patch_storage_engine(room: SimDrives) -> Iterator[SimDrives]:
         )
         for name in ("MIN_SEGMENT_BYTES", "MAX_SEGMENT_BYTES"):
             stack.enter_context(mock.patch.object(segment_store, name, _SEGMENT_BYTES))
-        for module in (drive_opening, file_reclaimer, files, layout, maintenance, store):
+        for module in (drive_opening, file_reclaimer, files, layout, maintenance, rest, store):
             stack.enter_context(mock.patch.object(module, "time", clock))
         for module in (drive_reset, file_reclaimer, files, store, server):
             stack.enter_context(mock.patch.object(module, "threading", threads))
         stack.enter_context(mock.patch.object(files, "start_writeback", room.os.start_writeback))
+        stack.enter_context(mock.patch.object(rest, "_find_device_entry", lambda _path: []))
         stack.enter_context(mock.patch.object(drive_reset, "shutil", room))
         stack.enter_context(mock.patch.object(layout, "open", open_, create=True))
         stack.enter_context(mock.patch.object(files, "queue", SimpleNamespace(SimpleQueue=_Jobs)))

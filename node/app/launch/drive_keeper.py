@@ -61,7 +61,7 @@ class DriveKeeper:
         while self._files.secrets or self._files.record:
             await self._core.clock.sleep(CHECK_INTERVAL_S)
             if not is_secret_wrong():
-                paths = self._core.drive_paths
+                paths = [d.path for d in self._core.dispatcher.local_drives() if not d.resting]
                 await asyncio.gather(*(self._check_drive(path, cluster_id) for path in paths))
 
     async def _check_drive(self, path: str, cluster_id: str) -> None:

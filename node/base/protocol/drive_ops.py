@@ -469,6 +469,8 @@ class LinkCheck(msgspec.Struct, array_like=True, frozen=True, tag=29):
 class HealthCheck(msgspec.Struct, array_like=True, frozen=True, tag=30):
     """The drive health check: writes, syncs and reads back a small file. Returns DriveHealthReport."""
 
+    may_rest: bool = False  # an unused drive may skip that (node.storage_engine.rest)
+
 
 class FormatRead(msgspec.Struct, array_like=True, frozen=True, tag=31):
     """Reads format.json. Returns FileContents (empty for an empty drive), or FOREIGN if it holds other data."""
@@ -866,6 +868,7 @@ class DriveHealthReport(msgspec.Struct, array_like=True, frozen=True, tag=109):
     lacks_data: bool = False  # its rebuild stored a record without its data
     # The report of each open slot by id, unless the drive holds exactly its top slot. The other fields are totals.
     slots: tuple[tuple[bytes, DriveHealthReport], ...] = ()
+    resting: bool = False  # the disk was not tested, and may have spun down
 
 
 class FenceState(msgspec.Struct, array_like=True, frozen=True, tag=111):

@@ -195,6 +195,11 @@ class DriveDispatcher:
         now = self._clock.monotonic()
         return {drive.number: drive.delay_s(now) for drive in self._listed if not drive.is_spare}
 
+    def spin_up_delay_s(self) -> float:
+        """Returns how long operations have been waiting for a resting drive."""
+        now = self._clock.monotonic()
+        return max([d.target.waited_s(now) for d in self._listed if d.is_resting], default=0.0)
+
     def stripe_queue_delay_s(self) -> float:
         """Returns how long stripes wait before they are sent to the drives."""
         return max(self._own_stripe_delay_s(), self._shared_stripe_delay_s)

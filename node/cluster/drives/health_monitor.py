@@ -15,11 +15,15 @@ A check that is still outstanding when the next is due, or that the breaker reje
 drive therefore produces two timeouts in three seconds, which is the threshold of the alert. A drive that makes
 progress, or that stalls together with its peers, stays ONLINE and is reported as saturated
 (node.runtime.guard.backpressure).
+
+An ONLINE drive that nothing uses answers without testing its disk (node.storage_engine.rest). From then until it
+passes a full check, its calls may take STALL_TIMEOUT_S, because the disk may have to spin up.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable, Sequence
 from functools import partial
 
@@ -46,6 +50,7 @@ from node.runtime.guard.guard import Guard
 from node.runtime.guard.policy import CallPolicy
 from node.runtime.interfaces import Clock
 from node.runtime.observe.metrics.drives import DriveMetrics
+from node.runtime.system.idle_pacer import delay_until_multiple
 from node.runtime.system.scheduling import align_delay_to_tick
 
 _GOOD_CHECKS = 3
@@ -110,6 +115,7 @@ class DriveHealthMonitor:
     def forget_state(self, drive: MonitoredDrive) -> None:
         """Discards the results of earlier checks, because the path now stands for another drive, or for none."""
         drive.changes += 1
+        self._set_resting(drive, False)
         drive.usage, drive.started_at = None, self._clock.monotonic()
         if not drive.is_listed:
             drive.state, drive.needs_verification = DriveState.STARTING, False
@@ -142,8 +148,11 @@ class DriveHealthMonitor:
                     self._run_scheduled_health_check(drive)
                 elif drive.state is DriveState.ONLINE and drive.has_starting_slot:
                     self.check_now(drive)
+            now = self._clock.monotonic()
             await self._clock.sleep(
-                align_delay_to_tick(self._clock.monotonic(), DRIVE_UNRESPONSIVE_CHECK_S)
+                delay_until_multiple(now, DRIVE_STATE_CHECK_S)
+                if self._guard.pacer.is_idle
+                else align_delay_to_tick(now, DRIVE_UNRESPONSIVE_CHECK_S)
             )
 
     def _run_scheduled_health_check(self, drive: MonitoredDrive) -> None:
@@ -152,6 +161,8 @@ class DriveHealthMonitor:
             self._set_state(drive, DriveState.OFFLINE, "its process is not running")
         elif drive.check is not None and self._is_starting(drive):
             return
+        elif drive.check is not None and drive.is_resting and not self._has_stalled(drive):
+            self._guard.pacer.wake()  # the disk is spinning up
         elif drive.check is not None:
             self._metrics.count_state_check_timeout(drive.label)
             self._metrics.record_state_check(DRIVE_STATE_CHECK_S)
@@ -167,9 +178,25 @@ class DriveHealthMonitor:
         )
         return self._clock.monotonic() >= stalled_at - _TIMER_SLACK_S
 
+    def _is_suspect(self, drive: MonitoredDrive) -> bool:
+        return (
+            drive.state is not DriveState.ONLINE
+            or drive.has_starting_slot
+            or drive.target.breaker.state is not BreakerState.CLOSED
+            or self._metrics.is_suspect(drive.path)
+        )
+
+    def _set_resting(self, drive: MonitoredDrive, is_resting: bool) -> None:
+        if is_resting != drive.is_resting:
+            drive.target.rested_until = math.inf if is_resting else self._clock.monotonic()
+        self._guard.pacer.set_drives_resting(
+            is_resting and all(each.is_resting for each in self._drives if each.is_listed)
+        )
+
     def _send_health_check(self, drive: MonitoredDrive) -> None:
         """Sends one check. `drive.check` stays set until the drive replies."""
-        frame = (drive.drive_id or NO_DRIVE) + drive_ops.encode(drive_ops.HealthCheck())
+        check = drive_ops.HealthCheck(may_rest=not self._is_suspect(drive))
+        frame = (drive.drive_id or NO_DRIVE) + drive_ops.encode(check)
 
         def begin() -> asyncio.Future[bytes]:
             sent = drive.process.submit(frame)
@@ -230,9 +257,16 @@ class DriveHealthMonitor:
             if not drive.process.is_running:
                 self._set_state(drive, DriveState.OFFLINE, str(error))
             return
-        self._metrics.record_state_check(seconds)
         reply = drive_ops.decode_reply(future.result())
+        rests = isinstance(reply, drive_ops.DriveHealthReport) and reply.resting
+        # Neither a skipped test nor a spin-up shows how fast the disk is.
+        is_measured = not rests and not drive.is_resting
+        self._set_resting(drive, rests and drive.state is DriveState.ONLINE)
+        if is_measured:
+            self._metrics.record_state_check(seconds)
         if isinstance(reply, drive_ops.DriveHealthReport):
+            if is_measured:
+                self._metrics.record_sync_duration(drive.path, reply.sync_seconds)
             self._on_check_passed(drive, reply)
         elif isinstance(reply, drive_ops.Failed):
             self._on_check_failed(drive, reply)
@@ -249,7 +283,6 @@ class DriveHealthMonitor:
         self._metrics.set_drive_usage(
             drive.path, usage.total_bytes, usage.free_bytes, usage.reserve_bytes
         )
-        self._metrics.record_sync_duration(drive.path, usage.sync_seconds)
         is_suspect = drive.needs_verification or drive.state is DriveState.HUNG
         if is_suspect and drive.passed_checks < _GOOD_CHECKS:
             asyncio.get_running_loop().call_later(NEXT_PROBE_S, self.check_now, drive)
@@ -329,6 +362,7 @@ class DriveHealthMonitor:
         if state is drive.state:
             return
         drive.state, self.slot_masks = state, None
+        self._set_resting(drive, False)
         self._metrics.set_drive_state(drive.path, int(state))
         for listener in self.state_listeners:
             listener(self.build_status(drive))
@@ -351,6 +385,7 @@ class DriveHealthMonitor:
             fault=drive.fault,
             delay_s=delay_s,
             saturated=is_busy and delay_s > 0,
+            resting=drive.is_resting,
         )
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import enum
+import math
 from collections.abc import Callable
 from typing import Protocol
 
@@ -93,6 +94,7 @@ class LocalDriveStatus(msgspec.Struct, frozen=True, kw_only=True):
     fault: str = ""  # the DriveFault of the last check, if it failed
     delay_s: float = 0.0  # how long its operations have recently waited; 0 if not noticeably
     saturated: bool = False  # online, and operations queue for it
+    resting: bool = False  # online, and its disk may be spun down or spinning up
 
 
 class MonitoredDrive:
@@ -142,6 +144,10 @@ class MonitoredDrive:
     def is_slot_rebuilding(self, slot_id: bytes) -> bool:
         usage = self.find_slot_usage(slot_id)
         return usage is not None and usage.rebuilding
+
+    @property
+    def is_resting(self) -> bool:
+        return self.target.rested_until == math.inf
 
     @property
     def has_starting_slot(self) -> bool:

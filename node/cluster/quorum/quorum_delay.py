@@ -49,7 +49,8 @@ class QuorumDelayMeter:
         by_node[cluster.me] = 0.0, stripes_s
         drives_s, calls_s, streams_s = self._measure_sets(local_s, by_node)
         now = cluster.clock.monotonic()
-        if streams_s >= _BRIEF_DELAY_S:
+        # Requests go on without a disk that spins up, but admission must not take the pause for overload.
+        if max(streams_s, self._drives.spin_up_delay_s()) >= _BRIEF_DELAY_S:
             self._waiting_until = now + _WAITING_HOLD_S
         membership = cluster.membership
         return QuorumDelays(

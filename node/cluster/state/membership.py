@@ -24,7 +24,7 @@ from collections.abc import Callable, Mapping, Sequence
 import msgspec
 from google.protobuf.message import DecodeError
 
-from node.base.limits import QUIET_AFTER_S
+from node.base.limits import DRIVE_STATE_CHECK_S, QUIET_AFTER_S
 from node.cluster.rpc import legacy_peers
 from node.cluster.rpc.auth import IncarnationTable, wrong_secret_error
 from node.cluster.rpc.client import PeerClient
@@ -50,6 +50,7 @@ from node.runtime.guard.guard import Guard
 from node.runtime.guard.targets import CallTarget
 from node.runtime.interfaces import Clock, HeartbeatSender
 from node.runtime.observe.metrics.calls_and_peers import CallMetrics
+from node.runtime.system.idle_pacer import delay_until_multiple
 from node.runtime.system.scheduling import align_delay_to_tick
 
 __all__ = ["Membership", "PeerState", "PeerStatus"]
@@ -122,6 +123,7 @@ class Membership:
         observer: CallMetrics,
         incarnations: IncarnationTable,
         rules: DetectorTimeouts | None = None,
+        is_idle: Callable[[], bool] = lambda: False,
     ) -> None:
         now = clock.monotonic()
         self._me = me
@@ -145,6 +147,7 @@ class Membership:
         self.data_ports: tuple[int, ...] = ()  # this node's, for its heartbeats
         self._tick_at = now  # read by the heartbeat thread
         self._ticks = 0
+        self._is_idle = is_idle  # never with peers
         self._own_delays = DelayHistory()
         self.delay_s = 0.0  # the recurring delay that no majority avoids; 0 on a healthy cluster
         self.timeout_extension_s = (
@@ -199,6 +202,12 @@ class Membership:
         self._timer = asyncio.get_running_loop().call_later(pause_s, self._on_timer)
 
     def _on_timer(self) -> None:
+        if self._is_idle():
+            self.update_peer_statuses()
+            pause_s = delay_until_multiple(self._tick_at, DRIVE_STATE_CHECK_S)
+            self._tick_at += pause_s - TICK_S  # the skipped ticks are no stall
+            self._timer = asyncio.get_running_loop().call_later(pause_s, self._on_timer)
+            return
         self._schedule_next_peer_check()
         self.update_peer_statuses()
 

@@ -104,6 +104,8 @@ class Backpressure:
     def call_expires_at(self, target: CallTarget, began: float, timeout_s: float) -> float:
         """Returns when a call counts as timed out, judging by what is known now."""
         progress_at = max(began, target.progress_at)
+        if began < target.rested_until:
+            return progress_at + STALL_TIMEOUT_S
         if target.kind == "drive":  # time in the queue of a drive that makes progress is ours
             limit = progress_at + self.extend_for_drives(timeout_s)
         else:
@@ -124,6 +126,8 @@ class Backpressure:
         # A peer also responds, with errors, when its drives have stalled.
         if target.kind == "drive" or not self.refresh().drives_s:
             self._completed_delay.record(now - began, now)
+        if began < target.rested_until:
+            return 0.0
         excused_s = self.extend_for_drives(0.0) if target.kind == "drive" else self.extend(0.0)
         return max(0.0, now - since - excused_s)
 

@@ -51,6 +51,7 @@ from node.runtime.guard.timer_wheel import TimerWheel
 from node.runtime.interfaces import Clock, Rng
 from node.runtime.observe.metrics import Metrics
 from node.runtime.observe.metrics.calls_and_peers import CallMetrics
+from node.runtime.system.idle_pacer import IdlePacer
 
 T = TypeVar("T")
 
@@ -94,6 +95,7 @@ class Guard:
         self.requests = RequestStats()
         self.timers = TimerWheel(clock)
         self.backpressure = Backpressure(clock)
+        self.pacer = IdlePacer(clock)
 
     # ---- targets ------------------------------------------------------------------------------------
     def get_target(self, kind: str, name: str, klass: str) -> CallTarget:
@@ -276,6 +278,8 @@ class Guard:
             work.close()
             raise DeadlineExceeded(f"{path} {name}: deadline exceeded")
         requests, outcome = self.requests, "error"
+        if self.pacer.is_idle:
+            self.pacer.wake()
         requests.begun += 1
         requests.running += 1
         bound = asyncio.timeout(deadline - began)

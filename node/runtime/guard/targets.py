@@ -35,7 +35,8 @@ class CallTarget:
     """A peer connection, drive or remote endpoint with its own circuit breaker. Created by Guard.get_target."""
 
     __slots__ = (
-        "_recent_delay", "breaker", "is_late", "kind", "klass", "name", "progress_at", "waiting", "waiting_since",
+        "_recent_delay", "breaker", "is_late", "kind", "klass", "name", "progress_at", "rested_until", "waiting",
+        "waiting_since",
     )  # fmt: skip
 
     def __init__(self, kind: str, name: str, klass: str, breaker: CircuitBreaker) -> None:
@@ -48,6 +49,8 @@ class CallTarget:
         self.waiting_since: dict[object, float] = {}  # calls and stream steps, oldest first
         # The last delayed response. A prompt one proves no progress, because it may come from a cache.
         self.progress_at = -math.inf
+        # A call that began before this may have to wait for a disk to spin up. Infinite while the drive rests.
+        self.rested_until = -math.inf
         self.is_late = False  # a call group gave up on it, and it has not responded since
         self._recent_delay = RecentDelay()
 

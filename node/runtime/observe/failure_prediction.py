@@ -72,6 +72,11 @@ class HealthStats:
         return 0.0 if self.out or self.warned else 1.0 - min(1.0, max(0.0, worst))
 
     @property
+    def is_suspect(self) -> bool:
+        """Whether it needs further measurements, without which neither slowness nor errors fade."""
+        return self.failing or self.step is not AvoidanceLevel.PREFERRED or self.errors >= 0.5
+
+    @property
     def reason(self) -> str:
         if self.warned:
             return "SMART predicts a failure"

@@ -16,6 +16,7 @@ from iam.errors import CorruptDirectory
 from node.base.errors import HoldfastError, Unavailable
 from node.runtime.guard.policy import BACKGROUND_CALLS
 from node.runtime.interfaces import Clock
+from node.runtime.system.idle_pacer import IdlePacer
 from node.services.documents.store import DocumentCorrupt, DocumentStore, SystemDocument
 from node.services.identity.directory_encryption import DOCUMENT, DirectoryCipher
 from node.services.identity.directory_log import segment_name
@@ -77,11 +78,15 @@ class DirectoryRepair:
         self._log.warning("IAM directory restored from copy", found=version, copy=copy.version)
         return written
 
-    async def run_checks(self, get_snapshot: Callable[[], DirectorySnapshot | None]) -> None:
+    async def run_checks(
+        self, get_snapshot: Callable[[], DirectorySnapshot | None], pacer: IdlePacer
+    ) -> None:
         """Reads what a running node otherwise never reads again: its copies, and the segments of the log."""
         await self._clock.sleep(FIRST_CHECK_S)
         cursor = 0
         while True:
+            while pacer.are_drives_resting:
+                await pacer.sleep(FIRST_CHECK_S)
             if get_snapshot() is not None:
                 await self._copies.read()  # the next refresh rewrites those that differ
             for _ in range(SEGMENTS_PER_CHECK):

@@ -131,7 +131,9 @@ class DirectoryReplica:
             self._refresh_task = loop.create_task(self._refresh_loop(), name="identity")
             self._startup = loop.create_task(self._load_local_copy(), name="identity copy")
             if self._copies.is_writable:
-                checks = self._repair.run_checks(lambda: self.snapshot if self._verified else None)
+                checks = self._repair.run_checks(
+                    lambda: self.snapshot if self._verified else None, self._guard.pacer
+                )
                 self._check_task = loop.create_task(checks, name="identity check")
 
     async def close(self) -> None:
@@ -345,6 +347,7 @@ class DirectoryReplica:
     async def _refresh_loop(self) -> None:
         succeeded_at = self._clock.monotonic()
         while True:
+            await self._guard.pacer.wait_if_idle()
             self._start_or_join_read()
             pause_s = limits.IDENTITY_REFRESH_INTERVAL_S * self._rng.uniform(0.9, 1.1)
             await self._clock.sleep(align_delay_to_tick(self._clock.monotonic(), pause_s))

@@ -92,7 +92,15 @@ class UploadCleanupJob:
         self._cleared = 0  # in this run
         self._problem: HoldfastError | None = None
 
-    def is_due(self) -> bool:
+    def is_due(self, *, are_drives_resting: bool = False) -> bool:
+        """A routine pass waits for the next use of the drives, or one abandoned upload would keep waking them."""
+        is_urgent = self._pass is not None and self._pass.is_urgent
+        if (
+            are_drives_resting
+            and not is_urgent
+            and self._list_online_nodes() == self._online_at_start
+        ):
+            return False
         return self._clock.monotonic() >= self._ran_at + UPLOAD_SWEEP_S
 
     async def run_once(self, *, deadline: float) -> int:

@@ -88,6 +88,12 @@ class CatalogReclaimer:
         reclaimable = min(rows, max(0, row_garbage)) + min(shards, blob_garbage)
         return rows + shards - reclaimable, reclaimable
 
+    @property
+    def has_work(self) -> bool:
+        """Whether it is compacting, or has put off its next look."""
+        is_running = self._thread is not None and self._thread.is_alive()
+        return is_running or self._monotonic() < self._not_before
+
     def start_if_idle(self) -> None:
         """Calls `run_once` in a thread, unless the previous one is still at work."""
         if self._thread is None or not self._thread.is_alive():

@@ -52,6 +52,8 @@ class JournalUpkeep:
         self._busy_bytes = 0
         self._expansion = 1.0  # of the compressed catalog, when the journal last did not fit
         self._is_urgent = False
+        self._is_resting = False
+        self.has_work = False  # as of the last step
         self.problem = ""  # what keeps the journal from being written, with the remedy
 
     def start(self) -> None:
@@ -62,6 +64,12 @@ class JournalUpkeep:
         self._journal.has_grown.set()
         if self._thread.is_alive():
             self._thread.join(_STOP_S)
+
+    def set_resting(self, is_resting: bool) -> None:
+        """A resting drive takes no steps, so its daily verification waits for the next use."""
+        was_resting, self._is_resting = self._is_resting, is_resting
+        if was_resting and not is_resting:
+            self._journal.has_grown.set()
 
     def hurry(self) -> bool:
         """Ends the pause, and returns whether a pass is about to free space."""
@@ -75,14 +83,18 @@ class JournalUpkeep:
     def _run(self) -> None:
         pause_s = IDLE_S
         while True:
-            self._journal.has_grown.wait(pause_s)  # a small reserve does not last a whole pause
+            # A small reserve does not last a whole pause.
+            self._journal.has_grown.wait(
+                None if self._is_resting and not self.has_work else pause_s
+            )
             self._journal.has_grown.clear()
             if self._stopping.is_set():
                 return
             began = time.monotonic()
             try:
                 pause_s = IDLE_S
-                if self.step(began):
+                self.has_work = self.step(began)
+                if self.has_work:
                     factor = 0.1 if self._is_urgent else _PAUSE_FACTOR
                     pause_s = min(IDLE_S, factor * (time.monotonic() - began))
             except (DriveError, OSError):

@@ -43,8 +43,8 @@ def prepare_journaled_database(
     return partial(JournaledDatabase, directory=directory, space=space, log=log)
 
 
-def get_journal_problem(engine: RocksDatabase) -> str:
-    return engine.upkeep.problem if isinstance(engine, JournaledDatabase) else ""
+def get_journal_upkeep(engine: RocksDatabase) -> JournalUpkeep | None:
+    return engine.upkeep if isinstance(engine, JournaledDatabase) else None
 
 
 class JournaledDatabase(RocksDatabase):

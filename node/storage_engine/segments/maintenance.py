@@ -99,6 +99,10 @@ class SegmentMaintenance:
         self._thread = MaintenanceThread(self.run_step)
 
     # ---- the serving thread ----
+    @property
+    def has_work(self) -> bool:
+        return self._job is not None or bool(self._retry_at)
+
     def wake(self) -> None:
         """Looks for work. Every health check calls this, so an idle drive needs no other traffic."""
         if self._catalog.uses_segments:

@@ -128,6 +128,10 @@ class DriveMetrics:
         self._delays.cell(drive).value = delay_s
         self._saturated.cell(drive).value = float(saturated)
 
+    def is_suspect(self, drive: str) -> bool:
+        stats = self._condition.members.get(drive)
+        return stats is not None and stats.is_suspect
+
     def record_sync_duration(self, drive: str, s: float) -> None:
         self.sync_seconds.cell(drive).observe(s)
         if self._clock is not None:

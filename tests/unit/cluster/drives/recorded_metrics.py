@@ -22,4 +22,7 @@ class Metrics:
 
     def set_drive_usage(self, drive: str, total: int, free: int, reserve: int) -> None: ...
 
+    def is_suspect(self, drive: str) -> bool:
+        return False
+
     def record_sync_duration(self, drive: str, s: float) -> None: ...

@@ -213,7 +213,9 @@ def test_one_hung_drive_is_enough_for_the_alert_on_timeouts(how: str) -> None:
         await asyncio.sleep(60)
         assert not world.metrics.timeouts
         checks = [
-            f for f in world.drive.frames if f[16:] == drive_ops.encode(drive_ops.HealthCheck())
+            f
+            for f in world.drive.frames
+            if f[16:] == drive_ops.encode(drive_ops.HealthCheck(may_rest=True))
         ]
         assert 15 <= len(checks) <= 25, "a drive that answers is asked every three seconds"
         if how == "gone":
