@@ -17,7 +17,7 @@ Operations that arrive together form one atomic batch, and a write is acknowledg
 - write_throttle: keeps the writes to a nearly full drive within its reserve
 - format_copy, drive_folder: the repair of format.json, and the detection of a swapped folder
 - ack_record, sync_failure_recovery: detection of lost writes after a failed sync
-- message_reader, worker_handoff, vectored_io, errors: socket framing, system calls and errors
+- message_reader, reply_sender, worker_handoff, vectored_io, errors: socket framing, system calls and errors
 
 A PUT goes through DriveServer.handle_batch, DriveStore.run_catalog_op, KeyOps.commit and
 DriveStore.write_batch_and_route_replies. A large object's shard file is written first, through DriveStore.start_file_op

@@ -4,18 +4,16 @@ The main process passes each worker's descriptors over a handoff socket. One thr
 upper bits of call ids and arena offsets identify the caller. A disconnected worker's arena stays mapped until its
 last call ends, and is never reused.
 
-Only one health check runs at a time, and concurrent callers share its reply. A worker that reads no replies for
-_SEND_TIMEOUT_S is disconnected, because it would block the others.
+Only one health check runs at a time, and concurrent callers share its reply.
 """
 
 from __future__ import annotations
 
-import contextlib
+import math
 import mmap
 import os
 import selectors
 import socket
-import struct
 import threading
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
@@ -28,12 +26,12 @@ from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog.wal_flusher import EncodedReply
 from node.storage_engine.drive_opening import DriveOptions
 from node.storage_engine.message_reader import HEAD, Message, MessageReader
+from node.storage_engine.reply_sender import MAX_UNSENT_BYTES, ReplySender
 from node.storage_engine.server import DRIVE_ID_BYTES, DriveServer
 from node.storage_engine.worker_handoff import HANDOFF_MESSAGE
 
 _CALL_BITS = 32
 _CALL = (1 << _CALL_BITS) - 1
-_SEND_TIMEOUT_S = 0.5
 _CHECK = int(drive_ops.HealthCheck.__struct_config__.tag)  # type: ignore[arg-type]
 _STAGES = frozenset(
     int(op.__struct_config__.tag)  # type: ignore[arg-type]
@@ -48,7 +46,7 @@ class _ClientConnection:
         self.number = number
         self.connection = connection
         self.inbox = MessageReader(connection, DRIVE_ID_BYTES)
-        self.sending = threading.Lock()
+        self.replies = ReplySender(connection, MAX_UNSENT_BYTES if number else math.inf)
 
 
 class MultiWorkerServer(DriveServer):
@@ -92,9 +90,6 @@ class MultiWorkerServer(DriveServer):
             return
         number, arena_bytes = HANDOFF_MESSAGE.unpack(data)
         caller = _ClientConnection(number, socket.socket(fileno=descriptors[0]))
-        # Without a send timeout, a full socket would block forever.
-        timeout = struct.pack("ll", 0, int(_SEND_TIMEOUT_S * 1e6))
-        caller.connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, timeout)
         self.arenas[number] = memoryview(mmap.mmap(descriptors[1], arena_bytes))
         os.close(descriptors[1])
         self._callers[number] = caller
@@ -119,8 +114,7 @@ class MultiWorkerServer(DriveServer):
     def _disconnect(self, caller: _ClientConnection) -> None:
         del self._callers[caller.number]
         self.arenas.pop(caller.number, None)
-        with caller.sending:
-            caller.connection.close()
+        caller.replies.close()
         for slot_id, data_id in self._unfinished.pop(caller.number, ()):
             if (store := self.stores.get(slot_id)) is not None:
                 store.files.discard_staged(data_id, lambda _: None)
@@ -176,10 +170,4 @@ class MultiWorkerServer(DriveServer):
             parts = [
                 part for call, reply in mine for part in (HEAD.pack(len(reply) + 4, call), reply)
             ]
-            with caller.sending, contextlib.suppress(OSError):
-                try:
-                    caller.connection.sendall(b"".join(parts))
-                except OSError:
-                    # The serving thread then disconnects it.
-                    caller.connection.shutdown(socket.SHUT_RDWR)
-                    raise
+            caller.replies.send(b"".join(parts))

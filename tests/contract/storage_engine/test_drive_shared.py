@@ -6,7 +6,7 @@ import asyncio
 import os
 import select
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -18,6 +18,7 @@ from node.base.protocol.drive_ops import DriveFault
 from node.runtime.drive_client import WorkerDriveClient
 from node.runtime.system.arena import Arena
 from node.storage_engine.message_reader import HEAD
+from node.storage_engine.reply_sender import MAX_UNSENT_BYTES
 from node.storage_engine.worker_handoff import ARENA_SHIFT
 from tests.contract.drive_harness import (
     DRIVE,
@@ -124,7 +125,7 @@ async def test_worker_reconnects_after_a_drive_restart(tmp_path: Path) -> None:
 
 
 async def test_worker_that_reads_no_responses_is_disconnected(tmp_path: Path) -> None:
-    """The other callers wait for it only briefly."""
+    """The other callers do not wait for it."""
     async with shared_drive(tmp_path / "d") as (node, (hung, well)):
         data = object_record(of := new_epoch())
         shard = os.urandom(100_000)
@@ -133,8 +134,14 @@ async def test_worker_that_reads_no_responses_is_disconnected(tmp_path: Path) ->
         unread = node.drive.create_worker_connection(3, hung.arena.descriptor, ARENA_BYTES)
         assert unread is not None
         read = DRIVE + drive_ops.encode(drive_ops.Read(b"bucket\0key", True))
-        unread.sendall((HEAD.pack(len(read) + 4, 0) + read) * 64)
-        await until(lambda: select.select([unread], [], [], 0)[0])  # the drive is responding
+        count = 2 * MAX_UNSENT_BYTES // len(shard)
+        hangup = select.poll()
+        hangup.register(unread, select.POLLHUP)
+        with suppress(ConnectionError):
+            for _ in range(count // 64):
+                unread.sendall((HEAD.pack(len(read) + 4, 0) + read) * 64)
+                await well.ask(drive_ops.Read(b"bucket\0key"))
+        await until(lambda: hangup.poll(0))
         state = await well.ask(drive_ops.Read(b"bucket\0key"))
         assert isinstance(state, drive_ops.KeyState) and state.highest == of
         hung.drive.replace_connection(unread)  # the worker resumes reading
@@ -143,6 +150,23 @@ async def test_worker_that_reads_no_responses_is_disconnected(tmp_path: Path) ->
         assert not hung.drive.is_running
         with pytest.raises(Exception, match="not running"):
             await hung.drive.submit(DRIVE + drive_ops.encode(drive_ops.HealthCheck()))
+
+
+async def test_worker_that_reads_late_gets_every_response(tmp_path: Path) -> None:
+    async with shared_drive(tmp_path / "d") as (node, (starved, well)):
+        shard = os.urandom(100_000)
+        await node.ask(drive_ops.Commit(b"bucket\0key", object_record(new_epoch()), shard, 0))
+        late = node.drive.create_worker_connection(3, starved.arena.descriptor, ARENA_BYTES)
+        assert late is not None
+        read = DRIVE + drive_ops.encode(drive_ops.Read(b"bucket\0key", True))
+        late.sendall(b"".join(HEAD.pack(len(read) + 4, call) + read for call in range(64)))
+        await until(lambda: select.select([late], [], [], 0)[0])  # the drive is responding
+        assert isinstance(await well.ask(drive_ops.Read(b"bucket\0key")), drive_ops.KeyState)
+        late.settimeout(LONG_S)
+        with late, late.makefile("rb") as replies:
+            for _ in range(64):
+                length, _call = HEAD.unpack(replies.read(HEAD.size))
+                assert shard in replies.read(length - 4)
 
 
 async def test_concurrent_health_checks_all_pass(tmp_path: Path) -> None:
