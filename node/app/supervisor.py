@@ -5,14 +5,13 @@ clients and the peers' commits, reads and shard streams. Each has its own listen
 the main process keeps open, so connections wait while a worker is replaced. Workers receive every heartbeat. Their
 reports give the main process their data ports, the oldest placement in use, request counts, metrics and logs.
 
-A worker is killed if it is unresponsive for WORKER_TIMEOUT_S or does not confirm a bucket change in time. Both limits
-grow while the machine is starved, when a replacement would be no faster.
+A worker is killed if it is stuck for WORKER_TIMEOUT_S. The time that it waits for a core does not count.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Protocol
 
@@ -31,11 +30,12 @@ from node.app.workers.messages import MessageType
 from node.app.workers.relayed_streams import RelayedStreams
 from node.app.workers.request_relay import handle_relayed_request
 from node.app.workers.shared_tables import SharedTables
+from node.app.workers.state_lease import LEASE_S
+from node.app.workers.stuck_timer import StuckTimer
 from node.app.workers.worker_slot import NO_REVISION, WorkerSlot
-from node.base.errors import TargetDown, TargetFailed
+from node.base.errors import TargetDown
 from node.base.limits import (
     BUCKET_NOTIFY_TIMEOUT_S,
-    IDENTITY_CATCH_UP_TIMEOUT_S,
     LOCK_ATTEMPT_S,
     LOCK_TABLE_ENTRIES,
     SUSPECT_AFTER_S,
@@ -69,10 +69,8 @@ WORKER_TICK_S = 0.1  # between state updates to the workers
 RESTART_BACKOFF_S = 0.1  # before an exited worker is replaced
 MAX_RESTART_BACKOFF_S = 10.0  # if workers keep exiting
 _REPORTS_WITHOUT_DRIVE = 6  # more than can be in flight while a drive's process restarts
-_STALL_S = 1.0  # a tick this late means that this process was stalled
 _LONG_BACKOFF_S = 1.0  # longer than clients should wait for a replacement
 _NOTIFY_TIMEOUT_S = BUCKET_NOTIFY_TIMEOUT_S - 1.0
-_RESPONSE_MARGIN_S = 0.1  # time for the response to reach the peer
 
 
 class SupervisingNode(NodeStatusSource, Protocol):
@@ -91,8 +89,8 @@ class WorkerSupervisor:
         self.siblings = Siblings(
             epochs=EpochCache(self.tables.writes),
             build_lock_server=partial(MainLockServer, slots=self.tables.locks),
-            notify_bucket_change=self.notify_bucket_change,
-            notify_identity_change=self.notify_identity_change,
+            notify_bucket_change=lambda notice, _: self._announce(MessageType.BUCKET, notice),
+            notify_identity_change=lambda version, _: self._announce(MessageType.IDENTITY, version),
             count_requests=self.count_requests,
             highest_utilization=self.highest_utilization,
             oldest_topology_revisions=self.oldest_topology_revisions,
@@ -209,7 +207,9 @@ class WorkerSupervisor:
         heartbeats = tuple(beat for peer, beat in self._newest.items() if peer in alive)
         addresses, _ = RESOLVER.export()
         line.notify(MessageType.PEERS, ipc.encode(self._core.peer_table))
-        line.notify(MessageType.STATE, self._encode_state(heartbeats, addresses))
+        line.notify(
+            MessageType.STATE, self._encode_state(self._clock.monotonic(), heartbeats, addresses)
+        )
         if self._event_filters:
             line.notify(MessageType.EVENT_FILTERS, self._event_filters)
         if self._format:
@@ -242,14 +242,12 @@ class WorkerSupervisor:
 
         async def on_identity_change(_context: CallContext, payload: bytes) -> bytes:
             response = await engine.identity.handle_version_announcement(payload)
-            deadline = self._clock.monotonic() + IDENTITY_CATCH_UP_TIMEOUT_S
-            await self.notify_identity_change(payload, deadline)
+            await self._announce(MessageType.IDENTITY, payload)
             return response
 
         async def on_bucket_change(context: CallContext, notice: bytes) -> bytes:
             response = engine.buckets.cache.handle_invalidation(context, notice)
-            if not await self.notify_bucket_change(notice, context.deadline - _RESPONSE_MARGIN_S):
-                raise TargetFailed("some workers of this node have not confirmed the change yet")
+            await self._announce(MessageType.BUCKET, notice)
             return response
 
         self._core.inbound.handlers[RpcMethod.IDENTITY] = on_identity_change
@@ -282,10 +280,14 @@ class WorkerSupervisor:
         return [slot.process.channel for slot in self._slots if slot.process is not None]
 
     def _encode_state(
-        self, heartbeats: tuple[tuple[str, bytes, float], ...], addresses: AddressTable
+        self,
+        as_of: float,
+        heartbeats: tuple[tuple[str, bytes, float], ...],
+        addresses: AddressTable,
     ) -> bytes:
         node, read_value = self._node, self._core.membership.local_heartbeat_value
         update = ipc.NodeStateUpdate(
+            as_of=as_of,
             heartbeats=heartbeats,
             identity=read_value(VERSION_NAME),
             drive_load=self._drive_load,
@@ -317,32 +319,35 @@ class WorkerSupervisor:
         """Sends state updates and kills unresponsive workers."""
         addresses_at = 0
         while True:
-            pause_s = align_delay_to_tick(self._clock.monotonic(), WORKER_TICK_S)
-            due = self._clock.monotonic() + pause_s
-            await self._clock.sleep(pause_s)
+            # Not the time of sending: after a stall, the changes that arrived meanwhile are still unread.
+            as_of = self._clock.monotonic()
+            await self._clock.sleep(align_delay_to_tick(as_of, WORKER_TICK_S))
             heartbeats, self._heartbeats = tuple(self._heartbeats), []
             self._share_drive_load()
             addresses, addresses_at = RESOLVER.export(addresses_at)
-            encoded = self._encode_state(heartbeats, addresses)
+            encoded = self._encode_state(as_of, heartbeats, addresses)
             for line in self._worker_channels():
                 line.notify(MessageType.STATE, encoded)
-            now = self._clock.monotonic()
             for slot in self._slots:
-                if now - due > _STALL_S:
-                    # Reports that arrived during the stall are still unread.
-                    slot.last_seen_at = now
-                elif slot.process is not None and (
-                    now - slot.last_seen_at > WORKER_TIMEOUT_S + self._compute_extension_s(slot)
-                ):
-                    self._log.warning("worker unresponsive; killing it", worker=slot.index)
-                    slot.kill()
-            self._core.membership.data_ports = tuple(map(self._find_data_port, self._slots))
+                self._kill_worker_if_stuck(slot)
+            self._core.membership.data_ports = tuple(
+                self._find_data_port(slot, as_of) for slot in self._slots
+            )
 
-    def _find_data_port(self, slot: WorkerSlot) -> int:
+    def _kill_worker_if_stuck(self, slot: WorkerSlot) -> None:
+        now = self._clock.monotonic()
+        if slot.process is None or now - slot.last_seen_at < ipc.REPORT_INTERVAL_S + WORKER_TICK_S:
+            return
+        slot.silence.observe(now, slot.process.read_run_state())
+        if slot.silence.stuck_s > WORKER_TIMEOUT_S + self._compute_extension_s(slot):
+            self._log.warning("worker unresponsive; killing it", worker=slot.index)
+            slot.kill()
+
+    def _find_data_port(self, slot: WorkerSlot, as_of: float) -> int:
         """Returns the port that peers may use, or 0. They leave a hung worker well before it is killed."""
         if slot.process is None or slot.report is None or self._stopping:
             return 0
-        late_s = self._clock.monotonic() - slot.last_seen_at - SUSPECT_AFTER_S
+        late_s = as_of - slot.last_seen_at - SUSPECT_AFTER_S
         return (
             0 if late_s > 0 and late_s > self._compute_extension_s(slot) else slot.report.data_port
         )
@@ -351,59 +356,21 @@ class WorkerSupervisor:
         delay_s = slot.delays.estimate_delay_s(self._clock.monotonic())
         return max(compute_timeout_extension_s(delay_s), self._core.membership.timeout_extension_s)
 
-    async def notify_bucket_change(self, notice: bytes, deadline: float) -> bool:
-        """Returns whether all workers dropped the cached bucket by the deadline. A worker that is late is killed."""
-        requests = self._call_all_workers(MessageType.BUCKET, notice)
-        for response, slot in requests.items():
-            timeout_s = _NOTIFY_TIMEOUT_S + self._core.membership.timeout_extension_s
-            asyncio.get_running_loop().call_later(
-                timeout_s, self._kill_worker_if_no_response, slot, slot.number, response
-            )
-        return await self._await_confirmations(requests, deadline)
-
-    def _kill_worker_if_no_response(
-        self, slot: WorkerSlot, number: int, response: asyncio.Future[bytes]
-    ) -> None:
-        if not response.done() and slot.number == number:
-            self._log.warning(
-                "worker did not confirm a bucket change; killing it", worker=slot.index
-            )
-            slot.kill()
-
-    async def notify_identity_change(self, announcement: bytes, deadline: float) -> None:
-        """Announces new identities. A worker that misses this learns of them from the next state update."""
-        await self._await_confirmations(
-            self._call_all_workers(MessageType.IDENTITY, announcement), deadline
-        )
+    async def _announce(self, subject: MessageType, change: bytes) -> None:
+        """Returns when every worker has applied a change, or starts no request until it has."""
+        await _await_confirmations(self._call_all_workers(subject, change), LEASE_S + WORKER_TICK_S)
 
     def announce_event_filters(self, filters: bytes) -> asyncio.Future[bool]:
         """Sends the listeners' filters to the workers. The result says whether all of them confirmed in time."""
         self._event_filters = filters
         requests = self._call_all_workers(MessageType.EVENT_FILTERS, filters)
-        deadline = self._clock.monotonic() + _NOTIFY_TIMEOUT_S
-        return asyncio.ensure_future(self._await_confirmations(requests, deadline))
+        timeout_s = _NOTIFY_TIMEOUT_S + self._core.membership.timeout_extension_s
+        return asyncio.ensure_future(_await_confirmations(requests, timeout_s))
 
     def _call_all_workers(
         self, subject: MessageType, payload: bytes
-    ) -> dict[asyncio.Future[bytes], WorkerSlot]:
-        return {
-            slot.process.channel.request(subject, payload): slot
-            for slot in self._slots
-            if slot.process is not None
-        }
-
-    async def _await_confirmations(
-        self, requests: Iterable[asyncio.Future[bytes]], deadline: float
-    ) -> bool:
-        """Returns whether every request finished by the deadline. An exited worker counts as confirmed."""
-        waiting = list(requests)
-        if not waiting:
-            return True
-        left_s = max(0.0, deadline - self._clock.monotonic())
-        done, pending = await asyncio.wait(waiting, timeout=left_s)
-        for response in done:
-            response.exception()
-        return not pending
+    ) -> list[asyncio.Future[bytes]]:
+        return [line.request(subject, payload) for line in self._worker_channels()]
 
     # ---- messages from workers ------------------------------------------------------------------
     def _build_message_handlers(
@@ -452,8 +419,7 @@ class WorkerSupervisor:
         """Passes a worker's bucket change to this node's processes. The worker notifies the peers."""
         engine = self._node.require_engine()
         engine.buckets.cache.handle_invalidation(None, notice)
-        timeout_s = _NOTIFY_TIMEOUT_S + self._core.membership.timeout_extension_s
-        await self.notify_bucket_change(notice, self._clock.monotonic() + timeout_s)
+        await self._announce(MessageType.BUCKET, notice)
         return b""
 
     def _on_worker_report(
@@ -463,7 +429,9 @@ class WorkerSupervisor:
         now = self._clock.monotonic()
         if slot.report is not None:
             slot.delays.record_delay(now, now - slot.last_seen_at - ipc.REPORT_INTERVAL_S)
-        slot.last_seen_at, slot.report = now, report
+        if now - slot.last_seen_at > WORKER_TICK_S:  # those that piled up in a stall are outdated
+            self._kill_worker_if_drive_is_lost(slot, report)
+        slot.last_seen_at, slot.report, slot.silence = now, report, StuckTimer()
         slot.is_early &= not report.serving
         self._core.membership.record_worker_traffic(report.traffic_at)
         RESOLVER.merge(report.addresses)
@@ -474,11 +442,10 @@ class WorkerSupervisor:
             self._core.trace.add(request)
         self._core.trace.dropped += report.dropped_requests
         self._update_worker_count_metric()
-        self._kill_worker_if_drive_is_lost(slot, report)
         return b""
 
     def _kill_worker_if_drive_is_lost(self, slot: WorkerSlot, report: ipc.WorkerReport) -> None:
-        """A drive disconnects a stalled worker for good, because it may still be using that worker's buffers."""
+        """A drive disconnects a broken worker for good, because it may still be using that worker's buffers."""
         is_lost = self._core.dispatcher.online_drives_bitmask() & ~report.connected_drives
         slot.reports_without_drive = slot.reports_without_drive + 1 if is_lost else 0
         if slot.reports_without_drive == _REPORTS_WITHOUT_DRIVE:
@@ -533,6 +500,16 @@ class WorkerSupervisor:
         return sum(
             proportional_set_size_bytes(each.pid) for each in self._reports_of_running_workers()
         )
+
+
+async def _await_confirmations(requests: list[asyncio.Future[bytes]], timeout_s: float) -> bool:
+    """Returns whether every request finished in time. An exited worker counts as confirmed."""
+    if not requests:
+        return True
+    done, _ = await asyncio.wait(
+        [asyncio.gather(*requests, return_exceptions=True)], timeout=timeout_s
+    )
+    return bool(done)
 
 
 def _parse_heartbeat_sender(beat: bytes) -> str:

@@ -5,7 +5,7 @@ over its own connections to the peers and the local drives, and serves the peers
 its data port. It manages no drive processes and starts no jobs, but runs their key ranges. It forwards contended
 locks and status pages to the main process, which passes on every heartbeat.
 
-A worker exits with the main process, or when that is unresponsive for WORKER_TIMEOUT_S and its state may be stale.
+A worker exits with the main process. While that is silent, new requests wait (node.app.workers.state_lease).
 """
 
 from __future__ import annotations
@@ -26,22 +26,23 @@ from node.app.jobs import build_worker_jobs
 from node.app.machine import App, Machine
 from node.app.siblings import Siblings
 from node.app.workers import messages
-from node.app.workers.ipc_channel import MessageChannel
+from node.app.workers.ipc_channel import MessageChannel, Response
 from node.app.workers.launcher import Handlers
 from node.app.workers.lock_servers import WorkerLockServer
 from node.app.workers.messages import MessageType
 from node.app.workers.request_relay import RequestRelay
 from node.app.workers.shared_tables import SharedTables
+from node.app.workers.state_lease import LeasedApp, StateLease
 from node.app.workers.worker_slot import NO_REVISION
 from node.base.config.settings import Settings
-from node.base.errors import ConfigError, TargetFailed
+from node.base.errors import ConfigError, DeadlineExceeded, TargetFailed
 from node.base.limits import (
     ARCHIVE_BYTES,
     CERTIFICATE_CHECK_INTERVAL_S,
     QUERY_BODY_BYTES,
     RECENT_LOG_LINES,
     RECENT_REQUESTS,
-    WORKER_TIMEOUT_S,
+    SUSPECT_AFTER_S,
 )
 from node.cluster.drives.drive_load import DriveLoad
 from node.cluster.drives.format_file import DriveFormat, decode_format
@@ -64,9 +65,7 @@ from node.services.identity.interfaces import LogSegments
 from node.services.identity.local_copies import LocalDirectoryCopies
 from node.services.identity.service import derive_node_keks
 
-WORKER_START_TIMEOUT_S = 10.0  # for a new worker to become ready
 _FIRST_LISTEN_RETRY_S, _LAST_LISTEN_RETRY_S = 0.5, 60.0
-_STALL_S = 1.0  # a tick this late means that this process was stalled
 
 
 class Worker:
@@ -86,7 +85,7 @@ class Worker:
         self._pid = pid
         self._main: MessageChannel | None = None
         self.stopping = asyncio.Event()
-        self._serves = asyncio.Event()
+        self._serves: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._has_peers = asyncio.Event()
         self._format: messages.ClusterFormatUpdate | None = None
         self._cluster: DriveFormat | None = None
@@ -112,7 +111,8 @@ class Worker:
         self._reported_load: DriveLoad | None = None
         self._reported_begun = 0
         self._metric_sender = MetricsReporter(self.core.metrics)
-        self._last_seen_at = self._reported_at = self.core.clock.monotonic()
+        self._reported_at = core.clock.monotonic()
+        self._lease = StateLease(core.clock)
 
     # ---- messages from the main process ---------------------------------------------------------
     def call_main_process(self, subject: int, payload: bytes) -> asyncio.Future[bytes]:
@@ -125,9 +125,12 @@ class Worker:
             self._main.notify(subject, payload)
 
     async def _forward_bucket_change(self, notice: bytes, deadline: float) -> None:
-        with contextlib.suppress(TimeoutError):  # treated like an unresponsive peer
+        """The change must not be acknowledged before the other workers know of it."""
+        try:
             async with asyncio.timeout(deadline - self.core.clock.monotonic()):
                 await self.call_main_process(MessageType.BUCKET, notice)
+        except TimeoutError:
+            raise DeadlineExceeded("the main process did not confirm the bucket change") from None
 
     def _build_message_handlers(self) -> Handlers:
         return {
@@ -150,7 +153,10 @@ class Worker:
     def _on_state_update(self, payload: bytes) -> bytes:
         core = self.core
         update = messages.decode_state_update(payload)
-        self._last_seen_at = core.clock.monotonic()
+        was_silent = update.as_of - self._lease.as_of > SUSPECT_AFTER_S
+        if was_silent and core.peers.peers and self.engine is not None:
+            self.engine.buckets.cache.invalidate_all()  # peers send no notices to an offline node
+        self._lease.renew(update.as_of)
         RESOLVER.merge(update.addresses)
         for peer, beat, rtt_s in update.heartbeats:
             with contextlib.suppress(PeerRefused):
@@ -189,14 +195,14 @@ class Worker:
         for drive in self._format.left_out:
             self.core.dispatcher.bind_drive_id(drive, b"")
 
-    async def _on_identity_change(self, payload: bytes) -> bytes:
+    def _on_identity_change(self, payload: bytes) -> Response:
         # From now on, no request is authenticated against an older version.
         self._announced_identities = max(
             self._announced_identities, decode_version_announcement(payload)
         )
         if self.engine is None:
             return b""  # the identities have not been loaded yet
-        return await self.engine.identity.handle_version_announcement(payload)
+        return self.engine.identity.handle_version_announcement(payload)
 
     def _on_bucket_change(self, payload: bytes) -> bytes:
         return (
@@ -226,7 +232,11 @@ class Worker:
         self.core.membership.set_heartbeat_value(LEVEL, self.core.settings.feature_level)
         self.core.spawn(self._start_engine())
         if not self._listen_early:
-            await asyncio.wait_for(self._serves.wait(), WORKER_START_TIMEOUT_S)
+            # The main process limits this wait, because only it can tell a stuck worker from a starved one.
+            ends = (self._serves, self.core.failure, self._main.lost)
+            await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
+            if not self._serves.done():
+                return
         await self.core.serve_http(self._build_s3_app(), self.core.settings.s3_listen)
         self.core.spawn(self._report_periodically())
 
@@ -259,7 +269,7 @@ class Worker:
         self._detach_non_member_drives()
         served = {m: each for m, each in engine.rpc_handlers.items() if LANES[m] in DATA_LANES}
         core.inbound.handlers |= served
-        self._serves.set()
+        self._serves.set_result(None)
         self._send_activity_report()
         if self._wanted_data_port is not None:
             await self._has_peers.wait()
@@ -305,19 +315,14 @@ class Worker:
             self.notify_main_process(MessageType.DRIVE_FAILED, drive.drive_id)
 
     async def _report_periodically(self) -> None:
-        """Sends reports, checks that the main process responds, and reloads the certificate."""
+        """Sends reports and reloads the certificate."""
         core = self.core
         certificates, renew_at = core.machine.certificates, 0.0
         while True:
             pause_s = align_delay_to_tick(core.clock.monotonic(), messages.REPORT_INTERVAL_S)
-            due = core.clock.monotonic() + pause_s
             await core.clock.sleep(pause_s)
             self._send_activity_report()
             now = core.clock.monotonic()
-            if now - due > _STALL_S:
-                self._last_seen_at = now  # messages that arrived during the stall are still unread
-            elif now - self._last_seen_at > WORKER_TIMEOUT_S + core.membership.timeout_extension_s:
-                raise TargetFailed("the main process is unresponsive")
             if certificates is not None and now >= renew_at:
                 renew_at = now + CERTIFICATE_CHECK_INTERVAL_S
                 with contextlib.suppress(ConfigError, OSError):  # the main process logs the error
@@ -367,7 +372,8 @@ class Worker:
         minio_admin = RequestRelay(self.call_main_process, max_bytes=ARCHIVE_BYTES)
         health = RequestRelay(self.call_main_process)
         s3 = build_s3_app(self.core, self.require_engine, iam, minio_admin, health)
-        return wrap_with_audit(s3, self._audit if self.core.settings.audit else None, self.core)
+        audit = self._audit if self.core.settings.audit else None
+        return LeasedApp(wrap_with_audit(s3, audit, self.core), self._lease)
 
 
 @dataclass(slots=True)

@@ -34,6 +34,11 @@ _MAX_PATH_BYTES = 4096
 
 
 def run_worker(settings: Settings, message: bytes, descriptors: list[int]) -> None:
+    connection, drive_socket, listener = (socket.socket(fileno=each) for each in descriptors[:3])
+    try:
+        drive_socket.send(b"%d" % os.getpid())
+    except OSError:  # the main process no longer wants this worker
+        return
     tune_malloc()
     queue_stderr(report_dropped_lines)
     raise_open_file_limit()
@@ -41,7 +46,6 @@ def run_worker(settings: Settings, message: bytes, descriptors: list[int]) -> No
     start = messages.decode_start(message)
     settings = rename_node(settings, start.node)
     configure(settings.log_level, node=settings.node, log_format=settings.log_format)
-    connection, drive_socket, listener = (socket.socket(fileno=each) for each in descriptors[:3])
     drives = cache(WorkerDriveClient)  # by path
 
     async def serve_until_stopped() -> None:

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 from node.app.worker import Worker
 from node.app.workers import messages
 from node.app.workers.shared_tables import SharedTables
+from node.app.workers.stuck_timer import RunState
 from node.base.errors import HoldfastError, TargetFailed
 from node.cluster.rpc.errors import decode_error, encode_error
 from node.runtime.system.arena import Arena
@@ -37,6 +38,7 @@ class SimChannel:
         self.lost: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.other: SimChannel | None = None
         self.handlers = handlers
+        self.is_starved = False  # the other end, if frozen, is waiting for a core
         self._waiting: dict[asyncio.Future[bytes], None] = {}
         self._early: list[
             Callable[[SimChannel], object]
@@ -156,7 +158,10 @@ class SimWorkerHandle:
     def __init__(self, line: SimChannel, proc: SimProcess, network: Network) -> None:
         self.channel, self.proc, self._network = line, proc, network
 
-    def kill(self, _pid: int) -> None:
+    def read_run_state(self) -> RunState:
+        return RunState(is_runnable=self.channel.is_starved)
+
+    def kill(self) -> None:
         self.proc.end()
         self.channel.drop()
 

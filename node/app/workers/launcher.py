@@ -6,6 +6,7 @@ import contextlib
 import os
 import signal
 import socket
+import time
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Protocol
@@ -15,12 +16,16 @@ from node.app.workers import messages
 from node.app.workers.fork_server import ForkServer
 from node.app.workers.ipc_channel import MessageChannel, Response, SocketChannel
 from node.app.workers.shared_tables import SharedTables
+from node.app.workers.stuck_timer import RunState, read_run_state
 from node.base.errors import CannotListen
 from node.cluster.drives.monitored_drive import DriveProcessClient
 from node.runtime.drive_client import DriveProcess
 from node.runtime.system.arena import create_shared_memory
 
 Handlers = Mapping[int, Callable[[bytes], Response]]
+
+_FORK_TIMEOUT_S = 120.0  # for a new process to run its first line, even on a starved machine
+_PID_BYTES = 16
 
 
 class WorkerHandle(Protocol):
@@ -29,7 +34,9 @@ class WorkerHandle(Protocol):
     @property
     def channel(self) -> MessageChannel: ...
 
-    def kill(self, pid: int) -> None:
+    def read_run_state(self) -> RunState: ...
+
+    def kill(self) -> None:
         """Kills the process. `channel.lost` completes when it has exited."""
         ...
 
@@ -74,6 +81,8 @@ class WorkerProcess:
         self.drive_socket, self.theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self.drive_socket.setblocking(False)
         self.arena = create_shared_memory(start.arena_bytes)
+        self._pid = 0
+        self._fork_deadline = time.monotonic() + _FORK_TIMEOUT_S
 
     def send_drive_connection(self, drive: DriveProcess) -> None:
         connection = drive.create_worker_connection(
@@ -83,8 +92,21 @@ class WorkerProcess:
             with connection, contextlib.suppress(OSError):  # the worker may have exited
                 socket.send_fds(self.drive_socket, [os.fsencode(drive.path)], [connection.fileno()])
 
-    def kill(self, pid: int) -> None:
-        if not self.channel.lost.done():  # otherwise the pid may have been reused
+    def _find_pid(self) -> int:
+        """Returns 0 until the process has run. Its first act is to send its pid."""
+        if not self._pid:
+            with contextlib.suppress(OSError):
+                self._pid = int(self.drive_socket.recv(_PID_BYTES) or 0)
+        return self._pid
+
+    def read_run_state(self) -> RunState:
+        if pid := self._find_pid():
+            return read_run_state(pid)
+        return RunState(is_runnable=time.monotonic() < self._fork_deadline)
+
+    def kill(self) -> None:
+        # The pid of an exited worker may have been reused. One without a pid exits when it finds its channel closed.
+        if not self.channel.lost.done() and (pid := self._find_pid()):
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
         self.channel.close()

@@ -59,6 +59,7 @@ class WorkerStartMessage(msgspec.Struct, array_like=True, frozen=True):
 class NodeStateUpdate(msgspec.Struct, array_like=True, frozen=True):
     """The node's state, which the main process sends to each worker ten times a second."""
 
+    as_of: float  # the changes that the node had received by then precede this update
     heartbeats: tuple[tuple[str, bytes, float], ...]  # (peer if a response, else "", data, rtt_s)
     identity: int  # version of the node's identities
     drive_load: DriveLoad | None

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from node.app.workers import messages as ipc
 from node.app.workers.launcher import WorkerHandle
+from node.app.workers.stuck_timer import StuckTimer
 from node.cluster.drives.drive_load import DriveLoad
 from node.cluster.state.delay_history import DelayHistory
 
@@ -20,6 +21,7 @@ class WorkerSlot:
         self.process: WorkerHandle | None = None
         self.last_seen_at = 0.0
         self.delays = DelayHistory()  # of its reports
+        self.silence = StuckTimer()  # since its last report
         self.report: ipc.WorkerReport | None = None
         self.drive_load: DriveLoad | None = None
         self.reports_without_drive = 0  # consecutive ones that lack a connection to an online drive
@@ -29,6 +31,7 @@ class WorkerSlot:
     def reset_for_new_worker(self, number: int, *, is_early: bool) -> None:
         self.number, self.is_early, self.report = number, is_early, None
         self.drive_load, self.reports_without_drive = None, 0
+        self.silence = StuckTimer()
 
     def record_drive_load(self, payload: bytes) -> bytes:
         self.drive_load = ipc.decode_drive_load(payload)
@@ -39,7 +42,5 @@ class WorkerSlot:
         return self.process is not None and self.report is not None and self.report.serving
 
     def kill(self) -> None:
-        if self.process is not None and self.report is not None:
-            self.process.kill(self.report.pid)
-        elif self.process is not None:
-            self.process.channel.close()  # the worker exits when its channel closes
+        if self.process is not None:
+            self.process.kill()

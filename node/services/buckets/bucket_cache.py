@@ -152,10 +152,10 @@ class BucketCache:
         for listener in self.change_listeners:
             listener(name)
         notice = msgspec.msgpack.encode((name, generation))
+        if self._notify_workers is not None:
+            await self._notify_workers(notice, deadline)
         timeout_s = BUCKET_NOTIFY_TIMEOUT_S + self._cluster.membership.timeout_extension_s
         until = min(deadline, self._clock.monotonic() + timeout_s)
-        if self._notify_workers is not None:
-            await self._notify_workers(notice, until)
         alive = self._cluster.membership.online_peers
         left = set(alive())
         while left and self._clock.monotonic() < until:
@@ -172,7 +172,10 @@ class BucketCache:
     def _on_peer_status_change(self, _peer: str, old: PeerStatus, _new: PeerStatus) -> None:
         """Invalidates the cache when a peer returns or is first seen, because its notices may have been missed."""
         if old in (PeerStatus.DEAD, PeerStatus.UNKNOWN):
-            self._cache = {name: (_OLD, info) for name, (_, info) in self._cache.items()}
+            self.invalidate_all()
+
+    def invalidate_all(self) -> None:
+        self._cache = {name: (_OLD, info) for name, (_, info) in self._cache.items()}
 
     def handle_invalidation(self, _context: object, notice: bytes) -> bytes:
         """Handles RpcMethod.BUCKET by invalidating the cached bucket, which is read again on demand."""

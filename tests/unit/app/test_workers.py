@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import os
+import random
+import signal
 import socket
+import subprocess
 import threading
 
 import pytest
@@ -17,6 +20,7 @@ from node.app.workers.messages import MessageType
 from node.app.workers.relayed_streams import RelayedStreams
 from node.app.workers.request_relay import RequestRelay, handle_relayed_request
 from node.app.workers.shared_writes import SharedRecentWrites
+from node.app.workers.stuck_timer import RunState, StuckTimer, read_run_state
 from node.base.config import cgroup_limits, workers
 from node.base.config.settings import load_settings
 from node.base.errors import NoSuchBucket, TargetFailed
@@ -92,6 +96,30 @@ def test_workers_are_forked_and_exit_with_the_fork_server() -> None:
     fork_server.close()
     assert os.read(reader, 100) == b""  # every worker has closed the pipe
     os.wait()
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_a_silent_worker_is_stuck_while_it_is_blocked_or_computing(seed: int) -> None:
+    chance, now = random.Random(seed), 0.0
+    starved, spinning, blocked = StuckTimer(), StuckTimer(), StuckTimer()
+    for _ in range(200):
+        now += chance.choice((0.1, 0.1, 0.1, 20.0))  # the observer stalls too
+        before_s = blocked.stuck_s
+        starved.observe(now, RunState(True, now / 1000))
+        spinning.observe(now, RunState(True, now))
+        blocked.observe(now, RunState(False, 0.0))
+        assert blocked.stuck_s - before_s < 1.0
+    assert starved.stuck_s <= now / 1000 and spinning.stuck_s == blocked.stuck_s > 19.9
+
+
+def test_the_kernel_tells_a_running_process_from_a_stopped_one() -> None:
+    assert read_run_state(os.getpid()).is_runnable and read_run_state(os.getpid()).cpu_s > 0
+    with subprocess.Popen(["sleep", "60"]) as child:
+        child.send_signal(signal.SIGSTOP)
+        os.waitpid(child.pid, os.WUNTRACED)
+        stopped = read_run_state(child.pid)
+        child.kill()
+    assert not stopped.is_runnable and read_run_state(child.pid) == RunState()
 
 
 # ---- state shared with the main process ------------------------------------------------------------
