@@ -169,7 +169,10 @@ class ProcessCore:
             self.inbound.close_stale_sessions(peer)
 
     async def serve_http(self, app: App, address: tuple[str, int]) -> None:
-        server = self.machine.web_server(app, *address)
+        await self.start_server(self.machine.web_server(app, *address))
+
+    async def start_server(self, server: AsgiServer) -> None:
+        """Starts a server that `drain` stops."""
         await server.start()
         self._servers.append(server)
 

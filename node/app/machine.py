@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import socket
-from collections.abc import Awaitable, Callable
+import time
+from collections.abc import Awaitable, Callable, Container, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Protocol
@@ -11,6 +12,7 @@ from typing import Protocol
 from node.api.http.asgi import Receive, Scope, Send
 from node.api.http.input_budget import InputBudget
 from node.api.http.server import HttpServer
+from node.api.http.shared_server import SharedHttpServer
 from node.api.s3.errors import bad_request_response
 from node.base.config.tls import TlsFiles
 from node.base.limits import IDLE_TLS_BYTES
@@ -81,6 +83,20 @@ class AsgiServer(Protocol):
     async def stop(self, grace_s: float) -> None: ...
 
 
+class SharedServer(AsgiServer, Protocol):
+    """Serves listening sockets in turns with other processes. It starts with all of them."""
+
+    def accept_from(self, positions: Container[int]) -> None:
+        """Leaves the new connections of all other sockets to the other processes."""
+        ...
+
+    def set_keep_alive(self, keeps_alive: bool) -> None:
+        """Without keep-alive, each client is told with its next response to connect again."""
+        ...
+
+    def count_connections(self) -> int: ...
+
+
 # `Accept` is called with the kind of each incoming stream. `HeartbeatHandler` responds to a heartbeat.
 Accept = Callable[[str, InboundPeerStream], Awaitable[None]]
 HeartbeatHandler = Callable[[bytes], bytes]
@@ -105,6 +121,8 @@ class Machine:
     peer_server: Callable[[Accept, HeartbeatHandler], PeerListener]
     data_server: Callable[[Accept], DataListener]
     web_server: Callable[[App, str, int], AsgiServer]
+    # The last argument says whether the server may accept another connection now.
+    shared_web_server: Callable[[App, Sequence[socket.socket], Callable[[], bool]], SharedServer]
     arena: Callable[[int], Arena] = Arena  # takes the size in bytes
     may_be_taken: Callable[[str], bool]  # whether an empty drive may be adopted automatically
     locate_drives: Callable[[tuple[str, ...]], dict[str, DriveLocation]] = lambda _paths: {}
@@ -116,6 +134,7 @@ class Machine:
     )
     memory: Callable[[], int] = int  # bytes in use, including the drive processes
     utilization: Callable[[], float] = lambda: 1.0  # of the busiest resource since the last call
+    loop_cpu_s: Callable[[], float] = float  # the CPU time of the event loop's thread
 
     @property
     def files(self) -> CpuExecutor:
@@ -135,6 +154,7 @@ def build_real_machine(
     certificates = CertificateStore(files) if files is not None else None
     for_peers = certificates if certificates is not None and certificates.has_peer_tls else None
     for_clients = certificates.context if certificates is not None else None
+    tls_budget = InputBudget(max(IDLE_TLS_BYTES, process_memory_bytes // 6))
     return Machine(
         clock=SystemClock(),
         rng=SystemRng(),
@@ -150,7 +170,10 @@ def build_real_machine(
             refusal=bad_request_response,
             tls=for_clients,
             listener=listener,
-            tls_budget=InputBudget(max(IDLE_TLS_BYTES, process_memory_bytes // 6)),
+            tls_budget=tls_budget,
+        ),
+        shared_web_server=partial(
+            SharedHttpServer, refusal=bad_request_response, tls=for_clients, tls_budget=tls_budget
         ),
         may_be_taken=may_auto_format_drive,
         certificates=certificates,
@@ -158,4 +181,5 @@ def build_real_machine(
         smart=smart_predicts_failure,
         memory=process_tree_memory_bytes,
         utilization=UtilizationMeter().measure,
+        loop_cpu_s=time.thread_time,
     )

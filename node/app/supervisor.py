@@ -6,6 +6,7 @@ the main process keeps open, so connections wait while a worker is replaced. Wor
 reports give the main process their data ports, the oldest placement in use, request counts, metrics and logs.
 
 A worker is killed if it is stuck for WORKER_TIMEOUT_S. The time that it waits for a core does not count.
+Unless HOLDFAST_WORKERS is set, workers run only under load (node.app.workers.stand_in).
 """
 
 from __future__ import annotations
@@ -27,13 +28,14 @@ from node.app.workers.launcher import WorkerLauncher
 from node.app.workers.lock_owners import process_number_of_lock_owner
 from node.app.workers.lock_servers import MainLockServer
 from node.app.workers.messages import MessageType
+from node.app.workers.range_router import RangeRouter
 from node.app.workers.relayed_streams import RelayedStreams
 from node.app.workers.request_relay import handle_relayed_request
 from node.app.workers.shared_tables import SharedTables
+from node.app.workers.stand_in import StandIn
 from node.app.workers.state_lease import LEASE_S
 from node.app.workers.stuck_timer import StuckTimer
 from node.app.workers.worker_slot import NO_REVISION, WorkerSlot
-from node.base.errors import TargetDown
 from node.base.limits import (
     BUCKET_NOTIFY_TIMEOUT_S,
     LOCK_ATTEMPT_S,
@@ -102,19 +104,34 @@ class WorkerSupervisor:
         self._log = get_logger("holdfast.workers")
         self._slots = [WorkerSlot(index) for index in range(1, node.core.settings.workers + 1)]
         self._tasks: list[asyncio.Task[None]] = []
-        self._number = 0
+        self._number = 1
         self._stopping = False
         self._format = b""
         self._event_filters = b""
         self._heartbeats: list[tuple[str, bytes, float]] = []
         self._newest: dict[str, tuple[str, bytes, float]] = {}  # the last heartbeat of each peer
         self._exited = RequestCounts()  # of workers that have exited
-        self._update_worker_count_metric()
+        self._ranges = RangeRouter(
+            self._slots,
+            self._clock,
+            lambda call: node.require_engine().scheduler.executor.handle_call(call),
+        )
+        self._stand_in: StandIn | None = None
+        self._wanted = asyncio.Event()
+        self._on_serving_change()
 
     # ---- starting and stopping workers ----------------------------------------------------------
     async def listen(self, host: str, port: int) -> None:
         """Raises CannotListen if another program uses the port."""
-        await self._environment.listen(host, port, len(self._slots))
+        listeners = await self._environment.listen(host, port, len(self._slots))
+        if not self._core.settings.workers_on_demand:
+            self._wanted.set()
+            return
+        self._stand_in = StandIn(
+            self._core, self._s3, listeners, self._slots, self._wanted, self._ranges.count_running
+        )
+        await self._core.start_server(self._stand_in.server)
+        self._on_serving_change()
 
     def start(self) -> None:
         loop = asyncio.get_running_loop()
@@ -124,7 +141,8 @@ class WorkerSupervisor:
     async def stop(self, grace_s: float) -> None:
         """Lets the workers drain their requests, and kills those that still run after `grace_s`."""
         self._stopping = True
-        self._environment.close()
+        if self._stand_in is None:  # whose server closes the sockets itself
+            self._environment.close()
         lines = self._worker_channels()
         for line in lines:
             line.notify(MessageType.STOP)
@@ -137,9 +155,9 @@ class WorkerSupervisor:
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
     async def _keep_worker_running(self, slot: WorkerSlot) -> None:
-        """Keeps a worker running in the slot, with exponential backoff between restarts."""
+        """Keeps a worker running in the slot while workers are wanted, with exponential backoff between restarts."""
         pause_s = RESTART_BACKOFF_S
-        while True:
+        while await self._wait_until_wanted():
             began = self._clock.monotonic()
             try:
                 await self._run_worker(slot)
@@ -151,6 +169,8 @@ class WorkerSupervisor:
                     return
             if self._stopping:
                 return
+            if slot.report is not None and slot.report.is_retired:
+                continue
             lived_s = self._clock.monotonic() - began
             pause_s = RESTART_BACKOFF_S if lived_s > MAX_RESTART_BACKOFF_S else pause_s
             self._core.metrics.process.count_worker_exit()
@@ -159,13 +179,16 @@ class WorkerSupervisor:
             )
             await self._clock.sleep(pause_s)
             pause_s = min(2 * pause_s, MAX_RESTART_BACKOFF_S)
-            if pause_s > _LONG_BACKOFF_S:
+            if pause_s > _LONG_BACKOFF_S and self._stand_in is None:
                 await self._environment.suspend_worker_listener(slot.index)
 
+    async def _wait_until_wanted(self) -> bool:
+        """Returns False if the node is stopping."""
+        await self._wanted.wait()
+        return not self._stopping
+
     async def _run_worker(self, slot: WorkerSlot) -> None:
-        self._number += 1
-        assert self._number < MAX_CALLERS, "worker numbers are exhausted"
-        slot.reset_for_new_worker(self._number, is_early=not self._format)
+        slot.reset_for_new_worker(self._take_worker_number(), is_early=not self._format)
         metric_receiver = MetricsMerger(self._core.metrics)
         try:
             handlers = self._build_message_handlers(slot, metric_receiver)
@@ -185,11 +208,18 @@ class WorkerSupervisor:
                 self._exited = RequestCounts.add_up(
                     self._exited, slot.report.counts._replace(running=0)
                 )
-            self._update_worker_count_metric()
+            self._on_serving_change()
             self._release_worker_locks(slot.number)
             # A request that was still queued may be granted a lock later.
             loop = asyncio.get_running_loop()
             loop.call_later(2 * LOCK_ATTEMPT_S, self._release_worker_locks, slot.number)
+
+    def _take_worker_number(self) -> int:
+        """A number returns after a million starts, long after the locks and drive calls of its last owner."""
+        used = {slot.number for slot in self._slots}
+        while self._number in used:
+            self._number = self._number % (MAX_CALLERS - 1) + 1
+        return self._number
 
     def _build_start_message(self, slot: WorkerSlot) -> ipc.WorkerStartMessage:
         return ipc.WorkerStartMessage(
@@ -252,8 +282,10 @@ class WorkerSupervisor:
 
         self._core.inbound.handlers[RpcMethod.IDENTITY] = on_identity_change
         self._core.inbound.handlers[RpcMethod.BUCKET] = on_bucket_change
-        engine.scheduler.dispatcher.use_workers(len(self._slots), self.run_range_call)
+        engine.scheduler.dispatcher.use_workers(len(self._slots), self._ranges.handle_call)
         self._node.formation.bootstrap.add_format_listener(self.forward_cluster_format)
+        if self._stand_in is not None:
+            self._core.spawn(self._stand_in.follow_demand())
 
     def forward_peers(self, table: PeerTable) -> None:
         for line in self._worker_channels():
@@ -261,8 +293,9 @@ class WorkerSupervisor:
 
     def forward_heartbeat(self, peer: str, beat: bytes, rtt_s: float) -> None:
         """Queues a heartbeat for the workers. `peer` is "" unless it is a response."""
-        self._heartbeats.append((peer, beat, rtt_s))
-        self._newest[peer or _parse_heartbeat_sender(beat)] = self._heartbeats[-1]
+        self._newest[peer or _parse_heartbeat_sender(beat)] = peer, beat, rtt_s
+        if self._worker_channels():
+            self._heartbeats.append((peer, beat, rtt_s))
 
     def forward_cluster_format(
         self, cluster: DriveFormat, drives: Sequence[DriveClassification]
@@ -299,6 +332,8 @@ class WorkerSupervisor:
                 for name in (capacity.list_fields(node.engine.topology) if node.engine else ())
             },
             addresses=addresses,
+            online_drives=self._core.dispatcher.online_drives_bitmask(),
+            wants_workers=self._wanted.is_set(),
         )
         return ipc.encode(update)
 
@@ -307,13 +342,6 @@ class WorkerSupervisor:
         of_workers = merge_drive_loads(s.drive_load for s in self._slots if s.process is not None)
         drives.set_shared_load(of_workers)
         self._drive_load = merge_drive_loads((of_workers, drives.measure_own_load()))
-
-    async def run_range_call(self, range_id: int, payload: bytes) -> bytes:
-        """Passes a call for a job's key range to the worker that its id selects."""
-        slot = self._slots[range_id % len(self._slots)]
-        if slot.process is None or not slot.is_serving:
-            raise TargetDown("the worker is restarting")
-        return await slot.process.channel.request(MessageType.RANGE, payload)
 
     async def _monitor_workers(self) -> None:
         """Sends state updates and kills unresponsive workers."""
@@ -333,6 +361,9 @@ class WorkerSupervisor:
             self._core.membership.data_ports = tuple(
                 self._find_data_port(slot, as_of) for slot in self._slots
             )
+            if not self._worker_channels():
+                self._drive_load = None
+                await self._wanted.wait()
 
     def _kill_worker_if_stuck(self, slot: WorkerSlot) -> None:
         now = self._clock.monotonic()
@@ -431,6 +462,7 @@ class WorkerSupervisor:
             slot.delays.record_delay(now, now - slot.last_seen_at - ipc.REPORT_INTERVAL_S)
         if now - slot.last_seen_at > WORKER_TICK_S:  # those that piled up in a stall are outdated
             self._kill_worker_if_drive_is_lost(slot, report)
+        has_changed = report.serving != slot.is_serving
         slot.last_seen_at, slot.report, slot.silence = now, report, StuckTimer()
         slot.is_early &= not report.serving
         self._core.membership.record_worker_traffic(report.traffic_at)
@@ -441,7 +473,8 @@ class WorkerSupervisor:
         for request in report.requests:
             self._core.trace.add(request)
         self._core.trace.dropped += report.dropped_requests
-        self._update_worker_count_metric()
+        if has_changed:
+            self._on_serving_change()
         return b""
 
     def _kill_worker_if_drive_is_lost(self, slot: WorkerSlot, report: ipc.WorkerReport) -> None:
@@ -454,13 +487,19 @@ class WorkerSupervisor:
             )
             slot.kill()
 
-    def _update_worker_count_metric(self) -> None:
-        self._core.metrics.process.set_worker_count(sum(slot.is_serving for slot in self._slots))
+    def _on_serving_change(self) -> None:
+        count = sum(slot.is_serving for slot in self._slots)
+        if self._stand_in is not None:
+            self._stand_in.share_clients()
+            count = max(count, 1)
+        self._core.metrics.process.set_worker_count(count)
 
     # ---- totals over all workers ----------------------------------------------------------------
     @property
     def are_workers_starting(self) -> bool:
         """Whether no worker is ready, or a client could reach one that is not."""
+        if self._stand_in is not None:
+            return False
         slots = self._slots
         return any(h.is_early for h in slots) or not any(h.is_serving for h in slots)
 

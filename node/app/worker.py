@@ -12,7 +12,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable
+import socket
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 
@@ -31,11 +32,12 @@ from node.app.workers.launcher import Handlers
 from node.app.workers.lock_servers import WorkerLockServer
 from node.app.workers.messages import MessageType
 from node.app.workers.request_relay import RequestRelay
+from node.app.workers.retirement import Retirement
 from node.app.workers.shared_tables import SharedTables
-from node.app.workers.state_lease import LeasedApp, StateLease
+from node.app.workers.state_lease import RENEWAL_TIMEOUT_S, LeasedApp, StateLease
 from node.app.workers.worker_slot import NO_REVISION
 from node.base.config.settings import Settings
-from node.base.errors import ConfigError, DeadlineExceeded, TargetFailed
+from node.base.errors import ConfigError, DeadlineExceeded, HoldfastError, TargetFailed
 from node.base.limits import (
     ARCHIVE_BYTES,
     CERTIFICATE_CHECK_INTERVAL_S,
@@ -66,6 +68,8 @@ from node.services.identity.local_copies import LocalDirectoryCopies
 from node.services.identity.service import derive_node_keks
 
 _FIRST_LISTEN_RETRY_S, _LAST_LISTEN_RETRY_S = 0.5, 60.0
+_WARM_UP_POLLS, _WARM_UP_POLL_S = 750, 0.02  # long enough for a drive to spin up
+_KEY_USAGE_FLUSH_S = 10.0
 
 
 class Worker:
@@ -113,6 +117,9 @@ class Worker:
         self._metric_sender = MetricsReporter(self.core.metrics)
         self._reported_at = core.clock.monotonic()
         self._lease = StateLease(core.clock)
+        self._retirement: Retirement | None = None  # set once a worker on demand has clients
+        self._is_retired = False
+        self._online_drives = 0  # as the main process sees them
 
     # ---- messages from the main process ---------------------------------------------------------
     def call_main_process(self, subject: int, payload: bytes) -> asyncio.Future[bytes]:
@@ -172,11 +179,24 @@ class Worker:
         core.trace.detailed_until = update.trace_details_until
         if self.engine is not None:
             self.engine.scheduler.main_process_state = update.jobs
+        self._online_drives = update.online_drives
+        self._set_wanted(update.wants_workers)
         core.dispatcher.set_shared_load(update.drive_load)
         if (load := core.dispatcher.measure_own_load()) != self._reported_load:
             self._reported_load = load
             self.notify_main_process(MessageType.DRIVE_LOAD, messages.encode(load))
         return b""
+
+    def _set_wanted(self, is_wanted: bool) -> None:
+        if self._retirement and not self._is_retired and is_wanted != self._is_serving:
+            self._retirement.set_wanted(is_wanted)
+            self._send_activity_report()
+
+    @property
+    def _is_serving(self) -> bool:
+        if self.core.settings.workers_on_demand:
+            return self._retirement is not None and not self._retirement.has_begun
+        return self.engine is not None
 
     def _on_cluster_format_update(self, payload: bytes) -> bytes:
         self._format = update = messages.decode_format_update(payload)
@@ -212,6 +232,8 @@ class Worker:
         )
 
     async def _on_range_call(self, payload: bytes) -> bytes:
+        if self._retirement is not None:
+            self._retirement.record_use()
         return await self.require_engine().scheduler.executor.handle_call(payload)
 
     def _on_event_filters(self, payload: bytes) -> bytes:
@@ -223,7 +245,7 @@ class Worker:
         return b""
 
     # ---- startup and shutdown -------------------------------------------------------------------
-    async def start(self) -> None:
+    async def start(self, listeners: Sequence[socket.socket] = ()) -> None:
         """Listens when it is ready, or immediately if the node itself is still waiting for its cluster."""
         self.core.dispatcher.start()
         self._main = await self._connect(self._build_message_handlers())
@@ -237,8 +259,45 @@ class Worker:
             await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
             if not self._serves.done():
                 return
-        await self.core.serve_http(self._build_s3_app(), self.core.settings.s3_listen)
         self.core.spawn(self._report_periodically())
+        if self.core.settings.workers_on_demand:
+            self.core.spawn(self._serve_until_retired(listeners))
+        else:
+            await self.core.serve_http(self._build_s3_app(), self.core.settings.s3_listen)
+
+    async def _serve_until_retired(self, listeners: Sequence[socket.socket]) -> None:
+        core, engine = self.core, self.require_engine()
+        server = core.machine.shared_web_server(self._build_s3_app(), listeners, lambda: True)
+        for _ in range(_WARM_UP_POLLS):  # the main process serves meanwhile
+            if self._is_warm(engine):
+                break
+            await core.clock.sleep(_WARM_UP_POLL_S)
+        await core.start_server(server)
+        self._retirement = retirement = Retirement(core, server)
+        self._send_activity_report()
+        # The lease's time stands still while a stalled main process cannot withdraw the data port.
+        while not retirement.check_complete(self._lease.as_of):
+            await core.clock.sleep(
+                align_delay_to_tick(core.clock.monotonic(), messages.REPORT_INTERVAL_S)
+            )
+            if engine.objects.replication.buckets_to_rescan:  # only this process knows them
+                retirement.record_use()
+        self._is_retired = True
+        self._send_activity_report()
+        if engine.identity.key_usage.needs_flush():
+            with contextlib.suppress(HoldfastError):
+                deadline = core.clock.monotonic() + _KEY_USAGE_FLUSH_S
+                await engine.identity.flush_key_usage(deadline=deadline)
+        self.stopping.set()
+
+    def _is_warm(self, engine: NodeEngine) -> bool:
+        """Returns whether this process can serve whatever the main process can."""
+        core = self.core
+        return (
+            engine.identity.ready
+            and not self._online_drives & ~core.dispatcher.online_drives_bitmask()
+            and all(map(core.peers.is_connected, core.membership.online_peers()))
+        )
 
     async def stop(self) -> None:
         self._listeners.close()
@@ -248,6 +307,12 @@ class Worker:
         await self.core.peers.stop()
         await self._data_server.stop()
         self.core.close()
+
+    async def send_last_report(self) -> None:
+        """Waits for the main process to have it, because an exit drops what is unsent."""
+        with contextlib.suppress(HoldfastError, TimeoutError):
+            async with asyncio.timeout(RENEWAL_TIMEOUT_S):
+                await self.call_main_process(MessageType.REPORT, self._build_report())
 
     async def wait_for_main_process_exit(self) -> None:
         assert self._main is not None
@@ -330,6 +395,9 @@ class Worker:
                     await self._data_server.reload_certificate()
 
     def _send_activity_report(self) -> None:
+        self.notify_main_process(MessageType.REPORT, self._build_report())
+
+    def _build_report(self) -> bytes:
         core = self.core
         engine, cluster = self.engine, self._cluster
         lines, self._lines_at = recent.read_page(self._lines_at, _always_true, RECENT_LOG_LINES)
@@ -349,8 +417,8 @@ class Worker:
         addresses, self._addresses_at = RESOLVER.export(self._addresses_at)
         report = messages.WorkerReport(
             pid=self._pid,
-            serving=engine is not None,
-            data_port=self._data_port,
+            serving=self._is_serving,
+            data_port=self._data_port if self._is_serving else 0,
             traffic_at=traffic_at,
             utilization=core.machine.utilization() if has_clients else 0.0,
             connected_drives=core.dispatcher.connected_drives_bitmask(),
@@ -363,8 +431,11 @@ class Worker:
             requests=requests[-kept:],
             dropped_requests=self._requests_at - reported - len(requests[-kept:]),
             addresses=addresses,
+            loop_cpu_s=core.machine.loop_cpu_s(),
+            connections=self._retirement.count_connections() if self._retirement else 0,
+            is_retired=self._is_retired,
         )
-        self.notify_main_process(MessageType.REPORT, messages.encode(report))
+        return messages.encode(report)
 
     def _build_s3_app(self) -> App:
         """Returns the S3 application with health, metrics, IAM and admin requests relayed to the main process."""

@@ -58,7 +58,7 @@ def run_worker(settings: Settings, message: bytes, descriptors: list[int]) -> No
         asyncio.get_running_loop().add_reader(
             drive_socket.fileno(), _receive_drive_connection, drive_socket, drives
         )
-        await worker.start()
+        await worker.start([listener])
         freeze_gc()
         ends: list[asyncio.Future[Any]] = [
             asyncio.ensure_future(each)
@@ -73,8 +73,11 @@ def run_worker(settings: Settings, message: bytes, descriptors: list[int]) -> No
             exit_process(0, restart=False)
         if ends[1].done():
             ends[1].result()
-        async with asyncio.timeout(DRAIN_S + 1.0):
-            await worker.stop()
+        try:
+            async with asyncio.timeout(DRAIN_S + 1.0):
+                await worker.stop()
+        finally:
+            await worker.send_last_report()
 
     async def run_and_exit() -> None:
         status = 1

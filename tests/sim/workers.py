@@ -185,8 +185,8 @@ class SimWorkerEnvironment:
     def add_drive(self, _drive: object) -> None:
         """Does nothing, because the node adds it to the list that it shares with this object."""
 
-    async def listen(self, _host: str, _port: int, _places: int) -> None:
-        pass
+    async def listen(self, _host: str, _port: int, _places: int) -> tuple[()]:
+        return ()
 
     async def suspend_worker_listener(self, _place: int) -> None:
         pass
@@ -243,5 +243,6 @@ class SimWorkerEnvironment:
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         if tasks[2].done():
             await worker.stop()
+            await worker.send_last_report()
         there.proc.after(_HOP_S, there.drop)
         proc.end()

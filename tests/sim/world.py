@@ -55,7 +55,7 @@ from node.runtime.system.shutdown import ShutdownSignal
 from tests.fakes.key_derivation import quick_key_derivation
 from tests.fakes.virtual_time import SeededRng
 from tests.framework_caches import release_applications
-from tests.sim.client import Client
+from tests.sim.client import S3_PORT, Client
 from tests.sim.drive import SimDrive, SimDriveProcess, SimDrives, patch_storage_engine
 from tests.sim.loop import SimLoop, SimProcess, current_process, run
 from tests.sim.wire import Network, SimDataServer, SimHeartbeatSender, SimPeerServer, SimWire
@@ -109,6 +109,32 @@ class SimWeb:
         self._box.apps.get(self._port, {}).pop(self._life, None)
 
 
+class SimSharedWeb(SimWeb):
+    """Implements `node.app.machine.SharedServer`. Each request has a connection of its own."""
+
+    def __init__(self, box: SimMachine, proc: SimProcess, app: Any, *_: object) -> None:
+        super().__init__(box, proc, self._serve, S3_PORT)
+        self._served, self._running = app, 0
+
+    async def _serve(self, *request: Any) -> None:
+        self._running += 1
+        try:
+            await self._served(*request)
+        finally:
+            self._running -= 1
+
+    def accept_from(self, positions: object) -> None:
+        self._box.apps[self._port].pop(self._life, None)
+        if positions:
+            self._box.apps[self._port][self._life] = self._app
+
+    def set_keep_alive(self, _keeps_alive: bool) -> None:
+        pass
+
+    def count_connections(self) -> int:
+        return self._running
+
+
 class SimShutdownRequest(ShutdownSignal):
     """A shutdown request that calls `begin` the first time it is made."""
 
@@ -133,6 +159,7 @@ class SimMachine:
     drives: list[SimDrive]
     proc: SimProcess | None = None
     node: Node | None = None
+    loop_cpu_s: float = 0.0  # simulated work takes no time, so a test adds to this
     powered: bool = False
     wall_offset_s: float = 0.0
     starts: int = 0
@@ -181,6 +208,7 @@ class SimulatedCluster:
     ) -> None:
         self.seed = seed
         self.workers = workers
+        self.workers_on_demand = False
         self.rng = random.Random(f"{seed}/world")
         self.names = tuple(f"node{n}:9002" for n in range(1, nodes + 1))
         self.network = Network(self.names, random.Random(f"{seed}/wire"))
@@ -442,6 +470,7 @@ class SimulatedCluster:
             cluster_secret=Secret("a secret of the simulated cluster"),
             memory_limit_bytes=512 * MIB + extra_drive_memory_bytes(self.workers, len(box.drives)),
             workers=self.workers,
+            workers_on_demand=self.workers_on_demand,
         )
 
     def machine(self, box: SimMachine, proc: SimProcess) -> Machine:
@@ -461,6 +490,8 @@ class SimulatedCluster:
             ),
             data_server=partial(SimDataServer, self.network, proc, box.name),
             web_server=lambda app, _host, port: SimWeb(box, proc, app, port),
+            shared_web_server=partial(SimSharedWeb, box, proc),
+            loop_cpu_s=lambda: box.loop_cpu_s,
             may_be_taken=lambda _path: True,
             inspect_folder=self.room.inspect_folder,
         )

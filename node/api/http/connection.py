@@ -42,7 +42,7 @@ from node.api.http.asgi import (
 from node.api.http.body_reader import DirectBodyReader
 from node.api.http.flow_control import FlowControl
 from node.api.http.input_budget import InputBudget
-from node.api.http.request_cycle import RequestResponseCycle
+from node.api.http.request_cycle import KeepAlive, RequestResponseCycle
 from node.api.http.request_head import (
     STATUS_LINES,
     headers_too_large_error,
@@ -94,8 +94,10 @@ class HttpConnection(asyncio.Protocol):
         budget: InputBudget,
         tls_budget: InputBudget,
         unread_budget: InputBudget,
+        keep_alive: KeepAlive,
     ) -> None:
         self.loop = asyncio.get_running_loop()
+        self.keep_alive = keep_alive
         self._app = app
         self._would_reject_upload: Callable[[Scope], bool] | None = getattr(
             app, "would_reject_upload", None

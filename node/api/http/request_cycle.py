@@ -23,12 +23,19 @@ _FRAMING_HEADERS = re.compile(rb"(\r\n(?i:content-length: ([^\r]+)|connection: (
 _FAILED = b"Internal Server Error"
 
 
+class KeepAlive:
+    """Whether a server's connections may stay open after their next response."""
+
+    is_allowed = True
+
+
 class Connection(Protocol):
     """The interface of HttpConnection that a request in progress uses."""
 
     loop: asyncio.AbstractEventLoop
     transport: asyncio.Transport
     flow: FlowControl
+    keep_alive: KeepAlive
 
     def start_next_request(self) -> None: ...
 
@@ -352,6 +359,8 @@ class RequestResponseCycle:
         self._started = True
 
     def _must_close_connection(self) -> bool:
+        if not self._connection.keep_alive.is_allowed:
+            return True
         if self._waits or self.broken or self._body_reader is not None:
             return True
         if not self.more_body:

@@ -5,13 +5,16 @@ from __future__ import annotations
 import asyncio
 import socket
 import ssl
+from collections.abc import Sequence
 from typing import Any, cast
 
 from uvicorn import Config, Server
 
+from node.api.http.acceptor import Acceptor
 from node.api.http.asgi import App, ErrorResponder
 from node.api.http.connection import HttpConnection
 from node.api.http.input_budget import InputBudget
+from node.api.http.request_cycle import KeepAlive
 from node.api.http.tls_acceptor import TlsAcceptor
 from node.base import limits
 from node.base.errors import CannotListen
@@ -80,15 +83,18 @@ class HttpServer:
         self._port = port
         self._backlog = backlog
         self._listener = listener
-        self._sockets: list[socket.socket] = []  # duplicates of one socket
+        self._sockets: list[socket.socket] = []
         self._tls = tls
         self._tls_budget = tls_budget or InputBudget(limits.IDLE_TLS_BYTES)
-        self._acceptor: TlsAcceptor | None = None
+        self._acceptors: list[Acceptor] = []
+        self._keep_alive = KeepAlive()
         budget, unread = InputBudget(), InputBudget(limits.UNREAD_OUTPUT_BYTES)
 
         def connect(**_: Any) -> HttpConnection:
             state = self._server.server_state
-            return HttpConnection(app, refusal, state, budget, self._tls_budget, unread)
+            return HttpConnection(
+                app, refusal, state, budget, self._tls_budget, unread, self._keep_alive
+            )
 
         config = Config(
             app,
@@ -117,22 +123,27 @@ class HttpServer:
         listener = self._listener or await open_listener(self._host, self._port, self._backlog)
         listener.listen(self._backlog)
         if self._tls is not None:
-            self._sockets = [listener]
-            await self._server.startup(sockets=[])
-            self._acceptor = TlsAcceptor(
-                listener, self._tls, self._connect, self._tls_budget, _ACCEPT_BATCH
-            )
+            await self._start_acceptors([listener])
             return
         self._sockets = [listener, *(listener.dup() for _ in range(_ACCEPT_BATCH - 1))]
         await self._server.startup(sockets=self._sockets)
+
+    async def _start_acceptors(self, listeners: Sequence[socket.socket]) -> None:
+        self._sockets = list(listeners)
+        await self._server.startup(sockets=[])
+        self._acceptors = [
+            Acceptor(each, self._connect, _ACCEPT_BATCH)
+            if self._tls is None
+            else TlsAcceptor(each, self._tls, self._connect, self._tls_budget, _ACCEPT_BATCH)
+            for each in listeners
+        ]
 
     async def stop(self, grace_s: float) -> None:
         """Stops accepting connections, waits up to `grace_s` for requests to finish, then aborts the rest."""
         if not self._sockets:
             return
-        if self._acceptor is not None:
-            self._acceptor.stop()
-            self._acceptor = None
+        while self._acceptors:
+            self._acceptors.pop().stop()
         self._server.config.timeout_graceful_shutdown = grace_s  # type: ignore[assignment]
         state = self._server.server_state
         await self._server.shutdown(sockets=self._sockets)

@@ -48,8 +48,8 @@ class WorkerHandle(Protocol):
 class WorkerLauncher(Protocol):
     """Creates workers and their listening sockets. The simulation has its own implementation."""
 
-    async def listen(self, host: str, port: int, count: int) -> None:
-        """Raises CannotListen if another program uses the port."""
+    async def listen(self, host: str, port: int, count: int) -> Sequence[socket.socket]:
+        """Returns a socket for each worker. Raises CannotListen if another program uses the port."""
         ...
 
     async def spawn(
@@ -138,12 +138,13 @@ class ForkingLauncher:
         self._drives.append(drive)
         drive.on_start = partial(self._on_drive_process_started, drive)
 
-    async def listen(self, host: str, port: int, count: int) -> None:
+    async def listen(self, host: str, port: int, count: int) -> Sequence[socket.socket]:
         self._address = host, port
         # An unshared socket detects a conflict that a shared one would hide.
         (await open_listener(host, port)).close()
         for index in range(1, count + 1):
             self._listeners[index] = await open_listener(host, port, shared=True)
+        return list(self._listeners.values())
 
     async def suspend_worker_listener(self, index: int) -> None:
         self._listeners[index].close()

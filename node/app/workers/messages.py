@@ -46,7 +46,7 @@ class MessageType(enum.IntEnum):
 
 
 class WorkerStartMessage(msgspec.Struct, array_like=True, frozen=True):
-    """The start parameters of a worker. `number` is never reused in this node; `index` is its slot, from 1."""
+    """The start parameters of a worker. `number` identifies its process in this node; `index` is its slot, from 1."""
 
     node: str  # the id, which the node may have learned after the fork server started
     number: int
@@ -68,6 +68,8 @@ class NodeStateUpdate(msgspec.Struct, array_like=True, frozen=True):
     trace_details_until: float = 0.0  # on the monotonic clock, which the processes share
     capacity: dict[str, int] = {}  # the node's heartbeat fields of node.services.objects.capacity
     addresses: AddressTable = {}  # those that changed; a new worker gets all, in case DNS is down
+    online_drives: int = 0  # a bit mask
+    wants_workers: bool = True  # otherwise they retire
 
 
 class ClusterFormatUpdate(msgspec.Struct, array_like=True, frozen=True):
@@ -83,7 +85,7 @@ class WorkerReport(msgspec.Struct, array_like=True, frozen=True):
     """A worker's activity since its last report, and the topology revisions that it uses."""
 
     pid: int
-    serving: bool
+    serving: bool  # it takes new work
     data_port: int  # 0 unless it serves peers
     traffic_at: dict[str, float]  # when peers last sent it something
     utilization: float
@@ -97,6 +99,9 @@ class WorkerReport(msgspec.Struct, array_like=True, frozen=True):
     requests: tuple[TracedRequest, ...]
     dropped_requests: int = 0  # finished since the last report, but beyond the worker's share
     addresses: AddressTable = {}  # those that changed since the last report
+    loop_cpu_s: float = 0.0
+    connections: int = 0  # and the peers' transfers; counted only by a worker on demand
+    is_retired: bool = False  # its exit is expected
 
 
 class RelayedRequest(msgspec.Struct, array_like=True, frozen=True):

@@ -125,6 +125,7 @@ class Settings:
     endpoint: str | None = None
     memory_limit_bytes: int = 512 * MIB
     workers: int = 1  # processes that serve clients, including the main process
+    workers_on_demand: bool = False  # they run only under load
     merges_minio_changes: bool = False
     minio_has_random_etags: bool = False
     drive_reserve: DriveReserve = DEFAULT_RESERVE
@@ -288,6 +289,7 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
         endpoint=parsed["endpoint"],
         memory_limit_bytes=parsed["memory_limit"],
         workers=parsed["workers"],
+        workers_on_demand=resolved.values["workers"].text is None,
         minio_has_random_etags=parsed["minio_etags"] == "random",
         merges_minio_changes=parsed["minio_changes"] == "merge",
         drive_reserve=parsed["drive_reserve"] or DEFAULT_RESERVE,

@@ -134,6 +134,12 @@ class PeerServer:
             if session.peer == peer:
                 session.close()
 
+    def count_transfers(self) -> int:
+        return sum(len(session.transfers) for session in self._sessions.values())
+
+    def count_running_calls(self) -> int:
+        return sum(session.running for session in self._sessions.values())
+
     def close_stale_sessions(self, peer: str) -> None:
         current = self.incarnations.highest_seen(peer)
         for session in list(self._sessions.values()):
@@ -370,7 +376,7 @@ class _InboundSession:
         self._outgoing = auth.MessageAuthenticator(key, auth.TO_CALLER)
         self._replies: deque[tuple[int, bytes, str, str]] = deque()  # the fields of a Reply
         self._writer_wakeup: asyncio.Future[None] | None = None
-        self._running = 0
+        self.running = 0
         self._tasks: set[asyncio.Task[bytes]] = set()
         self._open = True
 
@@ -426,8 +432,8 @@ class _InboundSession:
             handler = inbound.handlers.get(call.method)  # type: ignore[call-overload]
             if handler is None:
                 raise TargetFailed(f"no handler for method {call.method}")
-            if self._running >= limits.PEER_QUEUE_FRAMES:
-                raise Shed(f"too many calls from {self.peer}: {self._running} running")
+            if self.running >= limits.PEER_QUEUE_FRAMES:
+                raise Shed(f"too many calls from {self.peer}: {self.running} running")
             response = handler(context, call.payload)
             if isinstance(response, bytes):
                 if call_id:
@@ -441,7 +447,7 @@ class _InboundSession:
         except Exception as error:  # every handler error is returned to the caller
             self._queue_error_reply(call_id, error)
             return
-        self._running += 1
+        self.running += 1
         pending.add_done_callback(partial(self._on_handler_done, call_id))
 
     def _start_handler_task(
@@ -461,7 +467,7 @@ class _InboundSession:
         return task
 
     def _on_handler_done(self, call_id: int, done: asyncio.Future[bytes]) -> None:
-        self._running -= 1
+        self.running -= 1
         if done.cancelled():
             self._queue_error_reply(call_id, TargetFailed("the call was cancelled by the receiver"))
             return

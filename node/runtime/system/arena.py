@@ -173,6 +173,12 @@ class Arena:
         finally:
             timer.cancel()
 
+    def free_pages_if_unused(self) -> None:
+        """Returns the memory to the kernel, unless a slab is in use."""
+        if self._sizes.get(self.base) == len(self._map):
+            with contextlib.suppress(OSError):  # some sandboxes lack it
+                self._map.madvise(mmap.MADV_REMOVE)
+
     def close(self) -> None:
         """Closes the descriptor. The memory stays mapped while any slab is held."""
         os.close(self.descriptor)

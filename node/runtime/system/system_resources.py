@@ -64,6 +64,12 @@ def tune_malloc() -> None:
             mallopt(option, value)
 
 
+def trim_malloc() -> None:
+    """Returns free heap memory to the kernel, if the C library can."""
+    with contextlib.suppress(OSError, AttributeError):
+        ctypes.CDLL(None).malloc_trim(0)
+
+
 def raise_open_file_limit() -> int:
     """Raises the soft limit on open files, which is often only 1,024, to the hard limit. Returns the limit."""
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)

@@ -256,6 +256,7 @@ def test_worker_count_and_memory_limit_default_to_the_machine(
     }
     settings = load_settings(environ=needed | variables)
     assert (settings.workers, settings.memory_limit_bytes) == (count, limit_mib * MIB)
+    assert settings.workers_on_demand == ("HOLDFAST_WORKERS" not in variables)
 
 
 @pytest.mark.parametrize(
