@@ -68,7 +68,8 @@ from node.services.identity.local_copies import LocalDirectoryCopies
 from node.services.identity.service import derive_node_keks
 
 _FIRST_LISTEN_RETRY_S, _LAST_LISTEN_RETRY_S = 0.5, 60.0
-_WARM_UP_POLLS, _WARM_UP_POLL_S = 750, 0.02  # long enough for a drive to spin up
+_WARM_UP_TIMEOUT_S = 15.0  # long enough for a drive to spin up
+_WARM_UP_POLL_S = 0.02
 _KEY_USAGE_FLUSH_S = 10.0
 
 
@@ -268,9 +269,8 @@ class Worker:
     async def _serve_until_retired(self, listeners: Sequence[socket.socket]) -> None:
         core, engine = self.core, self.require_engine()
         server = core.machine.shared_web_server(self._build_s3_app(), listeners, lambda: True)
-        for _ in range(_WARM_UP_POLLS):  # the main process serves meanwhile
-            if self._is_warm(engine):
-                break
+        until = core.clock.monotonic() + _WARM_UP_TIMEOUT_S  # the main process serves meanwhile
+        while not self._is_warm(engine) and core.clock.monotonic() < until:
             await core.clock.sleep(_WARM_UP_POLL_S)
         await core.start_server(server)
         self._retirement = retirement = Retirement(core, server)
