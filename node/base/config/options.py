@@ -457,7 +457,7 @@ OPTIONS: tuple[Option, ...] = (
            "plus 32 MiB per drive after the fourth"),
     Option(name="workers", parse=parse_worker_count,
            help="processes that serve clients and peers",
-           if_unset="one per core (one in total on one or two cores), and at most one per 512 MiB of the memory limit"),
+           if_unset="under load, one per core (with over two cores), and at most one per 512 MiB of the memory limit"),
     Option(name="drive_reserve", parse=parse_reserve,
            help="space kept free on each drive for deletes and repair, as a percentage (2%) or a size (10GiB)",
            if_unset="1 % of the drive or 1 GiB, whichever is larger, but 5 % on a drive under 20 GiB"),
