@@ -50,7 +50,8 @@ class StandIn:
         """Runs from the moment that the node has a cluster, without which workers would be of no use."""
         self._can_start_workers = True
         for count in itertools.count(1):
-            await self._clock.sleep(align_delay_to_tick(self._clock.monotonic(), demand.SAMPLE_S))
+            timer = self._clock if self._wanted.is_set() else self._core.guard.pacer
+            await timer.sleep(align_delay_to_tick(self._clock.monotonic(), demand.SAMPLE_S))
             self._demand.record(self._sample_load())
             self._apply_demand()
             self.share_clients()
