@@ -34,6 +34,7 @@ _POLLS = frozenset(
         drive_ops.IdentityRead,
         drive_ops.IdentityLogRead,
         drive_ops.ListTombstones,
+        drive_ops.MarkCommitted,
         drive_ops.ReadBacklog,
         drive_ops.ReadUsage,
         drive_ops.ScanBuckets,
@@ -47,7 +48,8 @@ def is_poll(op: drive_ops.DriveOp) -> bool:
     match op:
         case drive_ops.HealthCheck():
             return op.may_rest
-        case drive_ops.Read():
+        # Jobs store what follows from a request, such as a key's last use, up to a minute after it.
+        case drive_ops.Read() | drive_ops.Fence() | drive_ops.Commit():
             return op.key.startswith(_SYSTEM_KEYS)
         case drive_ops.Scan():
             return op.bucket == SYSTEM_BUCKET

@@ -3,10 +3,13 @@
 import asyncio
 import base64
 import hashlib
+import re
 
 import pytest
 
 from node.cluster.drives.monitored_drive import DriveState
+from tests.sim.client import Client
+from tests.sim.sample_requests import CONSOLE_PORT
 from tests.sim.world import simulate
 
 BODY = bytes(range(256)) * 4096
@@ -110,6 +113,51 @@ def test_a_drive_that_spins_up_fails_no_request_and_stays_online(nodes, drives, 
         await world.wait_healthy(60)
 
     assert simulate(scenario, seed=2, nodes=nodes, drives=drives, workers=workers).anomalies == []
+
+
+def call_iam(world, action):
+    form, body = "application/x-www-form-urlencoded", f"Action={action}&UserName=reader".encode()
+    return world.client.request(
+        1, "POST", "/", headers={"content-type": form}, body=body, service="iam"
+    )
+
+
+@pytest.mark.parametrize("blocks_reads", [False, True])
+def test_identity_and_admin_requests_wait_for_a_spin_up_too(blocks_reads):
+    async def scenario(world):
+        await start_with_an_object(world)
+        request, drive = world.client.request, world.drive(1, 1)
+        encrypted = {"x-amz-server-side-encryption": "AES256"}  # creates the master key
+        for send in (
+            lambda: call_iam(world, "CreateUser"),
+            lambda: request(1, "PUT", "/photos/b", headers=encrypted, body=b"small"),
+            lambda: request(1, "DELETE", "/admin/v1/users/reader", port=CONSOLE_PORT),
+        ):
+            await wait_for_rest(world)
+            blocked = drive.process.proc if blocks_reads else drive.disk.device
+            blocked.freeze()
+            world.proc.after(SPIN_UP_S + 0.5, blocked.thaw)
+            assert (response := await send()).status in (200, 204), response
+            await asyncio.sleep(SPIN_UP_S)
+            assert list_alerts(world) == []
+
+    assert simulate(scenario, seed=6, nodes=1, drives=1, console=True).anomalies == []
+
+
+def test_storing_the_last_use_of_a_key_does_not_restart_the_wait_for_rest():
+    async def scenario(world):
+        await start_with_an_object(world)
+        await call_iam(world, "CreateUser")
+        made = (await call_iam(world, "CreateAccessKey")).body.decode()
+        user = Client(world, *re.findall("<(?:AccessKeyId|SecretAccessKey)>([^<]+)", made))
+        await user.request(1, "GET", "/photos/a")
+        uses = world.engine(1).identity.key_usage
+        assert uses.needs_flush()
+        await world.until(lambda: not uses.needs_flush(), 80)
+        await asyncio.sleep(30)
+        assert list_statuses(world)[0].resting
+
+    assert simulate(scenario, seed=7, nodes=1, drives=1).anomalies == []
 
 
 @pytest.mark.parametrize(("drives", "status"), [(1, 503), (4, 200)])

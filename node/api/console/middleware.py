@@ -139,7 +139,7 @@ class RequestMiddleware:
                 # FastAPI reads JSON and forms before authentication. Routes with larger bodies authenticate first.
                 if max_bytes == limits.ADMIN_BODY_BYTES and scope["method"] not in _SAFE_METHODS:
                     receive = await self._bodies.prefetch(receive, max_bytes)
-            policy = ADMIN[policy_name]
+            policy = self._guard.allow_for_spin_up(ADMIN[policy_name])
             await self._guard.run_with_retries(
                 "console", policy_name, policy, None, attempt, deadline=began + policy.total_s
             )

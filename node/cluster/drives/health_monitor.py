@@ -189,6 +189,7 @@ class DriveHealthMonitor:
     def _set_resting(self, drive: MonitoredDrive, is_resting: bool) -> None:
         if is_resting != drive.is_resting:
             drive.target.rested_until = math.inf if is_resting else self._clock.monotonic()
+            self._guard.has_resting_drive = any(d.is_resting and d.slots for d in self._drives)
         self._guard.pacer.set_drives_resting(
             is_resting and all(each.is_resting for each in self._drives if each.is_listed)
         )

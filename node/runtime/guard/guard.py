@@ -19,6 +19,7 @@ import asyncio
 import math
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import TypeVar
 
@@ -32,7 +33,7 @@ from node.base.errors import (
     TargetFailed,
     Unavailable,
 )
-from node.base.limits import MAX_CALL_S
+from node.base.limits import MAX_CALL_S, STALL_TIMEOUT_S
 from node.runtime.guard.backpressure import Backpressure
 from node.runtime.guard.breaker import (
     CLOSED,
@@ -96,6 +97,7 @@ class Guard:
         self.timers = TimerWheel(clock)
         self.backpressure = Backpressure(clock)
         self.pacer = IdlePacer(clock)
+        self.has_resting_drive = False
 
     # ---- targets ------------------------------------------------------------------------------------
     def get_target(self, kind: str, name: str, klass: str) -> CallTarget:
@@ -308,6 +310,13 @@ class Guard:
             requests.busy_s += seconds
 
     # ---- calls with retries ----
+    def allow_for_spin_up(self, policy: RetryPolicy) -> RetryPolicy:
+        """Returns the policy for work that begins now, with enough time for a resting disk to spin up."""
+        if not self.has_resting_drive or policy.attempt_s >= STALL_TIMEOUT_S:
+            return policy
+        total_s = max(policy.total_s, STALL_TIMEOUT_S)
+        return replace(policy, attempt_s=STALL_TIMEOUT_S, total_s=total_s)
+
     async def run_with_retries(
         self,
         path: str,
@@ -333,6 +342,8 @@ class Guard:
         key = (path, f"{name} {server}" if server else name)
         if (row := self.rows.get(key)) is None:
             row = self.rows[key] = PolicyState(path, name, policy)
+        if policy.waits_for_quorum:
+            policy = self.allow_for_spin_up(policy)
         began = clock.monotonic()
         outcome = "error"
         try:

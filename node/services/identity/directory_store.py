@@ -126,7 +126,7 @@ class DirectoryStore:
             _READ,
             None,
             lambda until: self._documents.read(SEGMENT_PREFIX + name, deadline=until),
-            deadline=self._clock.monotonic() + _READ.total_s,
+            deadline=self._clock.monotonic() + self._guard.allow_for_spin_up(_READ).total_s,
             retry_on=(Unavailable,),
         )
         if found is None:

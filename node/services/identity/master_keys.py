@@ -77,7 +77,7 @@ class MasterKeyRing:
         return master
 
     def _new_deadline(self) -> float:
-        return self._clock.monotonic() + ADMIN["change"].total_s
+        return self._clock.monotonic() + ADMIN["query"].total_s
 
 
 def _key_not_found_error(key_id: str) -> CodedError:

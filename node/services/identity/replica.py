@@ -245,7 +245,7 @@ class DirectoryReplica:
                 _READ,
                 None,
                 attempt,
-                deadline=begun + _READ.total_s,
+                deadline=begun + self._guard.allow_for_spin_up(_READ).total_s,
                 retry_on=(Unavailable,),
             )
             await self._install_document(await self._repair_if_damaged(document, known))
