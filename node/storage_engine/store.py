@@ -213,7 +213,10 @@ class DriveStore:
         match op:
             case drive_ops.StageOpen():
                 data = self.catalog.get_shard_file_row(_validate_data_id(op.data_id))
-                staged = op.data_id in self.catalog.staged
+                # In this order, because a file thread may be completing the file.
+                staged = (
+                    self.files.is_being_written(op.data_id) or op.data_id in self.catalog.staged
+                )
                 self.files.open(op, referenced=data is not None, staged=staged, finish=finish)
             case drive_ops.StageFile(sync=sync):
                 exists = self.catalog.is_file_referenced(_validate_data_id(sync.data_id))

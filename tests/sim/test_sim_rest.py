@@ -75,7 +75,9 @@ def test_idle_drives_are_left_alone_until_a_request(nodes, drives):
     ("nodes", "drives", "workers", "asleep"),
     [
         (1, 1, 1, 1),
+        (1, 2, 1, 1),
         (1, 4, 1, 1),
+        (1, 4, 1, 2),
         (1, 4, 2, 1),
         (1, 4, 2, 4),
         pytest.param(4, 2, 1, 2, marks=FULL),

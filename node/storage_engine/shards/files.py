@@ -500,6 +500,8 @@ class ShardFiles:
                 layout.sync_directory(os.path.dirname(stage.target))
         except OSError as error:
             raise from_os_error(error, "syncing a shard file", writing=True) from error
+        # A commit may use the file from now on, so an open that is already queued must write a copy.
+        stage.path = stage.target + REBUILD_SUFFIX
         on_durable()
         self._close_file(stage)
         return drive_ops.Done()

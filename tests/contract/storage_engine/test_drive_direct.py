@@ -185,3 +185,20 @@ def test_one_operation_leaves_a_whole_synced_file_or_none(drive, monkeypatch, si
     else:
         assert reply == drive_ops.Done() and drive.path.read_bytes() == content
         assert events == [drive.path.stat().st_ino, drive.path.parent.stat().st_ino, "row"]
+
+
+def test_a_repair_that_queues_behind_a_late_sync_leaves_the_staged_file_whole(drive):
+    """A commit may use the file as soon as it has its staged row."""
+    drive.open(1000)
+    drive.write(HEADER_BYTES, drive.size)
+    reopened = queue.SimpleQueue()
+
+    def reopen():
+        op = drive_ops.StageOpen(DATA, drive.content[:HEADER_BYTES])
+        drive.files.open(op, referenced=False, staged=False, finish=reopened.put)
+
+    synced = drive.ask(drive.files.sync, drive_ops.StageSync(DATA, drive.size), reopen)
+    assert synced == reopened.get(timeout=LONG_S) == drive_ops.Done()
+    assert drive.path.read_bytes() == drive.content
+    drive.write(HEADER_BYTES, drive.size)
+    assert drive.is_whole()
