@@ -1,7 +1,7 @@
 """Measures Holdfast beside MinIO, Garage and SeaweedFS, and prints Markdown: make bench. Needs root.
 
-  python -m bench.compare                  everything, about 40 minutes
-  python -m bench.compare --layout 1x1     one node with one drive
+  python -m bench.compare                  everything
+  python -m bench.compare --layout 1x1     one node with one drive, about 7 minutes
   python -m bench.compare --system holdfast --system minio --case put-4k-32 --rounds 2
   python -m bench.compare --system holdfast --case get-1m-8 --checkout ../other-version
   python -m bench.compare --system holdfast --system holdfast-workers --case link-cut
@@ -59,7 +59,7 @@ def plan_systems(args: argparse.Namespace, layout: Layout) -> list[tuple[System,
 
 
 def count_default_rounds(system: System, case: Case) -> int:
-    """Three rounds of everything would take over an hour."""
+    """Three rounds of everything would take too long."""
     if system.name in (GARAGE, SEAWEEDFS):
         return 2 if case.below else 1
     return 1 if case == LINK_CUT else ROUNDS

@@ -37,7 +37,7 @@ def run_worker(settings: Settings, message: bytes, descriptors: list[int]) -> No
     connection, drive_socket, listener = (socket.socket(fileno=each) for each in descriptors[:3])
     try:
         drive_socket.send(b"%d" % os.getpid())
-    except OSError:  # the main process no longer wants this worker
+    except OSError:  # the main process has given up on this worker
         return
     tune_malloc()
     queue_stderr(report_dropped_lines)

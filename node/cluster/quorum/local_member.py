@@ -128,14 +128,6 @@ class LocalSetMember:
         task.add_done_callback(self._waiting.discard)
         return task
 
-    def run_on_each_drive(
-        self, drives: Sequence[bytes], op: bytes, stamp: Stamp, *, deadline: float
-    ) -> asyncio.Future[Replies]:
-        name = peek_operation_name(op)
-        assert name is not None
-        calls = _add_stamp([(drive, op) for drive in drives], name, stamp)
-        return self._drives.submit_to_drives(calls, tuple, operation=name, deadline=deadline)
-
     def run_drive_ops(
         self,
         items: Sequence[tuple[bytes, bytes]],

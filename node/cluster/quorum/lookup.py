@@ -284,8 +284,8 @@ class QuorumLookup:
     ) -> LookupResult | None:
         """The first round for a set without peers, which has no one to hedge to. Returns a version that it settles."""
         (member,) = collected.view.members
-        replies = await self._cluster.member.run_on_each_drive(
-            member.drives, op, member.stamp, deadline=deadline
+        replies = await self._cluster.member.run_drive_ops(
+            tuple(zip(member.drives, repeat(op))), tuple, member.stamp, deadline=deadline
         )
         collected.add_replies(zip(member.slots, map(drive_ops.decode_reply, replies), strict=True))
         if len(collected.states) < needed:

@@ -50,7 +50,7 @@ MAX_STAGING_UPLOADS = 64  # bodies of any origin that hold stripe buffers
 UPLOAD_BUFFER_TIMEOUT_S = 60.0
 # Commits with larger inline shards wait for `commit_window`. For smaller ones, admission keeps the queue short.
 THROTTLED_SHARD_BYTES = 16 * KIB
-_LOOP_ENCODING_BYTES = 256 * KIB  # handing less to a thread costs the event loop as much
+_LOOP_ENCODING_BYTES = 256 * KIB  # hashed in under a millisecond, which is not worth a thread
 _COMMIT_TARGET_S = 1.0  # the commits in flight should take no longer than this
 
 

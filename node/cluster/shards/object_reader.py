@@ -7,7 +7,7 @@ smallest unit that can be verified, so a slow client holds one row.
     to row by row   when the client takes SLOW_ROW_S over a row, or other requests need the memory
     to read-ahead   when the client took QUICK_BYTES at QUICK_BYTES_PER_S or more, and memory is free
 
-A range no longer than a row is always read row by row. An unavailable row is reconstructed from k other shards.
+A range no longer than a row is never read ahead. An unavailable row is reconstructed from k other shards.
 A single node first tries to read a short range at once (node.cluster.shards.local_reads).
 """
 
