@@ -7,7 +7,8 @@
   python -m bench.compare --system holdfast --system holdfast-workers --case link-cut
 
 In each round, every system gets a new node or cluster and runs alone; the order rotates. --checkout, --python
-and --versus add a second Holdfast, "Holdfast B". The case `workers` is bench.core_scaling.
+and --versus add a second Holdfast, "Holdfast B". The case `workers` is bench.core_scaling. The system `floor` is
+bench.compare.floor_server, which runs the cases of one drive that have a target.
 
 Without --rounds, Holdfast and MinIO run three rounds, and Garage and SeaweedFS one, or two where a target names either.
 The link cut and the workers run once. Without --system, holdfast-workers (two workers per node) runs only the link
@@ -23,11 +24,11 @@ from dataclasses import replace
 from bench import cli, core_scaling
 from bench.compare import command
 from bench.compare.cases import CASES, IDLE, LINK_CUT, Case
-from bench.compare.cluster import FOUR_NODES, Layout, System
+from bench.compare.cluster import FOUR_NODES, ONE_DRIVE, Layout, System
 from bench.compare.meter import BRIEF_IDLE_S, IDLE_S
 from bench.compare.report import format_comparison
 from bench.compare.rounds import Results, Runner
-from bench.compare.systems import GARAGE, SEAWEEDFS, Garage, Minio, SeaweedFS
+from bench.compare.systems import GARAGE, SEAWEEDFS, Floor, Garage, Minio, SeaweedFS
 from bench.rounds import interleave
 from chaos.lab.linux_helpers import LabError
 
@@ -35,7 +36,7 @@ ROUNDS = 3
 WORKERS_CASE = "workers"
 PEERS = {"minio": Minio, "garage": Garage, "seaweedfs": SeaweedFS}
 LAYOUTS = {str(layout): layout for layout in CASES}
-SYSTEMS = ("holdfast", *PEERS, "holdfast-workers")
+SYSTEMS = ("holdfast", *PEERS, "holdfast-workers", "floor")
 
 
 def plan_systems(args: argparse.Namespace, layout: Layout) -> list[tuple[System, list[Case]]]:
@@ -49,6 +50,8 @@ def plan_systems(args: argparse.Namespace, layout: Layout) -> list[tuple[System,
         elif name == "holdfast-workers":
             chosen = [case for case in cases if args.system or case == LINK_CUT]
             plan += [(variant.with_workers(core_scaling.WORKERS), chosen) for variant in variants]
+        elif name == "floor":
+            plan.append((Floor(), [case for case in cases if layout == ONE_DRIVE and case.target]))
         elif (peer := PEERS[name]()).program:
             plan.append((peer, cases))
         elif args.system:

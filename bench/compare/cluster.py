@@ -8,6 +8,7 @@ import os
 import shutil
 import subprocess
 import tempfile
+import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -37,6 +38,7 @@ class System(abc.ABC):
 
     name: str
     start_attempts = 1
+    warm_up_s = 0.0  # after the first successful PUT
 
     @abc.abstractmethod
     def describe(self, layout: Layout) -> str:
@@ -113,4 +115,5 @@ def start_cluster(
         cleanup.callback(cluster.kill)  # the data is discarded, and a shutdown takes many seconds
         cluster.start()
         cluster.wait_until_writable(probe=os.urandom(4096))
+        time.sleep(system.warm_up_s)
         yield cluster

@@ -14,7 +14,7 @@ from bench.compare.cases import (
 )
 from bench.compare.meter import CUT_S
 from bench.compare.rounds import Results, format_spread
-from bench.compare.systems import HOLDFAST, MINIO
+from bench.compare.systems import FLOOR, HOLDFAST, MINIO
 
 
 def format_table(title: str, head: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
@@ -53,9 +53,8 @@ def judge_rate(results: Results, case: Case, system: str) -> str:
 def _format_transfers(results: Results, systems: Sequence[str], cases: Sequence[Case]) -> str:
     systems = [name for name in systems if any(results.select(case.name, name) for case in cases)]
     own = [name for name in systems if name.startswith(HOLDFAST)]
-    pairs = [(name, MINIO) for name in own if MINIO in systems] + [
-        (name, own[0]) for name in own[1:]
-    ]
+    pairs = [(name, MINIO) for name in (*own, FLOOR) if {name, MINIO} <= set(systems)]
+    pairs += [(name, own[0]) for name in own[1:]]
     costs: list[list[str]] = []
     rates: list[list[str]] = []
     for case in cases:

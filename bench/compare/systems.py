@@ -17,6 +17,7 @@ from chaos.lab.linux_helpers import run_command
 
 CONSOLE_PORT, PEER_PORT = S3_PORT + 1, S3_PORT + 2
 HOLDFAST, MINIO, GARAGE, SEAWEEDFS = "Holdfast", "MinIO", "Garage", "SeaweedFS"
+FLOOR = "Floor"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -69,6 +70,17 @@ class Holdfast(System):
             cluster.spawn(node, [self.python, "-m", "node.cli", "server"], **shared, **own)
         cluster.wait_for_quorum()
         load_consoles(cluster)
+
+
+class Floor(System):
+    name = FLOOR
+
+    def describe(self, layout: Layout) -> str:
+        return "only the hashes, copies and syncs of Holdfast's design"
+
+    def start(self, cluster: NetworkCluster) -> None:
+        argv = [sys.executable, "-m", "bench.compare.floor_server", cluster.hosts[1], str(S3_PORT)]
+        cluster.spawn(1, argv, PYTHONPATH=str(ROOT))
 
 
 class Peer(System):
@@ -167,6 +179,7 @@ class SeaweedFS(Peer):
     name, program_name, version_option = SEAWEEDFS, "weed", "version"
     summary = "{replicas}, synced by `chattr +S`; index and the one metadata copy unsynced"
     start_attempts = 2  # a new cluster occasionally stays busy without requests
+    warm_up_s = 15.0  # while a new master waits for volume servers, concurrent PUTs can fail
     MASTER_PORT, FILER_PORT = 9333, 8888
 
     @staticmethod

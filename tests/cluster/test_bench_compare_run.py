@@ -30,9 +30,11 @@ def test_another_objects_bytes_are_an_error(store: FaultyS3Server, size: int) ->
     assert client.run(get, count=4).errors == {"bytes differ": 4}
 
 
-@pytest.mark.parametrize("layout", ["1x4", "4x4"])
+@pytest.mark.parametrize(
+    ("layout", "other"), [("1x1", "Floor"), ("1x4", "Garage"), ("4x4", "Garage")]
+)
 def test_a_short_comparison_reports_both_systems_and_leaves_no_data(
-    tmp_path: Path, layout: str
+    tmp_path: Path, layout: str, other: str
 ) -> None:
     find_program("garage")  # the peer that starts fastest
     try:
@@ -41,8 +43,9 @@ def test_a_short_comparison_reports_both_systems_and_leaves_no_data(
     except (LabError, FileNotFoundError) as error:
         pytest.skip(str(error))
     saved = tmp_path / "results.json"
-    argv = [sys.executable, "-m", "bench.compare", "--system=holdfast", "--system=garage"]
+    argv = [sys.executable, "-m", "bench.compare", "--system=holdfast"]
     argv += [
+        f"--system={other.lower()}",
         "--case=get-1m-8",
         f"--layout={layout}",
         "--rounds=1",
@@ -57,5 +60,5 @@ def test_a_short_comparison_reports_both_systems_and_leaves_no_data(
             process.terminate()  # unlike a kill, this lets it stop its servers
     assert process.returncode == 0 and "| get-1m-8 | ms/op |" in report
     rows = json.loads(saved.read_text())["comparison"]
-    assert [(row["system"], row["errors"]) for row in rows] == [("Holdfast", 0), ("Garage", 0)]
+    assert [(row["system"], row["errors"]) for row in rows] == [("Holdfast", 0), (other, 0)]
     assert list(tmp_path.iterdir()) == [saved]
