@@ -370,6 +370,7 @@ class DriveStore:
         )
 
     def set_resting(self, is_resting: bool) -> None:
+        self.catalog.engine.is_resting = is_resting
         if self._journal_upkeep is not None:
             self._journal_upkeep.set_resting(is_resting)
 

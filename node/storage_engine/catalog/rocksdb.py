@@ -56,6 +56,7 @@ class RocksDatabase:
         """Opens or creates the database. Raises DriveError (CORRUPT or IO) or CatalogLockedError."""
         self.damage = ""  # set when part of the database is unreadable and unknown rows are lost
         self.deleted_shards = 0  # since it was opened
+        self.is_resting = False
         self._is_cancelled = False
         cache = cache or rocksdict.Cache(limits.DRIVE_CACHE_BYTES)
         try:
@@ -158,7 +159,7 @@ class RocksDatabase:
 
         With `max_deleted_run`, it may raise TooManyDeletedRows.
         """
-        options = _bounded_read_options(end, max_deleted_run)
+        options = self._bounded_read_options(end, max_deleted_run)
         rows = cast(
             "Iterator[tuple[bytes, bytes]]", self._db.items(from_key=start, read_opt=options)
         )
@@ -174,12 +175,22 @@ class RocksDatabase:
 
     def scan_values(self, start: bytes, end: bytes, *, max_deleted_run: int) -> Iterator[bytes]:
         """Like `scan` without the keys, but it ends silently on any error. The caller must know the last row."""
-        options = _bounded_read_options(end, max_deleted_run)
+        options = self._bounded_read_options(end, max_deleted_run)
         yield from self._db.values(from_key=start, read_opt=options)
 
     def open_cursor(self, end: bytes, *, max_deleted_run: int = 0) -> Cursor:
-        options = _bounded_read_options(end, max_deleted_run)
+        options = self._bounded_read_options(end, max_deleted_run)
         return Cursor(self._db.iter(options), options, self._record_corruption)
+
+    def _bounded_read_options(self, end: bytes, max_deleted_run: int) -> rocksdict.ReadOptions:
+        """Returns options with an upper bound. The caller must keep them alive, because RocksDB holds a raw pointer."""
+        options = rocksdict.ReadOptions()
+        options.set_iterate_upper_bound(end)
+        options.set_max_skippable_internal_keys(max_deleted_run)  # 0 means no limit
+        if self.is_resting:
+            # Automatic readahead asks the kernel even for blocks that RocksDB has cached, which wakes the disk.
+            options.set_readahead_size(16 * limits.KIB)
+        return options
 
     def _record_corruption(self, error: DriveError) -> DriveError:
         if error.fault is DriveFault.CORRUPT:
@@ -400,14 +411,6 @@ def preview_recovery(path: str, *, with_logs: bool) -> tuple[int, int]:
         return int(database.latest_sequence_number()), int(first_log or 0)
     except Exception as error:
         raise _classify_open_error(_to_drive_error(error, "open")) from error
-
-
-def _bounded_read_options(end: bytes, max_deleted_run: int) -> rocksdict.ReadOptions:
-    """Returns options with an upper bound. The caller must keep them alive, because RocksDB holds a raw pointer."""
-    options = rocksdict.ReadOptions()
-    options.set_iterate_upper_bound(end)
-    options.set_max_skippable_internal_keys(max_deleted_run)  # 0 means no limit
-    return options
 
 
 def _lower_compaction_priority() -> None:
