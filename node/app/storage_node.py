@@ -161,6 +161,8 @@ class Node:
             await core.serve_http(console, settings.console_listen)
         except (OSError, RuntimeError) as error:
             raise CannotListen(f"cannot listen: {error}") from error
+        if settings.workers_on_demand:
+            membership.main_data_port = self.peer_server.data_port
         membership.set_heartbeat_value(LEVEL, settings.feature_level)
         membership.set_heartbeat_value(NEWEST_LEVEL, feature_levels.NEWEST)
         membership.set_heartbeat_value(LISTED, volume_list_hash(settings.volume_list))

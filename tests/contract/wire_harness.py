@@ -76,6 +76,7 @@ def make_peers(
     wire: PeerTransport | None = None,
     clock: SystemClock = CLOCK,
     request_id: Callable[[], str] = str,
+    worker: tuple[int, int] = (0, 1),
 ) -> PeerClient:
     return PeerClient(
         me=NodeCredentials(node=me, incarnation=incarnation, keys=ClusterKeys(secret)),
@@ -86,6 +87,7 @@ def make_peers(
         rng=RNG,
         incarnations=IncarnationTable(),
         request_id=request_id,
+        worker=worker,
     )
 
 

@@ -12,6 +12,7 @@ import pytest
 
 from node.app.workers import demand
 from node.app.workers.state_lease import RENEWAL_TIMEOUT_S
+from node.base.limits import DRIVE_UNRESPONSIVE_CHECK_S
 from tests.sim.load import LARGE, SMALL, Load, run_with_load
 from tests.sim.scenario import Plan, run_seed
 from tests.sim.world import simulate
@@ -99,6 +100,9 @@ def test_no_starvation_ends_a_worker_but_a_stuck_one_is_replaced(seed: int) -> N
             for process in chance.sample(starved, len(starved)):
                 process.thaw()
                 await asyncio.sleep(chance.uniform(0.0, 1.0))
+            if box.proc in starved:
+                # Simulated drives stop with it. After so long they are hung until they pass their next checks.
+                await asyncio.sleep(DRIVE_UNRESPONSIVE_CHECK_S)
             await asyncio.gather(load.put(SMALL), load.get_large())
         load.assert_no_failures()
         assert first.alive and second.alive
@@ -156,6 +160,29 @@ def test_a_worker_that_reads_its_messages_late_never_serves_an_old_bucket_policy
         assert [each.alive for each in box.workers] == [True, True]
 
     assert simulate(scenario, seed=1, nodes=1, workers=2).anomalies == []
+
+
+def test_main_processes_keep_their_data_links_while_workers_come_and_go(monkeypatch) -> None:
+    monkeypatch.setattr(demand, "QUIET_SAMPLES", 3)
+
+    async def scenario(world) -> None:
+        def count_workers() -> int:
+            return sum(each.alive for box in world.boxes.values() for each in box.workers)
+
+        world.workers_on_demand = True
+        await world.start()
+        links = world.boxes[1].node.core.peers.data_links.values()
+        await world.until(lambda: all(link.is_usable for link in links), 5.0)
+        sessions = [link.session for link in links]
+        assert sessions and count_workers() == 0
+        for _ in range(4):
+            world.boxes[1].loop_cpu_s += 1.0
+            await asyncio.sleep(1.0)
+        assert count_workers() == 4
+        await world.until(lambda: count_workers() == 0, 30.0)
+        assert [link.session for link in links if link.is_usable] == sessions
+
+    assert simulate(scenario, seed=1, nodes=2, drives=1, workers=2).anomalies == []
 
 
 @pytest.mark.parametrize("seed", [1, *(pytest.param(n, marks=pytest.mark.full) for n in (2, 3, 4))])

@@ -75,7 +75,7 @@ class PeerClient:
         worker: tuple[int, int] = (0, 1),
         grpc_only: bool = False,
     ) -> None:
-        """`worker` is this process's index within the node, and the node's number of workers."""
+        """`worker` is this process's index within the node (0 for the main one), and the node's number of workers."""
         validate_policy_tables(method.name for method in RpcMethod)
         self.peers: tuple[str, ...] = ()
         self._me, self._wire, self._rng, self._incarnations = me, wire, rng, incarnations
@@ -190,11 +190,16 @@ class PeerClient:
         """Registers a callback for when the reason for a peer's connection failure changes."""
         self._on_failure = callback
 
-    def set_data_ports(self, peer: str, ports: Sequence[int]) -> None:
+    def set_data_ports(self, peer: str, ports: Sequence[int], main_port: int = 0) -> None:
         """Applies the data ports that a peer lists in its heartbeat."""
         if self._grpc_only:
             return
-        port = choose_data_port(ports, self._ranks[peer], *self._worker)
+        index, workers = self._worker
+        if main_port and index == 0:
+            # Even while the peer's workers run, because a change of port aborts the calls in flight.
+            port = main_port
+        else:
+            port = choose_data_port(ports, self._ranks[peer], index, workers)
         for lane in DATA_LANES:
             self.data_links[peer, lane].set_port(port)
 

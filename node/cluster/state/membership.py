@@ -145,6 +145,7 @@ class Membership:
         self._callbacks: list[OnChange] = []
         self._versions: dict[str, int] = {}
         self.data_ports: tuple[int, ...] = ()  # this node's, for its heartbeats
+        self.main_data_port = 0  # likewise
         self._tick_at = now  # read by the heartbeat thread
         self._ticks = 0
         self._is_idle = is_idle  # never with peers
@@ -384,6 +385,7 @@ class Membership:
             versions=self._versions,
             rtt_ms=int(1000 * rtt_s),
             data_ports=self.data_ports,
+            main_data_port=self.main_data_port,
             proves_first=True,
             cluster_id=table.cluster_id,
             address=table.address if table.cluster_id else "",
@@ -487,7 +489,7 @@ class Membership:
             self._incarnations.record_legacy_heartbeat(beat.node, beat.incarnation, now)
         peer.last_seen_at = now
         peer.versions = dict(beat.versions)
-        self._links.set_data_ports(peer.name, beat.data_ports)
+        self._links.set_data_ports(peer.name, beat.data_ports, beat.main_data_port)
         peer.detector.delays.record_delay(now, beat.rtt_ms / 1000)
         before = peer.detector.status
         unseen_s = None if beat.heard_ms < 0 else beat.heard_ms / 1000

@@ -77,10 +77,10 @@ class Pair:
 
 
 @contextlib.asynccontextmanager
-async def open_pair():
+async def open_pair(**options):
     notified = []
     callee = ListeningPeer(**build_handlers(b"main", notified))
-    async with serve_peer(callee), open_client(callee.name) as peers:
+    async with serve_peer(callee), open_client(callee.name, **options) as peers:
         pair = Pair(peers, callee, notified)
         try:
             yield pair
@@ -100,6 +100,15 @@ async def test_data_goes_to_the_worker_while_its_port_is_listed():
         for ports, server in (([0], b"main"), ([port], b"worker"), ([], b"main")):
             pair.peers.set_data_ports(pair.name, ports)
             assert await pair.find_servers() == {server}
+
+
+@pytest.mark.parametrize(("index", "server"), [(0, b"main"), (1, b"worker")])
+async def test_only_a_main_process_uses_the_data_port_of_a_main_process(index, server):
+    async with open_pair(worker=(index, 2)) as pair:
+        port = await pair.start_worker()
+        pair.peers.set_data_ports(pair.name, [port], pair.main.server.data_port)
+        await pair.wait_for_data_links(usable=True)
+        assert await pair.find_servers() == {server}
 
 
 @pytest.mark.parametrize("is_fixed", [True, False], ids=["same port", "new port"])

@@ -40,7 +40,7 @@ class NoLinks:
     def on_peer_online(self, peer: str) -> None:
         self.log.append(("returned", peer))
 
-    def set_data_ports(self, peer, ports):
+    def set_data_ports(self, peer, ports, main_port):
         pass
 
     def reconnect_and_probe(self, peer: str) -> None:

@@ -16,7 +16,7 @@ class Links:
     def on_peer_online(self, peer: str) -> None:
         self.log.append(f"returned {peer}")
 
-    def set_data_ports(self, peer, ports):
+    def set_data_ports(self, peer, ports, main_port):
         pass
 
     def reconnect_and_probe(self, peer: str) -> None:
