@@ -32,6 +32,7 @@ class AckRecord:
         """`memory` is shared with this drive's other processes. The top slot's has the other slots' pages too."""
         self._memory = memoryview(memory if memory is not None else mmap.mmap(-1, BYTES))
         self.acknowledged = 0  # sequence number of the last write that this process acknowledged
+        self._synced = self._memory[_DURABLE_AT:_DOUBTED_AT].cast("Q")
         self._lock = threading.Lock()
 
     def bind_to_drive(self, drive_id: bytes, *, empty: bool) -> None:
@@ -63,12 +64,12 @@ class AckRecord:
 
     @property
     def synced_sequence_number(self) -> int:
-        return int(_NUMBER.unpack_from(self._memory, _DURABLE_AT)[0])
+        return self._synced[0]
 
     def record_catalog_sync(self, number: int) -> None:
         with self._lock:
-            if number > _NUMBER.unpack_from(self._memory, _DURABLE_AT)[0]:
-                _NUMBER.pack_into(self._memory, _DURABLE_AT, number)
+            if number > self._synced[0]:
+                self._synced[0] = number
 
     @property
     def has_passed_rollback_check(self) -> bool:

@@ -40,7 +40,9 @@ class _GrowingFile:
             self._descriptor = os.open(path, os.O_RDONLY | os.O_NOATIME)
         except PermissionError:  # the file system reports another owner
             self._descriptor = os.open(path, os.O_RDONLY)
-        self._opened = os.fstat(self._descriptor)
+        opened = os.fstat(self._descriptor)
+        self._device, self._inode = opened.st_dev, opened.st_ino
+        self._encoded_path = os.fsencode(path)
 
     def check(self) -> bool:
         """Updates `size`, and returns whether the file has done nothing but grow."""
@@ -51,15 +53,18 @@ class _GrowingFile:
         return self._is_intact
 
     def _follow(self) -> bool:
-        there = os.stat(self.path)
-        if there.st_size < self.size or not os.path.samestat(there, self._opened):
+        there = os.stat(self._encoded_path)
+        end = there.st_size
+        if end < self.size or there.st_ino != self._inode or there.st_dev != self._device:
             return False
-        if there.st_size == self.size:
+        if end == self.size:
             return True
         # A write after a truncation restores the size, but leaves zeros in place of the previous tail.
-        tail, start, end = self._tail, self.size - len(self._tail), there.st_size
-        last = first = os.pread(self._descriptor, min(end - start, _ONE_READ_BYTES), start)
-        if end - start > _ONE_READ_BYTES:
+        tail, start = self._tail, self.size - len(self._tail)
+        if end - start <= _ONE_READ_BYTES:
+            last = first = os.pread(self._descriptor, end - start, start)
+        else:
+            first = os.pread(self._descriptor, _TAIL_BYTES, start)
             last = os.pread(self._descriptor, _TAIL_BYTES, end - _TAIL_BYTES)
         self.size, self._tail = end, last[-_TAIL_BYTES:]
         return first.startswith(tail)

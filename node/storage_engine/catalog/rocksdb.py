@@ -150,7 +150,7 @@ class RocksDatabase:
 
     def latest_sequence_number(self) -> int:
         """Returns the sequence number of the latest write, which continues across reopening."""
-        return int(self._db.latest_sequence_number())
+        return self._db.latest_sequence_number()
 
     def scan(
         self, start: bytes, end: bytes, *, max_deleted_run: int = 0

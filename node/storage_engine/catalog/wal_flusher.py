@@ -27,6 +27,7 @@ _WEIGHT = 1 / 8  # weight of one flush in the moving average
 # A busy machine delays single flushes, and threads would only add to its load. A slow device delays them all.
 _SLOW_IN_A_ROW = 3
 _STALL_S = 0.1  # one such flush is enough
+_UNTIMED_FLUSHES = 15  # after one that confirms a slow device; timing costs two system calls
 
 
 class WalFlusher:
@@ -52,13 +53,15 @@ class WalFlusher:
         self._stopping = False
         self._wait_s = limits.DRIVE_INLINE_SYNC_MAX_S  # moving average
         self._latest_waits_s: tuple[float, ...] = ()
+        self._untimed = 0
         self.inline_flushes = 0.0  # how many such flushes the serving thread has time for
         self._thread = threading.Thread(target=self._flush_loop, name="syncer", daemon=True)
         self._thread.start()
 
     def flush(self, *, answers: bool) -> None:
         """Makes all writes durable. `answers` means that replies wait for it. A DriveError condemns the drive."""
-        began, catalog = _read_waiting_clock(), self._catalog
+        began = None if self._untimed > 0 else _read_waiting_clock()
+        catalog = self._catalog
         written = catalog.written
         catalog.sync_segments()
         newest = catalog.engine.latest_sequence_number()  # includes the synced mark
@@ -68,13 +71,18 @@ class WalFlusher:
             self._ack_record.acknowledged = newest
         # A race with the other thread can only lower this value, which costs one extra flush.
         catalog.durable = max(catalog.durable, written)
-        self._record_wait(_read_waiting_clock() - began)
+        if began is None:
+            self._untimed -= 1
+        else:
+            self._record_wait(_read_waiting_clock() - began)
 
     def _record_wait(self, wait_s: float) -> None:
         latest = self._latest_waits_s = (*self._latest_waits_s, wait_s)[-_SLOW_IN_A_ROW:]
         self._wait_s += ((wait_s if wait_s > _STALL_S else min(latest)) - self._wait_s) * _WEIGHT
-        logs = 2 if self._catalog.no_parity else 1
-        self.inline_flushes = logs * limits.DRIVE_INLINE_SYNC_MAX_S / max(self._wait_s, 1e-6)
+        limit_s = (2 if self._catalog.no_parity else 1) * limits.DRIVE_INLINE_SYNC_MAX_S
+        self.inline_flushes = limit_s / max(self._wait_s, 1e-6)
+        if min(self._wait_s, *latest) > limit_s:
+            self._untimed = _UNTIMED_FLUSHES
 
     def reply_after_flush(self, answers: Sequence[EncodedReply]) -> None:
         """Sends these replies after the next flush that starts."""

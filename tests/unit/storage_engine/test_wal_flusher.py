@@ -84,3 +84,25 @@ def test_only_a_slow_device_ends_inline_flushes(monkeypatch, waits_s, stays_inli
         flusher.flush(answers=True)
     assert flusher.inline_flushes > 8 if stays_inline else flusher.inline_flushes < 1
     assert flusher.stop(TIMEOUT_S)
+
+
+def test_a_slow_device_is_timed_rarely_and_its_recovery_is_still_noticed(monkeypatch):
+    device = SimpleNamespace(now_s=0.0, wait_s=0.008, readings=0)
+
+    def read_clock():
+        device.readings += 1
+        return device.now_s
+
+    def sync_wal():
+        device.now_s += device.wait_s
+
+    monkeypatch.setattr(wal_flusher, "_read_waiting_clock", read_clock)
+    flusher = start_flusher(pytest.fail, sync_wal)
+    for _ in range(160):
+        flusher.flush(answers=True)
+    assert device.readings <= 20 and flusher.inline_flushes < 1
+    device.wait_s = 0.0
+    for _ in range(40):
+        flusher.flush(answers=True)
+    assert flusher.inline_flushes > 1
+    assert flusher.stop(TIMEOUT_S)
