@@ -31,7 +31,8 @@ def test_another_objects_bytes_are_an_error(store: FaultyS3Server, size: int) ->
 
 
 @pytest.mark.parametrize(
-    ("layout", "other"), [("1x1", "Floor"), ("1x4", "Garage"), ("4x4", "Garage")]
+    ("layout", "other"),
+    [pytest.param("1x1", "Floor", marks=pytest.mark.full), ("1x4", "Garage"), ("4x4", "Garage")],
 )
 def test_a_short_comparison_reports_both_systems_and_leaves_no_data(
     tmp_path: Path, layout: str, other: str
