@@ -141,10 +141,15 @@ class MessageAuthenticator:
         self._keyed = hashlib.blake2b(key=key, digest_size=MAC_BYTES, person=direction)
         self._counter = 0
 
-    def sign(self, body: bytes) -> bytes:
+    def sign(self, *parts: bytes) -> bytes:
+        """Returns the message whose body consists of `parts`."""
         self._counter += 1
         head = self._counter.to_bytes(COUNTER_BYTES, "big")
-        return head + self._compute_mac(head, len(body), body[:SEALED_BYTES]) + body
+        length, covered = 0, b""
+        for part in parts:
+            length += len(part)
+            covered += part[: SEALED_BYTES - len(covered)]
+        return b"".join((head, self._compute_mac(head, length, covered), *parts))
 
     def verify(self, message: bytes) -> memoryview:
         """Returns the body. Raises PeerRefused if this is not the session's next authentic message."""

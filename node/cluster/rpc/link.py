@@ -26,6 +26,7 @@ from google.protobuf.message import DecodeError
 from node.base import limits
 from node.base.errors import HoldfastError, Shed, TargetFailed
 from node.cluster.rpc import auth, legacy_peers
+from node.cluster.rpc.batches import LARGE_PAYLOAD_BYTES, drain_with_payload
 from node.cluster.rpc.errors import (
     BAD_MESSAGE,
     STALE_INCARNATION,
@@ -452,20 +453,19 @@ class PeerLink:
                 if not self._queue:
                     self._writer_wakeup = loop.create_future()
                     await self._writer_wakeup
-                body = self._encode_call_batch()
-                if body:
-                    await stream.send(authenticator.sign(body))
+                if parts := self._encode_call_batch():
+                    await stream.send(authenticator.sign(*parts))
         except Exception as error:  # a session must not outlive its writer
             if isinstance(error, TargetFailed):
                 self._last_error = error
             stream.abort()  # wakes the reader, which ends the session
             raise
 
-    def _encode_call_batch(self) -> bytes:
+    def _encode_call_batch(self) -> list[bytes]:
         """Encodes queued calls, up to one frame, and skips those that have already completed."""
         now = self._clock.monotonic()
         batch = pb.Batch()
-        calls = batch.calls
+        parts: list[bytes] = []
         size = 0
         queue = self._queue
         while queue and size < limits.PEER_FRAME_BYTES:
@@ -478,12 +478,18 @@ class PeerLink:
                 call_id = self._next_id
                 self._next_id = call_id + 1
                 self._waiting[call_id] = future
-            calls.add(
-                id=call_id,
-                method=outgoing.method,
-                bound_ms=max(1, int((outgoing.expires_at - now) * 1000)),
-                payload=outgoing.payload,
-                request_id=outgoing.request_id,
-            )
-            size += len(outgoing.payload) + CALL_OVERHEAD_BYTES
-        return batch.SerializeToString() if size else b""
+            method, payload, request_id = outgoing.method, outgoing.payload, outgoing.request_id
+            bound_ms = max(1, int((outgoing.expires_at - now) * 1000))
+            if len(payload) < LARGE_PAYLOAD_BYTES:
+                batch.calls.add(
+                    id=call_id,
+                    method=method,
+                    bound_ms=bound_ms,
+                    payload=payload,
+                    request_id=request_id,
+                )
+            else:
+                call = pb.Call(id=call_id, method=method, bound_ms=bound_ms, request_id=request_id)
+                parts += drain_with_payload(batch, call, payload)
+            size += len(payload) + CALL_OVERHEAD_BYTES
+        return [*parts, batch.SerializeToString()] if size else []

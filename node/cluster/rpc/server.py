@@ -26,6 +26,7 @@ from google.protobuf.message import DecodeError
 from node.base import limits
 from node.base.errors import Shed, TargetFailed
 from node.cluster.rpc import auth, legacy_peers
+from node.cluster.rpc.batches import LARGE_PAYLOAD_BYTES, drain_with_payload
 from node.cluster.rpc.errors import (
     BAD_MESSAGE,
     STALE_INCARNATION,
@@ -497,19 +498,23 @@ class _InboundSession:
                 if not self._replies:
                     self._writer_wakeup = loop.create_future()
                     await self._writer_wakeup
-                await self._stream.send(self._outgoing.sign(self._encode_reply_batch()))
+                await self._stream.send(self._outgoing.sign(*self._encode_reply_batch()))
         except Exception:  # a session must not outlive its writer
             self._stream.abort()  # wakes the reader, which ends the session
             raise
 
-    def _encode_reply_batch(self) -> bytes:
+    def _encode_reply_batch(self) -> list[bytes]:
         batch, size = pb.Batch(), 0
+        parts: list[bytes] = []
         while self._replies and size < limits.PEER_FRAME_BYTES:
             call_id, payload, error, detail = self._replies.popleft()
-            batch.replies.add(id=call_id, payload=payload, error=error, detail=detail)
+            if len(payload) < LARGE_PAYLOAD_BYTES:
+                batch.replies.add(id=call_id, payload=payload, error=error, detail=detail)
+            else:
+                reply = pb.Reply(id=call_id, error=error, detail=detail)
+                parts += drain_with_payload(batch, reply, payload)
             size += len(payload)
-        body: bytes = batch.SerializeToString()
-        return body
+        return [*parts, batch.SerializeToString()]
 
 
 async def _as_coroutine(response: Awaitable[bytes]) -> bytes:
