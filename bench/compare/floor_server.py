@@ -1,4 +1,4 @@
-"""The least work that Holdfast's design needs on one drive: python -m bench.compare.floor_server ADDRESS PORT
+"""Estimates the least CPU time of the design on one drive: python -m bench.compare.floor_server ADDRESS PORT
 
 An event loop hashes the data, and a second process reads and writes it through shared memory, with Holdfast's three
 syncs for each batch. There is no authentication, catalog, lock or timeout, and only the benchmark's requests work.
