@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import dataclasses
+import random
 from functools import partial
 
 import pytest
@@ -86,6 +87,32 @@ def test_requests_fail_after_15_s_without_progress_and_resume_after_the_thaw(wor
         await world.wait_healthy(60.0)
 
     run_with_load(scenario, workers)
+
+
+@pytest.mark.parametrize(
+    ("seed", "workers"),
+    [
+        pytest.param(seed, workers, marks=() if (seed, workers) == (1, 1) else FULL)
+        for seed in range(1, 7)
+        for workers in (1, 2)
+    ],
+)
+def test_running_requests_fail_15_s_after_the_last_drive_froze(seed: int, workers: int) -> None:
+    """A request that has spent the stall in a queue, or in its first attempt, must not wait once more."""
+
+    async def scenario(world: SimulatedCluster, load: Load) -> None:
+        rng, drives = random.Random(seed), list_drives(world)
+        rng.shuffle(drives)
+        freezing_s = rng.uniform(0.3, 2.0)
+        clients = asyncio.gather(*(load.run_mixed(3.0, shared_key=False) for _ in range(2)))
+        await asyncio.sleep(rng.uniform(0.3, 1.0))
+        with freeze_file_systems(drives, freezing_s / len(drives)):
+            await clients
+        assert max(result.seconds for result in load.results) > NO_PROGRESS_S - 1.0
+        load.assert_faster_than(freezing_s + NO_PROGRESS_S + 1.0)
+        await world.wait_healthy(60.0)
+
+    run_with_load(scenario, workers, seed)
 
 
 @pytest.mark.parametrize(

@@ -35,6 +35,7 @@ from node.base.limits import (
     DRIVE_UNRESPONSIVE_CHECK_S,
     MAX_CALL_S,
     NOTICEABLE_DELAY_S,
+    STALL_TIMEOUT_S,
     START_PER_DRIVE_S,
 )
 from node.base.protocol import drive_ops
@@ -57,6 +58,7 @@ _GOOD_CHECKS = 3
 NEXT_PROBE_S = 0.3  # between the checks that bring a drive back online
 _FIRST_PROBE_S = 1.2  # after a drive is marked hung; its breaker admits a probe by then
 _TIMER_SLACK_S = 0.01
+_STALLED_CHECK_S = STALL_TIMEOUT_S - DRIVE_STATE_CHECK_S  # a stall can begin between two checks
 _STATE_BY_FAULT = {
     DriveFault.UNFORMATTED: DriveState.UNFORMATTED,
     DriveFault.REBUILDING: DriveState.STARTING,
@@ -177,6 +179,18 @@ class DriveHealthMonitor:
             drive.target, drive.check_sent_at, DRIVE_STATE_CHECK_S
         )
         return self._clock.monotonic() >= stalled_at - _TIMER_SLACK_S
+
+    def _expire_calls_after_stall(self, drive: MonitoredDrive) -> None:
+        """Ends the calls that reached a hung drive at the end of a long stall.
+
+        Their requests may have spent the stall in a queue or an earlier attempt, and must not wait again.
+        """
+        silent_s = self._clock.monotonic() - max(drive.check_sent_at, drive.target.progress_at)
+        if drive.check is not None and silent_s >= _STALLED_CHECK_S:
+            # A timeout rather than a refusal, because the drive may still apply them.
+            message = f"drive {drive.path} made no progress for {silent_s:.0f} s"
+            for fail in list(drive.target.waiting.values()):
+                fail(DeadlineExceeded(message))
 
     def _is_suspect(self, drive: MonitoredDrive) -> bool:
         return (
@@ -360,6 +374,8 @@ class DriveHealthMonitor:
         if state is DriveState.HUNG and drive.state is not DriveState.HUNG:
             drive.passed_checks = 0
             asyncio.get_running_loop().call_later(_FIRST_PROBE_S, self.check_now, drive)
+        if state is DriveState.HUNG and drive.target.waiting:
+            asyncio.get_running_loop().call_soon(self._expire_calls_after_stall, drive)
         if state is drive.state:
             return
         drive.state, self.slot_masks = state, None
