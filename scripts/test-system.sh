@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs the tests that `make test` leaves out, in stages, and prints the time of each.
 #
-#   [CASES=ci|full|all|soak] scripts/test-system.sh [STAGE ...]
+#   [CASES=ci|full|all|soak] scripts/test-system.sh [STAGE ... | --except STAGE]
 #
 # `ci` is the default, `full` selects only the long cases that a release also needs, and `all` selects both.
 set -uo pipefail
@@ -11,6 +11,9 @@ unset PYTHONDONTWRITEBYTECODE # otherwise every worker compiles every test modul
 
 stages=(faults containers operations clusters interop simulation)
 selected=("${@:-${stages[@]}}")
+if [ $# = 2 ] && [ "$1" = --except ]; then
+  mapfile -t selected < <(printf '%s\n' "${stages[@]}" | grep -vxF -- "$2")
+fi
 
 usage() {
   echo "test-system: $1" >&2
