@@ -244,7 +244,12 @@ def build_parser() -> argparse.ArgumentParser:
     add("--checkout", type=Path, default=ROOT, metavar="FOLDER", help="source tree to measure")
     cli.add_settings_option(top, "--env", "a setting for Holdfast")
     add("--logs", type=Path, metavar="FOLDER", help="keep the nodes' logs here")
-    add("--json", type=Path, metavar="FILE", help="also write all figures to this file")
+    add(
+        "--json",
+        type=cli.parse_result_path,
+        metavar="FILE",
+        help="also write all figures to this file",
+    )
     return top
 
 

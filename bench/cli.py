@@ -40,6 +40,19 @@ def add_settings_option(parser: argparse.ArgumentParser, name: str, text: str) -
     )
 
 
+def parse_result_path(text: str) -> Path:
+    """Refuses an unusable path at the start, rather than losing the results at the end."""
+    path = Path(text).absolute()
+    nearest = next(each for each in (path, *path.parents) if os.path.exists(each))
+    if (
+        path.is_dir()
+        or not (nearest == path or nearest.is_dir())
+        or not os.access(nearest, os.W_OK)
+    ):
+        raise argparse.ArgumentTypeError(f"cannot write a file at {text}")
+    return path
+
+
 def machine_name() -> str:
     """Returns the host name and CPU model. Results are compared only between runs with the same value."""
     found = re.search(r"model name\s*:(.*)", Path("/proc/cpuinfo").read_text())

@@ -33,7 +33,12 @@ def build_parser(
     )
     add("--dir", type=Path, default=Path("/var/tmp"), help="for the data (default: %(default)s)")
     add("--keep", action="store_true", help="keep the data and the server logs")
-    add("--json", type=Path, metavar="FILE", help="default: a new file in bench-results/")
+    add(
+        "--json",
+        type=cli.parse_result_path,
+        metavar="FILE",
+        help="default: a new file in bench-results/",
+    )
     cli.add_settings_option(parser, "--env", "a setting for Holdfast")
     cli.add_settings_option(parser, "--versus", "a setting for Holdfast B")
     add("--checkout", type=Path, metavar="FOLDER", help="the source tree of Holdfast B")

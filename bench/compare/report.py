@@ -104,7 +104,7 @@ def format_problems(results: Results) -> str:
         where = f"- {row['system']}, {row['case']}, round {row['round'] + 1}"
         if row["errors"]:
             sample = " ".join(row["error_sample"].split())
-            lines.append(f"{where}: {row.get('error_kinds', 'failed')} {sample}\n")
+            lines.append(f"{where}: {row.get('error_kinds', 'error:')} {sample}\n")
         if not row.get("settled", True):
             lines.append(f"{where}: still busy {row['settle_s']:.0f} s after the load\n")
     if results.rows and not any(row["errors"] for row in results.rows):

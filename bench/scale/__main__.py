@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import argparse
 import dataclasses
-from pathlib import Path
 
 import bench.scale
 from bench import cli
@@ -17,7 +16,12 @@ def build_parser() -> argparse.ArgumentParser:
     add("--only", action="append", default=[], metavar="CASE", help="AREA or AREA.CASE; repeatable")
     add("--size", choices=["small", "default", "full"], default="default")
     add("--at", type=int, metavar="N", help="measure at this one size, without a ratio")
-    add("--json", type=Path, metavar="FILE", help="also write the results to this file")
+    add(
+        "--json",
+        type=cli.parse_result_path,
+        metavar="FILE",
+        help="also write the results to this file",
+    )
     add("--list", action="store_true", help="print the cases and their sizes, and exit")
     return parser
 
