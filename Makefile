@@ -4,7 +4,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 
-PYTHON ?= python3
+PYTHON ?=
 VENV := .venv
 BIN := $(VENV)/bin
 TOOLS := $(CURDIR)/var/tools/bin
@@ -15,6 +15,11 @@ DRIVES ?= 4
 BASE_PORT ?= 9000
 PYTEST_ARGS ?=
 STAGE :=
+# The test scripts read these from their environment, and have the defaults.
+AREA ?=
+CASES ?=
+RESUME ?=
+RESULTS ?=
 BENCH_ARGS ?=
 BUDGET ?= 60s
 SEED ?=
@@ -50,8 +55,8 @@ test-system: setup test-setup ## Run the rest of CI, or STAGE=faults, containers
 
 .PHONY: test-full
 test-full: export PYTEST_ADDOPTS += --hypothesis-profile=explore
-test-full: setup test-setup $(if $(STAGE)$(CASES)$(PYTEST_ARGS),,test) ## Run all but the soak tests; CASES=full runs only what CI omits; takes STAGE
-	@$(if $(PYTEST_ARGS),$(BIN)/pytest $(PYTEST_ARGS),CASES=$(or $(CASES),all) scripts/test-system.sh $(STAGE))
+test-full: setup test-setup ## Run or resume all but the soak tests; takes AREA, STAGE, CASES, RESUME and RESULTS
+	@$(if $(PYTEST_ARGS),$(BIN)/pytest $(PYTEST_ARGS),scripts/test-full.sh $(STAGE))
 
 .PHONY: test-soak
 test-soak: setup test-setup ## Run hours of load and random faults; takes STAGE

@@ -3,7 +3,23 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-python="${PYTHON:-python3}"
+# A Python that was built without optimizations, as pyenv's is, gives way to the system's build of the same version.
+choose_python() {
+  local candidate check='import ensurepip, sys, sysconfig, venv
+built = sysconfig.get_config_var("CONFIG_ARGS") or ""
+optimized = "--enable-optimizations" in built or sys.base_prefix == "/usr"
+sys.exit(sys.version_info < (3, 11) or not optimized)'
+  for candidate in python3 "/usr/bin/python$(python3 -c "$print_version" 2>/dev/null)"; do
+    if "$candidate" -c "$check" 2>/dev/null; then
+      echo "$candidate"
+      return
+    fi
+  done
+  echo python3
+}
+
+print_version='import sys; print("%d.%d" % sys.version_info[:2])'
+python="${PYTHON:-$(choose_python)}"
 stamp=.venv/.installed-for
 log=var/setup.log
 
@@ -11,7 +27,7 @@ command -v "$python" >/dev/null || {
   echo "setup: $python is missing: install Python 3.11 or newer (Debian: apt-get install python3 python3-venv)" >&2
   exit 1
 }
-version="$("$python" -c 'import sys; print("%d.%d" % sys.version_info[:2])')"
+version="$("$python" -c "$print_version")"
 "$python" -c 'import sys; sys.exit(sys.version_info < (3, 11))' || {
   echo "setup: $python is Python $version, and 3.11 or newer is needed: choose another interpreter, as in make PYTHON=python3.12 ..." >&2
   exit 1

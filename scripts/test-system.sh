@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
-# Runs the tests that `make test` leaves out, in stages, and prints the time of each.
+# Runs the tests that `make test` leaves out, in stages, and prints the time and CPU time of each.
 #
 #   [CASES=ci|full|all|soak] scripts/test-system.sh [STAGE ... | --except STAGE]
 #
-# `ci` is the default, `full` selects only the long cases that a release also needs, and `all` selects both.
+# `ci` is the default, `full` selects only the cases that CI omits, and `all` selects both.
+# scripts/test-full.sh also sets AREA, RESUME and RESULTS.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
 export PATH="$PWD/.venv/bin:$PWD/var/tools/bin:$PATH"
@@ -29,6 +30,7 @@ case "${CASES:=ci}" in
   soak) cases="soak" ;;
   *) usage "CASES is '$CASES', but must be ci, full, all or soak" ;;
 esac
+: "${AREA:=}" "${RESULTS:=test-results/$CASES}"
 
 # Deleting the laboratory's fragmented drive images from a disk can take a minute, and other stages would slow its
 # drives down. The long cases write too much to keep them in memory.
@@ -45,11 +47,21 @@ with_servers_in_memory() { # COMMAND ...
   PYTEST_DEBUG_TEMPROOT=$disk TMPDIR=${memory:-$disk} "$@"
 }
 
+# Returns one exit status for two runs of pytest, which exits with 5 if it selected no test.
+combine() { # STATUS STATUS
+  case "$1,$2" in
+    5,5) return 5 ;;
+    [05],[05]) return 0 ;;
+    *) return 1 ;;
+  esac
+}
+
 run_tests() { # STAGE
-  local pytest=(pytest --durations=10) by_file=(-n 3 --dist loadfile --no-loadscope-reorder)
+  local pytest=(pytest --area="$AREA" --results="$RESULTS/$1.jsonl" --resume="${RESUME:-no}")
+  local by_file=(-n 3 --dist loadfile --no-loadscope-reorder)
   case "$1" in
     faults) "${pytest[@]}" -m "$cases and exclusive" tests/cluster ;;
-    containers) scripts/test-engine.sh "${pytest[@]}" -m "$cases" tests/containers ;;
+    containers) python -m tests.runner.cpu_clock scripts/test-engine.sh "${pytest[@]}" -m "$cases" tests/containers ;;
     operations) "${pytest[@]}" -m "$cases and light and not exclusive" tests/cluster ;;
     clusters)
       # Linux divides CPU time among sessions first, and each drive process has its own. So while dozens of them
@@ -58,24 +70,24 @@ run_tests() { # STAGE
       with_servers_in_memory "${pytest[@]}" -m "$cases" "$many_drives"
       local alone=$?
       with_servers_in_memory "${pytest[@]}" -m "$cases and not light and not exclusive" "${by_file[@]}" \
-        --ignore="$many_drives" tests/cluster &&
-        [[ $alone == [05] ]]
+        --ignore="$many_drives" tests/cluster
+      combine $alone $?
       ;;
     interop)
       # These need an idle drive, and the simulation stage still uses the disk.
       with_servers_in_memory "${pytest[@]}" -m "$cases and exclusive" tests/interop
       local exclusive=$?
       with_servers_in_memory "${pytest[@]}" -m "$cases and not exclusive" "${by_file[@]}" -o timeout=600 \
-        tests/{compat,interop,browser,contract} &&
-        [[ $exclusive == [05] ]]
+        tests/{compat,authorization,interop,browser,contract}
+      combine $exclusive $?
       ;;
     simulation)
       # The low priority must also apply to a session of its own.
       # Other stages can leave this one without CPU time for many minutes, which the timeout must not take for a hang.
-      local timeout_s=1800 folders=(tests/{crash,property,sim})
-      # The folders of the core tests have long cases, but no system tests.
+      local timeout_s=1800 folders=(tests/{crash,property,sim,unit})
+      # The other folders of the core tests have full cases, but no system tests.
       [ "$CASES" = ci ] ||
-        timeout_s=10800 folders=(tests --ignore=tests/{cluster,containers,interop,browser,compat,contract})
+        timeout_s=10800 folders=(tests --ignore=tests/{authorization,cluster,containers,interop,browser,compat,contract})
       setsid bash -c '{ echo 19 >/proc/self/autogroup; } 2>/dev/null; exec nice -n 19 "$@"' - \
         "${pytest[@]}" -m "$cases" -n auto --dist worksteal -o timeout=$timeout_s "${folders[@]}"
       ;;
@@ -88,13 +100,15 @@ run() { # STAGE
   is_selected "$1" || return 0
   local began=$SECONDS result=FAILED
   echo "== $1"
+  [ -n "${RESUME:-}" ] || rm -f "$RESULTS/$1.jsonl"
   run_tests "$1"
-  # pytest exits with 5 if it selected no test.
-  case "$?,$CASES" in
+  case "$?,$CASES,$AREA" in
     0,*) result=passed ;;
-    5,full | 5,soak) result="has no such cases" ;;
+    5,full,* | 5,soak,* | 5,*,?*) result="has no such cases" ;;
   esac
-  local took=$((SECONDS - began))
+  local took=$((SECONDS - began)) budget=()
+  [ "$CASES" != ci ] || budget=(--budget)
+  python -m tests.runner.report "${budget[@]}" "$RESULTS/$1.jsonl"
   printf '== %-10s %3d min %02d s  %s\n' "$1" $((took / 60)) $((took % 60)) "$result" | tee -a "$logs/times"
 }
 

@@ -15,6 +15,8 @@ fi
 log="$(mktemp)"
 trap 'rm -f "$log"' EXIT
 failed=0
+results=${RESULTS:-test-results/ci}/core.jsonl
+[ -n "${RESUME:-}" ] || rm -f "$results"
 
 # Lint uses the CPU time that waiting tests leave. Its output follows theirs.
 nice -n 5 make --no-print-directory --old-file=setup lint >"$log" 2>&1 &
@@ -24,9 +26,11 @@ lint=$!
 warnings=(-W error -W ignore::ResourceWarning -W default::pytest.PytestUnraisableExceptionWarning)
 
 # The folders with the longest files come first, so that the workers finish together.
-pytest -m "not full and not system" "${warnings[@]}" -n auto --dist loadfile --no-loadscope-reorder --durations=10 \
-  tests/smoke tests/authorization tests/crash tests/sim tests/model tests/conformance tests/unit || failed=$?
+pytest -m "not full and not system" "${warnings[@]}" -n auto --dist loadfile --no-loadscope-reorder \
+  --area="${AREA:-}" --results="$results" --resume="${RESUME:-no}" \
+  tests/smoke tests/crash tests/sim tests/model tests/conformance tests/unit || failed=$?
 
 wait "$lint" || failed=$?
 cat "$log"
+python -m tests.runner.report --budget "$results"
 exit "$failed"

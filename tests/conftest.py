@@ -8,7 +8,12 @@ from hypothesis import HealthCheck, settings
 
 from node.runtime.system.system_resources import tune_malloc
 
-pytest_plugins = ["tests.early_failures", "tests.framework_caches"]
+pytest_plugins = [
+    "tests.early_failures",
+    "tests.framework_caches",
+    "tests.runner.ci_cases",
+    "tests.runner.plugin",
+]
 
 # A busy machine must not fail a property test, so neither profile has a time limit. The default profile repeats the
 # same examples in every run. `make test-full` selects "explore", which draws new ones.
@@ -18,9 +23,19 @@ settings.register_profile("explore", UNTIMED, derandomize=False)
 settings.load_profile("holdfast")
 
 ROOT = Path(__file__).parent
-CORE = {"unit", "conformance", "authorization", "model", "smoke"}
-SYSTEM = {"cluster", "interop", "browser", "compat", "containers", "contract", "property"}
-MIXED = {"sim", "crash"}  # core, except for the tests that are marked `system`
+CORE = {"conformance", "model", "smoke"}
+SYSTEM = {
+    "authorization",
+    "cluster",
+    "interop",
+    "browser",
+    "compat",
+    "containers",
+    "contract",
+    "property",
+}
+# Core, except that the stage `simulation` runs the tests marked `system`. Those must not depend on real time.
+MIXED = {"crash", "sim", "unit"}
 
 
 @pytest.hookimpl(tryfirst=True)
