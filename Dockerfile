@@ -19,7 +19,7 @@ COPY node node
 # Install the wheel, so that the image runs the same artifact as the tests.
 RUN pip --python /opt/holdfast/bin/python install --constraint constraints.txt .
 # Write an SBOM for vulnerability scanners to /opt/holdfast/share/sbom.cdx.json.
-RUN pip install 'cyclonedx-bom==9.0.0' \
+RUN pip install --no-compile 'cyclonedx-bom==9.0.0' \
  && mkdir /opt/holdfast/share \
  && cyclonedx-py environment --output-file /opt/holdfast/share/sbom.cdx.json /opt/holdfast/bin/python
 

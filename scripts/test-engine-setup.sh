@@ -7,7 +7,7 @@ checkout=$PWD
 engine=$checkout/var/tools/engine
 export DEBIAN_FRONTEND=noninteractive PATH="$PATH:/usr/sbin:/sbin"
 
-tools=(debootstrap iproute2 iptables libdevmapper1.02.1 libseccomp2)
+tools=(iproute2 iptables libdevmapper1.02.1 libseccomp2 mmdebstrap)
 installed=$(dpkg-query -W -f '${Status}\n' "${tools[@]}" 2>/dev/null | grep -c 'ok installed' || true)
 if [ "$installed" != ${#tools[@]} ]; then
   apt-get update -qq
@@ -34,11 +34,10 @@ if ! cmp -s scripts/test-engine-setup.sh "$engine/installed-by"; then
   # The engine has no network, so the base already has the packages that the Dockerfile installs.
   # shellcheck disable=SC2016
   mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Codename: bookworm' 'Origin: Debian' | sed -n 1p)
-  timeout 1200 unshare --mount debootstrap --variant=minbase \
-    --include=python3,python3-venv,ca-certificates,gcc,libc6-dev,curl,media-types,libhighwayhash0 \
-    bookworm python "$mirror" >debootstrap.log || { tail debootstrap.log >&2 && exit 1; }
+  timeout 1200 unshare --mount mmdebstrap --variant=apt --dpkgopt=force-unsafe-io \
+    --include=python3,python3-venv,ca-certificates,gcc,libc6-dev,curl,media-types,libhighwayhash0,passwd \
+    bookworm python "$mirror" >bootstrap.log 2>&1 || { tail bootstrap.log >&2 && exit 1; }
   : >python/etc/apt/sources.list
-  rm -rf python/var/cache/apt/archives/*.deb python/var/lib/apt/lists/*
   chroot python /usr/bin/python3 -m venv /usr/local
   printf '[global]\nno-index = true\nfind-links = /wheels\n' >python/etc/pip.conf
   cd "$checkout"

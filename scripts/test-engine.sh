@@ -11,6 +11,14 @@ engine=$(realpath -m "$(dirname "$0")/../var/tools/engine")
 start_engine() {
   ip link set lo up
   mount -t tmpfs tmpfs /run # hides the sockets of this machine's own engine
+  # Writing and deleting the many small files of the layers is slow on a disk. Volumes stay there, because in memory
+  # they would count against their container's limit.
+  if [ "$(awk '/^MemAvailable:/ {print $2}' /proc/meminfo)" -gt $((12 << 20)) ]; then
+    mkdir "$state/data" "$state/volumes"
+    mount -t tmpfs tmpfs "$state/data"
+    mkdir "$state/data/volumes"
+    mount --bind "$state/volumes" "$state/data/volumes"
+  fi
   unset "${!DOCKER_@}"
   # Debian's engine is too old for the BuildKit client in Compose.
   export DOCKER_HOST=unix:///run/docker.sock DOCKER_CONFIG=$state/client DOCKER_BUILDKIT=0
