@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import json
-from concurrent.futures import ThreadPoolExecutor
-from functools import partial
+from functools import cache, partial
 
 import pytest
 
-from tests.interop.mc_client import Client, start_both
+from tests.interop.mc_client import FILES, start_both
 from tests.interop.mc_commands import KNOWN_DIFFERENCES, SETUP
 from tests.interop.minio_identities import policy
+from tests.interop.recorded_agreement import check_agreement, recorded_or_live
 from tests.servers.process import ROOT, find_program, request, stop, until
 
 
@@ -21,13 +21,25 @@ def clients(servers):
 
 @pytest.fixture(scope="module")
 def results(clients):
-    with ThreadPoolExecutor(2) as pool:
-        there, here = pool.map(Client.run_all, clients)
-    return {command: (there[command], here[command]) for command in there}
+    """Holdfast's result for each command."""
+    assert clients[0].run("alias set s URL ROOT PASSWORD")[0] == 0
+    return clients[1].run_all()
 
 
-def test_only_the_known_commands_differ(results):
-    differing = {command: both for command, both in results.items() if both[0] != both[1]}
+@pytest.fixture(scope="module")
+def ask_minio(clients):
+    return cache(clients[0].run_all)
+
+
+@recorded_or_live("143cf444851266a4")
+def test_only_the_known_commands_differ(results, ask_minio, recorded):
+    statuses = {command: results[command][0] for command in KNOWN_DIFFERENCES}
+    answers = list((results | statuses).items()), KNOWN_DIFFERENCES, FILES
+    check_agreement(recorded, answers, lambda: compare(ask_minio(), results))
+
+
+def compare(theirs, ours):
+    differing = {each: (theirs[each], ours[each]) for each in ours if theirs[each] != ours[each]}
     new = [
         f"mc {command}\n  MinIO:    {there}\n  Holdfast: {here}"
         for command, (there, here) in differing.items()
@@ -39,7 +51,7 @@ def test_only_the_known_commands_differ(results):
 
 
 def test_the_set_up_script_succeeds(results):
-    assert [command for command in SETUP.strip().splitlines() if results[command][1][0]] == []
+    assert [command for command in SETUP.strip().splitlines() if results[command][0]] == []
 
 
 def test_detaching_a_name_also_detaches_holdfasts_policy_of_that_name(clients, results):
