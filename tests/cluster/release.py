@@ -7,6 +7,7 @@ import io
 import subprocess
 import sys
 import tarfile
+import tempfile
 import tomllib
 from pathlib import Path
 
@@ -19,8 +20,22 @@ BUILDS_OF_0_1 = ("76d3550", "ebd8a24")
 LEVELS = {"76d3550": "2", "ebd8a24": "3", OLDEST_PEER: "6"}  # the feature level of each release
 
 
-def unpack_release(folder: Path, commit: str) -> Path:
-    """Extracts a released commit into `folder` and returns the folder, for DevCluster.programs."""
+def unpack_release(commit: str) -> Path:
+    """Returns the folder of a released commit, for DevCluster.programs. All tests share it, so none may change it."""
+    folder = ROOT / "var/tools/releases" / commit
+    if not folder.exists():
+        folder.parent.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=folder.parent) as scratch:
+            extracted = _extract(Path(scratch, commit), commit)
+            try:
+                extracted.rename(folder)
+            except OSError:
+                if not folder.exists():  # otherwise another worker was faster
+                    raise
+    return folder
+
+
+def _extract(folder: Path, commit: str) -> Path:
     # In CI the checkout may belong to another user.
     command = ("git", "-c", "safe.directory=*", "archive", "--format=tar", commit)
     try:

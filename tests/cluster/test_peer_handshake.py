@@ -42,11 +42,11 @@ def check_both_directions(cluster):
         assert cluster.client(reader).get_object(Bucket="mixed", Key="key")["Body"].read() == data
 
 
-def test_old_handshake_is_served_only_beside_an_old_node(tmp_path):
+def test_old_handshake_is_served_only_beside_an_old_node():
     cluster = DevCluster(nodes=2, drives=2, HOLDFAST_WORKERS="1")
     first = int(cluster.name(1).rpartition(":")[2]) + 1
     ports = range(first, first + 3)  # of the main process and two workers
-    cluster.programs[2] = unpack_release(tmp_path, "4c66aa2b")
+    cluster.programs[2] = unpack_release("4c66aa2b")
     try:
         cluster.start(
             1,

@@ -46,12 +46,12 @@ def test_every_served_method_is_declared():
 
 
 @pytest.mark.parametrize("release", [None, "4c66aa2b"])
-def test_a_generated_stub_calls_every_method(request, tmp_path, generated, release):
+def test_a_generated_stub_calls_every_method(request, generated, release):
     pb = importlib.import_module("holdfast.peer_pb2")
     cluster = DevCluster(nodes=2, drives=1, HOLDFAST_WORKERS="1")
     request.addfinalizer(cluster.down)
     if release:
-        cluster.programs[1] = unpack_release(tmp_path, release)
+        cluster.programs[1] = unpack_release(release)
     callee, keys = cluster.name(1), ClusterKeys(CREDENTIALS.cluster_secret.encode())
     data_port = int(callee.rpartition(":")[2]) + 1
     cluster.start(1, HOLDFAST_DATA_PORTS=str(data_port))

@@ -61,8 +61,8 @@ def list_readable(node, keys):
     return {name for name in BUCKETS if result_or_code(get, Bucket=name, Key="k") != "AccessDenied"}
 
 
-def test_upgrade_corrects_stored_policies_and_the_audit_names_them(servers, tmp_path):
-    node = Holdfast(servers, "data", PYTHONPATH=unpack_release(tmp_path, "4c66aa2b"))
+def test_upgrade_corrects_stored_policies_and_the_audit_names_them(servers):
+    node = Holdfast(servers, "data", PYTHONPATH=unpack_release("4c66aa2b"))
     iam = node.client("iam")
     ann, _, eve = (create_user(iam, name) for name in ("ann", "bob", "eve"))
     for name, statements in BUCKETS.items():

@@ -58,9 +58,10 @@ async def check_shards(drive: DriveHarness, shards: dict[bytes, bytes]) -> None:
         assert [bytes(entry.shard) for entry in state.entries] == [shard]
 
 
+@pytest.mark.ci_cases("ebd8a24")
 @pytest.mark.parametrize("commit", BUILDS_OF_0_1)
 async def test_drive_of_a_release_converts_across_a_crash(commit: str, tmp_path: Path) -> None:
-    released, path = unpack_release(tmp_path / "released", commit), tmp_path / "drive"
+    released, path = unpack_release(commit), tmp_path / "drive"
     shards: dict[bytes, bytes] = {}
     async with open_drive(path, released, is_new=True) as drive:
         await write_shards(drive, shards, "old")

@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import random
 from collections.abc import Callable, Iterable
-from functools import cache, partial
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -35,13 +35,7 @@ LEDGER = "ledger"
 ROOT_KEY = (CREDENTIALS.user, CREDENTIALS.password)
 TOO_OLD = "runs Holdfast 0.1.0, which is too old"
 
-Releases = Callable[[str], Path]
 full = partial(pytest.param, marks=pytest.mark.full)
-
-
-@pytest.fixture(scope="module")
-def releases(tmp_path_factory: pytest.TempPathFactory) -> Releases:
-    return cache(lambda commit: unpack_release(tmp_path_factory.mktemp(commit), commit))
 
 
 def replace(world: DevCluster, nodes: Iterable[int], program: Path, *, kill: bool = False) -> None:
@@ -124,9 +118,9 @@ def stop_and_verify(world: DevCluster, ledger: LedgerClient) -> None:
     world.wait_repaired()
 
 
-def test_rolling_upgrade_and_downgrade(releases: Releases, tmp_path: Path) -> None:
+def test_rolling_upgrade_and_downgrade(tmp_path: Path) -> None:
     installed = tmp_path / "installed"
-    installed.symlink_to(releases(OLDEST_PEER))
+    installed.symlink_to(unpack_release(OLDEST_PEER))
     with DevCluster(drives=1, program=installed) as world:
         ledger = start_ledger(world)
         replace(world, (1, 2), ROOT)
@@ -145,15 +139,15 @@ def test_rolling_upgrade_and_downgrade(releases: Releases, tmp_path: Path) -> No
         grant_access(world, 1, 4, "half-way")
         upgraded = snapshot(world, 1)
 
-        replace(world, (4, 3, 2, 1), releases(OLDEST_PEER))
+        replace(world, (4, 3, 2, 1), unpack_release(OLDEST_PEER))
         assert diff_snapshots(upgraded, snapshot(world, 3)) == []
         stop_and_verify(world, ledger)
         assert TOO_OLD not in logged_problems(world)
 
 
 @pytest.mark.full
-def test_layout_starts_under_load_and_0_2_then_refuses_the_drives(releases: Releases) -> None:
-    with DevCluster(drives=1, program=releases(OLDEST_PEER)) as world:
+def test_layout_starts_under_load_and_0_2_then_refuses_the_drives() -> None:
+    with DevCluster(drives=1, program=unpack_release(OLDEST_PEER)) as world:
         ledger = start_ledger(world)
         replace(world, world.numbers, ROOT)
         world.until(lambda: not upgrade_status(world)["layout_blockers"], "all nodes at level 7")
@@ -164,20 +158,21 @@ def test_layout_starts_under_load_and_0_2_then_refuses_the_drives(releases: Rele
 
         assert world.stop(4) == 0
         before = read_files(world.drive(4, 1))
-        world.programs[4] = releases(OLDEST_PEER)
+        world.programs[4] = unpack_release(OLDEST_PEER)
         world.start(4)
         world.until(lambda: "version 4" in world.log(4), "the released version to refuse")
         world.wait_ready(1, 2, 3)
         assert read_files(world.drive(4, 1)) == before
 
 
-@pytest.mark.parametrize("commit", ["76d3550", full("ebd8a24")])
-def test_0_1_upgrades_through_0_2_at_its_feature_level(commit: str, releases: Releases) -> None:
+@pytest.mark.full
+@pytest.mark.parametrize("commit", ["76d3550", "ebd8a24"])
+def test_0_1_upgrades_through_0_2_at_its_feature_level(commit: str) -> None:
     with DevCluster(
-        drives=1, program=releases(commit), HOLDFAST_FEATURE_LEVEL=LEVELS[commit]
+        drives=1, program=unpack_release(commit), HOLDFAST_FEATURE_LEVEL=LEVELS[commit]
     ) as world:
         ledger = start_ledger(world)
-        replace(world, world.numbers, releases(OLDEST_PEER))
+        replace(world, world.numbers, unpack_release(OLDEST_PEER))
         replace(world, (1, 2), ROOT)
         exchange(world, 2, 3, "half-way")
         replace(world, (3, 4), ROOT)
@@ -187,7 +182,7 @@ def test_0_1_upgrades_through_0_2_at_its_feature_level(commit: str, releases: Re
 
         # The held level has kept everything readable for 0.1.0.
         upgraded = snapshot(world, 1)
-        restart_all(world, releases(commit))
+        restart_all(world, unpack_release(commit))
         assert diff_snapshots(snapshot(world, 3), upgraded) == []
         ledger.verify()
 
@@ -248,9 +243,10 @@ def assert_isolated(world: DevCluster, node: int, bodies: dict[str, bytes]) -> N
     assert not any(body[:64] in stored for body in bodies.values())
 
 
-@pytest.mark.parametrize(("commit", "workers"), [full("76d3550", "1"), ("ebd8a24", "2")])
-def test_0_1_is_refused_until_it_is_upgraded(commit: str, workers: str, releases: Releases) -> None:
-    with DevCluster(drives=1, program=releases(commit)) as world:
+@pytest.mark.full
+@pytest.mark.parametrize(("commit", "workers"), [("76d3550", "1"), ("ebd8a24", "2")])
+def test_0_1_is_refused_until_it_is_upgraded(commit: str, workers: str) -> None:
+    with DevCluster(drives=1, program=unpack_release(commit)) as world:
         world.client(1).create_bucket(Bucket="small")
         bodies = write_small_objects(world, "released")
 
@@ -268,7 +264,7 @@ def test_0_1_is_refused_until_it_is_upgraded(commit: str, workers: str, releases
         assert world.log(4).count(TOO_OLD) == 3
 
         # With 0.2.0 it rejoins them.
-        world.programs[4] = releases(OLDEST_PEER)
+        world.programs[4] = unpack_release(OLDEST_PEER)
         world.start(4)
         world.wait_ready(4)
         assert_readable(world, 4, bodies)
@@ -290,10 +286,8 @@ def test_0_1_is_refused_until_it_is_upgraded(commit: str, workers: str, releases
 
 
 @pytest.mark.parametrize("commit", [full("76d3550"), "ebd8a24"])
-def test_stopped_cluster_upgrades_and_downgrades_until_finalized(
-    commit: str, releases: Releases
-) -> None:
-    released = releases(commit)
+def test_stopped_cluster_upgrades_and_downgrades_until_finalized(commit: str) -> None:
+    released = unpack_release(commit)
     with DevCluster(drives=1, program=released) as world:
         world.client(1).create_bucket(Bucket="small")
         bodies = write_small_objects(world, "released")
@@ -340,10 +334,10 @@ def test_stopped_cluster_upgrades_and_downgrades_until_finalized(
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("level", ["3", "6"])
 def test_mixed_versions_survive_random_restarts_and_kills(
-    level: str, releases: Releases, request: pytest.FixtureRequest
+    level: str, request: pytest.FixtureRequest
 ) -> None:
     """Switches versions in random order, killing the node every second time, and then upgrades permanently."""
-    released = releases(OLDEST_PEER)
+    released = unpack_release(OLDEST_PEER)
     world = DevCluster(drives=1, program=released, HOLDFAST_FEATURE_LEVEL=level)
     request.addfinalizer(world.down)
     world.up()

@@ -135,6 +135,7 @@ def test_nodes_with_the_grpc_transport_neither_open_nor_use_data_ports(request):
         assert dialed == {find_peer_port(world, peer) for peer in world.numbers if peer != node}
 
 
+@pytest.mark.full  # in CI: test_upgrade and test_tls_cluster
 def test_workers_and_released_nodes_form_one_cluster_over_tls(request, tmp_path):
     authority = CertAuthority(tmp_path)
     files = authority.files()
@@ -146,7 +147,7 @@ def test_workers_and_released_nodes_form_one_cluster_over_tls(request, tmp_path)
         HOLDFAST_TLS_CA=str(authority.ca),
     )
     request.addfinalizer(world.down)
-    released = unpack_release(tmp_path / "released", OLDEST_PEER)
+    released = unpack_release(OLDEST_PEER)
     for node in (1, 2):
         world.programs[node] = released
         world.start(node)

@@ -100,8 +100,8 @@ def release(kube):
 @pytest.fixture(scope="module")
 def released_chart(tmp_path_factory):
     """The last chart without these checks. It gets the current version, because a new one restarts the pods."""
-    folder = released.unpack_release(tmp_path_factory.mktemp("released"), "ebd8a24")
-    chart = folder / "deploy/helm/holdfast"
+    folder = released.unpack_release("ebd8a24") / "deploy/helm/holdfast"
+    chart = shutil.copytree(folder, tmp_path_factory.mktemp("released") / "holdfast")
     (chart / "Chart.yaml").write_text((CHART / "Chart.yaml").read_text())
     return chart
 

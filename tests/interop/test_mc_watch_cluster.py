@@ -12,7 +12,7 @@ from tests.servers.process import ROOT
 WRITES = 8  # for each node, on new connections, which spread over its workers
 
 
-def test_listeners_follow_a_changing_cluster(servers, tmp_path):
+def test_listeners_follow_a_changing_cluster(servers):
     cluster = DevCluster(drives=1)
 
     def target(node):
@@ -28,7 +28,7 @@ def test_listeners_follow_a_changing_cluster(servers, tmp_path):
 
     with ExitStack() as stack:
         stack.callback(cluster.down)
-        cluster.programs[4] = unpack_release(tmp_path, OLDEST_PEER)
+        cluster.programs[4] = unpack_release(OLDEST_PEER)
         for node in cluster.numbers:
             cluster.start(node, HOLDFAST_WORKERS="2" if node in (1, 2) else "1")
         cluster.wait_ready(*cluster.numbers)

@@ -56,9 +56,7 @@ def test_an_operator_finds_and_corrects_what_the_last_release_imported(servers):
         Bucket="data-eu", Policy=json.dumps(PUBLIC).replace("data/", "data-eu/")
     )
 
-    program = servers.dir / "release"
-    program.mkdir()
-    node = ours.Holdfast(servers, drives=1, PYTHONPATH=release.unpack_release(program, "ebd8a24"))
+    node = ours.Holdfast(servers, drives=1, PYTHONPATH=release.unpack_release("ebd8a24"))
     server = ProbeClient(node.url, (ours.USER, ours.PASSWORD))
     made = section(
         node.command("iam", "import", export_archive(minio, "then.zip"), "--partial"), "created"
