@@ -45,6 +45,7 @@ def empty_policy_caches():
         cache.cache_clear()
 
 
+@pytest.mark.ci_cases("statements share*", "boundaries*")
 @pytest.mark.parametrize("fault", FAULTS)
 def test_fixed_seeds_find_the_fault(fault, monkeypatch):
     monkeypatch.setattr(*FAULTS[fault])

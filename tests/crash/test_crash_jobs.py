@@ -26,6 +26,7 @@ from tests.unit.services.repair.tombstone_collection import (
 pytestmark = pytest.mark.system
 
 
+@pytest.mark.ci_cases(9, 33)
 @pytest.mark.parametrize(
     "step", [*range(1, 60, 8), *(pytest.param(n, marks=pytest.mark.full) for n in range(5, 60, 8))]
 )

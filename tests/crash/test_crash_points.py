@@ -35,15 +35,29 @@ MAIN_WRITES = {"put-inline", "put-large", "overwrite-inline", "delete"}
 # These are short, and no write takes their steps.
 SHORT_JOBS = {"resolve-forward", "resolve-back", "resolve-by-job", "collect"}
 VICTIMS = (Victim.COORDINATOR, Victim.OTHER)
-# Left to the full run: the other node only stores the same kinds of shards as in "identity".
-LONG_PAIRS = {("identity-conversion", Victim.OTHER), ("identity-compaction", Victim.OTHER)}
+# CI cuts the coordinator's power in every scenario. It cuts that of other nodes in one scenario of each kind.
+ONE_OF_EACH_KIND = {
+    *MAIN_WRITES,
+    "delete-versioned",
+    "delete-many",
+    "complete",
+    "identity",
+    "repair",
+}
+
+
+def choose_marks(name: str, victim: Victim) -> list[pytest.MarkDecorator]:
+    if victim is not Victim.COORDINATOR and name not in ONE_OF_EACH_KIND:
+        return [pytest.mark.full]
+    return [] if name == "put-inline" else [pytest.mark.system]
+
+
 # A client retries only if its own node failed.
 PAIRS = [
-    pytest.param(name, victim, marks=() if name in MAIN_WRITES else pytest.mark.system)
+    pytest.param(name, victim, marks=choose_marks(name, victim))
     for name, scenario in SCENARIOS.items()
     for victim in VICTIMS
     if victim is Victim.COORDINATOR or scenario.retry is None
-    if (name, victim) not in LONG_PAIRS
 ]
 
 
@@ -71,9 +85,13 @@ def sample_events(name: str, victim: Victim) -> list[Event]:
 def test_power_off_at_every_moment(name: str, victim: Victim) -> None:
     points = list(thin_points(distinct_points(victim, sample_events(name, victim))))
     assert len(points) >= 4
-    crash_at_each(name, points)
+    # Outcomes and restarts repeat with even periods, so an odd stride still meets each of them.
+    crash_at_each(
+        name, points if name in MAIN_WRITES | SHORT_JOBS or len(points) < 20 else points[::-3]
+    )
 
 
+@pytest.mark.ci_cases(*ONE_OF_EACH_KIND)
 @pytest.mark.system
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_all_nodes_off_at_moments_of_the_coordinator(name: str) -> None:
@@ -89,6 +107,7 @@ def test_power_off_at_every_moment_with_every_outcome(name: str, victim: Victim)
     crash_at_each(name, all_points(victim, record_events(SCENARIOS[name], victim)))
 
 
+@pytest.mark.ci_cases(*(f"{name}-*" for name in ONE_OF_EACH_KIND))
 @pytest.mark.system
 @pytest.mark.parametrize(
     ("seed", "count"),

@@ -23,6 +23,7 @@ from tests.unit.services.objects.versioning import versioned, versions
 pytestmark = pytest.mark.system
 
 
+@pytest.mark.ci_cases("4-False", "12-True", "20-False", "28-True")
 @pytest.mark.parametrize("with_versions", [False, True])
 @pytest.mark.parametrize("message", range(4, 40, 4))
 def test_member_power_off_during_batch_delete(message: int, with_versions: bool) -> None:
@@ -90,6 +91,7 @@ def test_coordinator_power_off_during_batch_delete(message: int) -> None:
     simulate(scenario)
 
 
+@pytest.mark.ci_cases(40, 110, 180)
 @pytest.mark.parametrize("step", range(5, 250, 35))
 def test_power_off_while_missing_parts_are_rebuilt(step: int) -> None:
     """CompleteMultipartUpload is atomic at every crash point, and a retry finishes it."""

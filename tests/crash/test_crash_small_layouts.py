@@ -14,6 +14,7 @@ from tests.small_layouts import SMALL_LAYOUTS, Layout
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 
 
+@pytest.mark.ci_cases("1x1", "1x2", "1x4", "2x1")
 @pytest.mark.parametrize("layout", SMALL_LAYOUTS, ids=str)
 def test_sample_of_moments(layout: Layout) -> None:
     rng = random.Random(str(layout))

@@ -29,6 +29,7 @@ async def change(world: SimulatedCluster, number: int) -> DriveFormat:
     return await world.on(number, agreement.change(edit, deadline=world.now + 20))
 
 
+@pytest.mark.system
 def test_majority_changes_the_layout_after_a_power_cut_and_idle_nodes_write_no_votes() -> None:
     async def scenario(world: SimulatedCluster) -> None:
         await world.start()
@@ -51,6 +52,7 @@ def test_majority_changes_the_layout_after_a_power_cut_and_idle_nodes_write_no_v
     assert simulate(scenario, seed=1, drives=2).anomalies == []
 
 
+@pytest.mark.system
 def test_diverged_layouts_are_reported_and_the_remedy_works() -> None:
     async def scenario(world: SimulatedCluster) -> None:
         async def readiness(number: int) -> tuple[int, bool]:

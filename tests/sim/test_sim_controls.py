@@ -67,6 +67,8 @@ CONTROLS: dict[str, tuple[Plan, tuple[int, ...]]] = {
 }
 
 
+@pytest.mark.ci_cases("sync before ack", "decided check", "lease check")
+@pytest.mark.system
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("rule", CONTROLS)
 def test_disabled_rule_is_detected(rule: str) -> None:
@@ -85,6 +87,7 @@ def test_every_switch_has_a_control() -> None:
     assert set(CONTROLS) == set(SWITCHES)
 
 
+@pytest.mark.system
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("name", GUIDED)
 def test_scripted_faults_cause_no_anomaly_with_all_rules(name: str) -> None:

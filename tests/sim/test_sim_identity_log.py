@@ -31,6 +31,7 @@ async def _ask_drives(world: SimulatedCluster, number: int, op: drive_ops.DriveO
     ]
 
 
+@pytest.mark.system
 def test_a_node_starts_alone_from_its_drives_copies(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "IDENTITY_HEAD_BYTES", 1500)
     monkeypatch.setattr(directory_log, "MAX_COPY_BYTES", 6000)

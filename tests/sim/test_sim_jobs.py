@@ -86,6 +86,7 @@ def list_paused(jobs):
     return {name for name, job in jobs.items() if job["state"] == "paused"}
 
 
+@pytest.mark.system
 def test_ranges_run_in_every_worker_and_outlive_a_power_off(monkeypatch):
     job = Counting(monkeypatch)
 
@@ -105,6 +106,7 @@ def test_ranges_run_in_every_worker_and_outlive_a_power_off(monkeypatch):
     run(scenario, workers=2)
 
 
+@pytest.mark.system
 def test_a_pinned_node_runs_ranges_and_follows_settings(monkeypatch):
     job = Counting(monkeypatch)
 
@@ -120,6 +122,7 @@ def test_a_pinned_node_runs_ranges_and_follows_settings(monkeypatch):
     run(scenario, console=True)
 
 
+@pytest.mark.system
 def test_settings_reach_every_node_and_survive_a_power_off():
     async def scenario(world):
         await world.start()
@@ -155,6 +158,7 @@ def test_heal_pause_and_job_pauses_agree():
     run(scenario, console=True)
 
 
+@pytest.mark.system
 def test_status_shows_the_runs_of_other_nodes_and_the_raised_share():
     async def scenario(world):
         await world.start()

@@ -14,6 +14,7 @@ from tests.sim.world import SimulatedCluster, simulate
 pytestmark = pytest.mark.system
 
 
+@pytest.mark.ci_cases(0)
 @pytest.mark.parametrize("seed", [0, 1, *(pytest.param(n, marks=pytest.mark.full) for n in (2, 3))])
 def test_direct_writes_survive_power_off_of_all_nodes(seed):
     rng = random.Random(seed)

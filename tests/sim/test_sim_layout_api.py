@@ -82,6 +82,7 @@ def list_roles(response: Any) -> list[str]:
     return [drive["role"] for node in response["nodes"] for drive in node["drives"]]
 
 
+@pytest.mark.system
 def test_drive_becomes_a_mirror_as_planned() -> None:
     async def scenario(operator: Operator) -> None:
         await operator.start()
@@ -175,6 +176,7 @@ def test_moved_drive_is_planned_as_itself() -> None:
     run(scenario, nodes=1, drives=2)
 
 
+@pytest.mark.system
 def test_half_of_the_nodes_are_replaced_without_a_quorum() -> None:
     async def scenario(operator: Operator) -> None:
         world = operator.world
@@ -199,6 +201,7 @@ def test_half_of_the_nodes_are_replaced_without_a_quorum() -> None:
     run(scenario, nodes=4, drives=1)
 
 
+@pytest.mark.system
 def test_cancellation_takeover_notice_and_data_guards() -> None:
     async def scenario(operator: Operator) -> None:
         world = operator.world
@@ -233,6 +236,7 @@ def test_cancellation_takeover_notice_and_data_guards() -> None:
     run(scenario, nodes=3, drives=1)
 
 
+@pytest.mark.system
 def test_status_is_healthy_once_a_dead_node_is_rebuilt_elsewhere() -> None:
     async def scenario(operator: Operator) -> None:
         world, settings = operator.world, operator.world.settings

@@ -23,6 +23,7 @@ RULES = (
 )
 
 
+@pytest.mark.ci_cases("executor")
 @pytest.mark.parametrize("victim", [1, 3], ids=["coordinator", "executor"])
 def test_objects_expire_while_a_node_is_without_power(victim, monkeypatch):
     monkeypatch.setattr(bucket_ranges, "RANGE_KEYS", 2)

@@ -56,6 +56,7 @@ async def call_admin(world, method, path, **body):
     return json.loads(found)
 
 
+@pytest.mark.ci_cases("1-1-1")
 @pytest.mark.parametrize(
     ("targets", "nodes", "seed"),
     [

@@ -67,6 +67,7 @@ def fail_io(_operation: str, path: str) -> None:
     raise OSError(errno.EIO, "Input/output error", path)
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("drives", [1, 2])
 def test_a_healthy_node_is_silent_and_a_failed_drive_is_reported_once(targets, drives) -> None:
     async def scenario(world: SimulatedCluster) -> None:
@@ -92,6 +93,7 @@ def test_a_healthy_node_is_silent_and_a_failed_drive_is_reported_once(targets, d
     assert re.search(r"Cause: .*Input/output error.*\nRemedy: ", targets.text[MAIL])
 
 
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("drives", [1, 2])
 def test_corrupt_data_and_a_full_drive_are_reported(targets, drives) -> None:
     async def scenario(world: SimulatedCluster) -> None:
@@ -286,6 +288,7 @@ def test_a_returning_sender_waits_for_the_delivery_of_its_substitute(targets) ->
     assert targets.history()["WriteQuorumLost"] == ["FIRING"]
 
 
+@pytest.mark.full  # the other tests here cut the power at fixed moments
 @pytest.mark.parametrize(
     "seed", [0, *(pytest.param(n, marks=pytest.mark.full) for n in range(1, 9))]
 )

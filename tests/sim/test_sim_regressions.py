@@ -9,6 +9,7 @@ REGRESSIONS = {
 }
 
 
+@pytest.mark.system
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("bug", REGRESSIONS)
 def test_regression_seed_finds_no_anomaly(bug: str) -> None:

@@ -71,6 +71,8 @@ def test_idle_drives_are_left_alone_until_a_request(nodes, drives):
     assert simulate(scenario, seed=1, nodes=nodes, drives=drives).anomalies == []
 
 
+@pytest.mark.system
+@pytest.mark.ci_cases("1-1-1-1", "1-4-2-4")
 @pytest.mark.parametrize(
     ("nodes", "drives", "workers", "asleep"),
     [
@@ -124,6 +126,7 @@ def call_iam(world, action):
     )
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("blocks_reads", [False, True])
 def test_identity_and_admin_requests_wait_for_a_spin_up_too(blocks_reads):
     async def scenario(world):

@@ -17,6 +17,7 @@ pytestmark = pytest.mark.system
 LARGE = bytes(range(256)) * 8192
 
 
+@pytest.mark.ci_cases("True-1", "True-8")
 @pytest.mark.parametrize(
     ("collected", "drives"),
     [
@@ -160,6 +161,7 @@ def test_rolled_back_drives_serve_when_the_operator_accepts_them() -> None:
     assert simulate(scenario, seed=5).anomalies == []
 
 
+@pytest.mark.ci_cases("1-2", "1-4")
 @pytest.mark.parametrize(("nodes", "drives"), [(1, 2), (1, 3), (1, 4), (3, 1)])
 def test_no_forgotten_write_replaces_one_that_accepted_drives_acknowledged(
     nodes: int, drives: int

@@ -35,6 +35,7 @@ def count_queued_repairs(world: SimulatedCluster) -> int:
     return max(catalog.queue_depth for catalog in catalogs if catalog is not None)
 
 
+@pytest.mark.ci_cases("10 s with workers")
 @pytest.mark.parametrize(
     ("seconds", "drives", "stagger_s", "workers"),
     [
@@ -115,6 +116,7 @@ def test_running_requests_fail_15_s_after_the_last_drive_froze(seed: int, worker
     run_with_load(scenario, workers, seed)
 
 
+@pytest.mark.ci_cases("throttled, 1 MiB, workers", "hard disk, 1 MiB")
 @pytest.mark.parametrize(
     ("model", "size", "seconds", "workers"),
     [

@@ -32,6 +32,7 @@ async def fetch_pending_alerts(world: SimulatedCluster) -> set[str]:
     return {alert["name"] for alert in alerts["alerts"] + alerts["pending"]}
 
 
+@pytest.mark.ci_cases(0.75)
 @pytest.mark.parametrize("delay_s", [0.0, 0.75, 1.5, 2.25])
 def test_idle_drives_that_stall_together_stay_online_whenever_they_are_checked(
     delay_s: float,
@@ -52,6 +53,7 @@ def test_idle_drives_that_stall_together_stay_online_whenever_they_are_checked(
     assert simulate(scenario, seed=1, drives=2).anomalies == []
 
 
+@pytest.mark.system
 def test_drives_that_stall_together_are_saturated_and_a_sole_one_is_failing() -> None:
     async def scenario(world: SimulatedCluster) -> None:
         await world.start()

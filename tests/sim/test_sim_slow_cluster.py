@@ -50,6 +50,7 @@ async def starve_increasingly(world: SimulatedCluster, seconds: float) -> None:
             await asyncio.sleep(for_s)
 
 
+@pytest.mark.ci_cases("workers")
 @pytest.mark.parametrize(
     ("size", "workers"),
     [pytest.param(MIB, 1, marks=pytest.mark.full), (MIB, 2), (len(LARGE), 1)],

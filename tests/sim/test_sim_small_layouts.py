@@ -20,6 +20,7 @@ CASES = [
 ]
 
 
+@pytest.mark.ci_cases("1x1-2", "1x2-3", "3x1-8")
 @pytest.mark.parametrize(("layout", "seed"), CASES, ids=str)
 def test_small_layout_ends_healthy_and_writable(layout: Layout, seed: int) -> None:
     result = run_seed(seed, plan_small_layout(seed, layout))
@@ -27,6 +28,7 @@ def test_small_layout_ends_healthy_and_writable(layout: Layout, seed: int) -> No
     assert result.faults["lost drive"] == layout.parity and result.operations > result.failed
 
 
+@pytest.mark.ci_cases("1x2")
 @pytest.mark.parametrize("layout", [Layout(1, 2), Layout(2, 1)], ids=str)
 def test_without_the_rules_for_lost_votes_a_mirror_does_not_recover(layout: Layout) -> None:
     plan = replace(plan_small_layout(1, layout), nemeses=(), storm_s=1, calm_s=40)

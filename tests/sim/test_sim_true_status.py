@@ -34,6 +34,7 @@ async def send(
     return (await world.client.request(1, method, path, body=body, query=[*query.items()])).status
 
 
+@pytest.mark.ci_cases("1-1", "1-2", "3-1")
 @pytest.mark.parametrize(("nodes", "drives"), [(1, 1), (1, 2), (1, 4), (3, 1)])
 def test_free_space_tolerance_and_readiness_match_reality(nodes: int, drives: int) -> None:
     async def scenario(world: SimulatedCluster) -> None:

@@ -72,6 +72,7 @@ def test_new_cluster_uses_segments_before_its_first_write() -> None:
     run(scenario)
 
 
+@pytest.mark.system
 def test_upgraded_cluster_switches_only_when_finalized_with_every_node_ready() -> None:
     async def scenario(world: SimulatedCluster) -> None:
         upgrade = Upgrade(world, {3: 4})
@@ -108,6 +109,7 @@ def test_upgraded_cluster_switches_only_when_finalized_with_every_node_ready() -
     run(scenario)
 
 
+@pytest.mark.system
 def test_held_node_does_not_switch_and_reports_that_a_downgrade_is_impossible() -> None:
     async def scenario(world: SimulatedCluster) -> None:
         upgrade = Upgrade(world, {})
@@ -155,6 +157,7 @@ async def wait_for_one_layout(world: SimulatedCluster) -> DriveFormat:
     return bootstrap(world, 1).cluster
 
 
+@pytest.mark.system
 def test_layout_waits_for_every_node_and_for_pool_changes_and_starts_once() -> None:
     async def scenario(world: SimulatedCluster) -> None:
         upgrade = await start_without_layout(world)
@@ -224,6 +227,7 @@ def test_finalizing_survives_a_power_cut_that_destroys_a_drive(nodes: int, write
     assert simulate(scenario, seed=writes, nodes=nodes, drives=1, console=True).anomalies == []
 
 
+@pytest.mark.system
 def test_first_layout_includes_a_drive_replacement_in_progress() -> None:
     async def scenario(world: SimulatedCluster) -> None:
         upgrade = await start_without_layout(world)

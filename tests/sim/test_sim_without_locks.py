@@ -117,6 +117,14 @@ def overtake_at_every_step(setup, request, sequences, shape="one-drive"):
     simulate(scenario, **SHAPES[shape])
 
 
+@pytest.mark.ci_cases(
+    "locked/put-*",
+    "locked/delete b-*",
+    "locked/hold c-*",
+    "null-current/*",
+    "single/*",
+    "unversioned/*",
+)
 @pytest.mark.system
 @pytest.mark.parametrize(
     "shape", ["one-drive", *(pytest.param(s, marks=pytest.mark.full) for s in ("moving", "step"))]
@@ -205,6 +213,7 @@ def run_random_cases(shape, seeds):
             raise
 
 
+@pytest.mark.ci_cases("one-drive-30", "cluster-30", "step-30")
 @pytest.mark.system
 @pytest.mark.parametrize("count", [30, pytest.param(1500, marks=pytest.mark.full)])
 @pytest.mark.parametrize("shape", SHAPES)

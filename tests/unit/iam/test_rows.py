@@ -65,6 +65,7 @@ def check_indexes(directory: Directory, document: DirectoryDocument) -> None:
     assert dict(directory.names_by_canonical_id) == owners
 
 
+@pytest.mark.ci_cases(0, 1)
 @pytest.mark.parametrize("seed", range(6))
 def test_incremental_rows_equal_those_built_from_scratch(seed: int) -> None:
     rng, directory, follower, changes = random.Random(seed), EMPTY, EMPTY, 0

@@ -22,6 +22,7 @@ from tests.fakes.in_process_cluster import simulate_with
 from tests.fakes.migrating_cluster import HERE, SOURCE, MigratingCluster, is_copied
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("conditional", [False, True])
 def test_a_delete_with_an_unknown_outcome_leaves_no_difference(conditional):
     """The node loses power at each step of the delete in turn. The key must be either copied or hidden."""

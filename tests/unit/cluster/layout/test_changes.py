@@ -44,6 +44,7 @@ def choose_change(rng, hardware):
     )
 
 
+@pytest.mark.ci_cases(0, 1, 2)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_every_change_keeps_its_promises(seed):
     rng, applied = random.Random(seed), 0
@@ -75,6 +76,7 @@ def test_every_change_keeps_its_promises(seed):
     assert applied > 8
 
 
+@pytest.mark.ci_cases(0, 1, 2)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_commands_are_accepted_between_any_steps(seed):
     rng = random.Random(seed)
@@ -95,6 +97,7 @@ def test_commands_are_accepted_between_any_steps(seed):
     assert {drive.state for drive in hardware.layout.drives} == {"active"}
 
 
+@pytest.mark.ci_cases(0, 1, 2)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_full_cluster_grows_and_never_becomes_weaker_or_smaller(seed):
     rng = random.Random(seed)

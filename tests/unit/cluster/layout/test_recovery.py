@@ -12,6 +12,7 @@ from node.cluster.layout.recovery import recover
 from tests.unit.cluster.layout.hardware import Hardware
 
 
+@pytest.mark.ci_cases(*range(10))
 @pytest.mark.parametrize("seed", range(30))
 def test_a_failure_is_recovered_safely_or_by_following_the_advice(seed, monkeypatch):
     monkeypatch.setattr(steps, "STEPS_FOR_ALL_KEYS", 2)

@@ -31,6 +31,7 @@ def plan(nodes, k, m, per_node, before=()):
     return run_planner(make_drives(nodes), Geometry(k=k, n=k + m), limits, before)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     "sample",
     [
@@ -138,6 +139,7 @@ def test_another_code_or_tighter_limits_replace_the_sets():
     assert plan([[8, 8], [8]], 1, 1, 1, mirror.plan).moved == 0.5
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("sizes", "usable_tb"), [([20, 20, 1e-9, 0], 20), ([20, 1e-9], 1e-9), ([100] + [1] * 20, 16)]
 )

@@ -79,6 +79,7 @@ async def put_conditionally(world: InProcessCluster, key: str, there: bool) -> N
     )
 
 
+@pytest.mark.ci_cases(0, 1)
 @pytest.mark.parametrize(
     "seed", [*range(6), *(pytest.param(n, marks=pytest.mark.full) for n in range(6, 12))]
 )

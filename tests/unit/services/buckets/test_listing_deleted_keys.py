@@ -43,6 +43,7 @@ def list_names(pages: list[ObjectListing]) -> list[str]:
     return names
 
 
+@pytest.mark.ci_cases(0, 14, 23, 167)
 @pytest.mark.parametrize("seed", [*range(8), 14, 23, 167])
 def test_pages_match_the_model_with_stale_drives_and_no_time(
     seed: int, monkeypatch: pytest.MonkeyPatch
@@ -70,6 +71,7 @@ def test_pages_match_the_model_with_stale_drives_and_no_time(
     simulate(scenario, seed=seed, drives=12 if seed % 2 else 4, has_layout=seed % 4 == 1)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("pattern", "delimiter", "kind"),
     [

@@ -55,6 +55,7 @@ async def count_calls(work: Awaitable[None]) -> int:
     return sum(entry.callcount for entry in profile.getstats())
 
 
+@pytest.mark.system
 def test_an_event_costs_the_same_at_ten_times_the_backlog() -> None:
     per_event = []
     for size in SIZES:
@@ -69,6 +70,7 @@ def test_an_event_costs_the_same_at_ten_times_the_backlog() -> None:
     assert per_event[1] <= per_event[0]
 
 
+@pytest.mark.system
 def test_waiting_for_a_target_costs_little_at_any_backlog() -> None:
     def refuse(_event: object) -> int:
         raise Unavailable("cannot be reached")

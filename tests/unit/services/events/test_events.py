@@ -112,6 +112,7 @@ def test_sequential_writes_on_different_nodes_keep_their_order(
     run(scenario)
 
 
+@pytest.mark.system
 def test_acknowledged_events_survive_power_off() -> None:
     acknowledged = 0
     for moment in range(5, 400, 30):

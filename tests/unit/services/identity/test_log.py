@@ -123,6 +123,7 @@ class PowerOff(Exception):
     """Ends a change at once. No product code handles it."""
 
 
+@pytest.mark.system
 @pytest.mark.usefixtures("small_log")
 @pytest.mark.parametrize("fault", [PowerOff, OutcomeUnknown])
 def test_fault_at_each_step_of_conversion_changes_and_compaction(fault: type[Exception]) -> None:
@@ -164,6 +165,7 @@ def test_fault_at_each_step_of_conversion_changes_and_compaction(fault: type[Exc
         run_with_fault_at(fault_step)
 
 
+@pytest.mark.ci_cases(0, 1)
 @pytest.mark.usefixtures("small_log")
 @pytest.mark.parametrize("seed", range(4))
 def test_replicas_equal_a_model_under_concurrent_changes_and_faults(seed: int) -> None:
@@ -339,6 +341,7 @@ def test_a_large_change_leaves_the_head_and_lets_the_event_loop_run() -> None:
     run_scenario(scenario, nodes=2)
 
 
+@pytest.mark.system
 def test_a_change_costs_the_same_with_ten_times_the_users() -> None:
     costs = []
 

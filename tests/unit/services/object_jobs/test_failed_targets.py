@@ -80,6 +80,7 @@ def small_queue(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.services.events.event_outbox.EVENTS_DOCUMENTS", 4)
 
 
+@pytest.mark.system
 @pytest.mark.usefixtures("small_queue")
 def test_full_replication_queue_has_room_for_another_target() -> None:
     async def scenario(world: TwoTargets) -> None:

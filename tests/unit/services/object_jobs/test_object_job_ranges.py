@@ -140,6 +140,7 @@ def test_lifecycle_scan_survives_a_power_off(victim: int) -> None:
     run(scenario)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("role", ["coordinator", "executor"])
 def test_rebalance_survives_a_power_off(role: str) -> None:
     keys = [f"k{number:03}" for number in range(180)]  # enough for the cursor to be stored first
@@ -259,6 +260,7 @@ def test_versions_are_counted_across_pages_and_ranges() -> None:
     run(scenario)
 
 
+@pytest.mark.system
 def test_a_scan_reads_only_what_its_rules_need(monkeypatch: pytest.MonkeyPatch) -> None:
     counted = count_rows_read(monkeypatch)
 
@@ -295,6 +297,7 @@ def test_a_scan_reads_only_what_its_rules_need(monkeypatch: pytest.MonkeyPatch) 
     run(scenario)
 
 
+@pytest.mark.system
 def test_idle_jobs_cost_the_same_at_ten_times_the_buckets(monkeypatch: pytest.MonkeyPatch) -> None:
     counted = count_rows_read(monkeypatch)
 

@@ -403,6 +403,7 @@ def test_published_revisions_are_valid_before_placement_is_stored() -> None:
     simulate(scenario)
 
 
+@pytest.mark.system
 def test_stuck_key_blocks_no_other_relocation(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

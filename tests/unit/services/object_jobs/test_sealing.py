@@ -247,6 +247,7 @@ def test_a_listing_misses_no_key_that_moves_between_its_scans(delimiter: str) ->
     run(scenario)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     "seed", [0, 1, *(pytest.param(n, marks=pytest.mark.full) for n in range(2, 30))]
 )

@@ -490,6 +490,7 @@ def test_copied_parts() -> None:
     simulate(scenario)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(("arena_mib", "large_parts"), [(64, 4), (256, 10)])
 def test_concurrent_parts_use_large_stripes_while_they_fit(arena_mib, large_parts) -> None:
     async def scenario(world: InProcessCluster) -> None:

@@ -424,6 +424,7 @@ def test_lost_commit_response_is_retried(size: int) -> None:
 # ---- memory ------------------------------------------------------------------------------------------
 
 
+@pytest.mark.system
 def test_cancelled_requests_leak_no_buffer() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()

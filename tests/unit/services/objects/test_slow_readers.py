@@ -96,6 +96,7 @@ def heap() -> Iterator[Any]:
         tracemalloc.stop()
 
 
+@pytest.mark.system
 def test_slow_clients_hold_little_memory_and_delay_no_fast_client(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -143,6 +144,7 @@ def test_read_ahead_is_released_when_client_pauses() -> None:
     simulate(scenario)
 
 
+@pytest.mark.system
 def test_new_client_reclaims_read_ahead_memory() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()

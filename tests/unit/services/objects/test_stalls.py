@@ -60,6 +60,8 @@ class Stalls:
         ]
 
 
+@pytest.mark.system
+@pytest.mark.ci_cases("own-keys-1", "shared-keys-4")
 @pytest.mark.parametrize("victim", [1, 4])
 @pytest.mark.parametrize("shared", [False, True], ids=["own-keys", "shared-keys"])
 def test_power_off_stalls_no_request_for_long(victim: int, shared: bool) -> None:

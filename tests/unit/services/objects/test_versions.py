@@ -176,6 +176,7 @@ def test_concurrent_writers_lose_no_version() -> None:
     simulate(scenario)
 
 
+@pytest.mark.system
 def test_concurrently_deleted_versions_stay_deleted() -> None:
     for moment in range(8):
 

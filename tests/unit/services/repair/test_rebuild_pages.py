@@ -42,6 +42,7 @@ def measure_rebuild(count: int, *indexes: int) -> WorkCounter:
     return counters[0]
 
 
+@pytest.mark.system
 def test_messages_grow_by_pages_and_not_by_keys() -> None:
     small, large = measure_rebuild(250, 1), measure_rebuild(2500, 1)
     assert (small.count(drive_ops.ReadRepairPage), large.count(drive_ops.ReadRepairPage)) == (9, 90)

@@ -87,6 +87,7 @@ async def count_files(world: OverlappingSets, index: int) -> int:
     return sum(len(disk.files) for disk in world.list_disks(index))
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=FULL) for n in range(1, 20))])
 def test_only_shards_that_change_drives_are_read_and_written(seed: int) -> None:
     """The key returns to its first set, and is repaired in each."""

@@ -93,6 +93,7 @@ def test_rewritten_key_is_kept() -> None:
     simulate(scenario)
 
 
+@pytest.mark.system
 def test_tombstone_is_kept_until_stale_drive_is_repaired() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
@@ -121,6 +122,7 @@ def test_tombstone_is_kept_until_stale_drive_is_repaired() -> None:
     simulate(scenario)
 
 
+@pytest.mark.system
 def test_nothing_is_collected_while_a_node_is_offline() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
@@ -144,6 +146,7 @@ def test_nothing_is_collected_while_a_node_is_offline() -> None:
     simulate(scenario)
 
 
+@pytest.mark.system
 def test_tombstone_below_floor_of_stale_drive_is_rewritten() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()

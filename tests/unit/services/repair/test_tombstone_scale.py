@@ -110,6 +110,7 @@ def test_young_tombstones_are_skipped_once(monkeypatch: pytest.MonkeyPatch) -> N
     simulate(scenario, drives=1)
 
 
+@pytest.mark.system
 @pytest.mark.usefixtures("small_pages")
 def test_pass_resumes_at_its_cursor_after_a_power_off() -> None:
     async def scenario(world: InProcessCluster) -> None:

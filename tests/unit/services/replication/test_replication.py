@@ -145,6 +145,7 @@ def test_two_way_replication_converges_and_stops() -> None:
     run(scenario)
 
 
+@pytest.mark.system
 def test_acknowledged_versions_are_replicated_after_power_off() -> None:
     acknowledged = 0
     for moment in range(10, 500, 70):
@@ -328,6 +329,7 @@ def test_a_holdfast_behind_a_proxy_gets_older_versions_as_well() -> None:
     run(scenario)
 
 
+@pytest.mark.system
 def test_resync_finds_versions_that_a_full_outbox_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.services.events.event_outbox.EVENTS_DOCUMENT_BYTES", 400)
     monkeypatch.setattr("node.services.events.event_outbox.EVENTS_DOCUMENTS", 4)
