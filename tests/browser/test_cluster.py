@@ -44,6 +44,7 @@ def offline(world: DevCluster, node: int) -> Iterator[None]:
         world.wait_redundant()
 
 
+@pytest.mark.ci_cases("360-*")
 @pytest.mark.parametrize(("width", "pages"), [(360, PAGES), (1280, PAGES[:3])])
 def test_pages_are_accessible(visit: Visit, width: int, pages: tuple[str, ...]) -> None:
     page = visit(None, width=width, dark_mode=width == 360)

@@ -7,6 +7,7 @@ import uuid
 from typing import Any
 from urllib.parse import urlencode, urlsplit
 
+import pytest
 from playwright.sync_api import Browser, Page, expect
 
 from tests.browser.conftest import Visit, allow, check_access, policy
@@ -159,6 +160,7 @@ def test_user_sees_only_permitted_buckets(visit: Visit, iam: Any, s3: Any) -> No
         s3.delete_bucket(Bucket=bucket)
 
 
+@pytest.mark.full  # in CI: test_openid and test_sub_path
 def test_a_member_of_200_groups_logs_in_and_downloads(browser: Browser) -> None:
     with Servers() as servers:
         vault, node = Vault(servers), Holdfast(servers, drives=1)

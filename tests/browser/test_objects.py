@@ -272,6 +272,7 @@ def test_listing_of_100000_keys_renders_only_visible_rows(
     assert console.locator("#rows tr").count() < 200
 
 
+@pytest.mark.ci_cases("1280-False")
 @pytest.mark.parametrize(("width", "dark_mode"), [(1280, False), (360, True)])
 def test_pages_are_accessible(
     visit: Visit, bucket: str, s3: Any, width: int, dark_mode: bool

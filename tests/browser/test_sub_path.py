@@ -132,6 +132,7 @@ def log_in(page: Page) -> None:
     page.locator("#menu").wait_for(state="attached")
 
 
+@pytest.mark.ci_cases("strips")
 def test_every_page_stays_below_the_path(site: Site, proxy: str, page: Page) -> None:
     url, name = site.urls[proxy], f"pages-{proxy}"
     site.node.s3.create_bucket(Bucket=name)
@@ -166,6 +167,7 @@ def test_every_page_stays_below_the_path(site: Site, proxy: str, page: Page) -> 
     assert page.context.cookies() == []
 
 
+@pytest.mark.ci_cases("keeps")
 def test_objects_are_uploaded_and_downloaded(site: Site, proxy: str, page: Page) -> None:
     """The browser's S3 URL has the wrong scheme behind the TLS proxy, so that upload passes through the console."""
     url, bucket = site.urls[proxy], f"objects-{proxy}"
@@ -195,6 +197,7 @@ def test_objects_are_uploaded_and_downloaded(site: Site, proxy: str, page: Page)
     expect(page).to_have_url(f"{url}/buckets/{bucket}")
 
 
+@pytest.mark.ci_cases("keeps")
 def test_an_openid_user_logs_in_and_manages_a_key(site: Site, proxy: str, page: Page) -> None:
     url = site.urls[proxy]
     site.idp.set_claims(proxy, policy="readwrite", email=f"{proxy}@example.com")

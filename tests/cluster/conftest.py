@@ -28,9 +28,10 @@ from .poweroff_report import REPORT
 # These files start first, so that parallel workers finish at about the same time.
 LONGEST = (
     "test_life_cycle",
-    "test_growing",
     "test_upgrade",
     "test_input_memory",
+    "test_golden_drives",
+    "test_takeover_full_drive",
     "test_damaged_drives",
 )
 

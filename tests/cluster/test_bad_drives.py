@@ -309,6 +309,7 @@ def small_drives(tmp_path: Path) -> Iterator[DevCluster]:
         world.down()
 
 
+@pytest.mark.full  # in CI: test_full_cluster and test_lab_faults
 def test_full_drives_refuse_writes_and_serve_reads(small_drives: DevCluster) -> None:
     world = small_drives
     client = world.client()

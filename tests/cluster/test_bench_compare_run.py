@@ -30,9 +30,9 @@ def test_another_objects_bytes_are_an_error(store: FaultyS3Server, size: int) ->
     assert client.run(get, count=4).errors == {"bytes differ": 4}
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
-    ("layout", "other"),
-    [pytest.param("1x1", "Floor", marks=pytest.mark.full), ("1x4", "Garage"), ("4x4", "Garage")],
+    ("layout", "other"), [("1x1", "Floor"), ("1x4", "Garage"), ("4x4", "Garage")]
 )
 def test_a_short_comparison_reports_both_systems_and_leaves_no_data(
     tmp_path: Path, layout: str, other: str

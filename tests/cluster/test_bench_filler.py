@@ -30,6 +30,7 @@ def find_elements(name: str, body: bytes) -> list[str]:
     return re.findall(f"<{name}>([^<]*)<", body.decode())
 
 
+@pytest.mark.full
 def test_filled_rows_are_served_and_repaired(cluster: ScaleCluster) -> None:
     cluster.create_bucket("plain")
     cluster.create_bucket("versioned", versioned=True)

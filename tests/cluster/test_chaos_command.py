@@ -33,6 +33,7 @@ seconds = 3
 """
 
 
+@pytest.mark.full  # CI runs the command against a running cluster, below
 @pytest.mark.exclusive  # the scenario lasts six seconds, however few requests a busy machine completes in them
 def test_run_ends_with_a_result_a_report_and_an_exit_code(tmp_path: Path) -> None:
     """No request fails and nothing is lost, so the only reported problem is the scenario's impossible limit."""
@@ -61,7 +62,11 @@ def test_running_cluster_with_allow_chaos_is_tested_and_left_running(tmp_path: P
     holdfast, home = [sys.executable, "-m", "node.cli"], tmp_path / "cluster"
     options = ["--dir", str(home), "--base-port", str(free_base_port(4)), "--allow-chaos"]
     dev = subprocess.Popen(
-        [*holdfast, "dev", *options], cwd=ROOT, env=environ, stdout=subprocess.PIPE, text=True
+        [*holdfast, "dev", "--drives", "1", *options],
+        cwd=ROOT,
+        env=environ,
+        stdout=subprocess.PIPE,
+        text=True,
     )
     try:
         assert dev.stdout is not None
@@ -72,6 +77,7 @@ def test_running_cluster_with_allow_chaos_is_tested_and_left_running(tmp_path: P
             cwd=ROOT, env=environ, capture_output=True, text=True, timeout=200,
         )  # fmt: skip
         assert "fair: passed" in done.stdout and done.returncode == 0, done.stdout + done.stderr
+        assert "<svg" in (tmp_path / "out" / "report.html").read_text()
         assert dev.poll() is None
     finally:
         dev.terminate()

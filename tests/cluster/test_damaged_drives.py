@@ -75,7 +75,7 @@ def no_manifest(drive: Path, _older: Path) -> None:
 Damage = Callable[[Path, Path], None]
 REPAIRED_AUTOMATICALLY = (log, shards, older_format, older_catalog, older_copy)
 NEEDS_COMMAND = (table, manifest, format_json, no_manifest)
-QUICK = {(log, 1), (older_copy, 8), (table, 1)}
+QUICK = {(log, 1)}  # in CI, test_bad_drives has damage that needs a command
 CASES = [
     pytest.param(
         damage,
@@ -160,6 +160,7 @@ def test_reads_stay_correct_and_redundancy_is_restored(
     assert bool(commands_run) == (damage in NEEDS_COMMAND)
 
 
+@pytest.mark.full  # in CI: test_sim_rollback
 @pytest.mark.light
 def test_too_many_drives_restored_from_snapshots_serve_once_they_are_accepted() -> None:
     restored = (2, 3, 4)

@@ -42,6 +42,7 @@ def wait_for_round_trip(cluster: ClusterHarness, node: int, key: str, timeout_s:
     wait_for(f"node {node} stores {key}", is_stored, timeout_s, 0.5)
 
 
+@pytest.mark.full  # in CI: containers/test_poweroff
 def test_hung_lookups_of_a_dead_node_fail_no_request_and_are_logged_once(
     cluster: ClusterHarness,
 ) -> None:
@@ -77,6 +78,7 @@ def test_workers_and_a_node_restart_without_dns(cluster: ClusterHarness) -> None
             lab.dns.remove_fault("down", node)
 
 
+@pytest.mark.full  # in CI: containers/test_poweroff and test_sim_addresses
 def test_node_is_found_after_another_took_its_address(cluster: ClusterHarness) -> None:
     assert isinstance(cluster.world, LabEnvironment)
     lab = cluster.world.lab

@@ -25,7 +25,16 @@ from .snapshots import diff_snapshots, make_client, result_or_code
 RELEASES = ROOT / "tests" / "golden" / "releases"
 CLUSTERS = sorted(RELEASES.glob("*/*.json"))
 
-pytestmark = pytest.mark.timeout(300)
+# CI opens each release, and each kind of installation.
+IN_CI = (
+    "76d3550-one-node",
+    "76d3550-pools-two-pools",
+    "ebd8a24-one-node",
+    "4c66aa2b-one-drive",
+    "4c66aa2b-four-nodes",
+)
+
+pytestmark = [pytest.mark.ci_cases(*IN_CI), pytest.mark.timeout(300)]
 
 
 @pytest.fixture(scope="module", params=CLUSTERS, ids=lambda path: f"{path.parent.name}-{path.stem}")

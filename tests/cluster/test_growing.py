@@ -204,7 +204,8 @@ def shrink_to_one_drive(store: Installation, others: list[PlainNode]) -> None:
     assert len(layout.nodes) == len(layout.drives) == len(layout.sets) == 1
 
 
-@pytest.mark.parametrize("workers", [1, pytest.param(2, marks=pytest.mark.full)])
+@pytest.mark.full  # in CI: test_added_drives, test_life_cycle, test_chart_growth and test_sim_layout
+@pytest.mark.parametrize("workers", [1, 2])
 @pytest.mark.exclusive  # no request may time out
 def test_one_drive_grows_loses_a_node_and_shrinks(workers: int) -> None:
     if reason := find_missing_requirement():

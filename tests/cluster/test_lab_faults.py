@@ -163,6 +163,7 @@ def test_packet_loss_fails_no_request_at_other_nodes(cluster: ClusterHarness, la
     )
 
 
+@pytest.mark.full  # in CI: packet loss, and test_sim_slow
 def test_slow_link_fails_no_request_at_other_nodes(cluster: ClusterHarness, lab: Lab) -> None:
     """Adds 500 ms in each direction."""
     inject = lambda: lab.fabric.degrade_link(4, delay=500)  # noqa: E731
@@ -317,6 +318,7 @@ def test_corrupt_catalog_loses_no_data(cluster: ClusterHarness, lab: Lab) -> Non
     wait_for("every object has its 16 shards", cluster.is_fully_redundant, REPAIR_S, 0.5)
 
 
+@pytest.mark.full  # in CI: test_replaced_drive
 def test_replaced_drive_is_rebuilt_under_load(cluster: ClusterHarness, lab: Lab) -> None:
     load = ["--seconds", "3", "--rate", "60", "--conns", "4"]
     assert cluster.run_verifying_client("write", list(NODES), "old", *load)["failed"] == 0

@@ -21,8 +21,8 @@ EVENTS = ["restart", "cut_power", "change_password", "boot_before_the_mounts"]
 EVENTS_WITH_PARITY = ["fail_drive", "fail_drive", "boot_without_a_mount"]
 LONG_EVENTS = ["fill_up", "restore_on_new_machines", "outgrow_the_drives", "change_addresses"]
 LAYOUT_EVENTS = ["exchange_a_drive", "change_the_code", "cancel_a_change"]
-# CI divides the long events among the layouts.
-LONG_EVENTS_IN_CI = {
+# The short lives divide the long events among the layouts.
+LONG_EVENTS_BY_LAYOUT = {
     "1+0": ["restore_on_new_machines", "cancel_a_change"],
     "1+1": ["replace_every_drive"],
     "2+1": ["swap_mount_points", "outgrow_the_drives"],
@@ -42,6 +42,7 @@ def live_through(layout, seed, events):
             print(owner.site.warnings())
 
 
+@pytest.mark.ci_cases("1+0", "1+1", "three-nodes")
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(
     "name",
@@ -53,7 +54,7 @@ def live_through(layout, seed, events):
 def test_short_life(name):
     layout, rng = LAYOUTS[name], random.Random(name)
     events = rng.sample(EVENTS, 1) + EVENTS_WITH_PARITY[1:] if layout.m else EVENTS[1:]
-    events += LONG_EVENTS_IN_CI.get(name, [])
+    events += LONG_EVENTS_BY_LAYOUT.get(name, [])
     rng.shuffle(events)
     live_through(layout, 0, events)
 

@@ -27,15 +27,16 @@ def world() -> Iterator[DevCluster]:
         yield world
 
 
-def test_no_request_causes_a_server_error(world: DevCluster) -> None:
+@pytest.mark.parametrize("stride", [7, pytest.param(1, marks=pytest.mark.full)])
+def test_no_request_causes_a_server_error(world: DevCluster, stride: int) -> None:
     address = urlsplit(world.s3_url(1))
     assert address.hostname is not None and address.port is not None
     asker = RawClient(address.hostname, address.port, CREDENTIALS.user, CREDENTIALS.password)
-    for row in all_operations():
+    for turn, row in enumerate(all_operations()):
         if not row.implemented:
             continue
         upload = asker.prepare()
-        for case in query_cases(row, upload):
+        for case in list(query_cases(row, upload))[turn % stride :: stride]:
             response = asker.check(case)
             if is_destructive(row) and response is not None and response.status < 300:
                 upload = asker.prepare()
@@ -43,5 +44,5 @@ def test_no_request_causes_a_server_error(world: DevCluster) -> None:
     for case in odd_path_cases():
         asker.check(case)
     assert not asker.problems, "\n".join(asker.problems[:20])
-    assert asker.sent > 8000
+    assert asker.sent > 8000 / stride
     assert "Traceback" not in world.log(1) and '"unexpected' not in world.log(1)

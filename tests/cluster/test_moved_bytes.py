@@ -37,7 +37,8 @@ def make_body(number: int) -> bytes:
     return random.Random(number).randbytes(270_000)
 
 
-@pytest.mark.parametrize("changes", ["add", pytest.param("add remove", marks=pytest.mark.full)])
+@pytest.mark.full  # in CI: test_shard_reuse and test_planner
+@pytest.mark.parametrize("changes", ["add", "add remove"])
 def test_one_of_five_drives_moves_a_fifth_of_the_bytes(servers: Servers, changes: str) -> None:
     node, kept = PlainNode(servers, "node"), servers.dir / "kept"
     drives = [node.path, *(node.path.with_name(name) for name in "bcde")]

@@ -51,6 +51,7 @@ def formats(world: DevCluster, nodes: range) -> set[int]:
     }
 
 
+@pytest.mark.full  # in CI: test_sim_pools and test_unfinalized_pools
 def test_pool_is_added_drained_and_removed_under_load(
     world: DevCluster, level: int, tmp_path: Path
 ) -> None:

@@ -63,7 +63,7 @@ def one_round(
 @pytest.mark.parametrize(
     ("rounds", "seed"),
     [
-        (1, "1"),
+        pytest.param(1, "1", marks=pytest.mark.full),
         pytest.param(3, "2", marks=pytest.mark.full),
         pytest.param(20, None, marks=[pytest.mark.soak, pytest.mark.timeout(3600)]),
     ],
@@ -88,6 +88,7 @@ def test_rounds_of_power_failures_lose_nothing_acknowledged(
     REPORT.figure(name, "slowest repair to 16 shards", max(each["repaired_s"] for each in done))
 
 
+@pytest.mark.full  # in CI, test_poweroff cuts the power of one, two and all nodes
 def test_two_nodes_lose_power_simultaneously_under_load(cluster: ClusterHarness) -> None:
     """Committed objects stay readable. Writes are refused without hanging, and resume automatically."""
     world, survivors = cluster.world, [1, 2]

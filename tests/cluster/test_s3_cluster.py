@@ -1,4 +1,4 @@
-"""End-to-end S3 tests with boto3 against four nodes with four drives each."""
+"""End-to-end S3 tests with boto3 against four nodes."""
 
 from __future__ import annotations
 
@@ -36,9 +36,11 @@ def content(size: int, seed: int = 0) -> bytes:
     return hashlib.shake_128(seed.to_bytes(8, "big")).digest(size)
 
 
-@pytest.fixture(scope="module")
-def world() -> Iterator[DevCluster]:
-    with DevCluster(HOLDFAST_LIFECYCLE_DAY_S="5") as world:
+@pytest.fixture(
+    scope="module", params=[1, pytest.param(4, marks=pytest.mark.full)], ids="4x{}".format
+)
+def world(request: pytest.FixtureRequest) -> Iterator[DevCluster]:
+    with DevCluster(drives=request.param, HOLDFAST_LIFECYCLE_DAY_S="5") as world:
         yield world
 
 
@@ -447,6 +449,7 @@ class Load:
             assert client.get_object(Bucket=self.bucket, Key=key)["Body"].read() == data, key
 
 
+@pytest.mark.full  # in CI: test_status and the simulation
 def test_frozen_node_fails_no_request_at_other_nodes(world: DevCluster, bucket: str) -> None:
     with Load(world, bucket, (1, 2, 3), 2 * MIB) as load:
         load.wait_for_writes()

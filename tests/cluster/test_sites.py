@@ -57,6 +57,7 @@ def test_loss_of_a_remote_site_fails_no_request(cluster: ClusterHarness) -> None
     cluster.verify_acknowledged_writes([1, 2, 3], "far")
 
 
+@pytest.mark.full  # in CI: test_sim_sites
 def test_loss_of_the_largest_site_leaves_everything_readable(cluster: ClusterHarness) -> None:
     assert (
         cluster.run_verifying_client("write", list(NODES), "large", "--seconds", "5", *LOAD[2:])[

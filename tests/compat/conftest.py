@@ -16,9 +16,9 @@ from tests.servers.process import find_program
 @pytest.fixture(
     scope="module",  # an idle cluster would cost CPU time during the other modules
     params=[
-        "healthy",
+        "one node",
+        pytest.param("healthy", marks=pytest.mark.full),
         pytest.param("one node offline", marks=pytest.mark.full),
-        pytest.param("one node", marks=pytest.mark.full),
     ],
 )
 def world(request: pytest.FixtureRequest) -> Iterator[DevCluster]:

@@ -41,6 +41,7 @@ def test_promtool_accepts_the_scrape_configuration() -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.full  # in CI, test_alert_evaluator runs these cases
 def test_promtool_passes_every_rule_test() -> None:
     done = promtool("test", "rules", CASES)
     assert done.returncode == 0, done.stdout + done.stderr

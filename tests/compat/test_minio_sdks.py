@@ -68,6 +68,7 @@ def load_program(sdk: str, home: Path) -> CliClient:
     return CliClient([*command, FOLDER / PROGRAMS[sdk]], base_environ(home), home)
 
 
+@pytest.mark.ci_cases("http-py", "https-js")
 @pytest.mark.parametrize("sdk", ["py", "js", pytest.param("java", marks=pytest.mark.full)])
 def test_only_the_known_differences_remain(pair, sdk, tmp_path):
     if (

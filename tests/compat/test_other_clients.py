@@ -34,6 +34,9 @@ SCENARIOS = {
 }
 
 
+@pytest.mark.ci_cases(
+    "*-aws-sdk-js", "*-minio-js", "*-minio-py", "*-s3fs-pandas-pyarrow"
+)  # s3fs uses aiobotocore too
 @pytest.mark.parametrize("library", SCENARIOS)
 def test_library(world: DevCluster, library: str, tmp_path: Path) -> None:
     load_scenario(SCENARIOS[library], tmp_path)(world.s3_url(1), *KEYS)
@@ -83,6 +86,7 @@ def test_restic(world: DevCluster, files: Path) -> None:
     restic("check")
 
 
+@pytest.mark.full  # it uses boto3
 def test_duplicity(world: DevCluster, files: Path) -> None:
     find_system_program("gpg")
     duplicity = CliClient(

@@ -227,19 +227,17 @@ def documented_arguments(program: str) -> list[str]:
     return shlex.split(line, comments=True)[1:]
 
 
-@pytest.fixture(scope="module")
-def node_from_pip(checkout: Path) -> Iterator[str]:
+@pytest.mark.full  # the packages and the image are installed by pip too
+def test_node_from_pip(checkout: Path) -> None:
     with Servers() as servers:
         home = servers.dir / "opt"
         build(checkout, sys.executable, "-m", "venv", home)
         build(checkout, home / "bin/pip", *documented_arguments("/opt/holdfast/bin/pip"))
-        yield start_and_use(servers, [home / "bin/holdfast", "serve", "disk{1...4}"])
+        start_and_use(servers, [home / "bin/holdfast", "serve", "disk{1...4}"])
 
 
-@pytest.mark.parametrize("tool", ["uv", "pipx"])
-def test_cli_from_a_tool_operates_a_node_from_pip(
-    tool: str, checkout: Path, node_from_pip: str
-) -> None:
+@pytest.mark.parametrize("tool", ["uv", pytest.param("pipx", marks=pytest.mark.full)])
+def test_cli_from_a_tool_operates_a_node(tool: str, checkout: Path) -> None:
     with Servers() as servers:
         places = dict.fromkeys(("UV_TOOL_BIN_DIR", "PIPX_BIN_DIR"), str(servers.dir / "bin"))
         places |= {
@@ -256,7 +254,6 @@ def test_cli_from_a_tool_operates_a_node_from_pip(
         assert (
             servers.run([program, "export", "alerts"]).stdout == (ROOT / "alerts.yml").read_text()
         )
-        listed = servers.run(
-            [program, "bucket", "list"], HOLDFAST_ENDPOINT=node_from_pip, **ROOT_SETTINGS
-        )
+        url = start_and_use(servers, [program, "serve", "data"])
+        listed = servers.run([program, "bucket", "list"], HOLDFAST_ENDPOINT=url, **ROOT_SETTINGS)
         assert "installed" in listed.stdout

@@ -37,17 +37,26 @@ def test_a_cluster_that_cannot_start_fails_with_the_reason(project):
     until("the reason", lambda: "HOLDFAST_PARITY" in project.compose("logs", "node1"))
 
 
-@pytest.mark.exclusive
-def test_printed_example_prometheus_and_chaos(project):
-    printed = project.run("make", "up").stdout.partition("The cluster accepts writes.")[2]
+@pytest.fixture(scope="module")
+def printed(project):
+    return project.run("make", "up").stdout.partition("The cluster accepts writes.")[2]
+
+
+@pytest.fixture(scope="module")
+def example(project, printed):
+    """Runs the printed commands, which upload a file, and returns them."""
+    commands = printed.partition("AWS CLI:")[2].split("\n\n")[1]
+    run_with_aws_cli(commands, project.folder)
+    return commands
+
+
+def test_printed_example_and_prometheus(project, printed, example):
     nodes = re.findall(r"S3 (\S+) +console (\S+)", printed)
     assert len(set(nodes)) == 4
     for s3, console in nodes:
         assert request("GET", f"{s3}/health/ready/write").status == 200
         assert request("GET", f"{console}/login").status == 200
-    example = printed.partition("AWS CLI:")[2].split("\n\n")[1]
     assert f"AWS_ENDPOINT_URL={nodes[0][0]} " in example
-    run_with_aws_cli(example, project.folder)
     project.compose("exec", "-T", "node1", "holdfast", "status")
 
     # A limit in the file would stop the containers on a host with a lower one. The node takes what it can get.
@@ -63,6 +72,10 @@ def test_printed_example_prometheus_and_chaos(project):
 
     until("Prometheus", scrapes_all_nodes)
 
+
+@pytest.mark.full  # in CI: test_poweroff, and the chaos command against `holdfast dev`
+@pytest.mark.exclusive
+def test_chaos_needs_permission_and_keeps_the_data(project, example):
     (project.folder / "faults.toml").write_text(SCENARIO)
     chaos = [PROGRAM, "chaos", "run", "--against", "compose", "--out", "out", "faults.toml"]
     refused = project.run(*chaos, code=None)

@@ -84,6 +84,7 @@ def round_trip(url, folder, key):
     return text
 
 
+@pytest.mark.ci_cases("default")
 @pytest.mark.parametrize("target", ["minio", "default"])
 def test_variables_health_check_set_up_script_and_webhook(tags, target, tmp_path):
     receiver = {"image": tags["default"], "entrypoint": ["python", "-c", WEBHOOK]}
@@ -137,6 +138,7 @@ def test_shell_command_secret_files_and_a_bind_mount_of_root(tags, target, tmp_p
             assert "libhighwayhash" not in node.log()
 
 
+@pytest.mark.ci_cases("default")
 @pytest.mark.parametrize("target", ["minio", "default"])
 def test_a_set_up_script_in_the_same_container_and_unnamed_secrets(tags, target, tmp_path):
     (tmp_path / "access_key").write_text("shop-admin\n")

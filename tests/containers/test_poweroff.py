@@ -104,9 +104,7 @@ def check_return_of_node4(cluster, key, size_mb):
     assert read == {"failure": None, "mib": size_mb, "wrong_mib": 0}
 
 
-@pytest.mark.parametrize(
-    "started", ["auto", pytest.param("grpc", marks=pytest.mark.full)], indirect=True, scope="module"
-)
+@pytest.mark.full  # in CI: the next test, and the same checks in the laboratory
 def test_idle_node_loses_power_and_returns(cluster):
     dns = cluster.world.project.container("dns")
     lookups = dns.log().count("node4")
@@ -116,10 +114,13 @@ def test_idle_node_loses_power_and_returns(cluster):
     check_return_of_node4(cluster, "small", 32)
 
 
+@pytest.mark.ci_cases("auto-256")
 @pytest.mark.parametrize("size_mb", [256, pytest.param(FULL_MB, marks=pytest.mark.full)])
 def test_node_loses_power_during_an_upload_and_returns_with_a_new_address(cluster, images, size_mb):
     world = cluster.world
     old_address = world.containers[4].ip()
+    dns = world.project.container("dns")
+    lookups = dns.log().count("node4")
     with transfer(cluster, "put", 1, "large", size_mb) as client:
         assert client.stdout.readline().startswith("mark 45")
         world.poweroff(4)
@@ -128,6 +129,7 @@ def test_node_loses_power_during_an_upload_and_returns_with_a_new_address(cluste
     assert off < figures["end"], "the upload was over before the power went"
     gap_s = figures["longest_gap_s"]
     REPORT.figure("2 upload", f"{size_mb} MiB: longest gap in progress", gap_s, limit=15)
+    until("a lookup that gets no response", lambda: dns.log().count("node4") > lookups)
 
     with contextlib.ExitStack() as others:
         # Docker assigns the lowest free address, so other containers take every one up to the node's.

@@ -22,7 +22,8 @@ from tests.servers.process import Servers, until
 from tests.servers.seaweedfs import SeaweedFS
 
 pytestmark = pytest.mark.timeout(900)
-MANY = 1001
+# MinIO rewrites a key's whole history for each version, so a history of more than one page is slow to create.
+LONG_HISTORIES = [120, pytest.param(1001, marks=pytest.mark.full)]
 ORDERS = ("copy-first", "switch-first")
 BUCKETS = {
     "minio": ("objects", "history", "locked", "many", "excluded", "encrypted"),
@@ -42,7 +43,7 @@ COPIES = [
 KNOWN = {("seaweedfs", "objects"): ["parts/gap: part numbers: [1, 2] != [1, 3]"]}
 
 
-def fill_minio(minio: Minio) -> None:
+def fill_minio(minio: Minio, versions: int) -> None:
     s3 = minio.client(request_checksum_calculation="when_required")
     for bucket in BUCKETS["minio"]:
         s3.create_bucket(Bucket=bucket, ObjectLockEnabledForBucket=bucket == "locked")
@@ -57,7 +58,7 @@ def fill_minio(minio: Minio) -> None:
     )
     source_data.put_version_histories(s3, "history")
     source_data.set_versioning(s3, "many")
-    for key, count in (("before", 2), ("key", MANY), ("later", 2)):
+    for key, count in (("before", 2), ("key", versions), ("later", 2)):
         source_data.put_many_versions(s3, "many", key, count)
     minio.mc(
         "version", "enable", "old/excluded", "--excluded-prefixes", "tmp/", "--exclude-folders"
@@ -95,7 +96,7 @@ def fill_garage(garage: Garage) -> None:
 def snapshot(s3: Any, name: str, bucket: str) -> comparer.Snapshot:
     """Lists every version, and reads all but a sample of the long history."""
     return comparer.snapshot(
-        s3, name, bucket not in UNVERSIONED, lambda key, number: number < 20 or number > MANY - 20
+        s3, name, bucket not in UNVERSIONED, lambda key, number: number < 20 or number > 981
     )
 
 
@@ -110,13 +111,18 @@ class Migrated:
     reports: dict[str, dict[str, Any]]
 
 
+@pytest.fixture(scope="module", params=LONG_HISTORIES)
+def versions(request: pytest.FixtureRequest) -> int:
+    return request.param
+
+
 @pytest.fixture(scope="module")
-def migrated(servers: Servers) -> Migrated:
+def migrated(servers: Servers, versions: int) -> Migrated:
     """Makes each of COPIES, into SOURCE-BUCKET-ORDER, and finishes the migrations."""
     sources = {"minio": Minio(servers), "garage": Garage(servers)}
     with ThreadPoolExecutor() as pool:  # SeaweedFS pauses while it starts
         fills = [
-            pool.submit(fill_minio, sources["minio"]),
+            pool.submit(fill_minio, sources["minio"], versions),
             pool.submit(fill_garage, sources["garage"]),
         ]
         sources["seaweedfs"] = SeaweedFS(servers)
@@ -136,7 +142,7 @@ def migrated(servers: Servers) -> Migrated:
                 copies.append(f"{source}-{bucket}-{order}")
                 api.start(source, bucket, copies[-1], accepted)
         api.pause(copies[-1])
-        versioned, size = bucket not in UNVERSIONED, 300 if bucket == "many" else 3
+        versioned, size = bucket not in UNVERSIONED, versions * 3 // 10 if bucket == "many" else 3
         result.small_pages[source, bucket] = comparer.list_entries(
             node.s3, copies[-1], versioned, size
         )
@@ -177,7 +183,7 @@ def test_the_settings_of_minio_arrive(migrated: Migrated, bucket: str, order: st
     assert comparer.read_settings(migrated.node.s3, f"minio-{bucket}-{order}") == there
 
 
-def test_the_comparer_finds_a_difference(migrated: Migrated) -> None:
+def test_the_comparer_finds_a_difference(migrated: Migrated, versions: int) -> None:
     s3, bucket = migrated.node.s3, "changed-on-purpose"
     s3.create_bucket(Bucket=bucket)
     s3.put_object(Bucket=bucket, Key="sse/s3", Body=b"not encrypted")
@@ -186,7 +192,7 @@ def test_the_comparer_finds_a_difference(migrated: Migrated) -> None:
     )
     assert "sse/s3: ServerSideEncryption: 'AES256' != None" in found
     assert "empty: missing version " in found
-    assert sum(key == "key" for key, _ in migrated.seen["minio", "many", "source"]) == MANY
+    assert sum(key == "key" for key, _ in migrated.seen["minio", "many", "source"]) == versions
 
 
 def test_no_drive_holds_the_plaintext_of_an_encrypted_object(migrated: Migrated) -> None:

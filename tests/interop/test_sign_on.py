@@ -240,27 +240,28 @@ def test_policies_limit_the_lifetime_of_sessions(world: World) -> None:
     assert [store.assume(token).seconds > 3600 for store in world.stores] == [True, False]
 
 
-def test_policies_limit_the_lifetime_of_keys(world: World) -> None:
+@pytest.mark.parametrize("name", ["holdfast", pytest.param("minio", marks=pytest.mark.full)])
+def test_policies_limit_the_lifetime_of_keys(world: World, name: str) -> None:
     short, long = (("--expiry-duration", each) for each in ("30m", "30h"))
-    for store in world.stores:
-        session = store.sign_in(world.idp.token("app", "brief", policy="readwrite,short-keys"))
-        made = [store.create_key(session, *flags) for flags in (short, long, ())]
-        assert [*map(bool, made)] == [True, False, True], store.url
-        edit = ("admin", "accesskey", "edit", "it", made[0][0])
-        assert "Access Denied" in store.mc(session, *edit, *long, code=1)
-        if store is world.holdfast:  # MinIO requires a permission
-            store.mc(session, *edit, *short)
+    store = getattr(world, name)
+    session = store.sign_in(world.idp.token("app", "brief", policy="readwrite,short-keys"))
+    made = [store.create_key(session, *flags) for flags in (short, long, ())]
+    assert [*map(bool, made)] == [True, False, True], store.url
+    edit = ("admin", "accesskey", "edit", "it", made[0][0])
+    assert "Access Denied" in store.mc(session, *edit, *long, code=1)
+    if store is world.holdfast:  # MinIO requires a permission
+        store.mc(session, *edit, *short)
 
-        session = store.sign_in(world.idp.token("app", "brief", policy="readwrite,expiring-keys"))
-        assert [bool(store.create_key(session, *flags)) for flags in (long, ())] == [True, False]
+    session = store.sign_in(world.idp.token("app", "brief", policy="readwrite,expiring-keys"))
+    assert [bool(store.create_key(session, *flags)) for flags in (long, ())] == [True, False]
 
-        user = ("limited", "limited-secret")
-        store.mc(store.root, "admin", "user", "add", "it", *user)
-        attach = ("admin", "policy", "attach", "it", "consoleAdmin", "short-keys")
-        store.mc(store.root, *attach, "--user", user[0])
-        made = [store.create_key(user, *flags) for flags in (short, long)]
-        assert [*map(bool, made)] == [True, False], store.url
-        store.mc(user, "admin", "accesskey", "edit", "it", made[0][0], *long)
+    user = ("limited", "limited-secret")
+    store.mc(store.root, "admin", "user", "add", "it", *user)
+    attach = ("admin", "policy", "attach", "it", "consoleAdmin", "short-keys")
+    store.mc(store.root, *attach, "--user", user[0])
+    made = [store.create_key(user, *flags) for flags in (short, long)]
+    assert [*map(bool, made)] == [True, False], store.url
+    store.mc(user, "admin", "accesskey", "edit", "it", made[0][0], *long)
 
 
 def test_policy_variables_have_minios_values(world: World) -> None:

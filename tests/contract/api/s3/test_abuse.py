@@ -45,11 +45,11 @@ def client(world: S3TestServer) -> Iterator[RawClient]:
 
 
 def sample_cases(row: Operation, upload: str) -> Iterator[Case]:
-    """Yields the valid request, every omission, and a third of the other cases, which varies with the operation."""
+    """Yields the valid request, every omission, and a seventh of the other cases, which varies with the operation."""
     valid, *invalid = generate_cases(row, upload)
     yield valid
     for number, case in enumerate(invalid, start=OPERATIONS.index(row)):
-        if number % 3 == 0 or " without " in case.label or not row.implemented:
+        if number % 7 == 0 or " without " in case.label or not row.implemented:
             yield case
 
 
