@@ -96,7 +96,6 @@ def test_planned_changes_fail_no_request():
     operate(grow_and_shrink, nodes=1, drives=1, workers=2)
 
 
-@pytest.mark.ci_cases("grow_and_shrink-1", "cancel_a_fourth_node-1")
 @pytest.mark.parametrize(
     "seed", [1, *(pytest.param(seed, marks=pytest.mark.full) for seed in range(2, 21))]
 )
