@@ -13,13 +13,13 @@ from tests.runner.results import START, read_results
 # Seconds of CPU time for CI's cases on a 2 GHz Xeon. With the installations, they fill two cores for 50 minutes.
 # Exceeding a budget fails nothing, because CPU time depends on the machine.
 BUDGETS_S = {
-    "core": 600,
-    "simulation": 1100,
-    "faults": 600,
-    "containers": 450,
-    "operations": 450,
-    "clusters": 650,
-    "interop": 1200,
+    "core": 580,
+    "simulation": 1250,
+    "faults": 400,
+    "containers": 420,
+    "operations": 400,
+    "clusters": 580,
+    "interop": 1800,
 }
 
 
