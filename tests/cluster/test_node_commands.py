@@ -34,7 +34,7 @@ class Writer(threading.Thread):
 
     def run(self) -> None:
         number = 0
-        while not self.stopping.wait(0.15):
+        while not self.stopping.wait(0.05):
             number += 1
             key = f"k{number}"
             (self.written if any(self.put(key, at) for at in range(8)) else self.lost).append(key)

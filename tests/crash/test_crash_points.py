@@ -85,10 +85,7 @@ def sample_events(name: str, victim: Victim) -> list[Event]:
 def test_power_off_at_every_moment(name: str, victim: Victim) -> None:
     points = list(thin_points(distinct_points(victim, sample_events(name, victim))))
     assert len(points) >= 4
-    # Outcomes and restarts repeat with even periods, so an odd stride still meets each of them.
-    crash_at_each(
-        name, points if name in MAIN_WRITES | SHORT_JOBS or len(points) < 20 else points[::-3]
-    )
+    crash_at_each(name, points)
 
 
 @pytest.mark.ci_cases(*ONE_OF_EACH_KIND)

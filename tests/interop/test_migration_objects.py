@@ -23,7 +23,7 @@ from tests.servers.seaweedfs import SeaweedFS
 
 pytestmark = pytest.mark.timeout(900)
 # MinIO rewrites a key's whole history for each version, so a history of more than one page is slow to create.
-LONG_HISTORIES = [120, pytest.param(1001, marks=pytest.mark.full)]
+HISTORY_LENGTHS = IN_CI, SEVERAL_PAGES = 120, 1001
 ORDERS = ("copy-first", "switch-first")
 BUCKETS = {
     "minio": ("objects", "history", "locked", "many", "excluded", "encrypted"),
@@ -94,9 +94,13 @@ def fill_garage(garage: Garage) -> None:
 
 
 def snapshot(s3: Any, name: str, bucket: str) -> comparer.Snapshot:
-    """Lists every version, and reads all but a sample of the long history."""
+    """Lists and reads every version, but reads only both ends of a long history."""
+    ends = (0, *HISTORY_LENGTHS)
     return comparer.snapshot(
-        s3, name, bucket not in UNVERSIONED, lambda key, number: number < 20 or number > 981
+        s3,
+        name,
+        bucket not in UNVERSIONED,
+        lambda key, number: any(abs(number - end) < 20 for end in ends),
     )
 
 
@@ -111,7 +115,7 @@ class Migrated:
     reports: dict[str, dict[str, Any]]
 
 
-@pytest.fixture(scope="module", params=LONG_HISTORIES)
+@pytest.fixture(scope="module", params=[IN_CI, pytest.param(SEVERAL_PAGES, marks=pytest.mark.full)])
 def versions(request: pytest.FixtureRequest) -> int:
     return request.param
 

@@ -37,13 +37,11 @@ NEVER = ("0001-01-01T00:00:00Z", "1970-01-01T00:00:00Z")
 
 def run_scenario(servers, part: str, server, user: str, password: str) -> dict[str, Any]:
     python = find_program("aws").with_name("python")
-    command = [python, "-P", SCENARIO, part, f"127.0.0.1:{server.port}", user, password]
-    # Argon2 maps 64 MiB for each call, which is a third cheaper in huge pages.
-    done = servers.run(command, GLIBC_TUNABLES="glibc.malloc.hugetlb=1")
+    done = servers.run([python, "-P", SCENARIO, part, f"127.0.0.1:{server.port}", user, password])
     return json.loads(done.stdout.replace(f'"{user}"', '"ROOT"'))
 
 
-# In CI, `mc` calls the same API in test_mc_commands, and this client signs in in test_sign_on.
+# In CI, `mc` calls the same API in test_mc_commands.
 @pytest.fixture(scope="module", params=[pytest.param("minio-py", marks=pytest.mark.full)])
 def runs(servers):
     old = minio.Minio(servers)

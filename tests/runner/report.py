@@ -14,12 +14,12 @@ from tests.runner.results import START, read_results
 # Exceeding a budget fails nothing, because CPU time depends on the machine.
 BUDGETS_S = {
     "core": 580,
-    "simulation": 1250,
+    "simulation": 1330,
     "faults": 400,
     "containers": 420,
     "operations": 400,
     "clusters": 580,
-    "interop": 1800,
+    "interop": 1750,
 }
 
 

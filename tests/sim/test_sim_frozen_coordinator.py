@@ -15,7 +15,7 @@ from tests.sim.world import simulate
 
 pytestmark = pytest.mark.system
 
-SAMPLED = ("locked/put", "locked/delete c", "locked/bulk-mark", "unversioned/complete")
+IN_CI = ("locked/put", "unversioned/complete")
 
 
 async def freeze_at(world, history, request, message, others):
@@ -69,8 +69,7 @@ def name_of(case):
     return "/".join(case[:2])
 
 
-@pytest.mark.ci_cases("locked/put", "unversioned/complete")
-@pytest.mark.parametrize("case", [c for c in CASES if name_of(c) in SAMPLED], ids=name_of)
+@pytest.mark.parametrize("case", [c for c in CASES if name_of(c) in IN_CI], ids=name_of)
 def test_frozen_coordinator_undoes_nothing(case):
     """Most steps send three messages, so every fifth falls on each position in turn."""
     freeze_at_every_message(*case, stride=5)

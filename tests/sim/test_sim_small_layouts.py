@@ -12,7 +12,7 @@ from tests.small_layouts import SMALL_LAYOUTS, Layout
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(600)]
 
-# CI runs another seed for each layout.
+# Each layout begins with another seed.
 CASES = [
     pytest.param(layout, seed, marks=() if seed == sampled else pytest.mark.full)
     for sampled, layout in enumerate(SMALL_LAYOUTS, 2)
