@@ -5,10 +5,12 @@ cd "$(dirname "$0")/.."
 
 # A Python that was built without optimizations, as pyenv's is, gives way to the system's build of the same version.
 choose_python() {
-  local candidate check='import ensurepip, sys, sysconfig, venv
+  local candidate check='import ensurepip, os, sys, sysconfig, venv
 built = sysconfig.get_config_var("CONFIG_ARGS") or ""
 optimized = "--enable-optimizations" in built or sys.base_prefix == "/usr"
-sys.exit(sys.version_info < (3, 11) or not optimized)'
+has_wheels = os.uname().machine == "x86_64" and sys.version_info < (3, 14)  # elsewhere pip compiles zfec
+can_install = has_wheels or os.path.exists(sysconfig.get_path("include") + "/Python.h")
+sys.exit(sys.version_info < (3, 11) or not optimized or not can_install)'
   for candidate in python3 "/usr/bin/python$(python3 -c "$print_version" 2>/dev/null)"; do
     if "$candidate" -c "$check" 2>/dev/null; then
       echo "$candidate"

@@ -25,7 +25,7 @@ if [ $# = 0 ] || [ ${#stages[@]} -gt 0 ]; then
   scripts/test-system.sh "${stages[@]}" || failed=$?
 fi
 if [ "$failed" = 0 ]; then
-  echo "test-full: passed"
+  echo "test-full: no test failed. Each stage above says how many passed or were skipped."
 elif [ "$failed" = 1 ]; then
   echo "test-full: FAILED. After a fix, RESUME=any runs only the tests that have not passed." >&2
 fi

@@ -30,7 +30,9 @@ case "${CASES:=ci}" in
   soak) cases="soak" ;;
   *) usage "CASES is '$CASES', but must be ci, full, all or soak" ;;
 esac
-: "${AREA:=}" "${RESULTS:=test-results/$CASES}"
+: "${AREA:=}" "${RESULTS:=test-results/full}"
+# A run that does not resume replaces its record, so it must stay out of the full run's folder.
+[ -n "${RESUME:-}" ] || RESULTS=test-results/ci
 
 # Deleting the laboratory's fragmented drive images from a disk can take a minute, and other stages would slow its
 # drives down. The long cases write too much to keep them in memory.
@@ -50,8 +52,9 @@ with_servers_in_memory() { # COMMAND ...
 # Returns one exit status for two runs of pytest, which exits with 5 if it selected no test.
 combine() { # STATUS STATUS
   case "$1,$2" in
+    [05],0) return 0 ;;
     5,5) return 5 ;;
-    [05],[05]) return 0 ;;
+    0,5) [ "$CASES" != ci ] || [ -n "$AREA" ] ;; # in CI, the second run always has tests
     *) return 1 ;;
   esac
 }

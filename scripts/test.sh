@@ -15,8 +15,11 @@ fi
 log="$(mktemp)"
 trap 'rm -f "$log"' EXIT
 failed=0
-results=${RESULTS:-test-results/ci}/core.jsonl
-[ -n "${RESUME:-}" ] || rm -f "$results"
+results=${RESULTS:-test-results/full}/core.jsonl
+if [ -z "${RESUME:-}" ]; then # not a part of the full run, whose record must stay
+  results=test-results/ci/core.jsonl
+  rm -f "$results"
+fi
 
 # Lint uses the CPU time that waiting tests leave. Its output follows theirs.
 nice -n 5 make --no-print-directory --old-file=setup lint >"$log" 2>&1 &

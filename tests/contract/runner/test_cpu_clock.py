@@ -23,7 +23,9 @@ def test_a_server_counts_while_it_runs(use_counter):
 def test_an_orphan_counts():
     clock = CpuClock()
     if not clock.counts_orphans:
-        pytest.skip("perf_event_open is not allowed")
+        pytest.skip(
+            "counting orphans needs perf_event_open, which this kernel or container forbids"
+        )
     program = "import os\nif os.fork(): os._exit(0)\n" + BUSY
     subprocess.check_output([sys.executable, "-c", program], timeout=100)
     assert clock.lap() > 0.2

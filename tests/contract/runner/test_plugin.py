@@ -17,7 +17,7 @@ def act(name):
         print(name, file=ran)
     match os.environ.get(name):
         case "fail": assert False
-        case "skip": pytest.skip()
+        case "skip": pytest.skip("a sample outcome: a resumed run must repeat a skipped test")
         case "crash": os._exit(1)
 
 @pytest.fixture(scope="module")
