@@ -25,7 +25,7 @@ from bench.scale.rebuild import (
 )
 from chaos.lab.linux_helpers import run_command, wait_until
 from erasure.key_ranges import POINTS, measure_moves
-from node.cluster.drives.format_file import DriveFormat, decode_format
+from node.cluster.drives.format_file import ClusterLayout, decode_format
 
 TIMEOUT_S = 7200.0
 IDLE_WINDOWS, IDLE_WINDOW_S = 2, 2.0
@@ -47,7 +47,7 @@ LISTINGS = {
 }
 
 
-def read_layout(cluster: ScaleCluster) -> DriveFormat:
+def read_layout(cluster: ScaleCluster) -> ClusterLayout:
     """Reads a file, because frequent requests would add to the measured CPU time."""
     return decode_format((cluster.node_folder(1) / "disk1" / "format.json").read_bytes())
 

@@ -13,7 +13,7 @@ from node.base.config.workers import describe_insufficient_memory, describe_unbu
 from node.base.errors import ClientError, Unavailable
 from node.base.limits import BOOTSTRAP_TIMEOUT_S
 from node.cluster.drives.drive_matching import build_bindings, list_expected_drives
-from node.cluster.drives.format_file import DriveFormat, FormatError, decode_format
+from node.cluster.drives.format_file import ClusterLayout, FormatError, decode_format
 from node.cluster.drives.layout_edits import find_free_drive_number
 from node.cluster.drives.members import MemberState
 from node.cluster.drives.monitored_drive import DriveState
@@ -30,7 +30,7 @@ class LocalDrives:
         self._is_any_set_degraded: Callable[[], bool] = lambda: True
         bootstrap.add_format_listener(self._bind_drives)
 
-    def _bind_drives(self, cluster: DriveFormat, drives: tuple[DriveClassification, ...]) -> None:
+    def _bind_drives(self, cluster: ClusterLayout, drives: tuple[DriveClassification, ...]) -> None:
         if cluster.has_layout:
             self._core.bind_drives(build_bindings(cluster, drives))
             self._changed.set()
@@ -96,7 +96,7 @@ class LocalDrives:
         expected = list_expected_drives(self._require_layout(), self._core.settings.node)
         return drive_id if any(drive.id == drive_id for drive in expected) else ""
 
-    def _require_layout(self) -> DriveFormat:
+    def _require_layout(self) -> ClusterLayout:
         layout, me = self._bootstrap.cluster, self._core.settings.node
         if layout is None:
             raise Unavailable("the node is waiting for its cluster")
@@ -106,7 +106,7 @@ class LocalDrives:
             raise ClientError(f"{me} is leaving the cluster: add the drive to another node")
         return layout
 
-    def _check_limits(self, layout: DriveFormat) -> str:
+    def _check_limits(self, layout: ClusterLayout) -> str:
         """Returns a warning, or ""."""
         settings = self._core.settings
         find_free_drive_number(layout, settings.node)
@@ -116,7 +116,7 @@ class LocalDrives:
             raise ClientError(f"{problem}, and restart the node")
         return describe_unbudgeted_drives(*budget)
 
-    def _check_contents(self, layout: DriveFormat, found: DriveInspection) -> str:
+    def _check_contents(self, layout: ClusterLayout, found: DriveInspection) -> str:
         """Returns a warning, or ""."""
         if not found.format:
             return ""

@@ -33,8 +33,8 @@ from node.services.events import event_outbox
 from node.services.events.event_delivery import DeliveryJob
 from node.services.identity.kms.token_renewer import TokenRenewer
 from node.services.jobs.job import JobHandle
-from node.services.object_jobs.rebalance import SET_FIELDS, Rebalancer
 from node.services.objects.upload_cleanup import UploadCleanupJob
+from node.services.rebalance.job import SET_FIELDS, Rebalancer
 from node.services.repair.completion_check import RepairCompletionCheck
 from node.services.repair.in_doubt_resolver import InDoubtResolver
 from node.services.repair.queue.drain import RepairQueue

@@ -16,7 +16,7 @@ from node.app.formation import ClusterFormation
 from node.base.config.settings import Settings
 from node.base.errors import HoldfastError
 from node.base.limits import BOOTSTRAP_TIMEOUT_S
-from node.cluster.drives.format_file import DriveFormat, decode_format, encode_format
+from node.cluster.drives.format_file import ClusterLayout, decode_format, encode_format
 from node.cluster.drives.layout_edits import put_node
 from node.cluster.drives.members import MemberState
 from node.cluster.drives.startup_classification import DriveStartupState
@@ -61,13 +61,13 @@ class OwnEntry:
             self._on_layout(layout)
         self._core.spawn(self._run())
 
-    def _on_peer_format(self, cluster: DriveFormat) -> None:
+    def _on_peer_format(self, cluster: ClusterLayout) -> None:
         if cluster.has_layout and self._directory.cluster_id in ("", cluster.cluster_id):
             self._directory.apply_format(cluster)
         if not self._core.failure.done():
             self._formation.bootstrap.merge_peer_format(cluster)
 
-    def _on_layout(self, layout: DriveFormat) -> None:
+    def _on_layout(self, layout: ClusterLayout) -> None:
         settings = self._core.settings
         resident = node_identity.find_member_at(layout, settings.configured_address)
         if self.has_left:
@@ -78,7 +78,7 @@ class OwnEntry:
             self._is_identified |= settings.node in layout.nodes
             self._formation.bootstrap.merge_peer_format(layout)
 
-    def _restart_as(self, node: str, layout: DriveFormat, reason: str) -> None:
+    def _restart_as(self, node: str, layout: ClusterLayout, reason: str) -> None:
         settings = node_identity.assume_identity(self._core.settings, node, layout)
         self._core.fail(IdentityChanged(reason, settings))
 
@@ -96,7 +96,7 @@ class OwnEntry:
         if settings.node != self._core.settings.node:
             raise IdentityChanged(f"the drives belong to node {settings.node}", settings)
 
-    def _update_entry(self, layout: DriveFormat) -> DriveFormat:
+    def _update_entry(self, layout: ClusterLayout) -> ClusterLayout:
         settings = self._core.settings
         own = layout.nodes_by_id.get(settings.node)
         if own is None or not own.is_member:
@@ -136,18 +136,18 @@ class OwnEntry:
                     await self._write_format(index, new)
             await self._core.clock.sleep(CHECK_INTERVAL_S)
 
-    async def _write_format(self, index: int, value: DriveFormat) -> None:
+    async def _write_format(self, index: int, value: ClusterLayout) -> None:
         deadline = self._core.clock.monotonic() + BOOTSTRAP_TIMEOUT_S
         with contextlib.suppress(HoldfastError):  # the next round tries again
             await self._formation.format_files.write(
                 value.node, index, encode_format(value), deadline=deadline
             )
 
-    async def _read_formats(self) -> list[DriveFormat | None]:
+    async def _read_formats(self) -> list[ClusterLayout | None]:
         settings, files = self._core.settings, self._formation.format_files
         deadline = self._core.clock.monotonic() + BOOTSTRAP_TIMEOUT_S
 
-        async def read(index: int) -> DriveFormat | None:
+        async def read(index: int) -> ClusterLayout | None:
             try:
                 return decode_format(await files.read(settings.node, index, deadline=deadline))
             except HoldfastError:

@@ -10,9 +10,9 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
 from node.app import worker_process
+from node.app.alerting.failed_start import report_failed_start
 from node.app.launch.prepare import Launch
 from node.app.name_log import log_name_changes
-from node.app.notifications.failed_start import report_failed_start
 from node.app.open_files import describe_low_open_file_limit
 from node.app.own_entry import IdentityChanged
 from node.app.storage_node import Node, StaleIncarnationError

@@ -12,6 +12,7 @@ from functools import partial
 from importlib.metadata import version
 
 from erasure.codec import backend_name
+from node.app.alerting.notifier import AlertNotifier
 from node.app.audit import build_audit_log, wrap_with_audit
 from node.app.capacity_report import run_capacity_report_loop
 from node.app.certificate_monitor import CertificateMonitor
@@ -28,7 +29,6 @@ from node.app.launch.prepare import Launch
 from node.app.machine import Machine, build_real_machine
 from node.app.maintenance import Maintenance
 from node.app.no_workers import NoWorkers
-from node.app.notifications.notifier import AlertNotifier
 from node.app.own_entry import OwnEntry
 from node.app.peer_discovery import PeerDiscovery
 from node.app.state_log import (
@@ -49,7 +49,7 @@ from node.base.config.settings import Settings
 from node.base.config.volumes import volume_list_hash
 from node.base.errors import CannotListen, HoldfastError
 from node.base.limits import DRAIN_S, UNLOCK_FLUSH_S
-from node.cluster.drives.format_file import DriveFormat
+from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.drives.monitored_drive import DriveProcessClient
 from node.cluster.drives.startup_classification import DriveClassification
 from node.cluster.rpc.client import LinkFailure
@@ -233,7 +233,7 @@ class Node:
         if not is_importing:
             self._workers.attach(engine)
 
-        def apply_format(cluster: DriveFormat, drives: tuple[DriveClassification, ...]) -> None:
+        def apply_format(cluster: ClusterLayout, drives: tuple[DriveClassification, ...]) -> None:
             engine.apply_topology(build_topology(core.settings, cluster), drives)
             maintenance.rollback_check.apply_topology(engine.topology)
 

@@ -45,7 +45,7 @@ from node.base.limits import (
 )
 from node.cluster.drives.drive_load import DriveLoad, merge_drive_loads
 from node.cluster.drives.drive_matching import build_bindings
-from node.cluster.drives.format_file import DriveFormat, encode_format
+from node.cluster.drives.format_file import ClusterLayout, encode_format
 from node.cluster.drives.startup_classification import DriveClassification
 from node.cluster.quorum import messages
 from node.cluster.quorum.cluster import SetMember
@@ -298,7 +298,7 @@ class WorkerSupervisor:
             self._heartbeats.append((peer, beat, rtt_s))
 
     def forward_cluster_format(
-        self, cluster: DriveFormat, drives: Sequence[DriveClassification]
+        self, cluster: ClusterLayout, drives: Sequence[DriveClassification]
     ) -> None:
         bindings = build_bindings(cluster, drives) if cluster.has_layout else ()
         left_out = tuple(each.drive for each in drives if each.is_wrong_drive and not bindings)

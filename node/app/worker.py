@@ -47,7 +47,7 @@ from node.base.limits import (
     SUSPECT_AFTER_S,
 )
 from node.cluster.drives.drive_load import DriveLoad
-from node.cluster.drives.format_file import DriveFormat, decode_format
+from node.cluster.drives.format_file import ClusterLayout, decode_format
 from node.cluster.drives.monitored_drive import DriveState, LocalDriveStatus
 from node.cluster.quorum.cluster import CLIENTS
 from node.cluster.quorum.epoch_cache import EpochCache
@@ -93,7 +93,7 @@ class Worker:
         self._serves: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._has_peers = asyncio.Event()
         self._format: messages.ClusterFormatUpdate | None = None
-        self._cluster: DriveFormat | None = None
+        self._cluster: ClusterLayout | None = None
         self._format_known = asyncio.Event()
         self._announced_identities = 0
         self._lines_at = self._requests_at = self._addresses_at = 0

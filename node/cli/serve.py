@@ -184,7 +184,7 @@ def _run_node(resolved: ResolvedSettings) -> None:
         launch = prepare_launch(resolved)
     except ConfigError as error:
         if resolved.values["alert_urls"].text and not isinstance(error, InvalidConfig):
-            from node.app.notifications.failed_start import report_refused_launch
+            from node.app.alerting.failed_start import report_refused_launch
 
             for problem in report_refused_launch(resolved, str(error)):
                 print_line(f"holdfast: {problem}", err=True)

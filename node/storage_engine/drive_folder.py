@@ -9,7 +9,7 @@ from __future__ import annotations
 import errno
 import os
 
-from node.storage_engine import layout
+from node.storage_engine import folder_files
 
 
 class DriveFolder:
@@ -17,7 +17,7 @@ class DriveFolder:
 
     def __init__(self, path: str) -> None:
         self._path = path
-        self._format = os.path.join(layout.find_drive_path(path), layout.FORMAT_NAME)
+        self._format = os.path.join(folder_files.find_drive_path(path), folder_files.FORMAT_NAME)
         self._opened = self._identify()
 
     def require_in_place(self) -> None:

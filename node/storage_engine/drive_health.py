@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from node.base.protocol.drive_ops import DriveFault, DriveHealthReport, ScrubState
-from node.storage_engine import drive_reset, layout
+from node.storage_engine import drive_reset, folder_files
 from node.storage_engine.drive_resources import DriveResources
 from node.storage_engine.errors import DriveError
 from node.storage_engine.store import DriveStore
@@ -19,12 +19,12 @@ def check_drive(
     """Runs on its own thread, so stores may be closed meanwhile. Raises DriveError if any open one has a fault."""
     for store in stores:
         store.require_in_place()
-    data = layout.read_format(shared.path)
-    if not data or layout.parse_drive_id(data) != drive_id:
+    data = folder_files.read_format(shared.path)
+    if not data or folder_files.parse_drive_id(data) != drive_id:
         raise DriveError(
             DriveFault.WRONG_DRIVE, "format.json was replaced or removed", condemns=True
         )
-    took_s = layout.run_health_check(shared.path)
+    took_s = folder_files.run_health_check(shared.path)
     shared.ballast.adjust_size()
     if shared.discarded_bytes and not drive_reset.has_discarded_data(shared.path):
         shared.discarded_bytes = 0

@@ -13,7 +13,7 @@ from functools import partial
 from node.base import limits
 from node.base.config.drive_reserve import DEFAULT_RESERVE, DriveReserve
 from node.base.protocol.drive_ops import DriveFault
-from node.storage_engine import layout, sync_failure_recovery
+from node.storage_engine import folder_files, sync_failure_recovery
 from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog
@@ -70,10 +70,10 @@ def open_drive(
 ) -> OpenedDrive:
     """Raises DriveError if the drive cannot be opened. See Catalog for `slot`, `new_cluster` and `fresh`."""
     path = options.path
-    catalog_path = os.path.join(path, layout.CATALOG)
+    catalog_path = os.path.join(path, folder_files.CATALOG)
     directory = _lock_directory(path)
     try:
-        layout.make_drive_private(path)
+        folder_files.make_drive_private(path)
         is_new = not RocksDatabase.exists(catalog_path)
         if is_new and not fresh:
             # A new catalog under the same drive id would have lost every promise.
@@ -86,9 +86,9 @@ def open_drive(
             if options.no_parity
             else RocksDatabase
         )
-        layout.create_shard_directories(path)
+        folder_files.create_shard_directories(path)
         if path == shared.path and not options.relaxed:
-            layout.run_health_check(path)
+            folder_files.run_health_check(path)
         if ack_record.has_sync_failure:
             sync_failure_recovery.evict_page_cache(catalog_path)
         if not is_new:
@@ -99,7 +99,7 @@ def open_drive(
             lambda: open_database(catalog_path, shared.cache, sizes)
         )
         if is_new:  # a default ACL overrides the umask
-            layout.make_drive_private(path)
+            folder_files.make_drive_private(path)
         found = engine.latest_sequence_number()
         try:
             _raise_if_acked_writes_lost(engine, ack_record)
@@ -145,7 +145,7 @@ def _start_with_segments(path: str, catalog: Catalog) -> None:
     catalog.write_pending_batch()
     catalog.engine.sync_wal()
     try:
-        layout.sync_directory(path)  # RocksDB does not sync the entry of its own folder
+        folder_files.sync_directory(path)  # RocksDB does not sync the entry of its own folder
     except OSError as error:
         raise from_os_error(error, "creating the catalog", writing=True) from error
 
@@ -156,7 +156,7 @@ def _verify_recent_files(path: str, catalog: Catalog, ack_record: AckRecord) -> 
     recent = [] if catalog.no_parity else ack_record.files_synced_near_failure(RECHECK_WINDOW_S)
     ids = {data_id for prefix in recent for data_id in _list_file_ids(catalog, prefix)}
     files = filter(catalog.is_file_referenced, ids)
-    path_of = partial(layout.shard_file_path, path)
+    path_of = partial(folder_files.shard_file_path, path)
     failed = sync_failure_recovery.quarantine_corrupt_files(path, files, path_of)
     catalog.restart_scrub()
     ack_record.clear_sync_failure()

@@ -10,7 +10,7 @@ import rocksdict
 
 from node.base.config.drive_reserve import DriveReserve
 from node.base.protocol.drive_ops import DriveFault, DriveHealthReport
-from node.storage_engine import layout
+from node.storage_engine import folder_files
 from node.storage_engine.catalog.ballast import BallastFile
 from node.storage_engine.drive_folder import DriveFolder
 from node.storage_engine.errors import DriveError
@@ -32,10 +32,10 @@ class DriveResources:
         self.arena = arena
         self.worker_arenas = worker_arenas
         self.folder = DriveFolder(path)
-        self.space = layout.FreeSpace(path, reserve)
-        self.ballast = BallastFile(os.path.join(path, layout.CATALOG), self.space)
+        self.space = folder_files.FreeSpace(path, reserve)
+        self.ballast = BallastFile(os.path.join(path, folder_files.CATALOG), self.space)
         self.cache = rocksdict.Cache(cache_bytes)
-        self.identity = layout.IamDataFile(path, self.folder.require_in_place)
+        self.identity = folder_files.IamDataFile(path, self.folder.require_in_place)
         self.threads = FileThreads()
         self.copying: dict[object, int] = {}  # see DriveHooks
         self.last_report: DriveHealthReport | None = None
@@ -46,7 +46,7 @@ class DriveResources:
         """Replaces a small file that is needed to add capacity, and so must fit on a full drive."""
         while True:
             try:
-                return layout.write_atomically(self.path, name, data)
+                return folder_files.write_atomically(self.path, name, data)
             except DriveError as error:
                 if error.fault is not DriveFault.NO_SPACE or not self.ballast.shrink():
                     raise

@@ -13,20 +13,22 @@ from pathlib import Path
 
 from xxhash import xxh3_64_digest
 
-from node.storage_engine import layout
+from node.storage_engine import folder_files
 from node.storage_engine.errors import DriveError
 
 NAME = "format.copy"
 _CHECKSUM_BYTES = 8
-_FOLDERS = (layout.CATALOG, layout.JOURNAL)
+_FOLDERS = (folder_files.CATALOG, folder_files.JOURNAL)
 
 
 def save_format_copy(path: str, data: bytes) -> None:
     """Copies the format.json with which the drive has opened. The drive also works without the copy."""
     for name in _FOLDERS:
-        if layout.is_cluster_bootstrapped(data) and _read_copy(path, name) != data:
+        if folder_files.is_cluster_bootstrapped(data) and _read_copy(path, name) != data:
             with contextlib.suppress(DriveError):  # a drive with parity has no journal
-                layout.write_atomically(os.path.join(path, name), NAME, xxh3_64_digest(data) + data)
+                folder_files.write_atomically(
+                    os.path.join(path, name), NAME, xxh3_64_digest(data) + data
+                )
 
 
 def remove_format_copy(path: str) -> None:
@@ -34,22 +36,24 @@ def remove_format_copy(path: str) -> None:
     for name in _FOLDERS:
         with contextlib.suppress(OSError):
             Path(path, name, NAME).unlink()
-            layout.sync_directory(os.path.join(path, name))
+            folder_files.sync_directory(os.path.join(path, name))
 
 
 def restore_format(path: str) -> bool:
     """Repairs a damaged format.json, and returns whether it did. Raises DriveError."""
     if copy := find_replacement(path):
-        layout.write_format(path, copy)
+        folder_files.write_format(path, copy)
     return bool(copy)
 
 
 def find_replacement(path: str) -> bytes:
     """Returns the copy if it should replace format.json, and b"" otherwise."""
-    if not (copy := _read_copy(path, layout.CATALOG) or _read_copy(path, layout.JOURNAL)):
+    if not (
+        copy := _read_copy(path, folder_files.CATALOG) or _read_copy(path, folder_files.JOURNAL)
+    ):
         return b""
     try:
-        found = _read_file(f"{path}/{layout.FORMAT_NAME}")
+        found = _read_file(f"{path}/{folder_files.FORMAT_NAME}")
         if found == copy:
             return b""
         if (int.from_bytes(found) ^ int.from_bytes(copy)).bit_count() == 1:
@@ -57,7 +61,7 @@ def find_replacement(path: str) -> bytes:
         json.loads(found)
     except (OSError, ValueError):
         # With parity the drive is rebuilt instead, and its operator may be emptying it for that right now.
-        return copy if layout.has_no_parity(copy) else b""
+        return copy if folder_files.has_no_parity(copy) else b""
     return b""
 
 

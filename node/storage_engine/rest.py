@@ -20,7 +20,7 @@ from node.base import limits
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveHealthReport
 from node.base.protocol.record import SYSTEM_BUCKET, catalog_key
-from node.storage_engine import layout
+from node.storage_engine import folder_files
 from node.storage_engine.catalog.reclaimer import QUIET_AFTER_S
 from node.storage_engine.drive_resources import DriveResources
 from node.storage_engine.store import DriveStore
@@ -102,7 +102,7 @@ class DriveRest:
         if now >= self._rests_at:  # one more full check covers the changes up to here
             self._watched = _list_watched_paths(shared.path, stores)
             self._observed = self._observe(shared)
-            self._format = layout.read_format(shared.path)
+            self._format = folder_files.read_format(shared.path)
         return None
 
     def _postpone_if_active(
@@ -125,10 +125,14 @@ class DriveRest:
 
 def _list_watched_paths(path: str, stores: Collection[DriveStore]) -> list[str]:
     """A folder shows that a file was deleted or replaced. A damaged log can be saved only while the process runs."""
-    paths = [path, f"{path}/{layout.FORMAT_NAME}", *_find_device_entry(path)]
+    paths = [path, f"{path}/{folder_files.FORMAT_NAME}", *_find_device_entry(path)]
     for store in stores:
-        catalog = f"{store.path}/{layout.CATALOG}"
-        paths += catalog, f"{store.path}/{layout.SEGMENTS}", f"{store.path}/{layout.JOURNAL}"
+        catalog = f"{store.path}/{folder_files.CATALOG}"
+        paths += (
+            catalog,
+            f"{store.path}/{folder_files.SEGMENTS}",
+            f"{store.path}/{folder_files.JOURNAL}",
+        )
         with contextlib.suppress(OSError):  # the full check reports it
             names = os.listdir(catalog)
             paths += [f"{catalog}/{n}" for n in names if n.endswith(".log") or "MANIFEST" in n]

@@ -8,7 +8,7 @@ import errno
 import os
 from functools import cached_property
 
-from node.storage_engine import layout
+from node.storage_engine import folder_files
 from node.storage_engine.drive_folder import DriveFolder
 from node.storage_engine.vectored_io import write_all
 
@@ -67,7 +67,7 @@ class SegmentDirectory:
     def __init__(self, drive_path: str) -> None:
         self._drive_path = drive_path
         self._folder = DriveFolder(drive_path)
-        self._path = os.path.join(drive_path, layout.SEGMENTS)
+        self._path = os.path.join(drive_path, folder_files.SEGMENTS)
 
     def do_holes_free_space(self) -> bool:
         """Returns False on Btrfs, which keeps a whole extent for as long as any of its blocks is in use."""
@@ -121,15 +121,15 @@ class SegmentDirectory:
     def sync(self) -> None:
         """Makes the creation and removal of files, and of the directory itself, durable."""
         with contextlib.suppress(FileNotFoundError):
-            layout.sync_directory(self._path)
-        layout.sync_directory(self._drive_path)
+            folder_files.sync_directory(self._path)
+        folder_files.sync_directory(self._drive_path)
 
     def unlink(self, number: int) -> None:
         with contextlib.suppress(FileNotFoundError):
             os.unlink(self._file_path(number))
 
     def quarantine(self, number: int) -> None:
-        aside = os.path.join(self._drive_path, layout.QUARANTINE, f"segment-{number:010d}")
+        aside = os.path.join(self._drive_path, folder_files.QUARANTINE, f"segment-{number:010d}")
         os.rename(self._file_path(number), aside)
         os.utime(aside)
 

@@ -23,7 +23,7 @@ import msgspec
 
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
-from node.storage_engine import drive_reset, format_copy, layout
+from node.storage_engine import drive_reset, folder_files, format_copy
 from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog.rocksdb import CatalogLockedError, RocksDatabase
 from node.storage_engine.catalog.wal_flusher import EncodedReply
@@ -318,15 +318,15 @@ class DriveServer:
         self._is_locked_out = False
         try:
             self._restore_format()
-            data = layout.read_format(self._options.path)
+            data = folder_files.read_format(self._options.path)
             if not data:
                 raise DriveError(DriveFault.UNFORMATTED)
-            drive_id = layout.parse_drive_id(data)
-            layout.check_format_version(data)
+            drive_id = folder_files.parse_drive_id(data)
+            folder_files.check_format_version(data)
         except DriveError as error:
             self._closed = error
             return
-        self._options = replace(self._options, no_parity=layout.has_no_parity(data))
+        self._options = replace(self._options, no_parity=folder_files.has_no_parity(data))
         if self._swept_id != drive_id:  # before the catalog opens, which may need the space
             self._swept_id = drive_id
             drive_reset.start_deleting_discarded_data(self._options.path)
@@ -335,7 +335,11 @@ class DriveServer:
             options.path, options.reserve, options.cache_bytes, self._arena, self.arenas
         )
         drive = SlotStores(options, data, shared, self._replies, self._ack_record)
-        fresh = fresh or drive_reset.is_candidate(data) or not layout.is_cluster_bootstrapped(data)
+        fresh = (
+            fresh
+            or drive_reset.is_candidate(data)
+            or not folder_files.is_cluster_bootstrapped(data)
+        )
         try:
             drive.open(fresh=fresh, first=self._failed_slot)
         except DriveError as error:
@@ -369,14 +373,14 @@ class DriveServer:
                 if self.store is not None or self._closed.fault not in CATALOG_DAMAGE:
                     why = "it can be opened" if self.store is not None else str(self._closed)
                     raise DriveError(DriveFault.BAD_REQUEST, f"not a damaged drive: {why}")
-                layout.move_drive_data_aside(self._options.path)
+                folder_files.move_drive_data_aside(self._options.path)
                 self._closed = DriveError(DriveFault.UNFORMATTED)
                 return drive_ops.Done()
             case drive_ops.AcceptRollback():
                 return self._accept_lost_writes(op)
             case drive_ops.HealthCheck() if drive_id == NO_DRIVE and self._is_unformatted():
                 # Write nothing to an unformatted drive.
-                space = layout.FreeSpace(self._options.path, self._options.reserve)
+                space = folder_files.FreeSpace(self._options.path, self._options.reserve)
                 total, free = space.refresh()
                 return drive_ops.DriveHealthReport(
                     total, free, 0, 0, 0, 0.0, reserve_bytes=space.reserve_bytes, formatted=False
@@ -388,12 +392,14 @@ class DriveServer:
     ) -> drive_ops.Reply:
         """Runs in the request loop, so that a write that timed out cannot overtake a later one."""
         path = self._options.path
-        there = layout.read_format(path)
-        if not there or layout.parse_drive_id(there).hex() != op.drive_id:
+        there = folder_files.read_format(path)
+        if not there or folder_files.parse_drive_id(there).hex() != op.drive_id:
             raise DriveError(DriveFault.WRONG_DRIVE, "the drive is no longer at its path")
         if isinstance(op, drive_ops.VotesRead):
-            return drive_ops.FileContents(layout.read_small_file(path, layout.VOTES_NAME))
-        shared.write_using_ballast(layout.VOTES_NAME, op.data)
+            return drive_ops.FileContents(
+                folder_files.read_small_file(path, folder_files.VOTES_NAME)
+            )
+        shared.write_using_ballast(folder_files.VOTES_NAME, op.data)
         return drive_ops.Done()
 
     def _accept_lost_writes(self, op: drive_ops.AcceptRollback) -> drive_ops.Reply:
@@ -402,10 +408,12 @@ class DriveServer:
         if is_open or self._closed.fault is not DriveFault.ROLLED_BACK:
             raise DriveError(DriveFault.BAD_REQUEST, "this drive has not lost acknowledged writes")
         path = self._options.path
-        data = layout.read_format(path)
-        drive_id, listed = layout.parse_drive_id(data), parse_slot_list(data)
+        data = folder_files.read_format(path)
+        drive_id, listed = folder_files.parse_drive_id(data), parse_slot_list(data)
         for slot_id in sorted({drive_id, *(listed.serving if listed else ())}):
-            catalog = os.path.join(layout.slot_path(path, drive_id, slot_id), layout.CATALOG)
+            catalog = os.path.join(
+                folder_files.slot_path(path, drive_id, slot_id), folder_files.CATALOG
+            )
             if RocksDatabase.exists(catalog):
                 with contextlib.closing(RocksDatabase(catalog)) as engine:
                     accept_lost_writes(engine, (m for m in op.watermarks if m.drive == slot_id))
@@ -422,9 +430,9 @@ class DriveServer:
 
     def _read_format(self) -> bytes:
         """Condemns an open store if another drive is now at its path, where even closing it would write."""
-        data = layout.read_format(self._options.path)
+        data = folder_files.read_format(self._options.path)
         try:
-            found = layout.parse_drive_id(data)
+            found = folder_files.parse_drive_id(data)
         except DriveError:
             return data
         if self.store is not None and self.store.drive_id != found:
@@ -450,7 +458,7 @@ class DriveServer:
         drive_reset.check_reset(self._read_format(), op.old_id, op.data)
         self._close_for_reopening()
         drive_reset.quarantine_contents(path, op.old_id)
-        layout.write_format(path, op.data)
+        folder_files.write_format(path, op.data)
         self.try_open_drive()
         if self.store is None:
             raise self._closed
@@ -459,15 +467,15 @@ class DriveServer:
     def _write_format(self, call: int, drive_id: bytes, data: bytes) -> drive_ops.Reply | None:
         """Returns None if the reply follows once the slots match the layout."""
         path = self._options.path
-        wanted = layout.parse_drive_id(data)
+        wanted = folder_files.parse_drive_id(data)
         if drive_id not in (NO_DRIVE, wanted):
             raise DriveError(DriveFault.WRONG_DRIVE, "format.json is for another drive id")
         self._require_sole_access()
         there = self._read_format()
-        if there and layout.parse_drive_id(there) != wanted:
+        if there and folder_files.parse_drive_id(there) != wanted:
             raise DriveError(
                 DriveFault.WRONG_DRIVE,
-                f"the drive is already formatted as {layout.parse_drive_id(there).hex()}",
+                f"the drive is already formatted as {folder_files.parse_drive_id(there).hex()}",
             )
         if not there and self.store is not None and self.store.drive_id == wanted:
             raise DriveError(DriveFault.WRONG_DRIVE, "the drive is no longer at its path")
@@ -477,15 +485,15 @@ class DriveServer:
         if there != data:
             format_copy.remove_format_copy(path)
             if drive is None:
-                layout.write_format(path, data)
+                folder_files.write_format(path, data)
             else:  # a full drive must be able to store the layout that adds space
-                drive.shared.write_using_ballast(layout.FORMAT_NAME, data)
+                drive.shared.write_using_ballast(folder_files.FORMAT_NAME, data)
                 format_copy.save_format_copy(path, data)
         if drive is not None:
-            self._options = replace(self._options, no_parity=layout.has_no_parity(data))
+            self._options = replace(self._options, no_parity=folder_files.has_no_parity(data))
             drive.set_format(data)
-            drive.top.catalog.slot = layout.parse_slot(data)
-            if layout.has_no_parity(data, wanted) and not drive.top.catalog.no_parity:
+            drive.top.catalog.slot = folder_files.parse_slot(data)
+            if folder_files.has_no_parity(data, wanted) and not drive.top.catalog.no_parity:
                 self._close_for_reopening()  # to start the journal
             elif drive.listed is not None:
                 self._start_reconciling(drive, [call])

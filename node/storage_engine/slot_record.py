@@ -8,7 +8,7 @@ from collections.abc import Iterable
 import msgspec
 from xxhash import xxh3_64_digest
 
-from node.storage_engine import layout
+from node.storage_engine import folder_files
 from node.storage_engine.errors import DriveError
 from node.storage_engine.slot_list import SlotList, parse_slot_list
 
@@ -54,7 +54,7 @@ class SlotRecord(msgspec.Struct, frozen=True, kw_only=True):
 
 def read_slot_record(path: str, drive_id: bytes) -> SlotRecord:
     """Without an intact record, only the top slot is known. Raises DriveError."""
-    stored = layout.read_small_file(path, layout.SLOT_RECORD_NAME)
+    stored = folder_files.read_small_file(path, folder_files.SLOT_RECORD_NAME)
     checksum, data = stored[:_CHECKSUM_BYTES], stored[_CHECKSUM_BYTES:]
     if checksum == xxh3_64_digest(data):
         record = msgspec.msgpack.decode(data, type=SlotRecord)
@@ -66,11 +66,11 @@ def read_slot_record(path: str, drive_id: bytes) -> SlotRecord:
 def find_predecessor(old_path: str, data: bytes, slot_id: bytes) -> str | None:
     """Returns the folder in which another drive held this slot's place. Its other slots hold different shards."""
     with contextlib.suppress(DriveError):
-        former = layout.read_small_file(old_path, layout.FORMAT_NAME)
+        former = folder_files.read_small_file(old_path, folder_files.FORMAT_NAME)
         if (old := parse_slot_list(former)) and (new := parse_slot_list(data)):
-            old_drive = layout.parse_drive_id(former)
+            old_drive = folder_files.parse_drive_id(former)
             places = read_slot_record(old_path, old_drive).places | old.places
             for old_id, place in places.items():
                 if place == new.places.get(slot_id):
-                    return layout.slot_path(old_path, old_drive, old_id)
+                    return folder_files.slot_path(old_path, old_drive, old_id)
     return None

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from node.base.limits import KIB
 from node.base.protocol.drive_ops import DriveFault
-from node.storage_engine import drive_reset, format_copy, layout
+from node.storage_engine import drive_reset, folder_files, format_copy
 from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog.ballast import NO_SPACE
 from node.storage_engine.drive_opening import DriveOptions, hold_directory_lock
@@ -43,7 +43,7 @@ class SlotStores:
         replies: ReplyChannel,
         ack_record: AckRecord,
     ) -> None:
-        self.drive_id = layout.parse_drive_id(data)
+        self.drive_id = folder_files.parse_drive_id(data)
         self.shared = shared
         self.by_id: dict[bytes, DriveStore] = {}
         self.last_opened = b""
@@ -130,7 +130,7 @@ class SlotStores:
 
     def _plan(self, listed: SlotList) -> tuple[SlotRecord, SlotRecord]:
         stored = read_slot_record(self._path, self.drive_id)
-        return stored, stored.apply(listed, layout.list_slot_folders(self._path))
+        return stored, stored.apply(listed, folder_files.list_slot_folders(self._path))
 
     def _replace_disposable_slots(self, record: SlotRecord, listed: SlotList, lock: Lock) -> None:
         missing = record.list_missing(listed)
@@ -176,7 +176,7 @@ class SlotStores:
 
     def _save(self, record: SlotRecord) -> None:
         self._require_in_place()
-        self.shared.write_using_ballast(layout.SLOT_RECORD_NAME, record.encode())
+        self.shared.write_using_ballast(folder_files.SLOT_RECORD_NAME, record.encode())
 
     def _discard(self, slot_id: bytes) -> None:
         self._require_in_place()
@@ -187,7 +187,7 @@ class SlotStores:
         if slot_id != self.drive_id:
             self._discard(slot_id)
             self.shared.space.use_reserve(_EMPTY_SLOT_BYTES)
-            layout.create_slot_folder(self._path, slot_id)
+            folder_files.create_slot_folder(self._path, slot_id)
             return self._open_store(slot_id, fresh=True, is_new_slot=True)
         with hold_directory_lock(self._path):
             self._discard(slot_id)
@@ -197,12 +197,12 @@ class SlotStores:
 
     def _open_store(self, slot_id: bytes, *, fresh: bool, is_new_slot: bool = False) -> DriveStore:
         is_top, data = slot_id == self.drive_id, self._format
-        if not is_top and slot_id not in layout.list_slot_folders(self._path):
-            raise DriveError(DriveFault.CORRUPT, f"{layout.SLOTS}/{slot_id.hex()} is missing")
+        if not is_top and slot_id not in folder_files.list_slot_folders(self._path):
+            raise DriveError(DriveFault.CORRUPT, f"{folder_files.SLOTS}/{slot_id.hex()} is missing")
         options = dataclasses.replace(
             self._options,
-            path=layout.slot_path(self._path, self.drive_id, slot_id),
-            no_parity=layout.has_no_parity(data, slot_id),
+            path=folder_files.slot_path(self._path, self.drive_id, slot_id),
+            no_parity=folder_files.has_no_parity(data, slot_id),
             starts_with_segments=is_new_slot,
         )
         try:
@@ -213,15 +213,15 @@ class SlotStores:
                 self.by_id,
                 self._replies,
                 self._ack_record if is_top else self._ack_record.for_slot(slot_id),
-                slot=layout.parse_slot(data, slot_id),
-                new_cluster=not (is_new_slot or layout.is_cluster_bootstrapped(data)),
+                slot=folder_files.parse_slot(data, slot_id),
+                new_cluster=not (is_new_slot or folder_files.is_cluster_bootstrapped(data)),
                 fresh=fresh,
             )
         except DriveError as error:
             if not is_top:
-                error.detail = f"{layout.SLOTS}/{slot_id.hex()}: {error.detail}"
+                error.detail = f"{folder_files.SLOTS}/{slot_id.hex()}: {error.detail}"
             raise
         if not is_top:
-            retired = f"{self._path}/{layout.RETIRED}"
+            retired = f"{self._path}/{folder_files.RETIRED}"
             store.files.retired_path = find_predecessor(retired, data, slot_id)
         return store

@@ -18,7 +18,7 @@ from erasure.frame import DATA_ID_LENGTHS
 from node.base import limits
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault, DriveHealthReport
-from node.storage_engine import layout
+from node.storage_engine import folder_files
 from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.batched_ops import OpResult, run_batch_as_page
@@ -327,7 +327,7 @@ class DriveStore:
         if len(slots) >= self._shared.slot_count and not any(
             each.catalog.rebuilding or each.catalog.lacks_data for each in slots
         ):
-            layout.mark_old_data_obsolete(self._shared.path)
+            folder_files.mark_old_data_obsolete(self._shared.path)
         return answer
 
     def _postpone_shard_deletion(self, op: drive_ops.ShardPin) -> tuple[drive_ops.Reply, bool]:
@@ -401,7 +401,7 @@ class DriveStore:
         for data_id in self.files.list_idle_open_files(limits.DRIVE_STAGE_IDLE_S):
             self.files.discard_staged(data_id, lambda _: None)
         if not self._options.no_parity:
-            layout.quarantine_old_data(self._options.path, time.time() - DRIVE_RETIRED_KEEP_S)
+            folder_files.quarantine_old_data(self._options.path, time.time() - DRIVE_RETIRED_KEEP_S)
         old = time.time() - limits.DRIVE_STAGED_KEEP_S
         for data_id, staged in list(self.catalog.staged.items()):
             if staged.since_s < old:
@@ -579,7 +579,7 @@ class DriveStore:
             if moved and self._options.no_parity:
                 self.log(
                     f"{moved} orphaned shard files quarantined; complete ones stay in "
-                    f"{layout.QUARANTINE}/ until you delete them"
+                    f"{folder_files.QUARANTINE}/ until you delete them"
                 )
             elif moved:
                 self.log(f"{moved} orphaned shard files quarantined")

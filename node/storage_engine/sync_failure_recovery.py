@@ -11,7 +11,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterable
 
-from node.storage_engine import layout
+from node.storage_engine import folder_files
 from node.storage_engine.catalog import wal_truncation
 from node.storage_engine.errors import DriveError, from_os_error
 from node.storage_engine.shards.verify import verify_all_blocks
@@ -55,7 +55,7 @@ def quarantine_corrupt_files(
             continue  # deleted, or lost, which the redundancy scan detects
         except (OSError, DriveError):
             try:
-                os.rename(file, os.path.join(path, layout.QUARANTINE, os.path.basename(file)))
+                os.rename(file, os.path.join(path, folder_files.QUARANTINE, os.path.basename(file)))
             except OSError as error:
                 raise from_os_error(error, "quarantining a shard file", writing=True) from error
             failed += 1

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from node.base.limits import KIB, MIB
 from node.storage_engine.catalog.ballast import BallastFile
 from node.storage_engine.catalog.catalog import Catalog
-from node.storage_engine.layout import FreeSpace
+from node.storage_engine.folder_files import FreeSpace
 from node.storage_engine.salvage.journaled_database import JournaledDatabase
 
 WATCH_BELOW_BYTES = 256 * MIB  # lasts until the next health check measures the free space

@@ -7,7 +7,7 @@ from typing import Any
 
 from node.app.launch.folders import read_drive_format
 from node.base.config.env_files import read_env_file
-from node.cluster.drives.format_file import DriveFormat
+from node.cluster.drives.format_file import ClusterLayout
 from tests.cluster.dev_cluster import run_cli, wait_for_console
 from tests.servers.process import Servers, aws_client, free_port, request, stop, until
 
@@ -56,7 +56,7 @@ class PlainNode:
     def invite(self, *words: str, **env: str) -> str:
         return json.loads(self.command("node", "invite", "--json", *words, **env))["token"]
 
-    def read_layout(self) -> DriveFormat:
+    def read_layout(self) -> ClusterLayout:
         return until("format.json", lambda: read_drive_format(str(self.path)))
 
     def client(self, service: str = "s3", keys: tuple[str, ...] = ()) -> Any:

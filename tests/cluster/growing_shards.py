@@ -12,7 +12,7 @@ from erasure.errors import ShardHeaderError
 from erasure.frame import ShardHeader
 from erasure.key_ranges import find_owner
 from erasure.stripe import HEADER_BYTES
-from node.cluster.drives.format_file import DriveFormat, decode_format
+from node.cluster.drives.format_file import ClusterLayout, decode_format
 
 BUCKET = "samples"
 # A shard file's header has the size of its object, which identifies a sample. None is small enough to be inline.
@@ -41,7 +41,7 @@ def check_samples(s3: Any) -> None:
         assert is_right, size
 
 
-def is_left_behind(layout: DriveFormat, file: Path, size: int) -> bool:
+def is_left_behind(layout: ClusterLayout, file: Path, size: int) -> bool:
     """A set that stays keeps the files of moved objects for a while, for downloads. They must not hide a gap."""
     folder = file.parents[2]
     place = layout.places_by_slot.get(

@@ -10,7 +10,7 @@ import pytest
 
 from chaos.lab.lab import Lab, find_missing_requirement
 from node.cli.client import probe_http_status
-from node.cluster.drives.format_file import DriveFormat, decode_format
+from node.cluster.drives.format_file import ClusterLayout, decode_format
 from tests.compat.chart import NAMESPACE, environment, pods, render
 from tests.servers.holdfast import PROGRAM
 from tests.servers.process import aws_client, until
@@ -69,7 +69,7 @@ class LabPods:
         self.processes.pop(number).wait(60)
         return code
 
-    def read_format(self, number: int) -> DriveFormat:
+    def read_format(self, number: int) -> ClusterLayout:
         return decode_format((self.lab.drives.mount_point(number, 1) / "format.json").read_bytes())
 
     def wait_for_data(self) -> None:

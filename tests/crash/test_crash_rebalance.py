@@ -13,12 +13,12 @@ from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, sim
 from tests.fakes.mixed_pools import MixedPools
 from tests.sim.history import Kind as Did
 from tests.sim.history import Operation, Outcome, check_linearizable
-from tests.unit.services.object_jobs.move_ranges import (
+from tests.unit.services.rebalance.move_ranges import (
     list_intact_shards,
     move_range,
     put_small_keys,
 )
-from tests.unit.services.object_jobs.rebalancing import TWO_POOLS, move
+from tests.unit.services.rebalance.rebalancing import TWO_POOLS, move
 
 pytestmark = pytest.mark.system
 

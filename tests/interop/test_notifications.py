@@ -19,8 +19,8 @@ import pytest
 from aiosmtpd.controller import Controller
 from aiosmtpd.smtp import AuthResult
 
-from node.app.notifications.delivery import send_message
-from node.app.notifications.messages import Message
+from node.app.alerting.delivery import send_message
+from node.app.alerting.messages import Message
 from node.base.config.options import Secret
 from node.cli.client import AdminClient, load_client_config
 from tests.servers.certificates import Certificates

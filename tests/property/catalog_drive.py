@@ -16,7 +16,7 @@ from node.base.protocol import record as rec
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.handlers import build_catalog_handlers
 from node.storage_engine.catalog.rocksdb import RocksDatabase
-from node.storage_engine.layout import FreeSpace
+from node.storage_engine.folder_files import FreeSpace
 from node.storage_engine.segment_files import SegmentDirectory
 from tests.contract.drive_harness import NO_RESERVE
 

@@ -11,7 +11,7 @@ from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.key_ops import KeyOps
 from node.storage_engine.catalog.rocksdb import RocksDatabase
 from node.storage_engine.catalog.scans import ScanOps
-from node.storage_engine.layout import FreeSpace
+from node.storage_engine.folder_files import FreeSpace
 from node.storage_engine.segment_files import SegmentDirectory
 from tests.contract.drive_harness import NO_RESERVE
 

@@ -27,7 +27,7 @@ from node.runtime.system.folder_inspection import DriveInspection
 from node.storage_engine import (
     drive_opening,
     drive_reset,
-    layout,
+    folder_files,
     rest,
     segment_files,
     server,
@@ -645,7 +645,7 @@ class SimDrives:
         if path not in self.drives:
             raise ClientError(f"{path} is not a folder")
         disk = self.drives[path].disk
-        stored = disk.root.names.get(layout.FORMAT_NAME)
+        stored = disk.root.names.get(folder_files.FORMAT_NAME)
         return DriveInspection(
             path=path,
             total_bytes=disk.size_bytes,
@@ -690,7 +690,7 @@ def patch_storage_engine(room: SimDrives) -> Iterator[SimDrives]:
             drive_reset,
             segment_files,
             files,
-            layout,
+            folder_files,
             rest,
             store,
             orphan_sweep,
@@ -705,14 +705,22 @@ def patch_storage_engine(room: SimDrives) -> Iterator[SimDrives]:
         )
         for name in ("MIN_SEGMENT_BYTES", "MAX_SEGMENT_BYTES"):
             stack.enter_context(mock.patch.object(segment_store, name, _SEGMENT_BYTES))
-        for module in (drive_opening, file_reclaimer, files, layout, maintenance, rest, store):
+        for module in (
+            drive_opening,
+            file_reclaimer,
+            files,
+            folder_files,
+            maintenance,
+            rest,
+            store,
+        ):
             stack.enter_context(mock.patch.object(module, "time", clock))
         for module in (drive_reset, file_reclaimer, files, store, server):
             stack.enter_context(mock.patch.object(module, "threading", threads))
         stack.enter_context(mock.patch.object(files, "start_writeback", room.os.start_writeback))
         stack.enter_context(mock.patch.object(rest, "_find_device_entry", lambda _path: []))
         stack.enter_context(mock.patch.object(drive_reset, "shutil", room))
-        stack.enter_context(mock.patch.object(layout, "open", open_, create=True))
+        stack.enter_context(mock.patch.object(folder_files, "open", open_, create=True))
         stack.enter_context(mock.patch.object(files, "queue", SimpleNamespace(SimpleQueue=_Jobs)))
         stack.enter_context(
             mock.patch.object(direct_io, "direct_io_block_size", lambda _path: 4096)

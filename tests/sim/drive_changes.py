@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from node.app.storage_node import Node
-from node.cluster.drives.format_file import DriveFormat, decode_format
+from node.cluster.drives.format_file import ClusterLayout, decode_format
 from node.cluster.layout.controller import is_changing
 from tests.sim.drive import SimDrive
 from tests.sim.object_requests import get, put
@@ -43,13 +43,13 @@ def node(world: SimulatedCluster, number: int = 1) -> Node:
     return running
 
 
-def layout(world: SimulatedCluster) -> DriveFormat:
+def layout(world: SimulatedCluster) -> ClusterLayout:
     found = node(world).formation.bootstrap.cluster
     assert found is not None
     return found
 
 
-def stored(drive: SimDrive) -> DriveFormat:
+def stored(drive: SimDrive) -> ClusterLayout:
     return decode_format(bytes(drive.disk.file(f"{drive.path}/format.json").data))
 
 

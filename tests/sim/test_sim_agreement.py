@@ -8,7 +8,7 @@ import pytest
 
 from node.base.errors import Unavailable
 from node.base.protocol import drive_ops
-from node.cluster.drives.format_file import DriveFormat
+from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.drives.layout_edits import put_node
 from node.cluster.drives.members import LayoutNode, MemberState
 from tests.sim.world import SimulatedCluster, simulate
@@ -18,10 +18,10 @@ def formation(world: SimulatedCluster, number: int):
     return world.boxes[number].node.formation
 
 
-async def change(world: SimulatedCluster, number: int) -> DriveFormat:
+async def change(world: SimulatedCluster, number: int) -> ClusterLayout:
     """Makes a revision that is recognizable and harmless: it lists a node that has left."""
 
-    def edit(layout: DriveFormat) -> DriveFormat:
+    def edit(layout: ClusterLayout) -> ClusterLayout:
         name = f"left{number}:1"
         return put_node(layout, LayoutNode(id=name, address=name, state=MemberState.REMOVED))
 

@@ -11,7 +11,7 @@ import pytest
 from node.base.errors import ClientError, Unavailable
 from node.cluster.drives import layout_edits
 from node.cluster.drives.dispatcher import peek_operation_name
-from node.cluster.drives.format_file import DriveFormat
+from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.drives.members import MemberState
 from node.cluster.drives.set_edits import hand_over_slot
 from node.cluster.layout import changes
@@ -44,7 +44,7 @@ async def add_spare(world: SimulatedCluster, path: str) -> str:
 
 
 async def hand_over(world: SimulatedCluster, old: str, new: str) -> None:
-    def edit(now: DriveFormat) -> DriveFormat:
+    def edit(now: ClusterLayout) -> ClusterLayout:
         for slot in now.slots_by_drive.get(old, ()):
             now = hand_over_slot(now, slot.id, new)
         return layout_edits.set_drive_states(now, [old], MemberState.LOST)

@@ -11,7 +11,7 @@ from node.base.errors import QuorumLost
 from node.base.limits import GIB, MIB
 from node.cluster.drives.set_edits import set_plan
 from node.cluster.layout.changes import cancel, remove_drive, remove_nodes, set_code
-from node.services.object_jobs.page_mover import PageMover
+from node.services.rebalance.page_mover import PageMover
 from node.services.repair.relocate import KeyRelocator
 from tests.sim.growth import Operator
 from tests.sim.world import simulate

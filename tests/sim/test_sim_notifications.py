@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from node.app.notifications import delivery
-from node.app.notifications.messages import Message
+from node.app.alerting import delivery
+from node.app.alerting.messages import Message
 from node.base.config.options import Secret
 from tests.sim.saturation import hang_drive
 from tests.sim.world import SimulatedCluster, simulate

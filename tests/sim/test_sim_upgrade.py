@@ -13,7 +13,7 @@ import pytest
 
 from node.base.config.feature_levels import NEWEST
 from node.base.protocol import drive_ops
-from node.cluster.drives.format_file import DriveFormat
+from node.cluster.drives.format_file import ClusterLayout
 from tests.sim.drive import SimDrive
 from tests.sim.world import SimulatedCluster, simulate
 
@@ -148,7 +148,7 @@ async def start_without_layout(world: SimulatedCluster) -> Upgrade:
     return upgrade
 
 
-async def wait_for_one_layout(world: SimulatedCluster) -> DriveFormat:
+async def wait_for_one_layout(world: SimulatedCluster) -> ClusterLayout:
     await world.wait_healthy(90)
     await world.until(lambda: all(bootstrap(world, n).cluster.has_layout for n in world.boxes), 30)
     await world.wait_healthy(90)

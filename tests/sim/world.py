@@ -40,7 +40,7 @@ from node.base.config.volumes import Volume
 from node.base.config.workers import extra_drive_memory_bytes
 from node.base.limits import MIB
 from node.cluster.drives.format_file import (
-    DriveFormat,
+    ClusterLayout,
     FormatError,
     LayoutEdit,
     decode_format,
@@ -311,7 +311,7 @@ class SimulatedCluster:
 
     async def change_layout(
         self, edit: LayoutEdit, via: int = 1, lost: Sequence[str] = ()
-    ) -> DriveFormat:
+    ) -> ClusterLayout:
         running = self.boxes[via].node
         assert running is not None
         change = running.formation.agreement.change(edit, deadline=self.now + 30, lost=lost)
@@ -604,7 +604,7 @@ class SimulatedCluster:
             proc.running = False
 
 
-def _read_format(drive: SimDrive) -> DriveFormat | None:
+def _read_format(drive: SimDrive) -> ClusterLayout | None:
     try:
         return decode_format(bytes(drive.disk.file(f"{drive.path}/format.json").data))
     except (OSError, FormatError):

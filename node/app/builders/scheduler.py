@@ -14,8 +14,8 @@ from node.services.jobs.client_load import ClientLoad
 from node.services.jobs.controls import JobControls
 from node.services.jobs.repair_pause import RepairPauseFlag
 from node.services.jobs.scheduler import JobScheduler
-from node.services.object_jobs.key_mover import KeyMover
 from node.services.objects.store import ObjectStore
+from node.services.rebalance.key_mover import KeyMover
 from node.services.repair.queue.pages import QueuePageRepairer
 from node.services.repair.rebuild.ranges import RangeRebuilder
 from node.services.repair.scan.ranges import RangeScanner

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from node.app.joining.protocol import Invitation, JoinRequest
 from node.base.errors import ClientError
-from node.cluster.drives.format_file import DriveFormat
+from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.drives.layout_edits import put_node
 from node.cluster.drives.members import LayoutNode, MemberState
 from node.runtime.network.name_resolver import split_host_port
@@ -18,8 +18,8 @@ NEW_TOKEN = "run `holdfast node invite` for a new one"
 
 
 def admit_node(
-    layout: DriveFormat, invitation: Invitation, request: JoinRequest, now_s: float, pool: int = 0
-) -> DriveFormat:
+    layout: ClusterLayout, invitation: Invitation, request: JoinRequest, now_s: float, pool: int = 0
+) -> ClusterLayout:
     """Raises ClientError. A machine may repeat its request, even after the expiry, until it has drives."""
     node, prefix = find_joining_node(layout, request.claim), f"{invitation.id.hex()}:"
     users = [n for n in layout.members if any(each.startswith(prefix) for each in n.invitations)]
@@ -43,7 +43,7 @@ def admit_node(
     )
 
 
-def find_joining_node(layout: DriveFormat, claim: bytes) -> LayoutNode | None:
+def find_joining_node(layout: ClusterLayout, claim: bytes) -> LayoutNode | None:
     suffix = _hash_claim(claim)
     for node in layout.members:
         is_claimed = any(each.endswith(suffix) for each in node.invitations)
@@ -56,7 +56,7 @@ def _hash_claim(claim: bytes) -> str:
     return hashlib.sha256(claim).hexdigest()[:32]
 
 
-def _choose_unused_id(layout: DriveFormat, address: str) -> str:
+def _choose_unused_id(layout: ClusterLayout, address: str) -> str:
     """A former node may return, and must not be taken for the one that now has its address."""
     used = {*layout.nodes_by_id, *(node for pool in layout.pools for node in pool.nodes)}
     host, port = split_host_port(address)

@@ -14,7 +14,7 @@ from node.app.core import ProcessCore
 from node.app.joining import protocol, shared_settings
 from node.app.joining.protocol import Invitation, JoinRequest, JoinResponse
 from node.base.errors import HoldfastError, Unavailable
-from node.cluster.drives.format_file import DriveFormat, decode_format
+from node.cluster.drives.format_file import ClusterLayout, decode_format
 from node.cluster.drives.startup_classification import DriveStartupState
 from node.cluster.rpc.auth import NONCE_BYTES
 from node.cluster.rpc.probes import send_probe
@@ -66,7 +66,7 @@ class Applicant:
                 if self._pending is not None:
                     await protocol.respond_to_probe(stream, *self._pending)
 
-    async def _apply(self, address: str) -> DriveFormat:
+    async def _apply(self, address: str) -> ClusterLayout:
         """Returns a layout that has a member at this node's address."""
         core, settings, layout = self._core, self._core.settings, await self._fetch_layout(address)
         if find_member_at(layout, settings.configured_address):
@@ -97,7 +97,7 @@ class Applicant:
             raise Unavailable(response.refusal)
         return decode_format(response.format)
 
-    async def _fetch_layout(self, address: str) -> DriveFormat:
+    async def _fetch_layout(self, address: str) -> ClusterLayout:
         core = self._core
         probe = pb.Probe(nonce=core.rng.bytes(NONCE_BYTES))
         async with asyncio.timeout(protocol.PROBE_TIMEOUT_S):

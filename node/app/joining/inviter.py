@@ -22,7 +22,7 @@ from node.base.config.options import BY_NAME, Address
 from node.base.config.settings import SINGLE_NODE_PEER_LISTEN, Settings
 from node.base.config.volumes import LOCAL_HOST
 from node.base.errors import ClientError, TargetFailed, Unavailable
-from node.cluster.drives.format_file import DriveFormat, encode_format
+from node.cluster.drives.format_file import ClusterLayout, encode_format
 from node.cluster.drives.layout_edits import put_node
 from node.cluster.state.node_identity import choose_peer_listen
 from node.runtime.interfaces import InboundPeerStream
@@ -83,21 +83,21 @@ class Inviter:
                 f"the peer port cannot be opened ({error}): use --address HOST:PORT"
             ) from error
 
-        def store_address(layout: DriveFormat) -> DriveFormat:
+        def store_address(layout: ClusterLayout) -> ClusterLayout:
             return put_node(layout, replace(layout.nodes_by_id[settings.node], address=address))
 
         await self._formation.agreement.change(store_address, deadline=deadline)
         core.log.info("peer port opened", address=address)
         return address
 
-    def _require_layout(self) -> DriveFormat:
+    def _require_layout(self) -> ClusterLayout:
         if (layout := self._formation.bootstrap.cluster) is None:
             raise NodeNotReady("the node is waiting for its cluster")
         if not layout.has_layout:
             raise ClientError("nodes can join only after `holdfast upgrade finalize`")
         return layout
 
-    def _derive_invitation(self, invitation_id: bytes, layout: DriveFormat) -> Invitation:
+    def _derive_invitation(self, invitation_id: bytes, layout: ClusterLayout) -> Invitation:
         """A new root password or cluster secret revokes all tokens."""
         settings = self._core.settings
         assert settings.cluster_secret is not None

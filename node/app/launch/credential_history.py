@@ -17,9 +17,9 @@ from node.base.config.settings import Settings
 from node.base.errors import ConfigError
 from node.cluster.drives.format_file import FormatError, decode_format
 from node.services.identity.directory_encryption import kek_id, read_kek_ids
-from node.storage_engine import layout
+from node.storage_engine import folder_files
 from node.storage_engine.errors import DriveError
-from node.storage_engine.layout import CONFIGURED_CREDENTIALS, DEFAULT_CREDENTIALS
+from node.storage_engine.folder_files import CONFIGURED_CREDENTIALS, DEFAULT_CREDENTIALS
 
 _REMEDY = (
     "Set HOLDFAST_ROOT_USER and HOLDFAST_ROOT_PASSWORD, or MINIO_ROOT_USER and MINIO_ROOT_PASSWORD, "
@@ -69,8 +69,12 @@ def _are_identities_under_default(drives: Sequence[Folder]) -> bool:
     found = set()
     for drive in drives:
         with contextlib.suppress(DriveError, FormatError, CorruptDirectory):
-            cluster_id = bytes.fromhex(decode_format(layout.read_format(drive.path)).cluster_id)
-            found.add((cluster_id, read_kek_ids(layout.IamDataFile(drive.path).read().data)[0]))
+            cluster_id = bytes.fromhex(
+                decode_format(folder_files.read_format(drive.path)).cluster_id
+            )
+            found.add(
+                (cluster_id, read_kek_ids(folder_files.IamDataFile(drive.path).read().data)[0])
+            )
     return bool(found) and all(
         kek_id(derive_kek(MINIO_DEFAULT, cluster)) == kek for cluster, kek in found
     )

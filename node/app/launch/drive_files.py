@@ -11,7 +11,7 @@ from pathlib import Path
 
 from node.app.launch.folders import run_on_each_folder
 from node.app.launch.secrets_file import CopyState, read_copies, repair_copy
-from node.storage_engine import layout
+from node.storage_engine import folder_files
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
@@ -25,8 +25,8 @@ class DriveFiles:
     def restore(self, folder: str) -> list[str]:
         """Writes what is missing or damaged, durably. Returns the repaired copies of the secrets. Raises OSError."""
         with self._locks[folder]:
-            joining = Path(folder, layout.JOIN_NAME)
-            if joining.exists() and Path(folder, layout.FORMAT_NAME).exists():
+            joining = Path(folder, folder_files.JOIN_NAME)
+            if joining.exists() and Path(folder, folder_files.FORMAT_NAME).exists():
                 joining.unlink()
             # The record comes first: without it, earlier releases take the secrets for a sign of MinIO's default.
             if self.record and not Path(folder, self.record).exists():
@@ -61,14 +61,14 @@ class DriveFiles:
         return repaired, errors
 
     def describe_error(self, folder: str, error: OSError) -> str:
-        names = filter(None, (layout.SECRETS_NAME if self.secrets else "", self.record))
+        names = filter(None, (folder_files.SECRETS_NAME if self.secrets else "", self.record))
         reason = error.strerror or "the drive does not respond"
         return f"{' or '.join(names)} cannot be written in {folder}: {reason}"
 
 
 def _write_record(folder: Path, name: str) -> None:
     try:
-        os.rename(folder / layout.DEFAULT_CREDENTIALS, folder / name)
+        os.rename(folder / folder_files.DEFAULT_CREDENTIALS, folder / name)
     except FileNotFoundError:
         (folder / name).touch(0o600)
-    layout.sync_directory(str(folder))
+    folder_files.sync_directory(str(folder))

@@ -17,12 +17,12 @@ from node.base.errors import ConfigError
 from node.base.model.names import is_valid_bucket_name
 from node.cluster.drives.format_file import (
     MAX_FORMAT_BYTES,
-    DriveFormat,
+    ClusterLayout,
     FormatError,
     decode_format,
 )
 from node.runtime.system.file_systems import Mount, find_mount
-from node.storage_engine import format_copy, layout
+from node.storage_engine import folder_files, format_copy
 
 _T = TypeVar("_T")
 
@@ -43,10 +43,12 @@ class Folder:
     path: str
     is_formatted: bool = False
     problem: str = ""
-    credential_files: frozenset[str] = frozenset()  # those of layout.CREDENTIAL_FILES that it has
+    credential_files: frozenset[str] = (
+        frozenset()
+    )  # those of folder_files.CREDENTIAL_FILES that it has
     secrets: tuple[SecretsCopy, ...] = ()
     is_missing: bool = False
-    format: DriveFormat | None = None  # unless it is damaged
+    format: ClusterLayout | None = None  # unless it is damaged
     mount: Mount | None = None
 
     @property
@@ -77,7 +79,7 @@ def has_other_nodes(folders: Sequence[Folder]) -> bool:
     return newest is not None and len(newest.nodes) > 1
 
 
-def find_newest_format(folders: Sequence[Folder]) -> DriveFormat | None:
+def find_newest_format(folders: Sequence[Folder]) -> ClusterLayout | None:
     formats = (drive.format for drive in select_own_drives(folders) if drive.format)
     return max(formats, key=lambda each: (each.has_layout, each.revision), default=None)
 
@@ -95,11 +97,11 @@ def inspect_added_drives(listed: Sequence[Folder]) -> tuple[Folder, ...]:
     )
 
 
-def read_drive_format(path: str) -> DriveFormat | None:
+def read_drive_format(path: str) -> ClusterLayout | None:
     try:
         if copy := format_copy.find_replacement(path):
             return decode_format(copy)
-        with Path(path, layout.FORMAT_NAME).open("rb") as file:
+        with Path(path, folder_files.FORMAT_NAME).open("rb") as file:
             return decode_format(file.read(MAX_FORMAT_BYTES + 1))
     except (OSError, FormatError):
         return None
@@ -114,7 +116,7 @@ def create_missing_folders(folders: Sequence[Folder]) -> None:
         try:
             for missing in reversed([each for each in (path, *path.parents) if not each.exists()]):
                 missing.mkdir(exist_ok=True)
-                layout.sync_directory(str(missing.parent))
+                folder_files.sync_directory(str(missing.parent))
         except OSError as error:
             raise ConfigError(f"{path} cannot be created: {error.strerror}") from error
 
@@ -124,9 +126,9 @@ def list_bucket_folders(path: str) -> list[str]:
     return [
         name
         for name in sorted(os.listdir(path))
-        if name not in layout.OWN_NAMES | _IMAGE_FOLDERS
+        if name not in folder_files.OWN_NAMES | _IMAGE_FOLDERS
         and is_valid_bucket_name(name)
-        and layout.is_empty_folder(os.path.join(path, name))
+        and folder_files.is_empty_folder(os.path.join(path, name))
     ]
 
 
@@ -136,7 +138,7 @@ def inspect_folders(paths: Sequence[str], running: set[str] | None = None) -> tu
 
     def inspect(path: str) -> Folder:
         busy.add(path)
-        names = (each for each in layout.CREDENTIAL_FILES if os.path.exists(Path(path, each)))
+        names = (each for each in folder_files.CREDENTIAL_FILES if os.path.exists(Path(path, each)))
         folder = replace(
             _inspect(path),
             credential_files=frozenset(names),
@@ -194,13 +196,13 @@ def _inspect(path: str) -> Folder:
 
 def _is_drive(path: Path) -> bool:
     """Returns whether Holdfast formatted the folder. A damaged drive counts, so that the node reports its remedy."""
-    if layout.is_rebuild_interrupted(str(path)) or format_copy.find_replacement(str(path)):
+    if folder_files.is_rebuild_interrupted(str(path)) or format_copy.find_replacement(str(path)):
         return True
-    if not (path / layout.FORMAT_NAME).is_file():
+    if not (path / folder_files.FORMAT_NAME).is_file():
         return False
-    if (path / layout.CATALOG).is_dir():
+    if (path / folder_files.CATALOG).is_dir():
         return True
-    with (path / layout.FORMAT_NAME).open("rb") as file:
+    with (path / folder_files.FORMAT_NAME).open("rb") as file:
         try:
             decode_format(file.read(MAX_FORMAT_BYTES + 1))
         except FormatError:
@@ -209,13 +211,13 @@ def _is_drive(path: Path) -> bool:
 
 
 def _describe_contents(path: Path) -> str:
-    name = layout.find_foreign_entry(str(path))
+    name = folder_files.find_foreign_entry(str(path))
     if name is None:
         return ""
     for folder in (path, *(path / each for each in sorted(os.listdir(path))[:_SEARCHED_ENTRIES])):
         if other := _describe_other_server(folder):
             return other
-    if os.path.ismount(path / name) or os.path.isfile(path / name / layout.FORMAT_NAME):
+    if os.path.ismount(path / name) or os.path.isfile(path / name / folder_files.FORMAT_NAME):
         return (
             f"{path / name} is a drive of its own: name the drives instead of {path}, as in "
             f"{path}/disk{{1...4}}"

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from iam.errors import CorruptDirectory
 from node.app.launch.folders import Folder, run_on_each_folder
 from node.services.identity.directory_encryption import read_kek_ids
-from node.storage_engine import layout
+from node.storage_engine import folder_files
 from node.storage_engine.errors import DriveError
 
 
@@ -17,7 +17,7 @@ def list_identity_kek_ids(drives: Sequence[Folder]) -> set[bytes]:
 
     def read(path: str) -> tuple[bytes, ...]:
         with contextlib.suppress(DriveError, CorruptDirectory):
-            return read_kek_ids(layout.IamDataFile(path).read().data)
+            return read_kek_ids(folder_files.IamDataFile(path).read().data)
         return ()
 
     return set().union(*run_on_each_folder([drive.path for drive in drives], read).values())

@@ -10,8 +10,8 @@ import msgspec
 from node.app.launch.folders import Folder, run_on_each_folder
 from node.app.launch.secrets_file import INHERITED, write_private_file
 from node.base.errors import ConfigError
-from node.cluster.drives.format_file import MAX_FORMAT_BYTES, DriveFormat, decode_format
-from node.storage_engine import layout
+from node.cluster.drives.format_file import MAX_FORMAT_BYTES, ClusterLayout, decode_format
+from node.storage_engine import folder_files
 
 
 class JoinRecord(msgspec.Struct, frozen=True):
@@ -27,12 +27,12 @@ def read_join_record(folders: Sequence[Folder]) -> JoinRecord | None:
 
     def read(path: str) -> JoinRecord | None:
         try:
-            with Path(path, layout.JOIN_NAME).open("rb") as file:
+            with Path(path, folder_files.JOIN_NAME).open("rb") as file:
                 return msgspec.json.decode(file.read(2 * MAX_FORMAT_BYTES), type=JoinRecord)
         except (OSError, ValueError, msgspec.DecodeError):
             return None
 
-    paths = [each.path for each in folders if layout.JOIN_NAME in each.credential_files]
+    paths = [each.path for each in folders if folder_files.JOIN_NAME in each.credential_files]
     found = run_on_each_folder(paths, read)
     return max(filter(None, map(found.get, paths)), key=lambda r: bool(r.format), default=None)
 
@@ -41,7 +41,7 @@ def store_join_record(folders: Sequence[Folder], record: JoinRecord | None) -> N
     """Writes the record to every folder, durably, or deletes it. Raises ConfigError."""
 
     def store(folder: str) -> str:
-        path = Path(folder, layout.JOIN_NAME)
+        path = Path(folder, folder_files.JOIN_NAME)
         try:
             if record is None:
                 path.unlink(missing_ok=True)
@@ -61,18 +61,18 @@ def store_join_record(folders: Sequence[Folder], record: JoinRecord | None) -> N
 
 def has_traces_of_join(folders: Sequence[Folder]) -> bool:
     return any(
-        layout.JOIN_NAME in folder.credential_files
+        folder_files.JOIN_NAME in folder.credential_files
         or any(INHERITED in copy.values for copy in folder.secrets)
         for folder in folders
     )
 
 
-def require_seed_format(folders: Sequence[Folder]) -> DriveFormat:
+def require_seed_format(folders: Sequence[Folder]) -> ClusterLayout:
     """Returns the layout with which a joining node starts on empty drives. Raises ConfigError."""
     record = read_join_record(folders)
     if record is None or not record.format:
         raise ConfigError(
             f"{folders[0].path} has begun to join a cluster: continue with --join and the same or a new token. "
-            f"To create a new, empty store instead, delete {layout.SECRETS_NAME}* in each folder"
+            f"To create a new, empty store instead, delete {folder_files.SECRETS_NAME}* in each folder"
         )
     return decode_format(record.format)

@@ -10,7 +10,7 @@ from node.base.config.minio_names import BESIDE_MINIO, MINIO_SYSTEM
 from node.base.config.sources import ResolvedSettings
 from node.base.config.volumes import parse_volume_entries
 from node.base.errors import ConfigError
-from node.storage_engine import layout
+from node.storage_engine import folder_files
 
 
 def place_drives_beside_minio(resolved: ResolvedSettings) -> ResolvedSettings:
@@ -31,7 +31,7 @@ def place_drives_beside_minio(resolved: ResolvedSettings) -> ResolvedSettings:
         return resolved
     entries = tuple(
         folder
-        if layout.FORMAT_NAME in names.get(folder, ())
+        if folder_files.FORMAT_NAME in names.get(folder, ())
         else os.path.join(folder, BESIDE_MINIO)
         for folder in folders
     )
@@ -40,5 +40,5 @@ def place_drives_beside_minio(resolved: ResolvedSettings) -> ResolvedSettings:
 
 
 def _list_markers(folder: str) -> set[str]:
-    names = (BESIDE_MINIO, MINIO_SYSTEM, layout.FORMAT_NAME)
+    names = (BESIDE_MINIO, MINIO_SYSTEM, folder_files.FORMAT_NAME)
     return {name for name in names if os.path.exists(os.path.join(folder, name))}

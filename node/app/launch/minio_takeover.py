@@ -33,7 +33,7 @@ from node.migration.minio_drives.state import (
 from node.migration.minio_drives.stored_identities import StoredIdentities, read_identities
 from node.migration.minio_drives.stored_settings import UnreadableSetting
 from node.services.identity.sign_on import NO_PROVIDERS
-from node.storage_engine import layout
+from node.storage_engine import folder_files
 
 _LIVE_MIGRATION = (
     "It was left untouched. Keep MinIO running on it, start Holdfast on an empty folder or volume, and "
@@ -57,7 +57,7 @@ class TakeoverLaunch:
         for folder in self.folders:
             with contextlib.suppress(OSError):  # the node reports the drive as offline
                 os.mkdir(to_drive_path(folder), 0o700)
-                layout.sync_directory(folder)
+                folder_files.sync_directory(folder)
         try:
             write_state(self.folders, self.state)
         except Unavailable as error:

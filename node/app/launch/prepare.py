@@ -32,7 +32,7 @@ from node.base.errors import ConfigError
 from node.cluster.drives.format_file import encode_format
 from node.cluster.state.node_identity import assume_identity, identify_node
 from node.migration.minio_drives.state import has_minio_data
-from node.storage_engine.layout import SECRETS_NAME
+from node.storage_engine.folder_files import SECRETS_NAME
 
 if TYPE_CHECKING:
     from node.app.launch.minio_takeover import TakeoverLaunch

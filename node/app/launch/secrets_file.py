@@ -23,9 +23,9 @@ from node.base.config import text_files
 from node.base.config.env_files import parse_env_text
 from node.base.config.options import BY_NAME
 from node.base.limits import MAX_CONFIG_BYTES
-from node.storage_engine import layout
+from node.storage_engine import folder_files
 
-FILE_NAMES = (layout.SECRETS_NAME, layout.SPARE_SECRETS_NAME)
+FILE_NAMES = (folder_files.SECRETS_NAME, folder_files.SPARE_SECRETS_NAME)
 # The key that the root password gave before `holdfast secrets separate`. It is no setting, so it is in a comment.
 PASSWORD_KEK = "password_kek"
 # The settings that a node received when it joined, as JSON. They are only defaults, so they too are in a comment.
@@ -106,7 +106,7 @@ def repair_copy(copy: SecretsCopy, values: Mapping[str, str]) -> bool:
     if copy.is_access_denied:  # it may be the only copy of the right secret
         raise PermissionError(errno.EACCES, f"{copy.path.name} {copy.problem}")
     first_line = f"# checksum {_compute_checksum(values)}\n"
-    owner = copy.path.with_name(layout.FORMAT_NAME)
+    owner = copy.path.with_name(folder_files.FORMAT_NAME)
     if copy.values == values and copy.state >= CopyState.UNCHECKED:
         if copy.state is CopyState.UNCHECKED:  # keeps the operator's own lines
             text = first_line + _ADVICE + copy.text.replace(_ADVICE, "")
@@ -114,7 +114,7 @@ def repair_copy(copy: SecretsCopy, values: Mapping[str, str]) -> bool:
         return False
     if any(not values.get(name, "").startswith(text) for name, text in copy.values.items()):
         # This may be an edit, or the last copy of another node's secrets.
-        name = f"{layout.SECRETS_NAME}.replaced-{_compute_checksum(copy.values)}"
+        name = f"{folder_files.SECRETS_NAME}.replaced-{_compute_checksum(copy.values)}"
         write_private_file(copy.path.with_name(name), copy.text.encode(), owner)
     lines = [first_line, _ADVICE, _HEADER]
     if PASSWORD_KEK in values:
@@ -154,7 +154,7 @@ def write_private_file(path: Path, data: bytes, owned_like: Path, mode: int = 0o
         file.flush()
         os.fsync(file.fileno())
     temporary.replace(path)
-    layout.sync_directory(str(path.parent))
+    folder_files.sync_directory(str(path.parent))
 
 
 def _compute_checksum(values: Mapping[str, str]) -> str:

@@ -26,7 +26,7 @@ from node.base.config.settings import Settings
 from node.base.config.sources import ResolvedSettings, SettingValue
 from node.base.errors import ConfigError
 from node.services.identity.directory_encryption import kek_id
-from node.storage_engine import layout
+from node.storage_engine import folder_files
 
 _CREDENTIALS = ("root_user", "root_password")
 MINIO_DEFAULT = "minioadmin"
@@ -67,7 +67,7 @@ def generate_secrets(resolved: ResolvedSettings, folders: Sequence[Folder]) -> S
         values["root_password"] = secrets.token_hex(20)
     if resolved.values["cluster_secret"].text is None:
         values["cluster_secret"] = generate_cluster_secret()
-    return StoredSecrets(values=values, path=str(Path(folders[0].path, layout.SECRETS_NAME)))
+    return StoredSecrets(values=values, path=str(Path(folders[0].path, folder_files.SECRETS_NAME)))
 
 
 def load_secrets(resolved: ResolvedSettings, folders: Sequence[Folder]) -> StoredSecrets:
@@ -78,7 +78,7 @@ def load_secrets(resolved: ResolvedSettings, folders: Sequence[Folder]) -> Store
     if best := _choose_copy([copy for copy in copies if copy.values], drives):
         return StoredSecrets(
             values=best.values,
-            path=str(best.path.with_name(layout.SECRETS_NAME)),
+            path=str(best.path.with_name(folder_files.SECRETS_NAME)),
             is_unchecked=best.state is CopyState.UNCHECKED,
         )
     if errors := describe_unusable_copies(resolved, drives or folders):
@@ -104,7 +104,8 @@ def describe_unusable_copies(resolved: ResolvedSettings, drives: Sequence[Folder
     if all(copy.is_access_denied for copy in unusable):
         return errors
     remedy = (
-        f"no intact copy of the secrets was found: mount every drive, restore {layout.SECRETS_NAME} from a backup, "
+        f"no intact copy of the secrets was found: mount every drive, restore "
+        f"{folder_files.SECRETS_NAME} from a backup, "
         "or set its variables. If you edited it, undo that, and set the new values as variables"
     )
     return [*errors, remedy]
@@ -148,7 +149,7 @@ def list_secret_warnings(
     is_listed = len(settings.node_names) > 1
     is_cluster = is_listed or has_other_nodes(folders)
     if _is_secret_missing(settings, select_own_drives(folders)):
-        restore = "" if is_listed else f"restore {layout.SECRETS_NAME} to a drive or "
+        restore = "" if is_listed else f"restore {folder_files.SECRETS_NAME} to a drive or "
         return [
             f"the secret that encrypts users and keys is missing: {restore}set HOLDFAST_CLUSTER_SECRET, and "
             "restart the node. If it never had a cluster secret, set the previous root password again"
@@ -166,7 +167,7 @@ def list_secret_warnings(
         copied = [BY_NAME[n].env_variable for n in names if resolved.values[n].origin == "default"]
         return [
             "the drives still hold the previous cluster secret, which is needed until `holdfast status --check` "
-            f"passes. Only then, back up and delete {layout.SECRETS_NAME}* on every drive, and restart the node"
+            f"passes. Only then, back up and delete {folder_files.SECRETS_NAME}* on every drive, and restart the node"
             + (f". First configure {', '.join(copied)}, which that file provides" if copied else "")
         ]
     if is_cluster and stored.values.get("root_password") not in (

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from node.app.notifications.notifier import AlertSyncRequest
+from node.app.alerting.notifier import AlertSyncRequest
 from node.app.status.safe_shutdown import ReadinessRequest, StopNodeRequest
 from node.app.status.support_bundle import SupportBundleRequest
 from node.runtime.observe.ring_buffers import TracedRequest

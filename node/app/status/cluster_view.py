@@ -50,7 +50,7 @@ from node.cluster.quorum.fan_out import FanOut
 from node.cluster.state.heartbeat_fields import LEVEL
 from node.cluster.state.unfinalized_pools import UnfinalizedPools
 from node.runtime.observe.ring_buffers import RecordPage, TracedRequest
-from node.services.object_jobs.unreadable_moves import allow_moves_without_data
+from node.services.rebalance.unreadable_moves import allow_moves_without_data
 
 _readiness_decoder = msgspec.msgpack.Decoder(NodeReadiness)
 

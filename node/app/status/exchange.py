@@ -12,7 +12,7 @@ from collections.abc import Callable
 
 import msgspec
 
-from node.app.notifications.notifier import AlertSyncRequest
+from node.app.alerting.notifier import AlertSyncRequest
 from node.app.status import data_guards, drive_activation, safe_shutdown, support_bundle
 from node.app.status.admin_messages import (
     ActivateDriveRequest,

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import Protocol
 
+from node.app.alerting.notifier import AlertNotifier
 from node.app.certificate_monitor import CertificateMonitor
 from node.app.core import ProcessCore
 from node.app.engine import NodeEngine
 from node.app.formation import ClusterFormation
 from node.app.joining.inviter import Inviter
 from node.app.maintenance import Maintenance
-from node.app.notifications.notifier import AlertNotifier
 from node.app.takeover_start import TakeoverStart
 from node.runtime.observe.alerts import AlertMonitor
 from node.runtime.observe.health import HealthChecks

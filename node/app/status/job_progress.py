@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 
 from node.api.admin import models
 from node.app.status.reports import NodeReport
-from node.cluster.drives.format_file import DriveFormat
+from node.cluster.drives.format_file import ClusterLayout
 from node.services.jobs.progress import ProgressReport
 
 
@@ -71,7 +71,7 @@ def find_newest_redundancy_scan(reported: Mapping[str, NodeReport]) -> models.Re
 
 
 def describe_scrub(
-    reported: Mapping[str, NodeReport], layout: DriveFormat | None
+    reported: Mapping[str, NodeReport], layout: ClusterLayout | None
 ) -> models.ScrubStatus:
     """Leaves out the spares, which have nothing to scrub."""
     spares = {(drive.node, drive.number) for drive in layout.spares} if layout else set()

@@ -11,7 +11,7 @@ from node.app.status.reports import (
     RedundancyScanReport,
     SlotReport,
 )
-from node.cluster.drives.format_file import DriveFormat
+from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.drives.monitored_drive import DriveState, LocalDriveStatus
 from node.cluster.drives.startup_classification import DriveStartupState
 from node.runtime.system.drive_locations import DriveLocation
@@ -150,7 +150,9 @@ class LocalReporter:
         )
 
 
-def _list_preparing_paths(layout: DriveFormat | None, drives: tuple[DriveReport, ...]) -> set[str]:
+def _list_preparing_paths(
+    layout: ClusterLayout | None, drives: tuple[DriveReport, ...]
+) -> set[str]:
     """Returns the drives whose rebuild job at most prepares empty slots for a change, so that no shard is missing."""
     if layout is None or not layout.plan:
         return set()

@@ -11,7 +11,7 @@ from node.base.config.feature_levels import LAYOUT
 from node.base.config.volumes import Volume
 from node.base.errors import ClientError, HoldfastError, Unavailable
 from node.base.limits import BOOTSTRAP_TIMEOUT_S, POOLS_STEP_S
-from node.cluster.drives.format_file import DriveFormat, LayoutEdit
+from node.cluster.drives.format_file import ClusterLayout, LayoutEdit
 from node.cluster.drives.startup_classification import configured_drives
 from node.cluster.layout import pools
 from node.cluster.layout.assessment import DriveFacts, assess
@@ -28,7 +28,7 @@ class PoolCommands:
         self._core, self._formation, self._exchange = node.core, node.formation, exchange
 
     @property
-    def _layout(self) -> DriveFormat:
+    def _layout(self) -> ClusterLayout:
         assert self._formation.bootstrap.cluster is not None
         return self._formation.bootstrap.cluster
 
@@ -76,7 +76,7 @@ class PoolCommands:
     async def _commit(self, edit: LayoutEdit, deadline: float, lost: Collection[str] = ()) -> None:
         """Plans off the event loop, and again if another revision comes first."""
 
-        def apply(newest: DriveFormat) -> DriveFormat:
+        def apply(newest: ClusterLayout) -> ClusterLayout:
             if newest.revision != planned.revision:
                 raise _Outdated
             return planned

@@ -8,7 +8,7 @@ from dataclasses import asdict
 from node.api.admin import models
 from node.app.status.reports import DriveReport, NodeReport
 from node.base.config.settings import ConfiguredPool
-from node.cluster.drives.format_file import DriveFormat
+from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.layout import pools
 from node.cluster.layout.assessment import assess
 from node.cluster.state.pool_checks import list_new_pools
@@ -16,7 +16,7 @@ from node.cluster.state.topology import choose_parity
 
 
 def describe_pools(
-    cluster: DriveFormat | None,
+    cluster: ClusterLayout | None,
     listed: tuple[ConfiguredPool, ...],
     drives: Mapping[str, tuple[DriveReport, ...]],
 ) -> tuple[models.Pool, ...]:
@@ -38,7 +38,7 @@ def describe_pools(
     return tuple(_add_capacity(pool, drives) for pool in found)
 
 
-def _describe_label(layout: DriveFormat, number: int) -> models.Pool:
+def _describe_label(layout: ClusterLayout, number: int) -> models.Pool:
     """If a pool has become irregular, reports its largest node and its lowest parity."""
     nodes, drives = layout.nodes_of_pool(number), pools.list_pool_drives(layout, number)
     sets = (*layout.final_plan, *(each.with_share(0) for each in layout.sets))
@@ -58,7 +58,7 @@ def _describe_label(layout: DriveFormat, number: int) -> models.Pool:
     )
 
 
-def _describe_unfinalized_pool(cluster: DriveFormat, number: int) -> models.Pool:
+def _describe_unfinalized_pool(cluster: ClusterLayout, number: int) -> models.Pool:
     pool, before = cluster.pools[number], (cluster.former_weights or cluster.weights)[number]
     state: models.PoolState = "draining" if before else "empty"
     if cluster.final_weights[number]:
@@ -79,12 +79,12 @@ def _add_capacity(pool: models.Pool, drives: Mapping[str, tuple[DriveReport, ...
     return pool.model_copy(update={"total_bytes": total, "free_bytes": free})
 
 
-def describe_tolerance(cluster: DriveFormat | None) -> dict[str, int] | None:
+def describe_tolerance(cluster: ClusterLayout | None) -> dict[str, int] | None:
     """The pools of a stored layout do not imply its tolerance."""
     return asdict(assess(cluster, {}).tolerance) if cluster and cluster.has_layout else None
 
 
-def current_rebalance_phase(cluster: DriveFormat | None) -> models.ChangeName:
+def current_rebalance_phase(cluster: ClusterLayout | None) -> models.ChangeName:
     if cluster is None:
         return ""
     states = {n: pools.find_pool_state(cluster, n) for n in pools.list_pool_numbers(cluster)}

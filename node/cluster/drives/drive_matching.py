@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from node.cluster.drives.format_file import DriveFormat
+from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.drives.members import LayoutDrive, MemberState
 from node.cluster.drives.monitored_drive import DriveBinding, SlotBinding
 from node.cluster.drives.startup_classification import (
@@ -21,12 +21,12 @@ from node.cluster.drives.startup_classification import (
 Probes = Sequence[DriveClassification]
 
 
-def list_expected_drives(layout: DriveFormat, node: str) -> list[LayoutDrive]:
+def list_expected_drives(layout: ClusterLayout, node: str) -> list[LayoutDrive]:
     return [drive for drive in layout.drives_of(node) if drive.state is not MemberState.LOST]
 
 
 def match_drives(
-    layout: DriveFormat, node: str, probes: Probes, listed: Sequence[str]
+    layout: ClusterLayout, node: str, probes: Probes, listed: Sequence[str]
 ) -> tuple[DriveClassification, ...]:
     """Classifies the paths again. The `member` of each probe is the previous result; `listed` is the volume list."""
     expected = {drive.id: drive for drive in list_expected_drives(layout, node)}
@@ -43,7 +43,7 @@ def match_drives(
     return tuple(replace(each, member=members.get(each.drive)) for each in found)
 
 
-def _classify(layout: DriveFormat, probe: DriveClassification) -> DriveClassification:
+def _classify(layout: ClusterLayout, probe: DriveClassification) -> DriveClassification:
     stored = probe.format or probe.excluded_format
     if stored is None:
         return probe
@@ -128,12 +128,12 @@ def _place_missing_drives(
                     break
 
 
-def build_bindings(layout: DriveFormat, probes: Probes) -> tuple[DriveBinding, ...]:
+def build_bindings(layout: ClusterLayout, probes: Probes) -> tuple[DriveBinding, ...]:
     """Returns what the dispatcher must know about each path."""
     return tuple(_build_binding(layout, probe) for probe in probes)
 
 
-def _build_binding(layout: DriveFormat, probe: DriveClassification) -> DriveBinding:
+def _build_binding(layout: ClusterLayout, probe: DriveClassification) -> DriveBinding:
     if (drive := probe.member) is None:
         return DriveBinding(probe.path)
     slots = tuple(_bind_slot(layout, slot.id) for slot in layout.slots_by_drive.get(drive.id, ()))
@@ -144,6 +144,6 @@ def _build_binding(layout: DriveFormat, probe: DriveClassification) -> DriveBind
     return DriveBinding(probe.path, drive.number, slots, bytes.fromhex(drive.id))
 
 
-def _bind_slot(layout: DriveFormat, slot_id: str) -> SlotBinding:
+def _bind_slot(layout: ClusterLayout, slot_id: str) -> SlotBinding:
     erasure_set, position = layout.places_by_slot[slot_id]
     return SlotBinding(bytes.fromhex(slot_id), erasure_set.index, position)

@@ -113,7 +113,7 @@ class Pool(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         return (len(self.nodes), self.drives_per_node) == (len(other.nodes), other.drives_per_node)
 
 
-class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
+class ClusterLayout(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     """The contents of one format.json. Only `drive_id`, `node`, `drive` and `state` are specific to the drive.
 
     `revision` counts changes to the pools, and `placement` counts those that move keys. `weights` is each pool's
@@ -168,7 +168,7 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         """Returns whether the voters are choosing the first layout. No other change may begin meanwhile."""
         return bool(self.voters) and not self.members
 
-    def find_divergence(self, other: DriveFormat) -> int | None:
+    def find_divergence(self, other: ClusterLayout) -> int | None:
         """Returns the first revision that is known to have different values in the two layouts."""
         theirs = dict(other.history)
         return next((at for at, id_ in self.history if theirs.get(at, id_) != id_), None)
@@ -328,14 +328,14 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
     def copy_for_drive(
         self, node: str, drive: int, state: BootstrapState | None = None
-    ) -> DriveFormat:
+    ) -> ClusterLayout:
         drive_id = self.drive_id_at(node, drive)
         state = self.state if state is None else state
         return msgspec.structs.replace(
             self, drive_id=drive_id, node=node, drive=drive, state=state, replaces=None
         )
 
-    def replace_drive(self, node: str, drive: int, drive_id: str) -> DriveFormat:
+    def replace_drive(self, node: str, drive: int, drive_id: str) -> ClusterLayout:
         """Returns the format with a new drive in this slot and the slot's generation incremented."""
         set_index, row, position = self._matrix_places[node, drive]
         changed = self.pools[set_index].replace_drive(row, position, drive_id)
@@ -343,7 +343,7 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         mine = drive_id if (node, drive) == (self.node, self.drive) else self.drive_id
         return msgspec.structs.replace(self, pools=pools, drive_id=mine)
 
-    def merge(self, other: DriveFormat) -> DriveFormat:
+    def merge(self, other: ClusterLayout) -> ClusterLayout:
         """Merges two formats of the same cluster (see `is_compatible`), taking the newer value of each field.
 
         A forming format adds nothing to a formed one, because its bootstrap may never finish.
@@ -368,7 +368,7 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         )
         return combined.copy_for_drive(newer.node, newer.drive)
 
-    def is_compatible(self, other: DriveFormat) -> bool:
+    def is_compatible(self, other: ClusterLayout) -> bool:
         if self.has_layout or other.has_layout:
             return self.cluster_id == other.cluster_id and self.find_divergence(other) is None
         # A revision has exactly one node list; replacing a node creates a new revision.
@@ -380,7 +380,7 @@ class DriveFormat(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
 
 # Computes the next layout from the newest one. It may be called several times, and raises ClientError to refuse.
-LayoutEdit = Callable[[DriveFormat], DriveFormat]
+LayoutEdit = Callable[[ClusterLayout], ClusterLayout]
 _LAYOUT_FIELDS = (
     "members",
     "drives",
@@ -420,9 +420,9 @@ def new_pool(
     )
 
 
-def new_format(*, cluster_id: bytes, pool: Pool, durability: str, created: str) -> DriveFormat:
+def new_format(*, cluster_id: bytes, pool: Pool, durability: str, created: str) -> ClusterLayout:
     """Creates the format of a new single-pool cluster, for its first drive."""
-    return DriveFormat(
+    return ClusterLayout(
         cluster_id=cluster_id.hex(),
         drive_id=pool.sets[0][0],
         node=pool.nodes[0],
@@ -468,7 +468,7 @@ def _downgrade_to_v1(value: Json) -> Json:
     return {"version": 1, **head, **rest}
 
 
-def encode_format(value: DriveFormat) -> bytes:
+def encode_format(value: ClusterLayout) -> bytes:
     """Encodes a format as readable, deterministic JSON."""
     version = _min_format_version(value)
     fields = {"version": version, **msgspec.to_builtins(value)}
@@ -483,7 +483,7 @@ def encode_format(value: DriveFormat) -> bytes:
     return msgspec.json.format(msgspec.json.encode(fields), indent=1) + b"\n"
 
 
-def _min_format_version(value: DriveFormat) -> int:
+def _min_format_version(value: ClusterLayout) -> int:
     if value.has_layout or value.is_starting_layout:
         return 4
     if value.uses_segments:
@@ -503,7 +503,7 @@ class _OwnFields(msgspec.Struct):
     drive: int = 0
 
 
-def decode_format(data: bytes) -> DriveFormat:
+def decode_format(data: bytes) -> ClusterLayout:
     """Decodes and validates a format.json. Raises FormatError."""
     if len(data) > MAX_FORMAT_BYTES:
         raise FormatError("format.json is too large to be a Holdfast format file")
@@ -513,7 +513,7 @@ def decode_format(data: bytes) -> DriveFormat:
     return _decode_cached(data)
 
 
-def _decode_large_layout(data: bytes) -> DriveFormat:
+def _decode_large_layout(data: bytes) -> ClusterLayout:
     """Lets all copies of a revision share their memory. Cached separately, they would take hundreds of megabytes."""
     fields = msgspec.json.decode(data, type=dict[str, msgspec.Raw])
     blank = msgspec.structs.asdict(_OwnFields())
@@ -522,7 +522,7 @@ def _decode_large_layout(data: bytes) -> DriveFormat:
     return msgspec.structs.replace(_decode_shared(msgspec.json.encode(fields | blank)), **own)
 
 
-def _decode(data: bytes) -> DriveFormat:
+def _decode(data: bytes) -> ClusterLayout:
     try:
         version = msgspec.json.decode(data, type=_VersionField).version
         if not 1 <= version <= VERSION:
@@ -530,7 +530,7 @@ def _decode(data: bytes) -> DriveFormat:
                 f"format.json has version {version}, but this release supports versions 1 to "
                 f"{VERSION}: run the release that wrote it, or a newer one"
             )
-        value = msgspec.convert(upgrade_format(msgspec.json.decode(data)), DriveFormat)
+        value = msgspec.convert(upgrade_format(msgspec.json.decode(data)), ClusterLayout)
         _validate_format(value)
     except (
         msgspec.MsgspecError,
@@ -557,7 +557,7 @@ def upgrade_format(fields: Json) -> Json:
     return fields
 
 
-def _validate_format(value: DriveFormat) -> None:
+def _validate_format(value: ClusterLayout) -> None:
     for pool in value.pools:
         _validate_pool(pool)
     for weights in (value.weights, value.former_weights, value.coming_weights):
@@ -580,7 +580,7 @@ def _validate_format(value: DriveFormat) -> None:
     )
 
 
-def _validate_layout(value: DriveFormat) -> None:
+def _validate_layout(value: ClusterLayout) -> None:
     if not value.next_set:
         raise FormatError(
             "format.json is from a development build: copy the data out with that build"

@@ -11,13 +11,13 @@ from erasure.planning.model import Plan
 from node.base.config.volumes import Volume, sites_by_node
 from node.base.errors import ClientError
 from node.base.limits import MAX_NODE_DRIVES
-from node.cluster.drives.format_file import DriveFormat, Pool
+from node.cluster.drives.format_file import ClusterLayout, Pool
 from node.cluster.drives.layout_sets import LayoutSet, Slot, find_node_starts
 from node.cluster.drives.members import LayoutDrive, LayoutNode, MemberState
 from node.cluster.drives.set_edits import hand_over_slot, put_set
 
 
-def derive_layout(cluster: DriveFormat, volumes: Sequence[Volume]) -> DriveFormat:
+def derive_layout(cluster: ClusterLayout, volumes: Sequence[Volume]) -> ClusterLayout:
     """Converts a format without a stored layout. Every key keeps its erasure set, and every shard its drive."""
     layout = replace(cluster, voters=cluster.lock_servers, uses_segments=True)
     for number, pool in enumerate(cluster.pools):
@@ -31,8 +31,8 @@ def derive_layout(cluster: DriveFormat, volumes: Sequence[Volume]) -> DriveForma
 
 
 def add_listed_pool(
-    layout: DriveFormat, number: int, pool: Pool, volumes: Sequence[Volume]
-) -> DriveFormat:
+    layout: ClusterLayout, number: int, pool: Pool, volumes: Sequence[Volume]
+) -> ClusterLayout:
     """Adds the nodes, drives and sets of a pool that the volume list defines."""
     sites = sites_by_node(volumes)
     paths = {n: dict(enumerate(v.path for v in volumes if v.node == n)) for n in pool.nodes}
@@ -57,17 +57,17 @@ def add_listed_pool(
     return replace(layout, drives=(*layout.drives, *drives))
 
 
-def put_node(layout: DriveFormat, node: LayoutNode) -> DriveFormat:
+def put_node(layout: ClusterLayout, node: LayoutNode) -> ClusterLayout:
     """Adds a node, or updates the one with the same id."""
     return replace(layout, members=tuple({**layout.nodes_by_id, node.id: node}.values()))
 
 
-def put_drive(layout: DriveFormat, drive: LayoutDrive) -> DriveFormat:
+def put_drive(layout: ClusterLayout, drive: LayoutDrive) -> ClusterLayout:
     """Adds a spare drive, or updates the drive with the same id."""
     return replace(layout, drives=tuple({**layout.drives_by_id, drive.id: drive}.values()))
 
 
-def drop_drives(layout: DriveFormat, ids: Collection[str]) -> DriveFormat:
+def drop_drives(layout: ClusterLayout, ids: Collection[str]) -> ClusterLayout:
     """Forgets drives that hold no slot."""
     assert layout.slots_by_drive.keys().isdisjoint(ids)
     sets = tuple(
@@ -77,19 +77,21 @@ def drop_drives(layout: DriveFormat, ids: Collection[str]) -> DriveFormat:
     return replace(layout, sets=sets, drives=tuple(d for d in layout.drives if d.id not in ids))
 
 
-def set_drive_states(layout: DriveFormat, ids: Collection[str], state: MemberState) -> DriveFormat:
+def set_drive_states(
+    layout: ClusterLayout, ids: Collection[str], state: MemberState
+) -> ClusterLayout:
     drives = (replace(d, state=state) if d.id in ids else d for d in layout.drives)
     return replace(layout, drives=tuple(drives))
 
 
-def find_free_drive_number(layout: DriveFormat, node: str) -> int:
+def find_free_drive_number(layout: ClusterLayout, node: str) -> int:
     free = set(range(MAX_NODE_DRIVES)) - {drive.number for drive in layout.drives_of(node)}
     if not free:
         raise ClientError(f"{node} has {MAX_NODE_DRIVES} drives, which is the limit for a node")
     return min(free)
 
 
-def replace_drive(layout: DriveFormat, old: str, new: str, path: str) -> DriveFormat:
+def replace_drive(layout: ClusterLayout, old: str, new: str, path: str) -> ClusterLayout:
     """Replaces a drive with an empty one on the same node, which takes over its number and its slots."""
     former, slots = layout.drives_by_id[old], layout.slots_by_drive.get(old, ())
     for slot in slots:
@@ -114,7 +116,7 @@ def replace_drive(layout: DriveFormat, old: str, new: str, path: str) -> DriveFo
     return put_drive(drop_drives(layout, [old]), successor)
 
 
-def drop_departed_members(layout: DriveFormat) -> DriveFormat:
+def drop_departed_members(layout: ClusterLayout) -> ClusterLayout:
     """Removes the leaving and lost drives without a slot, and such nodes without a slot or a vote.
 
     A leaving node keeps its drives to the end, because they store its votes. Returns `layout` itself if none is due.

@@ -10,16 +10,16 @@ from msgspec.structs import replace
 
 from erasure.key_ranges import transfer_share
 from erasure.planning.model import Plan, PlannedSet
-from node.cluster.drives.format_file import ID_BYTES, DriveFormat
+from node.cluster.drives.format_file import ID_BYTES, ClusterLayout
 from node.cluster.drives.layout_sets import LayoutSet, Slot, find_node_starts
 
 
-def put_set(layout: DriveFormat, changed: LayoutSet) -> DriveFormat:
+def put_set(layout: ClusterLayout, changed: LayoutSet) -> ClusterLayout:
     sets = tuple({**layout.sets_by_index, changed.index: changed}.values())
     return replace(layout, sets=sets, next_set=max(layout.next_set, changed.index + 1))
 
 
-def add_sets(layout: DriveFormat, planned: Iterable[PlannedSet]) -> DriveFormat:
+def add_sets(layout: ClusterLayout, planned: Iterable[PlannedSet]) -> ClusterLayout:
     """Adds sets without keys. It begins a placement, because a node that does not know them must not fence buckets."""
     assert layout.former_ranges is None
     order, by_id = list(layout.nodes_by_id), layout.drives_by_id
@@ -36,13 +36,13 @@ def add_sets(layout: DriveFormat, planned: Iterable[PlannedSet]) -> DriveFormat:
     return replace(layout, placement=layout.placement + 1)
 
 
-def drop_sets(layout: DriveFormat, indexes: Collection[int]) -> DriveFormat:
+def drop_sets(layout: ClusterLayout, indexes: Collection[int]) -> ClusterLayout:
     """Removes sets that hold no keys. Their drives then delete the slots."""
     assert not any(each.index in indexes for each in layout.sets_with_keys)
     return replace(layout, sets=tuple(each for each in layout.sets if each.index not in indexes))
 
 
-def begin_step(layout: DriveFormat, moves: Mapping[tuple[int, int], int]) -> DriveFormat:
+def begin_step(layout: ClusterLayout, moves: Mapping[tuple[int, int], int]) -> ClusterLayout:
     """Begins to move a share between each source and target. Listings require that no set is both."""
     assert layout.former_ranges is None
     assert {source for source, _ in moves}.isdisjoint(target for _, target in moves)
@@ -56,8 +56,8 @@ def begin_step(layout: DriveFormat, moves: Mapping[tuple[int, int], int]) -> Dri
 
 
 def hand_over_slot(
-    layout: DriveFormat, slot_id: str, drive: str, *, is_top: bool = False
-) -> DriveFormat:
+    layout: ClusterLayout, slot_id: str, drive: str, *, is_top: bool = False
+) -> ClusterLayout:
     """Replaces a slot with an empty one, which is rebuilt under a new view. `is_top` is only for a new drive."""
     old, position = layout.places_by_slot[slot_id]
     assert drive not in old.drives or old.is_mirror
@@ -76,7 +76,7 @@ def hand_over_slot(
     return replace(put_set(layout, new), plan=plan, undo_plan=undo_plan)
 
 
-def set_plan(layout: DriveFormat, plan: Plan) -> DriveFormat:
+def set_plan(layout: ClusterLayout, plan: Plan) -> ClusterLayout:
     """Sets the goal of the following steps (node.cluster.layout.steps)."""
     plan, before = merge_equal_sets(plan), merge_equal_sets(layout.final_plan)
     if {p.shape: p.share for p in plan} == {p.shape: p.share for p in before}:
@@ -94,7 +94,7 @@ def merge_equal_sets(sets: Iterable[PlannedSet]) -> Plan:
     return tuple(merged.values())
 
 
-def _new_slot(layout: DriveFormat, index: int, drive: str) -> Slot:
+def _new_slot(layout: ClusterLayout, index: int, drive: str) -> Slot:
     since = layout.revision + 1
     digest = blake2b(f"{drive}/{index}/{since}".encode(), digest_size=ID_BYTES)
     return Slot(id=digest.hexdigest(), drive=drive, since=since)

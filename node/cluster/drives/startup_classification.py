@@ -19,7 +19,7 @@ from node.base.errors import DriveFailed, HoldfastError
 from node.base.protocol.drive_ops import DriveFault
 from node.cluster.drives.format_file import (
     BootstrapState,
-    DriveFormat,
+    ClusterLayout,
     FormatError,
     Pool,
     decode_format,
@@ -57,8 +57,8 @@ class DriveClassification:
     path: str
     kind: DriveStartupState
     reason: str = ""
-    format: DriveFormat | None = None
-    excluded_format: DriveFormat | None = None  # of a foreign or former drive
+    format: ClusterLayout | None = None
+    excluded_format: ClusterLayout | None = None  # of a foreign or former drive
     member: LayoutDrive | None = None  # the layout's drive that is, or should be, at this path
     copy_of: str = ""  # the id of a drive that was found both here and at another path
     left_in_order: bool = False  # closed after its data had moved to other drives
@@ -85,7 +85,7 @@ class ClassificationResult:
     """The classification of several drives. `cluster` is the merged format of those that are ours, or None."""
 
     drives: tuple[DriveClassification, ...]
-    cluster: DriveFormat | None
+    cluster: ClusterLayout | None
 
     @property
     def is_bootstrapped(self) -> bool:
@@ -114,7 +114,7 @@ def classify_drives(
     settings: Settings,
     listed: Sequence[ConfiguredDrive],
     responses: Sequence[FormatResponse],
-    known: DriveFormat | None = None,
+    known: ClusterLayout | None = None,
 ) -> ClassificationResult:
     """Classifies drives by their format.json. `known` is the cluster's format, if it is already known.
 
@@ -136,7 +136,7 @@ def classify_drives(
     return ClassificationResult(drives=classified, cluster=cluster)
 
 
-def check_settings_match_format(settings: Settings, cluster: DriveFormat) -> None:
+def check_settings_match_format(settings: Settings, cluster: ClusterLayout) -> None:
     """Raises a FormatError listing every difference between the configuration and the stored cluster format.
 
     Pools that have not been added yet and replacement nodes are not differences: both await an operator's command.
@@ -171,7 +171,9 @@ def check_settings_match_format(settings: Settings, cluster: DriveFormat) -> Non
         raise FormatError("; ".join(problems))
 
 
-def find_node_replacements(settings: Settings, cluster: DriveFormat) -> tuple[tuple[str, str], ...]:
+def find_node_replacements(
+    settings: Settings, cluster: ClusterLayout
+) -> tuple[tuple[str, str], ...]:
     """Returns (old, new) for each configured node that replaces a cluster node, at most one per pool."""
     if cluster.has_layout:
         return tuple(pair for each in settings.pools for pair in _find_successor(cluster, each))
@@ -190,7 +192,7 @@ def find_node_replacements(settings: Settings, cluster: DriveFormat) -> tuple[tu
     return tuple(found)
 
 
-def _find_successor(layout: DriveFormat, listed: ConfiguredPool) -> list[tuple[str, str]]:
+def _find_successor(layout: ClusterLayout, listed: ConfiguredPool) -> list[tuple[str, str]]:
     """An outdated list may name a node that has left, and a current one a member's new address."""
     named = [n for n in layout.members if n.id in listed.nodes or n.address in listed.nodes]
     new = set(listed.nodes).difference(*((node.id, node.address) for node in named))
@@ -281,7 +283,7 @@ def _majority_cluster_id(classified: Sequence[DriveClassification]) -> str | Non
 
 
 def _reclassify_if_foreign(
-    drive_info: DriveClassification, cluster: DriveFormat | None, cluster_id: str | None
+    drive_info: DriveClassification, cluster: ClusterLayout | None, cluster_id: str | None
 ) -> DriveClassification:
     value = drive_info.format
     if value is None or cluster is None:

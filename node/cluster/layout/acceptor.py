@@ -11,7 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from node.base.errors import DeadlineExceeded, Unavailable
-from node.cluster.drives.format_file import DriveFormat, decode_format, encode_format
+from node.cluster.drives.format_file import ClusterLayout, decode_format, encode_format
 from node.cluster.drives.members import MemberState
 from node.cluster.layout import voting_rules as rules
 from node.cluster.layout.vote_files import VoteFiles, are_intact
@@ -46,14 +46,14 @@ class FormatKeeper(Protocol):
     """The part of ClusterBootstrap that holds this node's newest format."""
 
     @property
-    def cluster(self) -> DriveFormat | None: ...
+    def cluster(self) -> ClusterLayout | None: ...
 
-    def merge_peer_format(self, other: DriveFormat, /) -> None: ...
+    def merge_peer_format(self, other: ClusterLayout, /) -> None: ...
 
     async def write_format_to_local_drives(self) -> None: ...
 
 
-def open_revision(layout: DriveFormat) -> int:
+def open_revision(layout: ClusterLayout) -> int:
     """Returns the revision being voted on. It is 0 for the first layout, since older formats may still be merging."""
     return layout.revision + 1 if layout.has_layout else 0
 
@@ -94,7 +94,7 @@ class Acceptor:
         self._lock = asyncio.Lock()
 
     @property
-    def layout(self) -> DriveFormat:
+    def layout(self) -> ClusterLayout:
         if (layout := self._formats.cluster) is None:
             raise Unavailable("the node is waiting for its cluster")
         return layout

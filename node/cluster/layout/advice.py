@@ -11,7 +11,7 @@ from erasure.key_ranges import POINTS
 from erasure.planning.spread import Spread
 from node.base.config.sizes import format_size
 from node.base.errors import ClientError
-from node.cluster.drives.format_file import DriveFormat
+from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.drives.layout_edits import set_drive_states
 from node.cluster.drives.layout_sets import LayoutSet
 from node.cluster.drives.members import MemberState
@@ -32,7 +32,7 @@ _AMPLE_DRIVES = 2  # beyond this many failures, capacity is worth more
 _WORTHWHILE_GAIN = 1.1
 
 
-def suggest_code(layout: DriveFormat, facts: Facts) -> Assessment | None:
+def suggest_code(layout: ClusterLayout, facts: Facts) -> Assessment | None:
     """Returns the best result of `layout set` that is safer or much larger, and neither weaker nor much smaller."""
     now = assess(layout, facts)
     reads, writes = now.tolerance.read_drives, now.tolerance.write_drives
@@ -65,7 +65,7 @@ def _rank(spread: Spread, reads: int, writes: int, capacity_bytes: float) -> tup
 
 
 def list_missing_room(
-    layout: DriveFormat, facts: Facts, awaited: Collection[str] = ()
+    layout: ClusterLayout, facts: Facts, awaited: Collection[str] = ()
 ) -> list[str]:
     """Returns a sentence for each node with absent drives, unless they are `awaited` or can be recovered."""
     absent = layout.slots_by_drive.keys() - {*facts, *awaited}
@@ -82,14 +82,14 @@ def list_missing_room(
     return [_describe_missing(layout, facts, node, sizes) for node, sizes in needed.items()]
 
 
-def _measure_filled_slot_bytes(layout: DriveFormat, facts: Facts, erasure_set: LayoutSet) -> int:
+def _measure_filled_slot_bytes(layout: ClusterLayout, facts: Facts, erasure_set: LayoutSet) -> int:
     """The target of a running step also needs room for the keys that have yet to arrive."""
     share = layout.shares[erasure_set.index] if erasure_set.index in list_targets(layout) else 0
     filled_bytes = measure_stored_bytes(layout, facts) * share // POINTS // erasure_set.geometry.k
     return max(measure_slot_bytes(erasure_set, facts), filled_bytes)
 
 
-def _describe_missing(layout: DriveFormat, facts: Facts, node: str, sizes: Counter[str]) -> str:
+def _describe_missing(layout: ClusterLayout, facts: Facts, node: str, sizes: Counter[str]) -> str:
     places = [f"on {node} (`holdfast drive add`)"] if node in layout.nodes else []
     if not places or measure_intended_spread(layout).read_nodes:
         places.append("on a new node (`holdfast node invite`)")
@@ -112,7 +112,7 @@ def _describe_missing(layout: DriveFormat, facts: Facts, node: str, sizes: Count
     return f"rebuilding {names} needs {drives} {' or '.join(places)}{otherwise}"
 
 
-def _suggest_ending_step(layout: DriveFormat, facts: Facts) -> str:
+def _suggest_ending_step(layout: ClusterLayout, facts: Facts) -> str:
     """The goal fits without the lost drives, so only the running step needs a drive, and any will do."""
     if not (slots := recovery.list_lost_target_slots(layout)):
         return ""
@@ -122,7 +122,7 @@ def _suggest_ending_step(layout: DriveFormat, facts: Facts) -> str:
     return f"; to accept a lower tolerance until the objects have moved, {first}run `{command}`"
 
 
-def _has_only_mirrors_to_rebuild(layout: DriveFormat, absent: Collection[str]) -> bool:
+def _has_only_mirrors_to_rebuild(layout: ClusterLayout, absent: Collection[str]) -> bool:
     """A change between 1+0 and a mirror has sets of both."""
     return all(
         each.is_mirror or (not each.parity and set(absent).isdisjoint(each.drives))
@@ -130,7 +130,7 @@ def _has_only_mirrors_to_rebuild(layout: DriveFormat, absent: Collection[str]) -
     )
 
 
-def _suggest_ending_mirror(layout: DriveFormat, facts: Facts, absent: Collection[str]) -> str:
+def _suggest_ending_mirror(layout: ClusterLayout, facts: Facts, absent: Collection[str]) -> str:
     steps = (
         [] if recovery.list_lost_drives(layout).issuperset(absent) else ["remove it with --lost"]
     )

@@ -18,7 +18,7 @@ import msgspec
 from msgspec.structs import replace
 
 from node.base.errors import ClientError, HoldfastError, QuorumLost, TargetFailed, Unavailable
-from node.cluster.drives.format_file import DriveFormat, LayoutEdit, decode_format, encode_format
+from node.cluster.drives.format_file import ClusterLayout, LayoutEdit, decode_format, encode_format
 from node.cluster.layout import voting_rules as rules
 from node.cluster.layout.acceptor import (
     Acceptor,
@@ -98,7 +98,7 @@ class LayoutAgreement:
     # ---- proposing ---------------------------------------------------------------------------------
     async def change(
         self, edit: LayoutEdit, *, deadline: float, lost: Collection[str] = ()
-    ) -> DriveFormat:
+    ) -> ClusterLayout:
         """Applies `edit` to the newest layout, and returns the result once this node has adopted it.
 
         `lost` names the nodes that an operator declares lost with this change. Raises what `edit` raises, or
@@ -121,7 +121,7 @@ class LayoutAgreement:
 
     async def _compete(
         self, edit: LayoutEdit, change_id: str, lost: Collection[str]
-    ) -> DriveFormat:
+    ) -> ClusterLayout:
         """Repeats the attempt, with pauses that grow until each node has time for one, however slow the drives are."""
         spread, longest_s = 1, _MIN_BACKOFF_S
         while True:
@@ -147,7 +147,7 @@ class LayoutAgreement:
 
     async def _attempt(
         self, edit: LayoutEdit, change_id: str, lost: Collection[str]
-    ) -> DriveFormat | None:
+    ) -> ClusterLayout | None:
         """Returns the edited layout, or None if another revision had to be chosen first."""
         base, found = await self._query(lost)
         if change_id in dict(base.history).values():
@@ -162,12 +162,12 @@ class LayoutAgreement:
 
     async def _run_ballot(
         self,
-        base: DriveFormat,
+        base: ClusterLayout,
         found: Mapping[str, Votes],
         lost: Collection[str] = (),
-        proposal: DriveFormat | None = None,
+        proposal: ClusterLayout | None = None,
         change_id: str = "",
-    ) -> DriveFormat:
+    ) -> ClusterLayout:
         """Chooses and announces the revision after `base`. Without a proposal, it only ends earlier ballots."""
         proposal = proposal or (base if base.has_layout else self._derive_layout(base))
         own = _encode_successor(base, proposal, change_id or self._rng.bytes(8).hex())
@@ -194,7 +194,7 @@ class LayoutAgreement:
 
     async def _query(
         self, lost: Collection[str] = (), *, is_recovering: bool = False
-    ) -> tuple[DriveFormat, dict[str, Votes]]:
+    ) -> tuple[ClusterLayout, dict[str, Votes]]:
         """Returns the newest layout, and the votes of a quorum on its successor."""
         base = self._acceptor.layout
         query = Query(encode_format(base), is_recovering)
@@ -206,7 +206,7 @@ class LayoutAgreement:
 
     async def _request_votes(
         self,
-        base: DriveFormat,
+        base: ClusterLayout,
         lost: Collection[str],
         found: Mapping[str, Votes],
         ballot: Ballot,
@@ -216,7 +216,10 @@ class LayoutAgreement:
         return await self._run_round(base, lost, requests)
 
     async def _run_round(
-        self, base: DriveFormat, lost: Collection[str], requests: Mapping[str, Query | VoteRequest]
+        self,
+        base: ClusterLayout,
+        lost: Collection[str],
+        requests: Mapping[str, Query | VoteRequest],
     ) -> dict[str, Votes]:
         """Returns the votes of a quorum. Raises _Preempted or QuorumLost."""
         gone = {voter for voter in base.voters if voter in lost or voter not in base.nodes}
@@ -304,7 +307,7 @@ class LayoutAgreement:
         return False
 
 
-def _encode_successor(base: DriveFormat, proposal: DriveFormat, change_id: str) -> bytes:
+def _encode_successor(base: ClusterLayout, proposal: ClusterLayout, change_id: str) -> bytes:
     revision = base.revision + 1
     history = (*base.history, (revision, change_id))[-HISTORY_LENGTH:]
     successor = replace(proposal, revision=revision, history=history)
@@ -314,7 +317,7 @@ def _encode_successor(base: DriveFormat, proposal: DriveFormat, change_id: str) 
     return value
 
 
-def _drop_lost_half(layout: DriveFormat, lost: Collection[str]) -> DriveFormat:
+def _drop_lost_half(layout: ClusterLayout, lost: Collection[str]) -> ClusterLayout:
     """Removes lost voters at once if the others are no majority, and so could not grant locks."""
     remaining = tuple(voter for voter in layout.voters if voter in layout.nodes)
     if not lost or 2 * len(remaining) > len(layout.voters):

@@ -12,7 +12,7 @@ from erasure.planning.model import Plan
 from erasure.planning.spread import Spread, find_lowest_spread, measure_spread
 from erasure.planning.transfers import list_transfers, measure_movement
 from erasure.survival import ClusterTolerance
-from node.cluster.drives.format_file import DriveFormat
+from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.drives.layout_sets import LayoutSet, Slot
 from node.cluster.drives.members import LayoutDrive, MemberState
 
@@ -50,7 +50,7 @@ class Assessment:
     limiting_drive: LayoutDrive | None  # the first one to fill up
 
 
-def assess(layout: DriveFormat, facts: Facts) -> Assessment:
+def assess(layout: ClusterLayout, facts: Facts) -> Assessment:
     plan = layout.final_plan
     present = {drive.id for drive in layout.drives if drive.state is not MemberState.LOST}
     loads = {d: load for d, load in measure_loads(plan).items() if d in facts and d in present}
@@ -78,12 +78,12 @@ def format_code(geometry: Geometry) -> str:
     return f"{geometry.k}+{geometry.m}"
 
 
-def measure_set_spread(layout: DriveFormat, geometry: Geometry, drives: Iterable[str]) -> Spread:
+def measure_set_spread(layout: ClusterLayout, geometry: Geometry, drives: Iterable[str]) -> Spread:
     nodes = (layout.nodes_by_id[layout.drives_by_id[drive].node] for drive in drives)
     return measure_spread(geometry, [(node.site, node.id) for node in nodes])
 
 
-def measure_intended_spread(layout: DriveFormat) -> Spread:
+def measure_intended_spread(layout: ClusterLayout) -> Spread:
     """Returns the spread at the end of the change, if no drive were lost."""
     plan = layout.final_plan
     return find_lowest_spread(measure_set_spread(layout, p.geometry, p.drives) for p in plan)
@@ -103,7 +103,7 @@ def measure_slot_bytes(erasure_set: LayoutSet, facts: Facts) -> int:
     return max((each.stored_bytes for each in found), default=0)
 
 
-def measure_committed_bytes(layout: DriveFormat, facts: Facts) -> dict[str, int]:
+def measure_committed_bytes(layout: ClusterLayout, facts: Facts) -> dict[str, int]:
     """Returns what each online drive will store once its slots are rebuilt."""
     found = {drive: each.stored_bytes for drive, each in facts.items()}
     for each in layout.sets_with_keys:
@@ -115,7 +115,7 @@ def measure_committed_bytes(layout: DriveFormat, facts: Facts) -> dict[str, int]
     return found
 
 
-def measure_stored_bytes(layout: DriveFormat, facts: Facts) -> int:
+def measure_stored_bytes(layout: ClusterLayout, facts: Facts) -> int:
     return sum(each.geometry.k * measure_slot_bytes(each, facts) for each in layout.sets_with_keys)
 
 
@@ -124,7 +124,7 @@ def measure_moving_share(current: Plan, planned: Plan) -> float:
     return sum(each.share for each in list_transfers(current, planned)) / POINTS
 
 
-def estimate_bytes_to_move(before: DriveFormat, after: DriveFormat, facts: Facts) -> int:
+def estimate_bytes_to_move(before: ClusterLayout, after: ClusterLayout, facts: Facts) -> int:
     """Returns the size of the shards that the remaining steps write if objects are large, and of new rebuilds."""
     moved = measure_movement(after.current_plan, after.final_plan)
     rebuilt_bytes = sum(

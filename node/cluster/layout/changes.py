@@ -14,7 +14,7 @@ from erasure.errors import GeometryError
 from erasure.geometry import MAX_SET_DRIVES, Geometry
 from node.base.config.sizes import format_size
 from node.base.errors import ClientError
-from node.cluster.drives.format_file import DriveFormat
+from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.drives.layout_edits import drop_departed_members, put_node, set_drive_states
 from node.cluster.drives.members import MemberState
 from node.cluster.layout import move_steps, planning, recovery
@@ -27,12 +27,14 @@ from node.cluster.layout.assessment import (
 )
 
 
-def use_new_drives(layout: DriveFormat, facts: Facts, failed: Collection[str] = ()) -> DriveFormat:
+def use_new_drives(
+    layout: ClusterLayout, facts: Facts, failed: Collection[str] = ()
+) -> ClusterLayout:
     """Restores redundancy first, and then adds capacity. The controller applies this once new drives are online."""
     return planning.plan_growth(recovery.recover(layout, facts, failed), facts, failed)
 
 
-def set_code(layout: DriveFormat, facts: Facts, k: int, m: int) -> DriveFormat:
+def set_code(layout: ClusterLayout, facts: Facts, k: int, m: int) -> ClusterLayout:
     """Spreads the objects over all drives and as many nodes as possible, with this code."""
     geometry = _require_code(k, m)
     in_targets = recovery.list_lost_target_slots(layout)
@@ -51,8 +53,8 @@ def set_code(layout: DriveFormat, facts: Facts, k: int, m: int) -> DriveFormat:
 
 
 def remove_drive(
-    layout: DriveFormat, facts: Facts, drive_id: str, *, lost: bool = False, force: bool = False
-) -> DriveFormat:
+    layout: ClusterLayout, facts: Facts, drive_id: str, *, lost: bool = False, force: bool = False
+) -> ClusterLayout:
     if (drive := layout.drives_by_id.get(drive_id)) is None:
         return layout
     others = [d for d in layout.drives_of(drive.node) if d is not drive]
@@ -63,8 +65,8 @@ def remove_drive(
 
 
 def remove_nodes(
-    layout: DriveFormat, facts: Facts, *nodes: str, lost: bool = False, force: bool = False
-) -> DriveFormat:
+    layout: ClusterLayout, facts: Facts, *nodes: str, lost: bool = False, force: bool = False
+) -> ClusterLayout:
     if not (members := [node for node in nodes if node in layout.nodes]):
         return layout
     if not any(n.state is MemberState.ACTIVE and n.id not in members for n in layout.members):
@@ -77,7 +79,7 @@ def remove_nodes(
     )
 
 
-def cancel(layout: DriveFormat, facts: Facts) -> DriveFormat:
+def cancel(layout: ClusterLayout, facts: Facts) -> ClusterLayout:
     """Moves the keys back once the running step has ended. Leaving members stay, and added drives become spares."""
     drives = tuple(replace(drive, is_new=False) for drive in layout.drives)
     layout = replace(layout, drives=drives)
@@ -116,14 +118,14 @@ def _require_code(k: int, m: int) -> Geometry:
 
 
 def _remove_drives(
-    layout: DriveFormat, facts: Facts, ids: set[str], lost: bool, force: bool
-) -> DriveFormat:
+    layout: ClusterLayout, facts: Facts, ids: set[str], lost: bool, force: bool
+) -> ClusterLayout:
     return drop_departed_members(
         _give_up(layout, facts, ids, force) if lost else _evacuate(layout, facts, ids)
     )
 
 
-def _give_up(layout: DriveFormat, facts: Facts, ids: set[str], force: bool) -> DriveFormat:
+def _give_up(layout: ClusterLayout, facts: Facts, ids: set[str], force: bool) -> ClusterLayout:
     layout = set_drive_states(layout, ids, MemberState.LOST)
     lost, dead = recovery.list_lost_drives(layout), []
     for each in (s for s in layout.sets_with_keys if not ids.isdisjoint(s.drives)):
@@ -145,7 +147,7 @@ def _give_up(layout: DriveFormat, facts: Facts, ids: set[str], force: bool) -> D
     return recovery.recover(move_steps.abandon_step(layout, dead) if dead else layout, facts)
 
 
-def _evacuate(layout: DriveFormat, facts: Facts, ids: set[str]) -> DriveFormat:
+def _evacuate(layout: ClusterLayout, facts: Facts, ids: set[str]) -> ClusterLayout:
     ids = ids - recovery.list_lost_drives(layout)
     holders = {drive for each in layout.sets_with_keys for drive in each.drives}
     if offline := sorted(ids & holders - facts.keys()):
@@ -158,7 +160,7 @@ def _evacuate(layout: DriveFormat, facts: Facts, ids: set[str]) -> DriveFormat:
     return _require_write_quorums(planning.plan_shrinking(layout, facts, may_weaken=True), facts)
 
 
-def _require_write_quorums(layout: DriveFormat, facts: Facts) -> DriveFormat:
+def _require_write_quorums(layout: ClusterLayout, facts: Facts) -> ClusterLayout:
     stuck = [s for s in layout.sets_with_keys if not recovery.has_write_quorum(layout, facts, s)]
     if not (layout.plan and stuck):
         return layout

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from node.base.config.settings import Settings
 from node.base.errors import ClientError, DeadlineExceeded, Unavailable
-from node.cluster.drives.format_file import DriveFormat
+from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.drives.layout_edits import drop_departed_members
 from node.cluster.drives.layout_sets import LayoutSet
 from node.cluster.drives.members import MemberState
@@ -44,7 +44,7 @@ RETRY_S = 2.0
 _RETRY_COST_FACTOR = 20  # a recovery that does not fit takes at most this fraction of a core
 _NEW_SET_PATIENCE_S = 60.0  # a new set with failed drives may block the deletion of buckets
 
-Decision = tuple[str, DriveFormat]  # what a revision does or, if it is unchanged, waits for
+Decision = tuple[str, ClusterLayout]  # what a revision does or, if it is unchanged, waits for
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -131,7 +131,7 @@ class LayoutController:
 
     # ---- failed and new drives -------------------------------------------------------------------
 
-    async def _use_drives(self, layout: DriveFormat, facts: Facts) -> Decision:
+    async def _use_drives(self, layout: ClusterLayout, facts: Facts) -> Decision:
         watch, clock = self.watch, self._cluster.clock
         lost = recovery.list_lost_drives(layout) & watch.failed
         due = sorted(d for d in watch.failed - lost if watch.seconds_until_recovery(d) == 0)
@@ -162,7 +162,7 @@ class LayoutController:
             return f"redundancy is being restored without {absent}", changed
         return f"planned with {_name_drives(layout, new)}", changed
 
-    async def _check_takeover(self, layout: DriveFormat, facts: Facts, drive_id: str) -> str:
+    async def _check_takeover(self, layout: ClusterLayout, facts: Facts, drive_id: str) -> str:
         """Returns why only an operator may give up the drive, or ""."""
         if self._observations.is_rebuild_paused():
             return "the rebuild job is paused"
@@ -180,7 +180,7 @@ class LayoutController:
 
     # ---- planned changes -------------------------------------------------------------------------
 
-    async def _clean_up(self, layout: DriveFormat, facts: Facts) -> Decision:
+    async def _clean_up(self, layout: ClusterLayout, facts: Facts) -> Decision:
         watch = self.watch
         gone = {drive for drive in watch.failed if watch.measure_age_s(drive) > _NEW_SET_PATIENCE_S}
         unused = [s.index for s in layout.sets if s.is_new and not gone.isdisjoint(s.drives)]
@@ -195,9 +195,9 @@ class LayoutController:
                 )
         return "members removed", drop_departed_members(layout)
 
-    async def _take_step(self, layout: DriveFormat, facts: Facts) -> Decision:
+    async def _take_step(self, layout: ClusterLayout, facts: Facts) -> Decision:
         if layout.former_ranges:
-            return "", layout  # node.services.object_jobs.rebalance ends the step
+            return "", layout  # node.services.rebalance.job ends the step
         if steps.list_unused_sets(layout):
             return "requests that began before the move are still running", layout
         if not layout.plan:
@@ -221,7 +221,7 @@ class LayoutController:
         return steps.advance(layout, facts, step, is_ready)
 
 
-def is_changing(layout: DriveFormat) -> bool:
+def is_changing(layout: ClusterLayout) -> bool:
     """Returns whether a change has steps left, other than rebuilding or deleting slots."""
     return (
         layout.is_placement_changing
@@ -231,14 +231,14 @@ def is_changing(layout: DriveFormat) -> bool:
     )
 
 
-def _has_work(layout: DriveFormat) -> bool:
+def _has_work(layout: ClusterLayout) -> bool:
     is_recovering = any(s.superseded for s in layout.sets) or any(
         d.is_evicted for d in layout.drives
     )
     return is_recovering or is_changing(layout)
 
 
-def _has_alternative(layout: DriveFormat, facts: Facts, drive: str) -> bool:
+def _has_alternative(layout: ClusterLayout, facts: Facts, drive: str) -> bool:
     """Returns whether any online drive is outside one of this drive's present or planned sets."""
     sets = (*(each.drives for each in layout.sets), *(each.drives for each in layout.plan))
     return any(drive in drives and facts.keys() - drives for drives in sets)
@@ -252,9 +252,9 @@ def _is_rebuilt(erasure_set: LayoutSet, facts: Facts) -> bool:
     )
 
 
-def _list_leaving_voters(layout: DriveFormat) -> list[str]:
+def _list_leaving_voters(layout: ClusterLayout) -> list[str]:
     return [v for v in layout.voters if layout.nodes_by_id[v].state is not MemberState.ACTIVE]
 
 
-def _name_drives(layout: DriveFormat, ids: Collection[str]) -> str:
+def _name_drives(layout: ClusterLayout, ids: Collection[str]) -> str:
     return ", ".join(sorted(str(layout.drives_by_id[drive]) for drive in ids))

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from node.base.config.settings import Settings
 from node.base.limits import HEARTBEAT_INTERVAL_S
-from node.cluster.drives.format_file import DriveFormat
+from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.drives.members import MemberState
 from node.cluster.quorum.cluster import DRIVES_ONLINE, Cluster
 
@@ -29,7 +29,7 @@ class DriveWatch:
         self._voting_since: dict[int, float] = {}  # by new set
         self.failed: frozenset[str] = frozenset()  # of the drives that have or will get a slot
 
-    def update(self, layout: DriveFormat) -> None:
+    def update(self, layout: ClusterLayout) -> None:
         cluster, members = self._cluster, self._cluster.membership
         self._voting_since = {
             view.index: self._voting_since.get(view.index, cluster.clock.monotonic())
@@ -70,7 +70,7 @@ class DriveWatch:
         delay_s = settings.drive_failure_delay_s if has_node else settings.node_failure_delay_s
         return max(delay_s - self.measure_age_s(drive), 0.0)
 
-    def list_drives_to_use(self, layout: DriveFormat) -> list[str]:
+    def list_drives_to_use(self, layout: ClusterLayout) -> list[str]:
         """Returns the new and the returned drives, once they are due to be planned with."""
         active = [drive for drive in layout.drives if drive.state is MemberState.ACTIVE]
         new = [drive.id for drive in active if drive.is_new]

@@ -8,7 +8,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from erasure.key_ranges import find_owner, join_neighbors, measure_moves
-from node.cluster.drives.format_file import DriveFormat
+from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.drives.layout_edits import put_node, set_drive_states
 from node.cluster.drives.members import MemberState
 from node.cluster.drives.set_edits import drop_sets
@@ -16,26 +16,26 @@ from node.cluster.layout.agreement import LayoutAgreement
 from node.cluster.state.bootstrap import ClusterBootstrap
 
 
-def seal_move(placement: int, layout: DriveFormat) -> DriveFormat:
+def seal_move(placement: int, layout: ClusterLayout) -> ClusterLayout:
     if layout.placement != placement or layout.former_ranges is None:
         return layout
     return replace(layout, sealed=max(placement, layout.sealed))
 
 
-def finish_move(placement: int, layout: DriveFormat) -> DriveFormat:
+def finish_move(placement: int, layout: ClusterLayout) -> ClusterLayout:
     """Drops the previous placement, which the caller has proven empty. A late caller changes nothing."""
     if not layout.placement <= layout.sealed == placement or layout.former_ranges is None:
         return layout
     return replace(layout, placement=placement + 1, former_ranges=None)
 
 
-def list_targets(layout: DriveFormat) -> set[int]:
+def list_targets(layout: ClusterLayout) -> set[int]:
     return {
         target for _, target in measure_moves(layout.former_ranges or layout.ranges, layout.ranges)
     }
 
 
-def abandon_step(layout: DriveFormat, dead: Collection[int]) -> DriveFormat:
+def abandon_step(layout: ClusterLayout, dead: Collection[int]) -> ClusterLayout:
     """Drops targets of the running step with all that they hold, returns their ranges, and ends the change.
 
     Other targets finish the step. A new placement would void their tombstones, so only the seal rises: it stops every
@@ -55,7 +55,7 @@ def abandon_step(layout: DriveFormat, dead: Collection[int]) -> DriveFormat:
     return _keep_needed_members(drop_sets(replace(layout, plan=(), undo_plan=()), dead))
 
 
-def _keep_needed_members(layout: DriveFormat) -> DriveFormat:
+def _keep_needed_members(layout: ClusterLayout) -> ClusterLayout:
     needed = set(layout.planned_drives)
     for node in layout.members:
         ids = {drive.id for drive in layout.drives_of(node.id)}

@@ -13,7 +13,7 @@ from erasure.planning.planner import plan_sets
 from erasure.planning.spread import Option, choose_option, list_options
 from node.base.config.sizes import format_size
 from node.base.errors import ClientError
-from node.cluster.drives.format_file import DriveFormat
+from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.drives.members import MemberState
 from node.cluster.drives.set_edits import set_plan
 from node.cluster.layout.assessment import (
@@ -30,7 +30,7 @@ ADD_DRIVES = "`holdfast drive add` or `holdfast node invite`"
 
 
 def list_usable_drives(
-    layout: DriveFormat, facts: Facts, without: Collection[str] = ()
+    layout: ClusterLayout, facts: Facts, without: Collection[str] = ()
 ) -> list[Drive]:
     """An offline drive counts as just large enough for its share, so that it gets no more than it has."""
     loads, usable_bytes = measure_loads(layout.final_plan), assess(layout, facts).usable_bytes
@@ -43,7 +43,7 @@ def list_usable_drives(
     return found
 
 
-def require_one_code(layout: DriveFormat) -> Geometry:
+def require_one_code(layout: ClusterLayout) -> Geometry:
     codes = list(dict.fromkeys(each.geometry for each in layout.final_plan))
     if codes[1:]:
         raise ClientError(
@@ -54,7 +54,7 @@ def require_one_code(layout: DriveFormat) -> Geometry:
 
 
 def choose_for_code(
-    layout: DriveFormat, facts: Facts, geometry: Geometry
+    layout: ClusterLayout, facts: Facts, geometry: Geometry
 ) -> tuple[list[Drive], Option]:
     """Returns the drives and the widest spread for a code that the operator has chosen."""
     drives = _limit_without_parity(layout, facts, list_usable_drives(layout, facts), geometry)
@@ -65,13 +65,15 @@ def choose_for_code(
     )
 
 
-def plan_code(layout: DriveFormat, facts: Facts, geometry: Geometry) -> DriveFormat:
+def plan_code(layout: ClusterLayout, facts: Facts, geometry: Geometry) -> ClusterLayout:
     drives, option = choose_for_code(layout, facts, geometry)
     planned = _adopt_plan(layout, drives, geometry, option)
     return _require_room(layout, planned, facts, MAX_FILL_AFTER_SHRINKING)
 
 
-def plan_growth(layout: DriveFormat, facts: Facts, without: Collection[str] = ()) -> DriveFormat:
+def plan_growth(
+    layout: ClusterLayout, facts: Facts, without: Collection[str] = ()
+) -> ClusterLayout:
     """Uses more drives if that adds capacity or tolerance and lowers neither. The code stays."""
     drives = list_usable_drives(layout, facts, without)
     unchanged = _mark_considered(layout, {drive.id for drive in drives if drive.id in facts})
@@ -97,13 +99,13 @@ def plan_growth(layout: DriveFormat, facts: Facts, without: Collection[str] = ()
 
 
 def plan_shrinking(
-    layout: DriveFormat,
+    layout: ClusterLayout,
     facts: Facts,
     without: Collection[str] = (),
     *,
     may_weaken: bool = False,
     max_fill: float = MAX_FILL_AFTER_SHRINKING,
-) -> DriveFormat:
+) -> ClusterLayout:
     """Plans without the drives that are not active, keeping the code and the spread. Raises ClientError."""
     geometry, spread = require_one_code(layout), measure_intended_spread(layout)
     drives = _limit_without_parity(
@@ -128,7 +130,7 @@ def plan_shrinking(
     return _require_room(layout, _adopt_plan(layout, drives, geometry, option), facts, max_fill)
 
 
-def is_plan_outdated(layout: DriveFormat) -> bool:
+def is_plan_outdated(layout: ClusterLayout) -> bool:
     """Returns whether the plan would move keys to a drive that is not active."""
     active = {drive.id for drive in layout.drives if drive.state is MemberState.ACTIVE}
     shares = {each.shape: each.share for each in layout.current_plan}
@@ -136,13 +138,13 @@ def is_plan_outdated(layout: DriveFormat) -> bool:
     return not all(active.issuperset(each.drives) for each in growing)
 
 
-def _select_on_present_nodes(layout: DriveFormat, drives: Sequence[Drive]) -> list[Drive]:
+def _select_on_present_nodes(layout: ClusterLayout, drives: Sequence[Drive]) -> list[Drive]:
     nodes = {layout.drives_by_id[drive].node for drive in layout.planned_drives}
     return [drive for drive in drives if drive.node in nodes]
 
 
 def _limit_without_parity(
-    layout: DriveFormat, facts: Facts, drives: list[Drive], code: Geometry
+    layout: ClusterLayout, facts: Facts, drives: list[Drive], code: Geometry
 ) -> list[Drive]:
     """Without parity, uses only the largest online drives of one set, because any failure loses objects."""
     if code.m:
@@ -156,7 +158,7 @@ def _limit_without_parity(
 
 
 def _list_fitting_options(
-    layout: DriveFormat, facts: Facts, drives: list[Drive], geometry: Geometry, max_fill: float
+    layout: ClusterLayout, facts: Facts, drives: list[Drive], geometry: Geometry, max_fill: float
 ) -> list[Option]:
     if not (options := list_options(drives, geometry)):
         narrower = ", or a narrower code (`holdfast layout set K+M`)" if drives else ""
@@ -175,8 +177,8 @@ def _list_fitting_options(
 
 
 def _adopt_plan(
-    layout: DriveFormat, drives: list[Drive], geometry: Geometry, option: Option
-) -> DriveFormat:
+    layout: ClusterLayout, drives: list[Drive], geometry: Geometry, option: Option
+) -> ClusterLayout:
     # A running change continues if its goal is still good.
     plan: Plan = plan_sets(drives, geometry, option.limits, layout.final_plan)
     if layout.plan and plan != layout.plan:
@@ -186,7 +188,7 @@ def _adopt_plan(
     )
 
 
-def _mark_considered(layout: DriveFormat, ids: Collection[str]) -> DriveFormat:
+def _mark_considered(layout: ClusterLayout, ids: Collection[str]) -> ClusterLayout:
     drives = (
         replace(d, is_new=False, is_evicted=False) if d.id in ids else d for d in layout.drives
     )
@@ -194,8 +196,8 @@ def _mark_considered(layout: DriveFormat, ids: Collection[str]) -> DriveFormat:
 
 
 def _require_room(
-    layout: DriveFormat, planned: DriveFormat, facts: Facts, max_fill: float
-) -> DriveFormat:
+    layout: ClusterLayout, planned: ClusterLayout, facts: Facts, max_fill: float
+) -> ClusterLayout:
     before, after = assess(layout, facts), assess(planned, facts)
     if after.usable_bytes < _measure_needed_bytes(before, facts, max_fill):
         raise _too_full_error(after.stored_bytes, after.usable_bytes, max_fill)

@@ -14,7 +14,7 @@ from erasure.planning.model import Plan, PlannedSet
 from node.base.config.sizes import format_size
 from node.base.config.volumes import Volume
 from node.base.errors import ClientError
-from node.cluster.drives.format_file import DriveFormat, Pool
+from node.cluster.drives.format_file import ClusterLayout, Pool
 from node.cluster.drives.layout_edits import put_drive, put_node, set_drive_states
 from node.cluster.drives.members import LayoutDrive, LayoutNode, MemberState
 from node.cluster.drives.set_edits import set_plan
@@ -28,14 +28,14 @@ from node.cluster.state.pool_checks import (
 )
 
 
-def list_pool_numbers(layout: DriveFormat) -> list[int]:
+def list_pool_numbers(layout: ClusterLayout) -> list[int]:
     """A pool is gone once it is empty and all of its nodes are leaving."""
     staying = {node.pool for node in layout.members if node.state is MemberState.ACTIVE}
     labels = sorted({node.pool for node in layout.members if node.is_member})
     return [n for n in labels if n in staying or find_pool_state(layout, n) != "empty"]
 
 
-def list_pool_drives(layout: DriveFormat, number: int) -> set[str]:
+def list_pool_drives(layout: ClusterLayout, number: int) -> set[str]:
     return {drive.id for drive in layout.drives if layout.nodes_by_id[drive.node].pool == number}
 
 
@@ -45,7 +45,7 @@ def measure_share(plan: Plan, drives: set[str]) -> float:
 
 
 def find_pool_state(
-    layout: DriveFormat, number: int
+    layout: ClusterLayout, number: int
 ) -> Literal["active", "joining", "draining", "empty"]:
     """The nodes of an empty pool may be stopped, so none of them is a lock server."""
     drives = list_pool_drives(layout, number)
@@ -58,8 +58,8 @@ def find_pool_state(
 
 
 def add_pool(
-    layout: DriveFormat, pool: Pool, volumes: Sequence[Volume], fraction: float
-) -> DriveFormat:
+    layout: ClusterLayout, pool: Pool, volumes: Sequence[Volume], fraction: float
+) -> ClusterLayout:
     """Plans to move a `fraction` of the keys to a pool's sets. Its nodes then enroll the awaited drives."""
     number = max(len(layout.pools), *(node.pool + 1 for node in layout.members))
     for node in pool.nodes:
@@ -74,7 +74,7 @@ def add_pool(
     return set_plan(layout, _scale_shares((*layout.final_plan, *new)))
 
 
-def drain_pool(layout: DriveFormat, facts: Facts, number: int, *, force: bool) -> DriveFormat:
+def drain_pool(layout: ClusterLayout, facts: Facts, number: int, *, force: bool) -> ClusterLayout:
     """Keeps the other pools' sets and codes unless a set spans pools. `force` skips the free space check."""
     require_pool(list_pool_numbers(layout), number)
     drives = list_pool_drives(layout, number)
@@ -104,7 +104,7 @@ def drain_pool(layout: DriveFormat, facts: Facts, number: int, *, force: bool) -
     return drained
 
 
-def remove_pool(layout: DriveFormat, facts: Facts, number: int) -> DriveFormat:
+def remove_pool(layout: ClusterLayout, facts: Facts, number: int) -> ClusterLayout:
     require_pool(list_pool_numbers(layout), number)
     if (state := find_pool_state(layout, number)) == "draining":
         raise ClientError(f"pool {number + 1} is still draining: see `holdfast pool list`")
@@ -113,7 +113,7 @@ def remove_pool(layout: DriveFormat, facts: Facts, number: int) -> DriveFormat:
     return changes.remove_nodes(layout, facts, *layout.nodes_of_pool(number))
 
 
-def replace_node(layout: DriveFormat, old: str, volumes: Sequence[Volume]) -> DriveFormat:
+def replace_node(layout: ClusterLayout, old: str, volumes: Sequence[Volume]) -> ClusterLayout:
     """Lists the drives of `old` under the node of `volumes`, which then replaces them like any missing drive."""
     former, new = layout.nodes_by_id[old], volumes[0].node
     needed = layout.planned_drives.union(layout.slots_by_drive)
@@ -131,7 +131,7 @@ def replace_node(layout: DriveFormat, old: str, volumes: Sequence[Volume]) -> Dr
     return put_node(layout, replace(former, state=MemberState.LOST))
 
 
-def _admit(layout: DriveFormat, volume: Volume, pool: int) -> DriveFormat:
+def _admit(layout: ClusterLayout, volume: Volume, pool: int) -> ClusterLayout:
     name, known = volume.node, layout.nodes_by_id.get(volume.node)
     if known is not None and known.state is not MemberState.REMOVED:
         raise ClientError(f"the cluster already has a node {name}, which is {known.state}")

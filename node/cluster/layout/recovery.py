@@ -11,7 +11,7 @@ from erasure.planning.capacity import measure_loads
 from erasure.planning.spread import Spread
 from node.base.config.sizes import format_size
 from node.base.errors import ClientError
-from node.cluster.drives.format_file import DriveFormat
+from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.drives.layout_edits import put_drive
 from node.cluster.drives.layout_sets import LayoutSet, Slot
 from node.cluster.drives.members import MemberState
@@ -31,29 +31,29 @@ MAX_FILL = 0.85
 _SAME_SIZE = 0.98  # drives of one nominal size differ by less
 
 
-def list_lost_drives(layout: DriveFormat) -> set[str]:
+def list_lost_drives(layout: ClusterLayout) -> set[str]:
     return {drive.id for drive in layout.drives if drive.state is MemberState.LOST}
 
 
-def list_absent_slots(layout: DriveFormat, failed: Collection[str] = ()) -> list[Slot]:
+def list_absent_slots(layout: ClusterLayout, failed: Collection[str] = ()) -> list[Slot]:
     """Returns the slots with keys that are on lost or `failed` drives. Those of the weakest sets come first."""
     absent = list_lost_drives(layout).union(failed)
     sets = sorted(layout.sets_with_keys, key=lambda s: s.parity - len(absent & set(s.drives)))
     return [slot for each in sets for slot in each.slots if slot.drive in absent]
 
 
-def list_lost_target_slots(layout: DriveFormat) -> list[Slot]:
+def list_lost_target_slots(layout: ClusterLayout) -> list[Slot]:
     """Returns the slots on lost drives that can keep the running step from ending."""
     targets = list_targets(layout)
     return [s for s in list_absent_slots(layout) if layout.places_by_slot[s.id][0].index in targets]
 
 
-def has_write_quorum(layout: DriveFormat, facts: Facts, erasure_set: LayoutSet) -> bool:
+def has_write_quorum(layout: ClusterLayout, facts: Facts, erasure_set: LayoutSet) -> bool:
     online = (facts.keys() & erasure_set.drives) - list_lost_drives(layout)
     return sum(d in online for d in erasure_set.drives) >= erasure_set.geometry.write_quorum
 
 
-def recover(layout: DriveFormat, facts: Facts, failed: Collection[str] = ()) -> DriveFormat:
+def recover(layout: ClusterLayout, facts: Facts, failed: Collection[str] = ()) -> ClusterLayout:
     """Rebuilds the slots that fit on another drive, and plans to move the keys of the others if they fit."""
     layout = hand_over_slots(layout, facts, list_absent_slots(layout, failed))
     is_needed = layout.planned_drives & list_lost_drives(layout).union(failed)
@@ -66,8 +66,8 @@ def recover(layout: DriveFormat, facts: Facts, failed: Collection[str] = ()) -> 
 
 
 def hand_over_slots(
-    layout: DriveFormat, facts: Facts, slots: list[Slot], *, may_weaken: bool = False
-) -> DriveFormat:
+    layout: ClusterLayout, facts: Facts, slots: list[Slot], *, may_weaken: bool = False
+) -> ClusterLayout:
     """Gives each slot to the emptiest drive that has room and, unless it `may_weaken`, keeps the tolerance."""
     stored, loads = measure_committed_bytes(layout, facts), measure_loads(layout.current_plan)
     intended, absent = measure_intended_spread(layout), {slot.drive for slot in slots}
@@ -105,7 +105,7 @@ def hand_over_slots(
     return layout
 
 
-def rebuild_mirrors_on_survivors(layout: DriveFormat, facts: Facts) -> DriveFormat:
+def rebuild_mirrors_on_survivors(layout: ClusterLayout, facts: Facts) -> ClusterLayout:
     """Gives the lost slot of each mirror to its other drive, which restores the write quorum that a move needs.
 
     That adds no risk, because every object depends on that drive already. Raises ClientError if it has no room.
@@ -128,7 +128,7 @@ def rebuild_mirrors_on_survivors(layout: DriveFormat, facts: Facts) -> DriveForm
 
 
 def keeps_tolerance(
-    layout: DriveFormat, old: LayoutSet, slot: Slot, node: str, intended: Spread
+    layout: ClusterLayout, old: LayoutSet, slot: Slot, node: str, intended: Spread
 ) -> bool:
     """Returns whether the cluster is as safe with the slot on `node`, which must have a drive."""
     others = [drive for drive in old.drives if drive != slot.drive]
@@ -139,7 +139,7 @@ def keeps_tolerance(
     return bool(is_near) and spread.covers(Spread(*map(min, was, intended)))
 
 
-def _mark_evicted(layout: DriveFormat, drives: Collection[str]) -> DriveFormat:
+def _mark_evicted(layout: ClusterLayout, drives: Collection[str]) -> ClusterLayout:
     for drive in drives:
         layout = put_drive(layout, replace(layout.drives_by_id[drive], is_evicted=True))
     return layout

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from node.base.errors import ClientError
-from node.cluster.drives.format_file import MAX_FORMAT_BYTES, DriveFormat, encode_format
+from node.cluster.drives.format_file import MAX_FORMAT_BYTES, ClusterLayout, encode_format
 
 _SLOT_BYTES = 150
 _SET_BYTES = 400  # with its key ranges
@@ -11,7 +11,7 @@ _MAX_AGREED_BYTES = MAX_FORMAT_BYTES - 4096  # each drive's copy also names that
 _MAX_PLANNED_BYTES = MAX_FORMAT_BYTES * 7 // 8  # the rest is for replacing failed drives
 
 
-def check_layout_size(before: DriveFormat, after: DriveFormat) -> None:
+def check_layout_size(before: ClusterLayout, after: ClusterLayout) -> None:
     """Raises ClientError if `after` is too large, or has a new plan that would get stuck at the limit."""
     size, limit = len(encode_format(after)), _MAX_AGREED_BYTES
     if len(after.plan) > len(before.plan):

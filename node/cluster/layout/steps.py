@@ -17,7 +17,7 @@ from erasure.key_ranges import POINTS
 from erasure.planning.model import PlannedSet
 from erasure.planning.transfers import list_transfers
 from node.base.limits import GIB
-from node.cluster.drives.format_file import DriveFormat
+from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.drives.layout_sets import LayoutSet
 from node.cluster.drives.set_edits import add_sets, begin_step
 from node.cluster.layout.assessment import (
@@ -47,7 +47,7 @@ class Step:
     incoming_bytes: Counter[str] = field(default_factory=Counter)  # by drive
 
 
-def choose_step(layout: DriveFormat, facts: Facts) -> Step:
+def choose_step(layout: ClusterLayout, facts: Facts) -> Step:
     """Relieves degraded sets first, and then the fullest drives."""
     stored, owners = measure_committed_bytes(layout, facts), list(layout.shares)
     room = {d: max(facts[d].capacity_bytes - stored[d], 0) * _ROOM_PER_STEP for d in facts}
@@ -84,7 +84,7 @@ def choose_step(layout: DriveFormat, facts: Facts) -> Step:
 
 
 def _choose_exchange(
-    layout: DriveFormat, facts: Facts, moves: list[Move], room: dict[str, float]
+    layout: ClusterLayout, facts: Facts, moves: list[Move], room: dict[str, float]
 ) -> Step:
     """Takes the same part of all moves, so that full drives give as much as they get. Their reserve bridges that."""
     gained: dict[str, float] = defaultdict(float)
@@ -107,7 +107,7 @@ def _choose_exchange(
 
 
 def _measure_point(
-    layout: DriveFormat, facts: Facts, source: LayoutSet, target: PlannedSet
+    layout: ClusterLayout, facts: Facts, source: LayoutSet, target: PlannedSet
 ) -> tuple[float, dict[str, float]]:
     """Returns the object bytes of one point, and the bytes that each drive gains when it moves."""
     old = max(measure_slot_bytes(source, facts), 1) / layout.shares[source.index]
@@ -118,7 +118,7 @@ def _measure_point(
 
 
 def _describe_obstacle(
-    layout: DriveFormat, facts: Facts, source: LayoutSet, target: PlannedSet
+    layout: ClusterLayout, facts: Facts, source: LayoutSet, target: PlannedSet
 ) -> str:
     lost = list_lost_drives(layout)
     for drive in (layout.drives_by_id[d] for d in target.drives):
@@ -133,8 +133,8 @@ def _describe_obstacle(
 
 
 def advance(
-    layout: DriveFormat, facts: Facts, step: Step, is_ready: Callable[[LayoutSet], bool]
-) -> tuple[str, DriveFormat]:
+    layout: ClusterLayout, facts: Facts, step: Step, is_ready: Callable[[LayoutSet], bool]
+) -> tuple[str, ClusterLayout]:
     """Returns the next revision on the way to `step`, with its description, or else what it waits for."""
     if not step.moves:
         if step.obstacles:
@@ -154,7 +154,7 @@ def advance(
     return "objects begin to move", begin_step(replace(layout, drives=drives), moves)
 
 
-def _describe_unready(layout: DriveFormat, facts: Facts, unready: LayoutSet) -> str:
+def _describe_unready(layout: ClusterLayout, facts: Facts, unready: LayoutSet) -> str:
     text = f"erasure set {unready.index} is being {'prepared' if unready.is_new else 'rebuilt'}"
     for slot in unready.slots:
         found = facts[slot.drive]
@@ -163,7 +163,7 @@ def _describe_unready(layout: DriveFormat, facts: Facts, unready: LayoutSet) -> 
     return text
 
 
-def list_unused_sets(layout: DriveFormat) -> list[int]:
+def list_unused_sets(layout: ClusterLayout) -> list[int]:
     """Returns the sets that have been emptied, and the new ones that the plan no longer has."""
     used, planned = {s.index for s in layout.sets_with_keys}, {p.shape for p in layout.plan}
     return [

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from msgspec.structs import replace
 
 from node.base.limits import LOCK_LEASE_S
-from node.cluster.drives.format_file import DriveFormat
+from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.drives.members import MemberState
 from node.cluster.layout.agreement import LayoutAgreement
 from node.cluster.state.heartbeat_fields import REVISION
@@ -25,7 +25,7 @@ from node.runtime.observe.log import Log
 LAGGING_PEER_S = 30.0  # how long an online peer may keep locking under the previous revision
 
 
-def find_wanted_voters(layout: DriveFormat) -> tuple[str, ...]:
+def find_wanted_voters(layout: ClusterLayout) -> tuple[str, ...]:
     """Returns the members that hold a slot in a set that owns keys."""
     ids = (drive for each in layout.current_plan for drive in each.drives)
     drives = (layout.drives_by_id[drive] for drive in ids)
@@ -57,7 +57,7 @@ def _has_majority(voters: Collection[str], nodes: Collection[str]) -> bool:
 class _Settling:
     """This node's progress with one revision of the voters, which it first saw in `layout`."""
 
-    layout: DriveFormat
+    layout: ClusterLayout
     seen_at: float
     refusing_since: float | None = None
 
@@ -69,7 +69,7 @@ class VoterChanger:
         self,
         *,
         me: str,
-        get_layout: Callable[[], DriveFormat | None],
+        get_layout: Callable[[], ClusterLayout | None],
         is_leader: Callable[[], bool],
         agreement: LayoutAgreement,
         locks: LockServer,
@@ -106,7 +106,7 @@ class VoterChanger:
             if changed.voters != layout.voters:
                 self._log.info("voters changed", voters=", ".join(changed.voters))
 
-    def _settle(self, layout: DriveFormat) -> None:
+    def _settle(self, layout: ClusterLayout) -> None:
         now, settling = self._clock.monotonic(), self._settling
         if settling is None or settling.layout.voters_revision != layout.voters_revision:
             settling = self._settling = _Settling(layout, now)
@@ -120,7 +120,7 @@ class VoterChanger:
         elif now - settling.refusing_since >= LOCK_LEASE_S:
             self._locks.report_settled(layout.voters_revision)
 
-    def _take_step(self, layout: DriveFormat) -> DriveFormat:
+    def _take_step(self, layout: ClusterLayout) -> ClusterLayout:
         """The edit of the layout. Applied to its own result it changes nothing, because that is not settled yet."""
         revision = layout.voters_revision
         settled = [node for node in layout.voters if self._read(node, VOTERS_SETTLED) >= revision]

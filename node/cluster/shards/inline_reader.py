@@ -9,7 +9,7 @@ from node.cluster.quorum.lookup import LookupResult, QuorumLookup
 from node.cluster.shards import stripes
 from node.cluster.shards.stripe_reader import ReadRepair, check_recoverable, skip_read_repair
 
-GIVEN_UP_SHARD = b"the data was given up"  # see node.services.object_jobs.unreadable_moves
+GIVEN_UP_SHARD = b"the data was given up"  # see node.services.rebalance.unreadable_moves
 
 
 def is_given_up(found: LookupResult) -> bool:

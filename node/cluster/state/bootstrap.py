@@ -41,7 +41,7 @@ from node.base.limits import BOOTSTRAP_REPORT_S, BOOTSTRAP_TIMEOUT_S
 from node.cluster.drives.format_file import (
     ID_BYTES,
     BootstrapState,
-    DriveFormat,
+    ClusterLayout,
     FormatError,
     LayoutEdit,
     new_format,
@@ -70,7 +70,7 @@ _REMINDED_S = 12 * BOOTSTRAP_REPORT_S  # interval for repeating an unchanged rep
 _JOIN_POLL_FACTOR = 10
 
 
-OnChange = Callable[[DriveFormat, tuple[DriveClassification, ...]], None]
+OnChange = Callable[[ClusterLayout, tuple[DriveClassification, ...]], None]
 
 
 class ClusterBootstrap:
@@ -112,9 +112,9 @@ class ClusterBootstrap:
         self._listeners: list[OnChange] = []
         self._notified: object = None
         self._lock = asyncio.Lock()  # serializes probes and format writes
-        self._peer_format: DriveFormat | None = None  # seen before this node is a member
-        self.cluster: DriveFormat | None = None  # the formed cluster, as known here
-        self.half_formed: DriveFormat | None = None  # from a local drive in state `forming`
+        self._peer_format: ClusterLayout | None = None  # seen before this node is a member
+        self.cluster: ClusterLayout | None = None  # the formed cluster, as known here
+        self.half_formed: ClusterLayout | None = None  # from a local drive in state `forming`
         self._change_layout = change_layout
         self.agreement_problem = ""  # why the layout does not list this node's drives as they are
         self.finder = DriveFinder(settings, self._formats, set_path_open, clock)
@@ -153,7 +153,7 @@ class ClusterBootstrap:
         return any(f.drive == drive and f.kind is DriveStartupState.EMPTY for f in self.local)
 
     # ---- start -------------------------------------------------------------------------------------
-    async def run(self) -> DriveFormat:
+    async def run(self) -> ClusterLayout:
         """Waits for as long as it takes to know the formed cluster, and returns it. Raises FormatError."""
         while True:
             async with self._lock:
@@ -178,7 +178,7 @@ class ClusterBootstrap:
             if self._peer_format is not seen:
                 return
 
-    async def _discover_cluster(self) -> DriveFormat | None:
+    async def _discover_cluster(self) -> ClusterLayout | None:
         view = await self._probe_local_drives(None)
         self.half_formed = view.cluster
         if view.is_bootstrapped:
@@ -210,20 +210,20 @@ class ClusterBootstrap:
             return None
         return await self._format_drives_of_new_cluster(view, others)
 
-    async def _probe_local_drives(self, cluster: DriveFormat | None) -> ClassificationResult:
+    async def _probe_local_drives(self, cluster: ClusterLayout | None) -> ClassificationResult:
         formats = await self._formats.read(self._local_drives)
         view = classify_drives(self._settings, self._local_drives, formats, cluster)
         self.local = view.drives
         return view
 
-    async def _reprobe_local_drives(self, cluster: DriveFormat | None) -> DriveFormat | None:
+    async def _reprobe_local_drives(self, cluster: ClusterLayout | None) -> ClusterLayout | None:
         """Probes the local drives again: the cluster is formed, so they may have been written since the last probe."""
         return (await self._probe_local_drives(cluster)).cluster
 
-    def _is_this_node_member(self, cluster: DriveFormat) -> bool:
+    def _is_this_node_member(self, cluster: ClusterLayout) -> bool:
         return self._settings.node in cluster.nodes
 
-    def _return_cluster_if_member(self, cluster: DriveFormat | None) -> DriveFormat | None:
+    def _return_cluster_if_member(self, cluster: ClusterLayout | None) -> ClusterLayout | None:
         """Returns `cluster` if this node is a member. Otherwise records the remedy and returns None."""
         assert cluster is not None
         me = self._settings.node
@@ -248,7 +248,7 @@ class ClusterBootstrap:
 
     async def _format_drives_of_new_cluster(
         self, mine: ClassificationResult, others: ClassificationResult
-    ) -> DriveFormat | None:
+    ) -> ClusterLayout | None:
         self.waiting_for = self._list_drives_blocking_bootstrap(mine, others) or tuple(
             f"{node}: has sent no heartbeat yet"
             for node, level in self._get_feature_levels().items()
@@ -287,7 +287,7 @@ class ClusterBootstrap:
         nodes = self._settings.node_names
         return {node: mine if node == me else self._peer_feature_level(node) for node in nodes}
 
-    def _build_initial_format(self) -> DriveFormat:
+    def _build_initial_format(self) -> ClusterLayout:
         first = self._settings.pools[0]
         count = len(first.nodes) * first.drives_per_node
         created = datetime.fromtimestamp(int(self._clock.now()), UTC)
@@ -322,8 +322,8 @@ class ClusterBootstrap:
             self._log_wait_reasons("drives excluded from the cluster")
 
     async def _probe_listed_drives(
-        self, cluster: DriveFormat, is_saturated: Callable[[int], bool]
-    ) -> DriveFormat:
+        self, cluster: ClusterLayout, is_saturated: Callable[[int], bool]
+    ) -> ClusterLayout:
         before = self.local
         view = await self._probe_local_drives(cluster)
         assert view.cluster is not None
@@ -359,7 +359,7 @@ class ClusterBootstrap:
             raise ClientError(f"the drive cannot be accepted: {probe}")
         return probe
 
-    def merge_peer_format(self, other: DriveFormat) -> None:
+    def merge_peer_format(self, other: ClusterLayout) -> None:
         """Merges a peer's pools and drive replacements. They are written to the drives later."""
         if other.state is not BootstrapState.FORMED:
             return
@@ -396,7 +396,7 @@ class ClusterBootstrap:
     def is_format_stored(self) -> bool:
         return self.cluster is None or self.stored_format_revision >= self.cluster.revision
 
-    async def commit_next_format_revision(self, cluster: DriveFormat) -> None:
+    async def commit_next_format_revision(self, cluster: ClusterLayout) -> None:
         """Stores and then adopts the next revision, created by this node (node.cluster.state.unfinalized_pools).
 
         Raises ClientError if another change came first, and Unavailable if no local drive could store it.
@@ -420,7 +420,7 @@ class ClusterBootstrap:
         """Returns whether a local drive's own format.json says that the cluster uses segment files."""
         return any(f.drive == drive and f.format and f.format.uses_segments for f in self.local)
 
-    async def _store_and_adopt_format(self, cluster: DriveFormat) -> None:
+    async def _store_and_adopt_format(self, cluster: ClusterLayout) -> None:
         failed = await self._rewrite_outdated_format_files(cluster)
         working = sum(probe.format is not None for probe in self.local)
         if failed and len(failed) >= working:
@@ -455,7 +455,7 @@ class ClusterBootstrap:
         if self.cluster is not None:
             listener(self.cluster, self.local)
 
-    async def _enroll_and_update_local_drives(self, cluster: DriveFormat) -> None:
+    async def _enroll_and_update_local_drives(self, cluster: ClusterLayout) -> None:
         before = self.local
         if self.cluster is not None:
             cluster = cluster.merge(self.cluster)
@@ -480,7 +480,7 @@ class ClusterBootstrap:
         )
         self._adopt_format_and_notify(cluster)
 
-    async def _follow_layout(self, layout: DriveFormat) -> None:
+    async def _follow_layout(self, layout: ClusterLayout) -> None:
         self.finder.match(layout)
         if self.cluster is not None:
             self._adopt_format_and_notify(layout)  # unbinds the drives that are about to change
@@ -497,7 +497,7 @@ class ClusterBootstrap:
         )
         self.waiting_for = self.enrollment.describe_problems(self.cluster, self.agreement_problem)
 
-    async def _rewrite_outdated_format_files(self, cluster: DriveFormat) -> tuple[str, ...]:
+    async def _rewrite_outdated_format_files(self, cluster: ClusterLayout) -> tuple[str, ...]:
         """Writes the format to the local drives that are outdated. Returns the error messages."""
         if cluster.has_layout:
             return await self.finder.store(cluster)
@@ -530,8 +530,8 @@ class ClusterBootstrap:
             return False
 
     async def _format_empty_drive(
-        self, probe: DriveClassification, cluster: DriveFormat
-    ) -> DriveFormat:
+        self, probe: DriveClassification, cluster: ClusterLayout
+    ) -> ClusterLayout:
         """Gives an empty drive a new id. Returns the updated format, or the old one if the write failed."""
         drive_id = self._rng.bytes(ID_BYTES).hex()
         fresh = cluster.replace_drive(probe.node, probe.drive, drive_id)
@@ -547,7 +547,7 @@ class ClusterBootstrap:
         self.local = tuple(ours if f is probe else f for f in self.local)
         return fresh
 
-    def _adopt_format_and_notify(self, cluster: DriveFormat) -> None:
+    def _adopt_format_and_notify(self, cluster: ClusterLayout) -> None:
         if self.cluster is not None:
             # Peers may have sent updates while the drives were written.
             cluster = cluster.merge(self.cluster)
@@ -574,13 +574,13 @@ class ClusterBootstrap:
             self._log.warning(event, awaited=_truncate_reasons(tuple(awaited.values())))
 
 
-def _describe_excluded_drive(probe: DriveClassification, cluster: DriveFormat) -> str:
+def _describe_excluded_drive(probe: DriveClassification, cluster: ClusterLayout) -> str:
     if probe.kind is not DriveStartupState.EMPTY:
         return str(probe)
     return describe_empty_drive(probe, cluster.is_alone_in_set(probe.node, probe.drive))
 
 
-def _is_format_outdated(stored: DriveFormat, cluster: DriveFormat) -> bool:
+def _is_format_outdated(stored: ClusterLayout, cluster: ClusterLayout) -> bool:
     return (
         stored.state is not BootstrapState.FORMED
         or stored.cluster_wide_fields != cluster.cluster_wide_fields

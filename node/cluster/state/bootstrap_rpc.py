@@ -15,7 +15,7 @@ from node.base.errors import ClientError, DriveFailed, TargetFailed
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
 from node.cluster.drives.dispatcher import DriveDispatcher
-from node.cluster.drives.format_file import DriveFormat, FormatError, decode_format, encode_format
+from node.cluster.drives.format_file import ClusterLayout, FormatError, decode_format, encode_format
 from node.cluster.rpc.client import PeerClient
 from node.cluster.rpc.methods import RpcMethod
 from node.cluster.state.bootstrap import ClusterBootstrap
@@ -119,11 +119,11 @@ class ClusterHandshake:
         self._dispatcher = dispatcher
         self._bootstrap = bootstrap
         self._rollback_check = rollback_check  # set once the cluster is known
-        self.on_peer_format: Callable[[DriveFormat], None] = bootstrap.merge_peer_format
+        self.on_peer_format: Callable[[ClusterLayout], None] = bootstrap.merge_peer_format
         self._differences: dict[str, tuple[str, ...]] = {}
-        self._own: tuple[DriveFormat, HandshakeMessage] | None = None  # costly to encode
+        self._own: tuple[ClusterLayout, HandshakeMessage] | None = None  # costly to encode
         # The last pair compared, by peer: (own, peer's).
-        self._met: dict[str, tuple[DriveFormat, HandshakeMessage]] = {}
+        self._met: dict[str, tuple[ClusterLayout, HandshakeMessage]] = {}
 
     def incompatible_peers(self) -> dict[str, tuple[str, ...]]:
         """Returns the incompatible peers, with reasons. This node is not ready while there are any."""
@@ -214,7 +214,7 @@ class ClusterHandshake:
             return str(error)
         if (written.node, written.drive) != (self._me, request.drive):
             return f"the format is for drive {written.drive + 1} of {written.node}"
-        known: DriveFormat | None = self._bootstrap.cluster or self._bootstrap.half_formed
+        known: ClusterLayout | None = self._bootstrap.cluster or self._bootstrap.half_formed
         if known is not None and known.cluster_id != written.cluster_id:
             return f"this node belongs to cluster {known.cluster_id}"
         place = (self._me, request.drive)

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from node.base.errors import ClientError
 from node.cluster.drives import layout_edits
-from node.cluster.drives.format_file import ID_BYTES, DriveFormat, LayoutEdit
+from node.cluster.drives.format_file import ID_BYTES, ClusterLayout, LayoutEdit
 from node.cluster.drives.members import LayoutDrive, MemberState
 from node.cluster.drives.startup_classification import DriveClassification, DriveStartupState
 from node.cluster.state.drive_finder import DriveFinder
@@ -51,19 +51,19 @@ class DriveEnrollment:
         self.reusable: set[str] = set()  # the ids of former drives that the operator adds again
         self.failures: dict[str, str] = {}  # by path: why it could not be formatted
 
-    def add_first_drives(self, layout: DriveFormat, *, has_just_joined: bool) -> None:
+    def add_first_drives(self, layout: ClusterLayout, *, has_just_joined: bool) -> None:
         """Adds the listed paths of a new node. A candidate shows that an earlier start began to."""
         probes = self._finder.probes
         has_begun = any(p.format is not None and p.format.replaces == "" for p in probes)
         if (has_just_joined or has_begun) and not layout.drives_of(self._node):
             self.adding.update(p.path for p in probes if p.kind is not DriveStartupState.FORMER)
 
-    async def format_candidates(self, layout: DriveFormat) -> None:
+    async def format_candidates(self, layout: ClusterLayout) -> None:
         """Call it right after a probe."""
         if self._node in layout.nodes:
             await asyncio.gather(*(self._format_if_due(layout, p) for p in self._finder.probes))
 
-    async def _format_if_due(self, layout: DriveFormat, probe: DriveClassification) -> None:
+    async def _format_if_due(self, layout: ClusterLayout, probe: DriveClassification) -> None:
         if (replaces := await self._choose_predecessor(layout, probe)) is None:
             return
         number = probe.member.number if probe.member else 0
@@ -80,7 +80,7 @@ class DriveEnrollment:
         self._log.info("drive formatted", path=probe.path, drive_id=drive_id, replaces=replaces)
 
     async def _choose_predecessor(
-        self, layout: DriveFormat, probe: DriveClassification
+        self, layout: ClusterLayout, probe: DriveClassification
     ) -> str | None:
         """Returns the id that a new candidate at this path replaces, "" for none, or None to leave the path alone."""
         drive, stored = probe.member, probe.format or probe.excluded_format
@@ -114,7 +114,7 @@ class DriveEnrollment:
         moved = {p.member.id: p.path for p in probes if p.member and p.member.path != p.path}
         return partial(_edit_layout, self._node, candidates, moved) if candidates or moved else None
 
-    def describe_problems(self, layout: DriveFormat, agreement_problem: str) -> tuple[str, ...]:
+    def describe_problems(self, layout: ClusterLayout, agreement_problem: str) -> tuple[str, ...]:
         found = [self._describe(layout, probe) for probe in self._finder.probes]
         if agreement_problem and self.build_edit() is not None:
             found.append(
@@ -126,7 +126,7 @@ class DriveEnrollment:
         )
         return tuple(filter(None, found))
 
-    def _describe(self, layout: DriveFormat, probe: DriveClassification) -> str:
+    def _describe(self, layout: ClusterLayout, probe: DriveClassification) -> str:
         is_settled = probe.kind in (DriveStartupState.OURS, DriveStartupState.CLOSED)
         if is_settled or self.is_waiting(probe):
             return ""
@@ -157,10 +157,10 @@ def describe_empty_drive(probe: DriveClassification, is_alone_in_set: bool) -> s
 
 def _edit_layout(
     node: str,
-    candidates: Sequence[tuple[str, DriveFormat]],
+    candidates: Sequence[tuple[str, ClusterLayout]],
     moved: dict[str, str],
-    layout: DriveFormat,
-) -> DriveFormat:
+    layout: ClusterLayout,
+) -> ClusterLayout:
     if node not in layout.nodes:
         raise ClientError(f"{node} is no longer part of the cluster")
     for drive in layout.drives_of(node):
@@ -182,7 +182,7 @@ def _edit_layout(
     return layout
 
 
-def _may_replace(layout: DriveFormat, node: str, drive_id: str) -> bool:
+def _may_replace(layout: ClusterLayout, node: str, drive_id: str) -> bool:
     old = layout.drives_by_id.get(drive_id)
     if old is None or old.node != node or old.state is MemberState.LOST:
         return False

@@ -16,7 +16,7 @@ from msgspec.structs import replace as replace_fields
 from node.base.config.settings import Settings
 from node.base.limits import DRIVE_START_S
 from node.cluster.drives.drive_matching import list_expected_drives, match_drives
-from node.cluster.drives.format_file import BootstrapState, DriveFormat
+from node.cluster.drives.format_file import BootstrapState, ClusterLayout
 from node.cluster.drives.members import LayoutDrive
 from node.cluster.drives.startup_classification import (
     DriveClassification,
@@ -47,25 +47,25 @@ class DriveFinder:
         self._last_paths: set[str] = set()
         self.probes: tuple[DriveClassification, ...] = ()  # by index
 
-    def match(self, layout: DriveFormat) -> None:
+    def match(self, layout: ClusterLayout) -> None:
         self.probes = match_drives(layout, self._node, self.probes, self._listed)
         self._used_paths.update(probe.path for probe in self.probes if probe.member)
 
-    def list_unplaced_drives(self, layout: DriveFormat) -> list[LayoutDrive]:
+    def list_unplaced_drives(self, layout: ClusterLayout) -> list[LayoutDrive]:
         placed = {probe.member.id for probe in self.probes if probe.member}
         return [d for d in list_expected_drives(layout, self._node) if d.id not in placed]
 
-    def is_any_drive_missing(self, layout: DriveFormat) -> bool:
+    def is_any_drive_missing(self, layout: ClusterLayout) -> bool:
         found = sum(bool(probe.member and probe.format) for probe in self.probes)
         return found < len(list_expected_drives(layout, self._node))
 
     async def probe(
         self,
-        layout: DriveFormat,
+        layout: ClusterLayout,
         is_saturated: Callable[[int], bool] = lambda _: False,
         *,
         is_listed_known: bool = False,
-    ) -> DriveFormat:
+    ) -> ClusterLayout:
         """Reads every open path, and returns the newest layout. `is_listed_known` skips the listed ones."""
         self._reopen_listed_paths_if_needed(layout)
         seen = set(range(len(self._listed) if is_listed_known else 0))
@@ -87,19 +87,19 @@ class DriveFinder:
         return [probe for probe in self._list_open_paths() if probe.drive not in seen]
 
     def _widen_search(
-        self, layout: DriveFormat, seen: Collection[int]
+        self, layout: ClusterLayout, seen: Collection[int]
     ) -> list[DriveClassification]:
         for path in self._list_search_paths(layout):
             self.open_path(path)
         return self._list_unread(seen)
 
-    def _list_search_paths(self, layout: DriveFormat) -> list[str]:
+    def _list_search_paths(self, layout: ClusterLayout) -> list[str]:
         """A missing drive may have swapped its mount with any other."""
         if not self.is_any_drive_missing(layout):
             return []
         return [drive.path for drive in list_expected_drives(layout, self._node) if drive.path]
 
-    def _open_paths_of_missing_drives(self, layout: DriveFormat) -> None:
+    def _open_paths_of_missing_drives(self, layout: ClusterLayout) -> None:
         self.match(layout)
         # A drive with an old layout at an unexpected path may be a forgotten copy.
         doubtful = [
@@ -111,7 +111,7 @@ class DriveFinder:
             if drive.path:
                 self.open_path(drive.path)
 
-    def _reopen_listed_paths_if_needed(self, layout: DriveFormat) -> None:
+    def _reopen_listed_paths_if_needed(self, layout: ClusterLayout) -> None:
         """If only former drives are listed, the next start depends on them to name the current paths."""
         paths = {drive.path for drive in list_expected_drives(layout, self._node)}
         if paths != self._last_paths and paths.isdisjoint(self._listed):
@@ -135,7 +135,7 @@ class DriveFinder:
     def _update(self, probe: DriveClassification) -> None:
         self.probes = (*self.probes[: probe.drive], probe, *self.probes[probe.drive + 1 :])
 
-    async def store(self, layout: DriveFormat) -> tuple[str, ...]:
+    async def store(self, layout: ClusterLayout) -> tuple[str, ...]:
         """Writes the layout to the outdated drives and candidates. Returns the error messages."""
         writes = []
         for probe in match_drives(layout, self._node, self.probes, self._listed):
@@ -153,8 +153,8 @@ class DriveFinder:
         return tuple(filter(None, await asyncio.gather(*writes)))
 
     def build_format(
-        self, layout: DriveFormat, drive_id: str, number: int, replaces: str | None
-    ) -> DriveFormat:
+        self, layout: ClusterLayout, drive_id: str, number: int, replaces: str | None
+    ) -> ClusterLayout:
         return replace_fields(
             layout,
             drive_id=drive_id,
@@ -164,16 +164,16 @@ class DriveFinder:
             replaces=replaces,
         )
 
-    async def write(self, index: int, wanted: DriveFormat) -> str:
+    async def write(self, index: int, wanted: ClusterLayout) -> str:
         """Returns the error message, or "". Call `match` afterwards."""
         if not (failed := await self._formats.write_one(self.probes[index], wanted)):
             self.record_format(index, wanted)
         return failed
 
-    def record_format(self, index: int, stored: DriveFormat) -> None:
+    def record_format(self, index: int, stored: ClusterLayout) -> None:
         self._update(replace(self.probes[index], format=stored, excluded_format=None))
 
-    def close_unused_paths(self, layout: DriveFormat, keep: Collection[str]) -> list[str]:
+    def close_unused_paths(self, layout: ClusterLayout, keep: Collection[str]) -> list[str]:
         """Closes the paths that need no attention, so that they can be unmounted, and returns them."""
         # A missing drive may yet appear at a newly listed path.
         may_appear = self.is_any_drive_missing(layout) or self._clock.monotonic() < self._started_by
@@ -201,7 +201,7 @@ class DriveFinder:
         return closed
 
 
-def _has_left_in_order(probe: DriveClassification, layout: DriveFormat) -> bool:
+def _has_left_in_order(probe: DriveClassification, layout: ClusterLayout) -> bool:
     """Returns whether a former drive left without data. A lost one keeps its format.json, which a salvage needs."""
     stored = probe.excluded_format
     if probe.kind is not DriveStartupState.FORMER or stored is None or stored.node != probe.node:

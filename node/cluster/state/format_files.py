@@ -8,7 +8,7 @@ from typing import Protocol
 
 from node.base.errors import HoldfastError
 from node.base.limits import BOOTSTRAP_TIMEOUT_S, MAX_NODE_DRIVES
-from node.cluster.drives.format_file import BootstrapState, DriveFormat, encode_format
+from node.cluster.drives.format_file import BootstrapState, ClusterLayout, encode_format
 from node.cluster.drives.startup_classification import (
     ConfiguredDrive,
     DriveClassification,
@@ -57,19 +57,19 @@ class MultiDriveFormatClient:
         return await asyncio.gather(*(one(place) for place in drives))
 
     async def write(
-        self, plan: DriveFormat, targets: Sequence[DriveClassification], state: BootstrapState
+        self, plan: ClusterLayout, targets: Sequence[DriveClassification], state: BootstrapState
     ) -> list[str]:
         """Writes each drive's own format. Returns an error message per drive, "" on success."""
         writes = (self.write_one(t, plan.copy_for_drive(t.node, t.drive, state)) for t in targets)
         return await asyncio.gather(*writes)
 
-    async def write_candidate(self, target: DriveClassification, value: DriveFormat) -> str:
+    async def write_candidate(self, target: DriveClassification, value: ClusterLayout) -> str:
         """Formats a local drive under a new id, and empties it first if it has one."""
         old = target.format or target.excluded_format
         return await self.write_one(target, value, bytes.fromhex(old.drive_id) if old else b"")
 
     async def write_one(
-        self, target: DriveClassification, value: DriveFormat, old_id: bytes = b""
+        self, target: DriveClassification, value: ClusterLayout, old_id: bytes = b""
     ) -> str:
         try:
             async with self._permits:

@@ -10,13 +10,13 @@ from ipaddress import ip_address
 from node.base.config.options import Address
 from node.base.config.settings import SINGLE_NODE_PEER_LISTEN, Settings
 from node.base.config.volumes import LOCAL_HOST, Volume, sites_by_node
-from node.cluster.drives.format_file import BootstrapState, DriveFormat, encode_format
+from node.cluster.drives.format_file import BootstrapState, ClusterLayout, encode_format
 from node.runtime.network.name_resolver import is_ip_address, split_host_port
 
 UNNAMED_SITE = "unnamed"  # of the nodes without a site, if others have one
 
 
-def identify_node(settings: Settings, formats: Iterable[DriveFormat | None]) -> Settings:
+def identify_node(settings: Settings, formats: Iterable[ClusterLayout | None]) -> Settings:
     """Returns the settings under the id that most of the node's drives have, if they store a layout."""
     formed = [each for each in formats if each and each.state is BootstrapState.FORMED]
     clusters = Counter(each.cluster_id for each in formed)
@@ -33,7 +33,7 @@ def identify_node(settings: Settings, formats: Iterable[DriveFormat | None]) -> 
     return assume_identity(settings, node, layout)
 
 
-def assume_identity(settings: Settings, node: str, layout: DriveFormat) -> Settings:
+def assume_identity(settings: Settings, node: str, layout: ClusterLayout) -> Settings:
     """Returns the settings with which this machine starts as `node` of the layout."""
     entry = layout.nodes_by_id.get(node)
     return replace(
@@ -66,11 +66,11 @@ def choose_peer_listen(settings: Settings, address: str) -> Address:
     return "::" if ":" in host else "0.0.0.0", int(port)
 
 
-def find_member_at(layout: DriveFormat, address: str) -> str | None:
+def find_member_at(layout: ClusterLayout, address: str) -> str | None:
     return next((n.id for n in layout.members if n.is_member and n.address == address), None)
 
 
-def list_volumes_by_id(settings: Settings, cluster: DriveFormat) -> tuple[Volume, ...]:
+def list_volumes_by_id(settings: Settings, cluster: ClusterLayout) -> tuple[Volume, ...]:
     """Returns the volume list with each member's address replaced by its id."""
     if not cluster.has_layout or len(settings.node_names) == 1:
         return settings.volumes
@@ -88,7 +88,7 @@ def find_own_site(settings: Settings, stored: str) -> str:
     return sites_by_node(settings.volumes).get(settings.node, default)
 
 
-def find_sites(settings: Settings, cluster: DriveFormat) -> dict[str, str]:
+def find_sites(settings: Settings, cluster: ClusterLayout) -> dict[str, str]:
     """Returns each node's site, from the volume list or else the layout, or {} if no node has one."""
     if not cluster.has_layout:
         return sites_by_node(settings.volumes)

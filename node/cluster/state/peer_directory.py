@@ -12,7 +12,7 @@ from collections.abc import Callable
 import msgspec
 
 from node.base.config.settings import Settings, group_into_pools
-from node.cluster.drives.format_file import BootstrapState, DriveFormat, decode_format
+from node.cluster.drives.format_file import BootstrapState, ClusterLayout, decode_format
 from node.cluster.drives.members import LayoutNode, MemberState
 
 
@@ -34,9 +34,9 @@ class PeerDirectory:
         self.listed = tuple(name for pool in self._listed_pools for name in pool)
         self._announced: dict[str, str] = {}
         self._applicants: set[str] = set()
-        self.layout: DriveFormat | None = None  # the newest that this node has seen
+        self.layout: ClusterLayout | None = None  # the newest that this node has seen
         self.cluster_id = ""  # once known, even without a layout
-        self.on_layout: Callable[[DriveFormat], None] = lambda _layout: None
+        self.on_layout: Callable[[ClusterLayout], None] = lambda _layout: None
         self.listeners: list[Callable[[PeerTable], None]] = []
         self.table = self._build_table()
         for encoded in filter(None, (settings.launch_format, settings.seed_format)):
@@ -46,7 +46,7 @@ class PeerDirectory:
     def own_entry(self) -> LayoutNode | None:
         return self.layout.nodes_by_id.get(self._settings.node) if self.layout else None
 
-    def apply_format(self, cluster: DriveFormat) -> None:
+    def apply_format(self, cluster: ClusterLayout) -> None:
         """Adopts a format if it is a newer layout."""
         self.cluster_id = cluster.cluster_id
         if not cluster.has_layout or cluster.state is not BootstrapState.FORMED:
@@ -99,7 +99,7 @@ class PeerDirectory:
             cluster_id=layout.cluster_id if layout and is_proven and me in layout.nodes else "",
         )
 
-    def _list_waiting_nodes(self, layout: DriveFormat, members: dict[str, str]) -> list[str]:
+    def _list_waiting_nodes(self, layout: ClusterLayout, members: dict[str, str]) -> list[str]:
         """Beside a known node, an unknown name may be an outdated or future address, so it must call first."""
         if len(self.listed) == 1:
             return []

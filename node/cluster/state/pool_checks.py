@@ -8,14 +8,14 @@ from erasure.errors import ErasureError
 from erasure.geometry import Geometry
 from node.base.config.settings import ConfiguredPool
 from node.base.errors import ClientError
-from node.cluster.drives.format_file import ID_BYTES, DriveFormat, Pool, new_pool
+from node.cluster.drives.format_file import ID_BYTES, ClusterLayout, Pool, new_pool
 from node.cluster.drives.members import MemberState
 from node.cluster.state.topology import choose_parity
 from node.runtime.interfaces import Rng
 
 
 def list_new_pools(
-    cluster: DriveFormat | None, listed: Sequence[ConfiguredPool]
+    cluster: ClusterLayout | None, listed: Sequence[ConfiguredPool]
 ) -> list[ConfiguredPool]:
     """Returns the pools of the volume list that have no node in the cluster."""
     known = set(cluster.nodes if cluster else ())
@@ -26,7 +26,7 @@ def list_new_pools(
 
 
 def build_next_pool(
-    cluster: DriveFormat, listed: Sequence[ConfiguredPool], parity: int | None, rng: Rng
+    cluster: ClusterLayout, listed: Sequence[ConfiguredPool], parity: int | None, rng: Rng
 ) -> Pool:
     """Groups the drives of the first new pool into erasure sets, under random ids."""
     if (new := next(iter(list_new_pools(cluster, listed)), None)) is None:
@@ -55,7 +55,7 @@ def require_pool(numbers: Collection[int], number: int) -> None:
 
 
 def require_replaceable(
-    cluster: DriveFormat, old: str, new: str, *, is_listed: bool, is_old_online: bool
+    cluster: ClusterLayout, old: str, new: str, *, is_listed: bool, is_old_online: bool
 ) -> None:
     if old not in cluster.nodes and not cluster.drives_of(old):
         raise ClientError(f"{old} is not a node of the cluster: {', '.join(cluster.nodes)}")

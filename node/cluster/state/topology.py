@@ -15,7 +15,7 @@ from erasure.key_ranges import POINTS, KeyPoints, Ranges, find_owner, measure_mo
 from erasure.placement import pool_index_for_key, set_index_for_key
 from erasure.sites import default_pool_parity
 from node.base.config.settings import ConfiguredPool, Settings
-from node.cluster.drives.format_file import DriveFormat
+from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.drives.layout_edits import derive_layout
 from node.cluster.drives.layout_sets import LayoutSet
 from node.cluster.drives.members import MemberState
@@ -188,7 +188,7 @@ class Topology:
         return {slot.slot_id: slot for erasure_set in self.sets for slot in erasure_set.slots}
 
 
-def build_topology(settings: Settings, cluster: DriveFormat) -> Topology:
+def build_topology(settings: Settings, cluster: ClusterLayout) -> Topology:
     """Builds the topology of a formed cluster. `cluster` must already be validated against the settings."""
     layout = cluster if cluster.has_layout else derive_layout(cluster, settings.volumes)
     sets = [_build_erasure_set(layout, each) for each in layout.sets]
@@ -215,7 +215,7 @@ def build_topology(settings: Settings, cluster: DriveFormat) -> Topology:
     )
 
 
-def _build_erasure_set(layout: DriveFormat, stored: LayoutSet) -> ErasureSet:
+def _build_erasure_set(layout: ClusterLayout, stored: LayoutSet) -> ErasureSet:
     drives = [layout.drives_by_id[drive] for drive in stored.drives]
     slots = tuple(
         DriveSlot(
@@ -264,7 +264,7 @@ class ClusterFingerprint(msgspec.Struct, frozen=True, array_like=True):
     revision: int = 0
 
 
-def build_fingerprint(cluster: DriveFormat, me: str) -> ClusterFingerprint:
+def build_fingerprint(cluster: ClusterLayout, me: str) -> ClusterFingerprint:
     return ClusterFingerprint(
         protocol=PROTOCOL_VERSION,
         node=me,
@@ -278,7 +278,7 @@ def build_fingerprint(cluster: DriveFormat, me: str) -> ClusterFingerprint:
     )
 
 
-def topology_hash(cluster: DriveFormat) -> str:
+def topology_hash(cluster: ClusterLayout) -> str:
     """Hashes the immutable layout. Drive ids are excluded, because drives get replaced."""
     shape = msgspec.json.encode((cluster.first_pool.nodes, cluster.first_pool.drives_per_node))
     return blake2b(shape, digest_size=16).hexdigest()

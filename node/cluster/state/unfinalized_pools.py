@@ -25,7 +25,7 @@ from node.base.errors import ClientError, HoldfastError, Unavailable
 from node.base.limits import BOOTSTRAP_TIMEOUT_S, POOLS_STEP_S
 from node.cluster.drives.format_file import (
     BootstrapState,
-    DriveFormat,
+    ClusterLayout,
     FormatError,
     Pool,
     decode_format,
@@ -151,11 +151,11 @@ class UnfinalizedPools:
     @asynccontextmanager
     async def _changing(
         self, deadline: float, absent: Collection[str] = ()
-    ) -> AsyncIterator[tuple[DriveFormat, Callable[[DriveFormat], Awaitable[None]]]]:
+    ) -> AsyncIterator[tuple[ClusterLayout, Callable[[ClusterLayout], Awaitable[None]]]]:
         """Yields the newest format, and the function that commits its successor."""
         async with self.exclude_commands(deadline, absent) as check_lock:
 
-            async def commit(changed: DriveFormat) -> None:
+            async def commit(changed: ClusterLayout) -> None:
                 check_lock()
                 await self._commit(changed)
 
@@ -176,7 +176,7 @@ class UnfinalizedPools:
         if not self.awaited:
             await self._commit(_start_move(cluster, cluster.coming_weights))
 
-    def _list_unready_nodes(self, cluster: DriveFormat) -> Iterable[str]:
+    def _list_unready_nodes(self, cluster: ClusterLayout) -> Iterable[str]:
         for node in cluster.nodes:
             if self._heartbeat_value(node, REVISION) < cluster.revision:
                 yield f"{node} has not stored the change yet"
@@ -184,20 +184,20 @@ class UnfinalizedPools:
                 yield f"{node} is starting"
 
     # ---- preconditions ---------------------------------------------------------------------------
-    def _require_cluster_format(self) -> DriveFormat:
+    def _require_cluster_format(self) -> ClusterLayout:
         cluster = self._bootstrap.cluster
         if cluster is None:
             raise Unavailable("the node is waiting for its cluster")
         return cluster
 
-    def _require_unfinalized(self) -> DriveFormat:
+    def _require_unfinalized(self) -> ClusterLayout:
         if (cluster := self._require_cluster_format()).voters:
             raise ClientError("the upgrade was finalized in the meantime: run the command again")
         return cluster
 
     async def _require_ready_to_join(
         self,
-        cluster: DriveFormat,
+        cluster: ClusterLayout,
         joining: Collection[str],
         deadline: float,
         absent: Collection[str] = (),
@@ -241,7 +241,7 @@ class UnfinalizedPools:
         return default if state.status is PeerStatus.DEAD else state.versions.get(name, default)
 
     # ---- adding a pool ---------------------------------------------------------------------------
-    def _add_pool(self, pool: Pool, cluster: DriveFormat) -> DriveFormat:
+    def _add_pool(self, pool: Pool, cluster: ClusterLayout) -> ClusterLayout:
         """Returns the format of the first step, which includes the new pool with no share."""
         number, weights = len(cluster.pools), cluster.weights
         grown = replace(cluster, pools=(*cluster.pools, pool))
@@ -251,7 +251,7 @@ class UnfinalizedPools:
         return replace(grown, weights=(*weights, 0), coming_weights=coming)
 
     def _require_space_to_drain_pool(
-        self, cluster: DriveFormat, number: int, weights: tuple[int, ...]
+        self, cluster: ClusterLayout, number: int, weights: tuple[int, ...]
     ) -> None:
         held = self._placement_weight(cluster, number) - self._usable_gib(cluster, number, FREE)
         room = sum(self._usable_gib(cluster, i, FREE) for i, w in enumerate(weights) if w)
@@ -272,15 +272,15 @@ class UnfinalizedPools:
                 )
             await self._clock.sleep(POOLS_STEP_S)
 
-    def _usable_gib(self, cluster: DriveFormat, number: int, heartbeat_field: str) -> int:
+    def _usable_gib(self, cluster: ClusterLayout, number: int, heartbeat_field: str) -> int:
         pool = cluster.pools[number]
         raw_gib = sum(self._heartbeat_value(node, heartbeat_field) for node in pool.nodes)
         return raw_gib * pool.geometry.k // pool.geometry.n
 
-    def _placement_weight(self, cluster: DriveFormat, number: int) -> int:
+    def _placement_weight(self, cluster: ClusterLayout, number: int) -> int:
         return max(self._usable_gib(cluster, number, CAPACITY), 1)
 
-    async def _reuse_written_ids(self, cluster: DriveFormat, pool: Pool) -> Pool:
+    async def _reuse_written_ids(self, cluster: ClusterLayout, pool: Pool) -> Pool:
         """Requires empty drives, or those that an earlier attempt wrote."""
         slots = sorted(pool.slots_by_drive)
         deadline = self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S
@@ -309,7 +309,7 @@ class UnfinalizedPools:
             rows[row][position] = drive_id
         return replace(pool, sets=tuple(map(tuple, rows)))
 
-    async def _format_new_drives(self, plan: DriveFormat) -> None:
+    async def _format_new_drives(self, plan: ClusterLayout) -> None:
         slots = sorted(plan.pools[-1].slots_by_drive)
         deadline = self._clock.monotonic() + BOOTSTRAP_TIMEOUT_S
         plan = replace(plan, revision=plan.revision + 1)
@@ -328,7 +328,7 @@ class UnfinalizedPools:
             if isinstance(result, BaseException):
                 raise result
 
-    async def _commit(self, changed: DriveFormat) -> None:
+    async def _commit(self, changed: ClusterLayout) -> None:
         self._require_unfinalized()
         next_format = replace(changed, revision=changed.revision + 1)
         await self._bootstrap.commit_next_format_revision(next_format)
@@ -337,12 +337,12 @@ class UnfinalizedPools:
         )
 
 
-def _require_pool(cluster: DriveFormat, number: int) -> Pool:
+def _require_pool(cluster: ClusterLayout, number: int) -> Pool:
     pool_checks.require_pool([n for n, p in enumerate(cluster.pools) if not p.removed], number)
     return cluster.pools[number]
 
 
-def _require_no_move(cluster: DriveFormat) -> None:
+def _require_no_move(cluster: ClusterLayout) -> None:
     if cluster.is_placement_changing:
         raise ClientError(
             "objects are being relocated between pools, and only one change can run at a "
@@ -350,13 +350,13 @@ def _require_no_move(cluster: DriveFormat) -> None:
         )
 
 
-def _start_move(cluster: DriveFormat, weights: tuple[int, ...]) -> DriveFormat:
+def _start_move(cluster: ClusterLayout, weights: tuple[int, ...]) -> ClusterLayout:
     """Places keys by `weights`, and keeps the old weights until they have moved."""
     moving = replace(cluster, weights=weights, former_weights=cluster.weights, coming_weights=None)
     return replace(moving, placement=cluster.placement + 1)
 
 
-def _parse_format_of_interrupted_add(data: bytes, cluster: DriveFormat) -> DriveFormat | None:
+def _parse_format_of_interrupted_add(data: bytes, cluster: ClusterLayout) -> ClusterLayout | None:
     try:
         found = decode_format(data)
     except FormatError:

@@ -10,7 +10,7 @@ from pathlib import Path
 from node.base.errors import ClientError
 from node.runtime.system.drive_locations import DriveLocation, locate_drives
 from node.runtime.system.file_systems import find_mount, group_by_disk
-from node.storage_engine import layout
+from node.storage_engine import folder_files
 from node.storage_engine.errors import DriveError
 
 
@@ -36,7 +36,9 @@ def inspect_folder(path: str, drives: Sequence[str]) -> DriveInspection:
         for other in drives:
             require_separate(path, other, real, Path(os.path.realpath(other)))
         for parent in real.parents:
-            if (parent / layout.FORMAT_NAME).is_file() and (parent / layout.CATALOG).is_dir():
+            if (parent / folder_files.FORMAT_NAME).is_file() and (
+                parent / folder_files.CATALOG
+            ).is_dir():
                 raise ClientError(f"{path} is inside the drive {parent}: name a separate folder")
         space = os.statvfs(path)
         if space.f_flag & os.ST_RDONLY:
@@ -48,7 +50,7 @@ def inspect_folder(path: str, drives: Sequence[str]) -> DriveInspection:
             total_bytes=space.f_blocks * space.f_frsize,
             free_bytes=space.f_bavail * space.f_frsize,
             warnings=_list_warnings(path, drives),
-            format=layout.read_format(path),
+            format=folder_files.read_format(path),
             real_path=str(real),
             location=locate_drives([*drives, path]).get(path, DriveLocation()),
         )

@@ -11,7 +11,7 @@ import re
 
 from node.base.config.minio_names import BESIDE_MINIO
 from node.runtime.system.file_systems import find_mount
-from node.storage_engine.layout import is_rebuild_interrupted
+from node.storage_engine.folder_files import is_rebuild_interrupted
 
 # Docker and Podman create this directory for a named volume, so it is not the mount point of a missing disk.
 _NAMED_VOLUME = re.compile(r".*/volumes/[^/]+/_data")

@@ -1,1 +1,1 @@
-"""Background jobs on objects: lifecycle, cold storage, inventory, rebalancing and rewrap."""
+"""Background jobs on objects: lifecycle, cold storage, inventory and rewrap."""

@@ -3,7 +3,7 @@
 The key is first fenced in the previous set, so it cannot change there. Its shard files are reused if possible
 (node.services.repair.shard_reuse). Otherwise its data is read, encoded for the new geometry and compared with its
 digest. The copy is committed only if the key was never written in the new set, so a client's concurrent write or
-delete wins. The old copy stays until no request can still be reading both sets (node.services.object_jobs.rebalance).
+delete wins. The old copy stays until no request can still be reading both sets (node.services.rebalance.job).
 tests/model/move_model.py checks these rules.
 """
 

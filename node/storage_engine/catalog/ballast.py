@@ -16,7 +16,7 @@ from typing import TypeVar
 
 from node.base.limits import MIB
 from node.storage_engine.errors import DriveError
-from node.storage_engine.layout import FreeSpace
+from node.storage_engine.folder_files import FreeSpace
 
 DRIVE_BALLAST_BYTES = 64 * MIB
 T = TypeVar("T")

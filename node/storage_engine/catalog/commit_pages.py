@@ -18,7 +18,7 @@ from node.storage_engine.catalog.catalog import MAX_KEY_BYTES, Catalog
 from node.storage_engine.catalog.key_ops import ROW_BYTES
 from node.storage_engine.catalog.row_format import REGISTER, RegisterRow
 from node.storage_engine.errors import DriveError
-from node.storage_engine.layout import FreeSpace
+from node.storage_engine.folder_files import FreeSpace
 
 _TOMBSTONE = int(rec.RecordKind.TOMBSTONE)
 

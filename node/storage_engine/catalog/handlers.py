@@ -14,7 +14,7 @@ from node.storage_engine.catalog.repair_pages import RepairPageReader
 from node.storage_engine.catalog.scans import ScanOps
 from node.storage_engine.catalog.scrub import ScrubOps
 from node.storage_engine.catalog.tombstone_ops import TombstoneOps
-from node.storage_engine.layout import FreeSpace
+from node.storage_engine.folder_files import FreeSpace
 
 
 def build_catalog_handlers(

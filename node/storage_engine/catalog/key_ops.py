@@ -26,7 +26,7 @@ from node.storage_engine.catalog.inherited_repairs import find_inherited_repair
 from node.storage_engine.catalog.superseded_commits import SupersededEpochs
 from node.storage_engine.catalog.usage_counters import usage_of_key_state
 from node.storage_engine.errors import DriveError
-from node.storage_engine.layout import FreeSpace
+from node.storage_engine.folder_files import FreeSpace
 
 OpResult = tuple[drive_ops.Reply, bool]
 

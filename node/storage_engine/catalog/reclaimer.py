@@ -27,7 +27,7 @@ from node.storage_engine.catalog.compaction_plan import (
     TableFile,
 )
 from node.storage_engine.errors import DriveError
-from node.storage_engine.layout import FreeSpace
+from node.storage_engine.folder_files import FreeSpace
 
 # The most bytes rewritten for one byte freed: while deletes continue, after they have paused, and when space is low.
 BUSY_COST_RATIO, QUIET_COST_RATIO, LOW_SPACE_COST_RATIO = 4, 25, 50

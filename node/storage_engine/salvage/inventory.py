@@ -15,7 +15,7 @@ from node.base.limits import MIB
 from node.base.protocol import epoch as ep
 from node.base.protocol import record as rec
 from node.base.protocol.bucket_labels import CATALOG_PREFIX as BUCKET_KEY_PREFIX
-from node.storage_engine import layout
+from node.storage_engine import folder_files
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog, shard_file_ids
 from node.storage_engine.catalog.rocksdb import RocksDatabase
@@ -51,8 +51,8 @@ class Inventory:
         self._engine = engine
         self._drive = drive
         self._report = report
-        data = layout.read_format(layout.find_drive_path(str(drive)))
-        self._has_several_sets = layout.has_several_sets(data)
+        data = folder_files.read_format(folder_files.find_drive_path(str(drive)))
+        self._has_several_sets = folder_files.has_several_sets(data)
         self._measure_segment = lru_cache(4096)(self._restore_segment)
         self._check_bucket_once = lru_cache(4096)(self._check_bucket)
 
@@ -107,7 +107,9 @@ class Inventory:
         return all(found) and entry.shard != row_format.SHARD_LOST
 
     def _has_shard_file(self, data_id: bytes) -> bool:
-        size = self._restore(Path(layout.shard_file_path(str(self._drive), data_id)), data_id.hex())
+        size = self._restore(
+            Path(folder_files.shard_file_path(str(self._drive), data_id)), data_id.hex()
+        )
         value = self._engine.get(row := row_format.DATA + data_id)
         return size >= max(1, row_format.decode_data(row, value).size if value else 0)
 
@@ -118,8 +120,8 @@ class Inventory:
         """Returns the size of a file, or 0 if it is not in quarantine either."""
         try:
             if not file.exists():
-                (self._drive / layout.QUARANTINE / quarantined_as).rename(file)
-                layout.sync_directory(str(file.parent))
+                (self._drive / folder_files.QUARANTINE / quarantined_as).rename(file)
+                folder_files.sync_directory(str(file.parent))
             return file.stat().st_size
         except FileNotFoundError:
             return 0
@@ -130,7 +132,7 @@ def read_segment_shard(drive: Path, location: row_format.ShardLocation) -> bytes
 
 
 def _segment_path(drive: Path, number: int) -> Path:
-    return drive / layout.SEGMENTS / f"{number:010d}"
+    return drive / folder_files.SEGMENTS / f"{number:010d}"
 
 
 def _read(path: Path, offset: int, length: int) -> bytes:
@@ -144,11 +146,11 @@ def find_unnamed_files(catalog: Catalog, drive: Path) -> Iterator[Path]:
     for number in catalog.segments.directory.list_numbers():
         if number not in catalog.segments.table:
             yield _segment_path(drive, number)
-    for folder in drive.glob(f"{layout.SHARDS}/??"):
+    for folder in drive.glob(f"{folder_files.SHARDS}/??"):
         for file in (f for size in DATA_ID_LENGTHS for f in folder.glob("[0-9a-f]" * 2 * size)):
             if not catalog.is_file_referenced(bytes.fromhex(file.name)):
                 yield file
-    yield from drive.glob(f"{layout.QUARANTINE}/*")
+    yield from drive.glob(f"{folder_files.QUARANTINE}/*")
 
 
 def copy_unnamed_ranges(catalog: Catalog, drive: Path, target: Path) -> int:

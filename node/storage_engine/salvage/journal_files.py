@@ -20,7 +20,7 @@ from typing import NamedTuple
 import msgspec
 from xxhash import xxh3_64_intdigest
 
-from node.storage_engine import layout
+from node.storage_engine import folder_files
 from node.storage_engine.drive_folder import DriveFolder
 from node.storage_engine.vectored_io import write_all
 
@@ -134,7 +134,7 @@ class JournalDirectory:
         self.drive_id = drive_id
         self._drive_path = drive_path
         self._folder = DriveFolder(drive_path)
-        self._path = os.path.join(drive_path, layout.JOURNAL)
+        self._path = os.path.join(drive_path, folder_files.JOURNAL)
 
     def list_numbers(self) -> list[int]:
         try:
@@ -158,7 +158,7 @@ class JournalDirectory:
             os.unlink(self._file_path(number))
 
     def sync(self) -> None:
-        layout.sync_directory(self._path)
+        folder_files.sync_directory(self._path)
 
     def measure_file(self, number: int) -> int:
         return os.stat(self._file_path(number)).st_size
@@ -174,9 +174,9 @@ class JournalDirectory:
         return os.path.exists(f"{self._path}/{_CURRENT}") and not self.was_ignored()
 
     def was_ignored(self) -> bool:
-        """Returns whether a release without a journal used the drive last (see `layout.run_health_check`)."""
+        """Returns whether a release without a journal used the drive last (see `folder_files.run_health_check`)."""
         try:
-            with open(os.path.join(self._drive_path, layout.CHECK_NAME), "rb") as file:
+            with open(os.path.join(self._drive_path, folder_files.CHECK_NAME), "rb") as file:
                 data = file.read(32)
         except OSError:
             return False
@@ -186,7 +186,7 @@ class JournalDirectory:
         with open(f"{self._path}/{_CURRENT}", "wb") as file:
             os.fsync(file.fileno())
         self.sync()
-        layout.sync_directory(self._drive_path)
+        folder_files.sync_directory(self._drive_path)
 
     def mark_stale(self) -> None:
         """Needs no free space."""

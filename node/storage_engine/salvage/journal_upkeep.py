@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator
 from node.base.limits import KIB, MIB
 from node.base.protocol.drive_ops import DriveFault
 from node.storage_engine.errors import DriveError
-from node.storage_engine.layout import FreeSpace
+from node.storage_engine.folder_files import FreeSpace
 from node.storage_engine.salvage.journal import Journal, JournalSource
 from node.storage_engine.salvage.journal_files import Frame, JournalDirectory
 

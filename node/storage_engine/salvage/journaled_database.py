@@ -16,7 +16,7 @@ from node.storage_engine.catalog.integrity import verify_catalog
 from node.storage_engine.catalog.rocksdb import Cursor, RocksDatabase
 from node.storage_engine.catalog.synced_sequence import read_synced_sequence
 from node.storage_engine.errors import DriveError, from_os_error
-from node.storage_engine.layout import FreeSpace
+from node.storage_engine.folder_files import FreeSpace
 from node.storage_engine.salvage.journal import PAGE_BYTES, Batch, Journal
 from node.storage_engine.salvage.journal_files import IN_ROWS, IN_SHARDS, JournalDirectory
 from node.storage_engine.salvage.journal_upkeep import JournalUpkeep

@@ -14,7 +14,7 @@ from pathlib import Path
 import msgspec
 
 from node.base.limits import MIB
-from node.storage_engine import format_copy, layout
+from node.storage_engine import folder_files, format_copy
 from node.storage_engine.catalog import ballast, row_format
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.compaction_plan import CatalogSizes
@@ -59,11 +59,13 @@ def list_slots(drive: Path) -> dict[bytes, Path]:
     """Returns the folders of the slots that must be intact for the drive to open. Raises SalvageError."""
     with _explain_errors(drive):
         drive_id, path = _identify(drive), str(drive)
-        if (listed := parse_slot_list(layout.read_format(path))) is None:
+        if (listed := parse_slot_list(folder_files.read_format(path))) is None:
             return {drive_id: drive}
-        record = read_slot_record(path, drive_id).apply(listed, layout.list_slot_folders(path))
+        record = read_slot_record(path, drive_id).apply(
+            listed, folder_files.list_slot_folders(path)
+        )
     ids = (each for each in (drive_id, *listed.serving) if each in record.slots)
-    return {each: Path(layout.slot_path(path, drive_id, each)) for each in ids}
+    return {each: Path(folder_files.slot_path(path, drive_id, each)) for each in ids}
 
 
 def salvage_drive(
@@ -82,16 +84,18 @@ def salvage_drive(
                 "lost for good, add --last-copy"
             )
         slot_id = slot_id or drive_id
-        slot = Path(layout.slot_path(str(drive), drive_id, slot_id))
+        slot = Path(folder_files.slot_path(str(drive), drive_id, slot_id))
         # While the code changes, a slot without parity keeps the whole drive from being rebuilt.
-        empty = not (last_copy or layout.has_no_parity(layout.read_format(str(drive)), slot_id))
+        empty = not (
+            last_copy or folder_files.has_no_parity(folder_files.read_format(str(drive)), slot_id)
+        )
         with _lock(drive):
             if not slot.exists():
                 if not empty:
                     raise SalvageError(f"{slot} is missing: restore it from a backup")
-                layout.create_slot_folder(str(drive), slot_id)
+                folder_files.create_slot_folder(str(drive), slot_id)
                 for each in (slot.parent, slot):
-                    give_to_owner_of(drive / layout.FORMAT_NAME, each)
+                    give_to_owner_of(drive / folder_files.FORMAT_NAME, each)
             folder = switch.find_interrupted_switch(slot)
             if (folder := folder or _prepare(slot, slot_id, progress, empty=empty)) is None:
                 return None
@@ -114,18 +118,22 @@ def salvage_from_predecessor(drive: Path, old: Path, progress: Progress) -> tupl
 
 
 def _find_source(drive: Path, old: Path, slot_id: bytes) -> Path | None:
-    own, former = (layout.read_format(str(each)) for each in (drive, old))
-    if not former or layout.parse_drive_id(former) == layout.parse_drive_id(own):
+    own, former = (folder_files.read_format(str(each)) for each in (drive, old))
+    if not former or folder_files.parse_drive_id(former) == folder_files.parse_drive_id(own):
         return None
     if parse_slot_list(former) is None:
-        is_top = slot_id == layout.parse_drive_id(own)
-        return old if is_top and layout.parse_slot(former) == layout.parse_slot(own) else None
+        is_top = slot_id == folder_files.parse_drive_id(own)
+        return (
+            old
+            if is_top and folder_files.parse_slot(former) == folder_files.parse_slot(own)
+            else None
+        )
     found = find_predecessor(str(old), own, slot_id)
     return Path(found) if found else None
 
 
 def _restore_slot(slot: Path, slot_id: bytes, old: Path, progress: Progress) -> tuple[int, int]:
-    synced = read_synced_sequence(str(slot / layout.CATALOG))
+    synced = read_synced_sequence(str(slot / folder_files.CATALOG))
     work = switch.create_work_folder(slot)
     try:
         if not (has_parity(slot, slot_id) and _is_intact(slot, slot_id, work, synced, progress)):
@@ -148,21 +156,21 @@ def _explain_errors(drive: Path) -> Iterator[None]:
 
 def has_parity(folder: Path, slot_id: bytes = b"") -> bool:
     """Returns whether this slot, or by default every slot of the drive, can be rebuilt."""
-    data = layout.read_format(layout.find_drive_path(str(folder)))
-    return not layout.has_no_parity(data, slot_id)
+    data = folder_files.read_format(folder_files.find_drive_path(str(folder)))
+    return not folder_files.has_no_parity(data, slot_id)
 
 
 def _identify(drive: Path) -> bytes:
     if format_copy.restore_format(str(drive)) and os.geteuid() == 0:
         owner = next(drive.glob(f"*/{format_copy.NAME}")).stat()
-        os.chown(drive / layout.FORMAT_NAME, owner.st_uid, owner.st_gid)
-    if not (drive / layout.FORMAT_NAME).is_file():
+        os.chown(drive / folder_files.FORMAT_NAME, owner.st_uid, owner.st_gid)
+    if not (drive / folder_files.FORMAT_NAME).is_file():
         raise SalvageError(
-            f"{drive} has no {layout.FORMAT_NAME}: give the folder of a mounted drive"
+            f"{drive} has no {folder_files.FORMAT_NAME}: give the folder of a mounted drive"
         )
-    data = layout.read_format(str(drive))
-    drive_id = layout.parse_drive_id(data)
-    layout.check_format_version(data)
+    data = folder_files.read_format(str(drive))
+    drive_id = folder_files.parse_drive_id(data)
+    folder_files.check_format_version(data)
     return drive_id
 
 
@@ -196,9 +204,9 @@ def _has_drive_process(drive: Path) -> bool:
 def _prepare(drive: Path, drive_id: bytes, progress: Progress, *, empty: bool) -> Path | None:
     """Returns a folder with the new catalog, or None if none is needed."""
     journal = JournalDirectory(str(drive), drive_id)
-    synced = read_synced_sequence(str(drive / layout.CATALOG))
+    synced = read_synced_sequence(str(drive / folder_files.CATALOG))
     survey = survey_journal(journal, synced, progress)
-    is_all_lost = not (survey.last.chain or list_catalog_files(drive / layout.CATALOG))
+    is_all_lost = not (survey.last.chain or list_catalog_files(drive / folder_files.CATALOG))
     if is_all_lost and (earlier := switch.find_latest_journal(drive)):
         # The journal that the last salvage set aside lacks whatever was written since.
         journal = JournalDirectory(str(earlier), drive_id)
@@ -210,7 +218,7 @@ def _prepare(drive: Path, drive_id: bytes, progress: Progress, *, empty: bool) -
             return None
         needed_bytes = sum(map(journal.measure_file, journal.list_numbers()))
         if not (survey.is_complete and survey.has_end_mark):
-            files = list_catalog_files(drive / layout.CATALOG)
+            files = list_catalog_files(drive / folder_files.CATALOG)
             needed_bytes += 2 * sum(file.stat().st_size for file in files)
         sizes = CatalogSizes.fit_into(_check_space(drive, needed_bytes))
         engine = RocksDatabase(str(work / switch.NEW_CATALOG), sizes=sizes)
@@ -233,7 +241,7 @@ def _prepare(drive: Path, drive_id: bytes, progress: Progress, *, empty: bool) -
 
 def _check_space(drive: Path, needed_bytes: int) -> int:
     """Returns the free space beyond what is needed, which includes the ballast file's."""
-    (drive / layout.CATALOG / ballast.NAME).unlink(missing_ok=True)
+    (drive / folder_files.CATALOG / ballast.NAME).unlink(missing_ok=True)
     free_bytes = shutil.disk_usage(drive).free
     if free_bytes < needed_bytes + MIB:
         raise SalvageError(
@@ -246,9 +254,9 @@ def _check_space(drive: Path, needed_bytes: int) -> int:
 
 def _is_intact(drive: Path, drive_id: bytes, work: Path, synced: int, progress: Progress) -> bool:
     # Older releases record no synced number. Writes behind damage in their log may have been acknowledged.
-    with open_view(drive / layout.CATALOG, work / "lenient") as view:
+    with open_view(drive / folder_files.CATALOG, work / "lenient") as view:
         synced = max(synced, view.sequence if view else 0)
-    with open_view(drive / layout.CATALOG, work / "strict", is_strict=True) as view:
+    with open_view(drive / folder_files.CATALOG, work / "strict", is_strict=True) as view:
         if view is None or view.sequence < synced:
             return False
         if not (has_parity(drive) or view.lacks(row_format.ROW_ROLLED_BACK)):
@@ -278,9 +286,9 @@ def _fill_catalog(
     if survey.is_complete:
         recovery.replay_journal()
         if not survey.has_end_mark:
-            recovery.add_later_writes(drive / layout.CATALOG, work)
+            recovery.add_later_writes(drive / folder_files.CATALOG, work)
     else:
-        recovery.merge_all_sources(drive / layout.CATALOG, work)
+        recovery.merge_all_sources(drive / folder_files.CATALOG, work)
         if not any(scan_kind(engine, row_format.REGISTER)):
             raise SalvageError(
                 f"{drive} has no readable catalog and no journal, and its other files hold no "

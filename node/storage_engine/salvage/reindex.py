@@ -11,7 +11,7 @@ import os
 import time
 
 from node.base.protocol import record as rec
-from node.storage_engine import layout
+from node.storage_engine import folder_files
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog, shard_file_ids
 from node.storage_engine.catalog.rocksdb import RocksDatabase
@@ -73,7 +73,7 @@ def _index_register(
         for data_id in shard_file_ids(record):
             known, size = catalog.get_shard_file_row(data_id), 0
             with contextlib.suppress(FileNotFoundError):
-                size = os.stat(layout.shard_file_path(drive_path, data_id)).st_size
+                size = os.stat(folder_files.shard_file_path(drive_path, data_id)).st_size
             counted = row_format.ShardFileRow(size, known.references + 1 if known else 1)
             row = row_format.DATA + data_id
             catalog.put(row, row_format.encode(row, counted))

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from node.storage_engine import layout
+from node.storage_engine import folder_files
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.rocksdb import SHARDS, RocksDatabase
 from node.storage_engine.errors import DriveError
@@ -29,7 +29,7 @@ def restore_retired_shards(
     drive: Path, retired: Path, work: Path, progress: Progress
 ) -> tuple[int, int]:
     """Returns how many lost shards were restored, and how many were not. The drive's catalog must be intact."""
-    with _open_catalog(drive / layout.CATALOG) as engine:
+    with _open_catalog(drive / folder_files.CATALOG) as engine:
         lost: dict[bytes, bytes] = {}  # register rows by shard name, which is the key and epoch
         for done, (row, value) in enumerate(scan_kind(engine, row_format.REGISTER), 1):
             progress("Checking keys", done, 0)
@@ -55,7 +55,9 @@ def _copy_missing_files(
         known, data_id = row_format.decode_data(row, value), row[1:]
         if known.size:
             continue
-        source, target = (Path(layout.shard_file_path(str(at), data_id)) for at in (retired, drive))
+        source, target = (
+            Path(folder_files.shard_file_path(str(at), data_id)) for at in (retired, drive)
+        )
         if not _is_intact_file(source, data_id):
             yield False
             continue
@@ -64,7 +66,7 @@ def _copy_missing_files(
         with copy.open("rb") as file:
             os.fsync(file.fileno())
         copy.rename(target)
-        layout.sync_directory(str(target.parent))
+        folder_files.sync_directory(str(target.parent))
         value = row_format.encode(row, replace(known, size=target.stat().st_size))
         engine.write({row: value, row_format.ROW_FILE_BYTES: None}, {})  # the total is recounted
         yield True
@@ -99,7 +101,7 @@ def _find_shards(
     retired: Path, work: Path, lost: dict[bytes, bytes], progress: Progress
 ) -> Iterator[tuple[bytes, bytes]]:
     """Yields names and shards with their checksums, which may be wrong. It stops once the caller has emptied `lost`."""
-    catalog = retired / layout.CATALOG
+    catalog = retired / folder_files.CATALOG
     for repair in (False, True):
         if not lost:
             return

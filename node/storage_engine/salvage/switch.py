@@ -11,23 +11,26 @@ import shutil
 import tempfile
 from pathlib import Path
 
-from node.storage_engine import layout
+from node.storage_engine import folder_files
 
 NEW_CATALOG = "new-catalog"
 UNNAMED = "unnamed"  # data that no recovered record refers to
 UNNAMED_LIST = "unnamed.txt"  # the files that move there, relative to the drive
 _UNFINISHED = "unfinished"
-_ORIGINALS = (layout.CATALOG, layout.JOURNAL)
+_ORIGINALS = (folder_files.CATALOG, folder_files.JOURNAL)
 
 
 def find_latest_folder(drive: Path) -> Path | None:
-    folders = [each for each in drive.glob(f"{layout.SALVAGED}/*") if each.name.isdecimal()]
+    folders = [each for each in drive.glob(f"{folder_files.SALVAGED}/*") if each.name.isdecimal()]
     return max(folders, key=lambda each: int(each.name), default=None)
 
 
 def find_latest_journal(drive: Path) -> Path | None:
     """Returns the folder of the last salvage that set a journal aside."""
-    folders = {file.parents[1] for file in drive.glob(f"{layout.SALVAGED}/*/{layout.JOURNAL}/0*")}
+    folders = {
+        file.parents[1]
+        for file in drive.glob(f"{folder_files.SALVAGED}/*/{folder_files.JOURNAL}/0*")
+    }
     numbered = (each for each in folders if each.name.isdecimal())
     return max(numbered, key=lambda each: int(each.name), default=None)
 
@@ -45,21 +48,21 @@ def find_interrupted_switch(drive: Path) -> Path | None:
 
 def create_work_folder(drive: Path) -> Path:
     remove_work_folder(drive)
-    (drive / layout.SALVAGED).mkdir(0o700, exist_ok=True)
-    work = drive / layout.SALVAGED / _UNFINISHED
+    (drive / folder_files.SALVAGED).mkdir(0o700, exist_ok=True)
+    work = drive / folder_files.SALVAGED / _UNFINISHED
     work.mkdir(0o700)
     return work
 
 
 def remove_work_folder(drive: Path) -> None:
-    shutil.rmtree(drive / layout.SALVAGED / _UNFINISHED, ignore_errors=True)
-    if layout.is_empty_folder(str(drive / layout.SALVAGED)):
-        (drive / layout.SALVAGED).rmdir()
+    shutil.rmtree(drive / folder_files.SALVAGED / _UNFINISHED, ignore_errors=True)
+    if folder_files.is_empty_folder(str(drive / folder_files.SALVAGED)):
+        (drive / folder_files.SALVAGED).rmdir()
 
 
 def seal_work_folder(drive: Path, work: Path) -> Path:
     """Makes the folder durable and gives it to the drive's owner. Returns its new path."""
-    owner = Path(layout.find_drive_path(str(drive)), layout.FORMAT_NAME).stat()
+    owner = Path(folder_files.find_drive_path(str(drive)), folder_files.FORMAT_NAME).stat()
     for path in (*work.rglob("*"), work, work.parent):
         descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW)
         try:
@@ -68,7 +71,7 @@ def seal_work_folder(drive: Path, work: Path) -> Path:
             os.fsync(descriptor)
         finally:
             os.close(descriptor)
-    layout.sync_directory(str(drive))
+    folder_files.sync_directory(str(drive))
     latest = find_latest_folder(drive)
     folder = work.with_name(str(int(latest.name) + 1 if latest else 1))
     _move(work, folder)
@@ -82,10 +85,10 @@ def switch_to_new_catalog(drive: Path, folder: Path) -> None:
             is_taken = os.path.lexists(folder / name)
             _move(drive / name, Path(tempfile.mkdtemp(dir=folder) if is_taken else folder, name))
     if (folder / UNNAMED_LIST).exists():
-        (folder / layout.CATALOG).mkdir(exist_ok=True)  # shows that the switch has begun
-        layout.sync_directory(str(folder))
+        (folder / folder_files.CATALOG).mkdir(exist_ok=True)  # shows that the switch has begun
+        folder_files.sync_directory(str(folder))
         _move_unnamed_files(drive, folder)
-    _move(folder / NEW_CATALOG, drive / layout.CATALOG)
+    _move(folder / NEW_CATALOG, drive / folder_files.CATALOG)
 
 
 def _move_unnamed_files(drive: Path, folder: Path) -> None:
@@ -97,10 +100,10 @@ def _move_unnamed_files(drive: Path, folder: Path) -> None:
                 (drive / name).rename(folder / UNNAMED / name.replace("/", "-"))
                 sources.add((drive / name).parent)
     for changed in (folder / UNNAMED, *sources):
-        layout.sync_directory(str(changed))
+        folder_files.sync_directory(str(changed))
 
 
 def _move(source: Path, target: Path) -> None:
     source.rename(target)
-    layout.sync_directory(str(target.parent))
-    layout.sync_directory(str(source.parent))
+    folder_files.sync_directory(str(target.parent))
+    folder_files.sync_directory(str(source.parent))

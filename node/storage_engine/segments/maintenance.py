@@ -22,7 +22,7 @@ from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.segment_table import SegmentUsage
 from node.storage_engine.catalog.wal_flusher import EncodedReply
 from node.storage_engine.errors import DriveError
-from node.storage_engine.layout import FreeSpace
+from node.storage_engine.folder_files import FreeSpace
 from node.storage_engine.segments.audit import SegmentAuditor
 from node.storage_engine.segments.compaction import Compactor
 from node.storage_engine.segments.conversion import BlobConverter

@@ -6,7 +6,7 @@ import threading
 import time
 from collections.abc import Callable
 
-from node.storage_engine import layout
+from node.storage_engine import folder_files
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.errors import DriveError
 from node.storage_engine.shards import orphan_sweep
@@ -18,7 +18,12 @@ class FileReclaimer:
     """Unlinks the files that the catalog has released, including those that an earlier process left."""
 
     def __init__(
-        self, path: str, catalog: Catalog, files: ShardFiles, space: layout.FreeSpace, keep_s: float
+        self,
+        path: str,
+        catalog: Catalog,
+        files: ShardFiles,
+        space: folder_files.FreeSpace,
+        keep_s: float,
     ) -> None:
         self._path = path
         self._catalog = catalog

@@ -26,7 +26,7 @@ from erasure.frame import HEADER_BYTES, ShardHeader
 from node.base import limits
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
-from node.storage_engine import layout
+from node.storage_engine import folder_files
 from node.storage_engine.errors import DriveError, from_os_error
 from node.storage_engine.shards.direct_io import DirectFile
 from node.storage_engine.shards.link import LINK_BYTES, link_file
@@ -179,7 +179,7 @@ class ShardFiles:
         self,
         path: str,
         arena: mmap.mmap,
-        space: layout.FreeSpace,
+        space: folder_files.FreeSpace,
         *,
         relaxed: bool,
         direct_block_bytes: int = 0,
@@ -187,7 +187,7 @@ class ShardFiles:
     ) -> None:
         """`direct_block_bytes` is the block size for direct I/O, or 0 to disable it."""
         self._path = path
-        self._quarantine = os.path.join(path, layout.QUARANTINE)
+        self._quarantine = os.path.join(path, folder_files.QUARANTINE)
         self._arena = memoryview(arena)
         self.arenas: Mapping[int, memoryview] = {}  # the workers' arenas, by number
         self._space = space
@@ -202,7 +202,7 @@ class ShardFiles:
         threads = threads or FileThreads()
         self._jobs, self._read_jobs = threads.jobs, threads.read_jobs
         # This slot's folder from before a rebuild.
-        self.retired_path: str | None = os.path.join(path, layout.RETIRED)
+        self.retired_path: str | None = os.path.join(path, folder_files.RETIRED)
 
     # ---- staging ---------------------------------------------------------------------------------
     def open(
@@ -341,7 +341,7 @@ class ShardFiles:
         self._unlink_path(self.file_path(data_id))
 
     def file_path(self, data_id: bytes) -> str:
-        return layout.shard_file_path(self._path, data_id)
+        return folder_files.shard_file_path(self._path, data_id)
 
     # ---- threads ---------------------------------------------------------------------------------
     def _run_inline_or_on_pool(
@@ -497,7 +497,7 @@ class ShardFiles:
                 self._quarantine_replaced_file(stage.target)
                 os.rename(stage.path, stage.target)
             if not self._relaxed:
-                layout.sync_directory(os.path.dirname(stage.target))
+                folder_files.sync_directory(os.path.dirname(stage.target))
         except OSError as error:
             raise from_os_error(error, "syncing a shard file", writing=True) from error
         # A commit may use the file from now on, so an open that is already queued must write a copy.
@@ -544,7 +544,7 @@ class ShardFiles:
         detail = f"{op.data_id.hex()} is not stored here"
         if self.retired_path is None:
             raise DriveError(DriveFault.NOT_FOUND, detail)
-        retired = layout.shard_file_path(self.retired_path, op.data_id)
+        retired = folder_files.shard_file_path(self.retired_path, op.data_id)
         try:
             descriptor = os.open(retired, os.O_RDONLY | os.O_CLOEXEC)
         except OSError as error:
@@ -560,7 +560,7 @@ class ShardFiles:
         try:
             os.rename(retired, target)
             if not self._relaxed:
-                layout.sync_directory(os.path.dirname(target))
+                folder_files.sync_directory(os.path.dirname(target))
         except OSError as error:
             raise from_os_error(error, "salvaging a shard file", writing=True) from error
         on_durable()

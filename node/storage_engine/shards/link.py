@@ -13,7 +13,7 @@ from collections.abc import Callable
 
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
-from node.storage_engine import layout
+from node.storage_engine import folder_files
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.errors import DriveError, from_os_error
 from node.storage_engine.shards.verify import read_header
@@ -72,6 +72,6 @@ def _sync_link(target: str) -> None:
     try:
         with open(target, "rb", buffering=0) as file:
             os.fsync(file.fileno())  # the link count belongs to the file, not to its folder
-        layout.sync_directory(os.path.dirname(target))
+        folder_files.sync_directory(os.path.dirname(target))
     except OSError as error:
         raise from_os_error(error, "syncing a shard file", writing=True) from error

@@ -14,7 +14,7 @@ from collections.abc import Callable
 
 from erasure.errors import ShardHeaderError
 from erasure.frame import CHECKSUM_BYTES, HEADER_BYTES, ShardHeader
-from node.storage_engine import layout
+from node.storage_engine import folder_files
 from node.storage_engine.shards.files import REBUILD_SUFFIX
 
 DRIVE_QUARANTINE_KEEP_S = 24 * 3600.0
@@ -25,7 +25,7 @@ def quarantine_orphans(
 ) -> int:
     """Quarantines every shard file that is not `owned`, and returns how many were moved."""
     moved = 0
-    root = os.path.join(path, layout.SHARDS)
+    root = os.path.join(path, folder_files.SHARDS)
     for directory in sorted(os.listdir(root)):
         with (
             contextlib.suppress(NotADirectoryError),
@@ -57,15 +57,18 @@ def _quarantine_if_orphan(
             if not rebuilding(data_id):
                 os.unlink(file)
         elif not owned(data_id):
-            os.rename(file, os.path.join(path, layout.QUARANTINE, name))
-            os.utime(os.path.join(path, layout.QUARANTINE, name))
+            os.rename(file, os.path.join(path, folder_files.QUARANTINE, name))
+            os.utime(os.path.join(path, folder_files.QUARANTINE, name))
             return 1
     return 0
 
 
 def purge_interrupted_uploads(path: str) -> None:
     """Deletes the quarantined shard files that were never written to their end, and so never acknowledged."""
-    with contextlib.suppress(OSError), os.scandir(os.path.join(path, layout.QUARANTINE)) as entries:
+    with (
+        contextlib.suppress(OSError),
+        os.scandir(os.path.join(path, folder_files.QUARANTINE)) as entries,
+    ):
         for entry in entries:
             with contextlib.suppress(OSError, ShardHeaderError):
                 if _is_unfinished(entry.path, entry.name):
@@ -100,7 +103,10 @@ def purge_quarantine(
     Returns how many were deleted.
     """
     found: list[tuple[float, str, bool]] = []
-    with contextlib.suppress(OSError), os.scandir(os.path.join(path, layout.QUARANTINE)) as entries:
+    with (
+        contextlib.suppress(OSError),
+        os.scandir(os.path.join(path, folder_files.QUARANTINE)) as entries,
+    ):
         for entry in entries:
             with contextlib.suppress(OSError):
                 status = entry.stat(follow_symlinks=False)

@@ -13,7 +13,7 @@ from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.key_ops import KeyOps
 from node.storage_engine.catalog.reclaimer import CatalogReclaimer, choose_sizes_for_full_drive
 from node.storage_engine.catalog.rocksdb import RocksDatabase
-from node.storage_engine.layout import FreeSpace
+from node.storage_engine.folder_files import FreeSpace
 from tests.contract.drive_harness import DRIVE, new_epoch, object_record, tombstone
 from tests.fakes.memory_segments import MemorySegments
 

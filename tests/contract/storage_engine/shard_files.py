@@ -7,7 +7,7 @@ from pathlib import Path
 from erasure import frame
 from erasure.stripe import StripeLayout
 from node.base.limits import KIB
-from node.storage_engine import layout
+from node.storage_engine import folder_files
 
 KEY = b"bucket\0key"
 DATA = b"d" * 16
@@ -26,5 +26,5 @@ def shard_file() -> bytes:
 
 
 def quarantined(path: Path) -> list[bytes]:
-    found = [each for each in path.rglob(f"{DATA.hex()}*") if layout.QUARANTINE in each.parts]
+    found = [each for each in path.rglob(f"{DATA.hex()}*") if folder_files.QUARANTINE in each.parts]
     return [each.read_bytes() for each in found]

@@ -18,7 +18,7 @@ from erasure.stripe import StripeLayout
 from node.base.limits import DRIVE_DIRECT_FILE_BYTES, MIB
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
-from node.storage_engine import layout
+from node.storage_engine import folder_files
 from node.storage_engine.shards import direct_io, files
 from tests.contract.drive_harness import LONG_S, NO_RESERVE, SETTINGS, running_drive
 from tests.open_files import read_open_files
@@ -34,7 +34,7 @@ class Drive:
         if not block:
             pytest.skip("the temporary folder is on neither ext4 nor XFS")
         self.arena = mmap.mmap(-1, 4 * MIB)
-        space = layout.FreeSpace(str(path), NO_RESERVE)
+        space = folder_files.FreeSpace(str(path), NO_RESERVE)
         self.files = files.ShardFiles(
             str(path), self.arena, space, relaxed=False, direct_block_bytes=block
         )

@@ -18,7 +18,7 @@ from node.base.protocol import drive_ops
 from node.base.protocol import epoch as ep
 from node.base.protocol.drive_ops import DriveFault
 from node.base.protocol.register import RepairOutcome
-from node.storage_engine import layout
+from node.storage_engine import folder_files
 from node.storage_engine.shards import files
 from node.storage_engine.shards.writeback import start_writeback
 from tests.contract.drive_harness import (
@@ -170,7 +170,7 @@ def test_large_file_is_written_back_incrementally(
     monkeypatch.setattr(files, "start_writeback", lambda _fd, at, size: began.append((at, size)))
     step, count = 3 * MIB, 20
     arena = mmap.mmap(-1, step)
-    space = layout.FreeSpace(str(tmp_path), NO_RESERVE)
+    space = folder_files.FreeSpace(str(tmp_path), NO_RESERVE)
     store = files.ShardFiles(str(tmp_path), arena, space, relaxed=False)
     os.makedirs(os.path.dirname(store.file_path(b"1" * 16)))
     done: queue.SimpleQueue[object] = queue.SimpleQueue()
@@ -215,8 +215,8 @@ async def test_a_deep_check_finds_one_flipped_bit_anywhere(tmp_path: Path, size:
     layout = StripeLayout(size_bytes=size, k=2, stripe_data_bytes=4096)
     header = frame.ShardHeader.from_layout(layout, data_id=data_id, shard=1, n=4)
     content = bytearray(header.encode())
-    for block in range(layout.stripes):
-        one = bytearray(layout.frame_bytes(block))
+    for block in range(folder_files.stripes):
+        one = bytearray(folder_files.frame_bytes(block))
         frame.write_checksum(memoryview(one), data_id=data_id, shard=1, block=block)
         content += one
     async with running_drive(tmp_path) as world:

@@ -14,7 +14,7 @@ from node.base.config.drive_reserve import DriveReserve
 from node.base.protocol import drive_ops
 from node.base.protocol import epoch as ep
 from node.base.protocol.drive_ops import DriveFault
-from node.storage_engine import layout
+from node.storage_engine import folder_files
 from node.storage_engine.salvage.inventory import find_unnamed_files
 from tests.contract.drive_harness import new_epoch, object_record, tombstone
 from tests.contract.storage_engine.damaged_drive import IN_FILE
@@ -31,8 +31,10 @@ class LinkingDrive(SlottedDrive):
         self.link = drive_ops.StageLink(
             old.data_id + b"move", len(old.shard), 0, KEY, old.data_id, slot_id(TOP), 0
         )
-        self.source = Path(layout.shard_file_path(str(self.path), old.data_id))
-        self.target = Path(layout.shard_file_path(str(self.folder(TARGET)), self.link.data_id))
+        self.source = Path(folder_files.shard_file_path(str(self.path), old.data_id))
+        self.target = Path(
+            folder_files.shard_file_path(str(self.folder(TARGET)), self.link.data_id)
+        )
 
     def delete_old_copy(self) -> None:
         epoch = new_epoch(9)

@@ -15,7 +15,7 @@ import pytest
 
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
-from node.storage_engine import layout, sync_failure_recovery
+from node.storage_engine import folder_files, sync_failure_recovery
 from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog import wal_truncation
 from node.storage_engine.catalog.rocksdb import RocksDatabase
@@ -65,7 +65,7 @@ class ServerRun:
             store.catalog.engine.close()
             for descriptor, target in read_open_files().items():
                 if Path(target) == self.path:  # the store's directory lock
-                    layout.os.close(descriptor)
+                    folder_files.os.close(descriptor)
 
 
 class SyncFault:
@@ -104,7 +104,7 @@ def stage(run: ServerRun, arena: mmap.mmap, content: bytes, data_id: bytes = DAT
 def test_drive_is_rechecked_after_a_failed_sync(
     tmp_path: Path, arena: mmap.mmap, monkeypatch: pytest.MonkeyPatch, damaged: bool, data_id: bytes
 ) -> None:
-    (tmp_path / layout.FORMAT_NAME).write_text(json.dumps({"drive_id": DRIVE.hex()}))
+    (tmp_path / folder_files.FORMAT_NAME).write_text(json.dumps({"drive_id": DRIVE.hex()}))
     acks, sync_fault, content = AckRecord(), SyncFault(monkeypatch), shard_file()
     run = ServerRun(tmp_path, arena, acks)
     stage(run, arena, content, data_id)
@@ -149,7 +149,7 @@ def test_drive_is_rechecked_after_a_failed_sync(
 def test_a_device_that_still_fails_is_not_opened(
     tmp_path: Path, arena: mmap.mmap, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    (tmp_path / layout.FORMAT_NAME).write_text(json.dumps({"drive_id": DRIVE.hex()}))
+    (tmp_path / folder_files.FORMAT_NAME).write_text(json.dumps({"drive_id": DRIVE.hex()}))
     acks = AckRecord()
     run = ServerRun(tmp_path, arena, acks)
     assert isinstance(run.ask(drive_ops.Read(KEY)), drive_ops.KeyState)
@@ -201,7 +201,7 @@ def test_failed_recheck_is_retried(
     tmp_path: Path, arena: mmap.mmap, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The same process must retry, because a failed read causes no restart."""
-    (tmp_path / layout.FORMAT_NAME).write_text(json.dumps({"drive_id": DRIVE.hex()}))
+    (tmp_path / folder_files.FORMAT_NAME).write_text(json.dumps({"drive_id": DRIVE.hex()}))
     acks = AckRecord()
     run = ServerRun(tmp_path, arena, acks)
     stage(run, arena, shard_file())

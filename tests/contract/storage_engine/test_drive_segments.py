@@ -13,7 +13,7 @@ import pytest
 from node.base.protocol import drive_ops
 from node.base.protocol import epoch as ep
 from node.runtime.drive_client import DriveProcessOptions
-from node.storage_engine import layout
+from node.storage_engine import folder_files
 from node.storage_engine.errors import DriveError
 from tests.contract.drive_harness import (
     LONG_S,
@@ -89,10 +89,10 @@ def test_segments_are_retired_with_the_rest_and_are_foreign_without_format_json(
     tmp_path: Path,
 ) -> None:
     (tmp_path / "segments").mkdir()
-    assert layout.read_format(str(tmp_path)) == b""
+    assert folder_files.read_format(str(tmp_path)) == b""
     (tmp_path / "segments/0000000000").write_bytes(b"shards")
     with pytest.raises(DriveError, match="found segments"):
-        layout.read_format(str(tmp_path))
-    layout.move_drive_data_aside(str(tmp_path))
-    assert layout.read_format(str(tmp_path)) == b""
+        folder_files.read_format(str(tmp_path))
+    folder_files.move_drive_data_aside(str(tmp_path))
+    assert folder_files.read_format(str(tmp_path)) == b""
     assert (tmp_path / "retired/segments/0000000000").read_bytes() == b"shards"

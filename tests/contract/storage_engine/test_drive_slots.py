@@ -14,7 +14,7 @@ from node.base.protocol import drive_ops
 from node.base.protocol import epoch as ep
 from node.base.protocol.drive_ops import DriveFault
 from node.cluster.drives.members import MemberState
-from node.storage_engine import layout
+from node.storage_engine import folder_files
 from node.storage_engine.catalog.rocksdb import RocksDatabase
 from node.storage_engine.errors import DriveError
 from node.storage_engine.server import MAX_DEFERRED_CALLS
@@ -95,7 +95,7 @@ def test_creation_without_space_is_repeated(
 
     with prepare(tmp_path, [TOP]) as drive:
         with monkeypatch.context() as patch:
-            patch.setattr(layout, "create_slot_folder", refuse)
+            patch.setattr(folder_files, "create_slot_folder", refuse)
             drive.apply(2, [TOP, 1])
             drive.verify([TOP])
             drive.apply(3, [1])
@@ -130,7 +130,7 @@ def test_only_a_newer_layout_of_a_member_deletes_a_slot(tmp_path: Path) -> None:
         assert not drive.folder(1).exists()
         drive.apply(5, [])
         drive.apply(6, [], state=MemberState.LOST)
-        (tmp_path / layout.SLOT_RECORD_NAME).write_bytes(b"damaged")
+        (tmp_path / folder_files.SLOT_RECORD_NAME).write_bytes(b"damaged")
         drive.apply(7, [TOP, 2])
         drive.verify([TOP, 2])
 
@@ -165,7 +165,7 @@ def test_slot_that_a_backup_lacks_is_rolled_back_until_accepted(tmp_path: Path) 
 def test_change_delays_only_its_own_slot(tmp_path: Path, serving: list[int]) -> None:
     write = TOP, drive_ops.FormatWrite(build_layout(2, serving))
     with prepare(tmp_path, [TOP, 1]) as drive:
-        with Pause(layout, "create_shard_directories") as reached:
+        with Pause(folder_files, "create_shard_directories") as reached:
             calls = drive.send(write)
             assert reached.wait(LONG_S)
             calls += drive.send(write, (TOP, drive_ops.IdentityRead()), (serving[-1], PASS))
@@ -205,7 +205,7 @@ def test_rebuild_reuses_only_the_retired_files_of_the_same_set(tmp_path: Path) -
     shards = {index: build_shard_file(data_id, bytes([index]) * IN_FILE) for index in (TOP, 2)}
 
     def file_of(index: int) -> Path:
-        return Path(layout.shard_file_path(str(drive.folder(index)), data_id))
+        return Path(folder_files.shard_file_path(str(drive.folder(index)), data_id))
 
     for index, shard in shards.items():
         file_of(index).write_bytes(shard)
@@ -215,12 +215,12 @@ def test_rebuild_reuses_only_the_retired_files_of_the_same_set(tmp_path: Path) -
         drive.drive_id = b"n" * 16
         drive.apply(2, [TOP, 1, 2])
         for index in (1, 2, TOP):
-            assert not (tmp_path / layout.RETIRED / layout.SPENT).exists()
+            assert not (tmp_path / folder_files.RETIRED / folder_files.SPENT).exists()
             drive.at(index).ask(PASS)
             drive.ask(drive_ops.ShardCheck(data_id, len(shards[TOP]), deep=True))
             drive.ask(drive_ops.FinishRebuild())
         assert {n: file_of(n).read_bytes() for n in range(3) if file_of(n).exists()} == shards
-        assert (tmp_path / layout.RETIRED / layout.SPENT).exists()
+        assert (tmp_path / folder_files.RETIRED / folder_files.SPENT).exists()
 
 
 async def test_each_slots_acknowledgements_survive_the_process(tmp_path: Path) -> None:

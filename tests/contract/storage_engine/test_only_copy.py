@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from node.base.protocol import drive_ops
-from node.storage_engine import format_copy, layout
+from node.storage_engine import folder_files, format_copy
 from node.storage_engine.catalog.log_watch import LogWatch
 from tests.contract.drive_harness import new_epoch, object_record
 from tests.contract.storage_engine.damaged_drive import (
@@ -68,7 +68,7 @@ def test_retired_files_expire_only_after_a_complete_rebuild(
         assert isinstance(drive.ask(repair), drive_ops.RepairDone)
     with LocalDrive(tmp_path) as drive:
         assert drive.ask(drive_ops.FinishRebuild()) == drive_ops.Done()
-    layout.quarantine_old_data(str(tmp_path), float("inf"))
+    folder_files.quarantine_old_data(str(tmp_path), float("inf"))
     assert (tmp_path / "retired").exists() != is_complete
 
 

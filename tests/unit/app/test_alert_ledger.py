@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from node.app.notifications.ledger import MAX_RESOLVED, RETRY_RESOLVED_S, Ledger
-from node.app.notifications.ledger_files import FILE_NAME, LedgerFiles
+from node.app.alerting.ledger import MAX_RESOLVED, RETRY_RESOLVED_S, Ledger
+from node.app.alerting.ledger_files import FILE_NAME, LedgerFiles
 from node.base.config.options import BY_NAME
 from node.runtime.observe.alerts import Alert
 from node.runtime.system.file_threads import FileThreads
@@ -52,7 +52,7 @@ def test_resolved_alerts_are_limited_in_number_and_retries() -> None:
 
 async def test_one_intact_copy_is_enough(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TMPDIR", str(tmp_path / "missing"))
-    monkeypatch.setattr("node.app.notifications.ledger_files._WAIT_S", 60)
+    monkeypatch.setattr("node.app.alerting.ledger_files._WAIT_S", 60)
     drives = [str(tmp_path / name) for name in ("damaged", "intact", "unmounted")]
     for folder in ("damaged/catalog", "intact/catalog", "unmounted"):
         (tmp_path / folder).mkdir(parents=True)

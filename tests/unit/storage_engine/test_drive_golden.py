@@ -27,7 +27,7 @@ from node.cluster.drives.format_file import (
     upgrade_format,
 )
 from node.cluster.layout.vote_files import decode_record, encode_record
-from node.storage_engine import layout
+from node.storage_engine import folder_files
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.errors import DriveError
@@ -229,12 +229,12 @@ def test_format_json_round_trips_and_a_newer_one_is_refused() -> None:
     value = decode_format(text)
     assert encode_format(value) == text
     assert value.first_pool.nodes == ("node1:9002", "node2:9002") and value.first_pool.parity == 4
-    layout.check_format_version(text)
+    folder_files.check_format_version(text)
     newer = text.replace(b'"version": 1', b'"version": 5')
     with pytest.raises(FormatError, match=r"version 5.*that wrote it"):
         decode_format(newer)
     with pytest.raises(DriveError, match="version 5") as found:
-        layout.check_format_version(newer)
+        folder_files.check_format_version(newer)
     assert found.value.fault is DriveFault.FOREIGN, "not one that a rebuild would empty"
 
 
@@ -245,7 +245,7 @@ def test_format_json_version_2_has_pools_and_weights() -> None:
     assert [pool.nodes[0] for pool in value.pools] == ["node1:9002", "node3:9002"]
     assert (value.weights, value.former_weights, value.revision) == ((800, 400), (800, 0), 3)
     assert (value.placement, value.coming_weights) == (1, None)
-    layout.check_format_version(text)
+    folder_files.check_format_version(text)
 
 
 def test_format_json_version_3_says_that_the_cluster_uses_segments() -> None:
@@ -255,7 +255,7 @@ def test_format_json_version_3_says_that_the_cluster_uses_segments() -> None:
     assert not any(
         decode_format(g["format_json"].encode()).uses_segments for g in (GOLDEN, GOLDEN_2)
     )
-    layout.check_format_version(text)
+    folder_files.check_format_version(text)
 
 
 def test_format_json_version_4_lists_nodes_and_drives_by_id() -> None:
@@ -266,7 +266,7 @@ def test_format_json_version_4_lists_nodes_and_drives_by_id() -> None:
     assert value.former_ranges == ((0, 0), (733007751850, 1))
     assert value.ranges == ((0, 0), (458129844906, 2), (733007751850, 1))
     assert "/spare" in {value.drives_by_id[drive].path for drive in value.sets[-1].drives}
-    layout.check_format_version(text)
+    folder_files.check_format_version(text)
 
 
 def test_votes_round_trip_and_bit_flips_are_detected() -> None:
@@ -350,5 +350,5 @@ def test_every_row_type_has_a_golden_sample() -> None:
 
 
 def test_the_drive_process_knows_the_versions_of_format_json() -> None:
-    assert layout.FORMAT_VERSION == VERSION
+    assert folder_files.FORMAT_VERSION == VERSION
     assert msgspec.json.decode(GOLDEN["format_json"])["version"] == 1

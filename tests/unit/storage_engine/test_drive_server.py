@@ -23,7 +23,7 @@ from node.base.protocol import drive_ops
 from node.base.protocol import epoch as ep
 from node.base.protocol import record as rec
 from node.base.protocol.drive_ops import DriveFault
-from node.storage_engine import layout
+from node.storage_engine import folder_files
 from node.storage_engine.catalog import wal_flusher
 from node.storage_engine.catalog.rocksdb import RocksDatabase
 from node.storage_engine.drive_opening import DriveOptions
@@ -57,7 +57,7 @@ class ServerThread:
     """A drive server on a thread. Flushes block while `gate` is clear."""
 
     def __init__(self, path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-        (path / layout.FORMAT_NAME).write_text(json.dumps({"drive_id": DRIVE.hex()}))
+        (path / folder_files.FORMAT_NAME).write_text(json.dumps({"drive_id": DRIVE.hex()}))
         self.gate = threading.Event()
         self.gate.set()
         self.began = threading.Event()
@@ -273,7 +273,10 @@ def test_abandoned_files_expire(
     served: ServerThread, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     unfinished, unnamed = b"u" * 16, b"n" * 16
-    old, young = tmp_path / layout.QUARANTINE / "old", tmp_path / layout.QUARANTINE / "young"
+    old, young = (
+        tmp_path / folder_files.QUARANTINE / "old",
+        tmp_path / folder_files.QUARANTINE / "young",
+    )
     for file in (old, young):
         file.write_bytes(b"?")
     os.utime(old, (1, 1))
@@ -325,7 +328,7 @@ def test_completing_ten_thousand_parts_is_one_commit(served: ServerThread) -> No
 
 
 def edit_catalog(change: Callable[[RocksDatabase], None], path: Path) -> None:
-    engine = RocksDatabase(str(path / layout.CATALOG))
+    engine = RocksDatabase(str(path / folder_files.CATALOG))
     change(engine)
     engine.sync_wal()
     engine.close()
@@ -494,7 +497,7 @@ def test_full_drive_accepts_files_once_space_is_free(
         raise DriveError(DriveFault.NO_SPACE)
 
     with monkeypatch.context() as patch:
-        patch.setattr(layout.FreeSpace, "reserve_space", full)
+        patch.setattr(folder_files.FreeSpace, "reserve_space", full)
         for number in range(4):
             reply = served.ask(drive_ops.StageOpen(bytes([number]) * 16, b"header"))
             assert isinstance(reply, drive_ops.Failed) and reply.fault == DriveFault.NO_SPACE
@@ -562,7 +565,7 @@ def test_clean_shutdown_unlinks_queued_files(
 
 
 def test_relaxed_durability_does_not_leak_memory(tmp_path: Path) -> None:
-    (tmp_path / layout.FORMAT_NAME).write_text(json.dumps({"drive_id": DRIVE.hex()}))
+    (tmp_path / folder_files.FORMAT_NAME).write_text(json.dumps({"drive_id": DRIVE.hex()}))
     options = DriveOptions(path=str(tmp_path), reserve=NO_RESERVE, relaxed=True)
     ours, theirs = socket.socketpair()
     server = DriveServer(options, theirs, mmap.mmap(-1, 4096))

@@ -6,7 +6,7 @@ from node.base.limits import DRIVE_RECALL_S, DRIVE_SUPERSEDED_KEPT
 from node.base.protocol import drive_ops
 from node.storage_engine.catalog.key_ops import KeyOps
 from node.storage_engine.catalog.superseded_commits import SupersededEpochs
-from node.storage_engine.layout import FreeSpace
+from node.storage_engine.folder_files import FreeSpace
 from tests.contract.drive_harness import NO_RESERVE
 from tests.property.catalog_drive import KEYS, SMALL, Drive, drive, epoch, record
 

@@ -6,7 +6,7 @@ import errno
 import os
 import stat
 
-from node.storage_engine import layout
+from node.storage_engine import folder_files
 
 
 def test_a_volume_with_fs_group_keeps_its_root_and_its_group(tmp_path):
@@ -19,7 +19,7 @@ def test_a_volume_with_fs_group_keeps_its_root_and_its_group(tmp_path):
     for path in modes:
         path.mkdir(exist_ok=True)
         path.chmod(0o2775)
-    layout.make_drive_private(str(tmp_path))
+    folder_files.make_drive_private(str(tmp_path))
     assert {path: stat.S_IMODE(path.stat().st_mode) for path in modes} == modes
 
 
@@ -34,5 +34,5 @@ def test_a_refused_chmod_does_not_stop_the_drive(tmp_path, monkeypatch):
         (tmp_path / name).mkdir()
         (tmp_path / name).chmod(0o755)
     monkeypatch.setattr(os, "chmod", refuse)
-    layout.make_drive_private(str(tmp_path))
+    folder_files.make_drive_private(str(tmp_path))
     assert sorted(tried) == ["catalog", "shards"]

@@ -15,7 +15,7 @@ from node.app.status.drive_facts import derive_facts
 from node.app.status.layout import suggestions
 from node.app.status.layout.summary import omit_lost_drives
 from node.app.status.reports import DriveReport
-from node.cluster.drives.format_file import DriveFormat
+from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.layout.advice import list_missing_room
 from node.cluster.layout.assessment import Facts
 from node.cluster.layout.drive_watch import DriveWatch
@@ -94,7 +94,7 @@ class LayoutAdvisor:
         self._advice = CachedResult[tuple[str, ...]](cpu, clock, ())
 
     def get_outlook(
-        self, layout: DriveFormat, drives: Sequence[DriveReport], watch: DriveWatch
+        self, layout: ClusterLayout, drives: Sequence[DriveReport], watch: DriveWatch
     ) -> Outlook:
         # A drive whose report is merely late has not failed.
         failed = watch.failed.intersection(layout.drives_by_id) - {d.drive_id for d in drives}
@@ -104,7 +104,7 @@ class LayoutAdvisor:
         compute = partial(_compute_outlook, layout, drives, failed, due)
         return self._outlook.get(key, derive_facts(drives), compute)
 
-    def get_advice(self, layout: DriveFormat, drives: Sequence[DriveReport]) -> tuple[str, ...]:
+    def get_advice(self, layout: ClusterLayout, drives: Sequence[DriveReport]) -> tuple[str, ...]:
         compute = partial(suggestions.list_advice, layout, drives)
         return self._advice.get(_build_key(layout, drives), derive_facts(drives), compute)
 
@@ -113,7 +113,7 @@ class LayoutAdvisor:
         await asyncio.gather(self._outlook.wait(timeout_s), self._advice.wait(timeout_s))
 
 
-def _build_key(layout: DriveFormat, drives: Sequence[DriveReport]) -> object:
+def _build_key(layout: ClusterLayout, drives: Sequence[DriveReport]) -> object:
     """The steps of a change leave it as it is."""
     online = {drive.drive_id for drive in drives}
     listed = [replace(drive, incoming_bytes=0) for drive in layout.drives]
@@ -121,7 +121,10 @@ def _build_key(layout: DriveFormat, drives: Sequence[DriveReport]) -> object:
 
 
 def _compute_outlook(
-    layout: DriveFormat, drives: Sequence[DriveReport], failed: frozenset[str], due: Collection[str]
+    layout: ClusterLayout,
+    drives: Sequence[DriveReport],
+    failed: frozenset[str],
+    due: Collection[str],
 ) -> Outlook:
     if not failed and not due:
         is_settled = not layout.plan and not any(drive.is_new for drive in layout.drives)

@@ -24,7 +24,7 @@ from node.app.status.layout.summary import omit_lost_drives
 from node.app.status.new_drives import NewDrive
 from node.app.status.reports import DriveReport, SlotReport
 from node.base.errors import ClientError, CodedError, Unavailable
-from node.cluster.drives.format_file import DriveFormat, LayoutEdit
+from node.cluster.drives.format_file import ClusterLayout, LayoutEdit
 from node.cluster.drives.layout_edits import find_free_drive_number, put_drive
 from node.cluster.drives.members import LayoutDrive, MemberState
 from node.cluster.layout import changes
@@ -36,7 +36,7 @@ _RESPONSE_TIME_S = 2.0  # left for an error that names the cause, before the req
 _new_drives_decoder = msgspec.msgpack.Decoder(list[NewDrive] | None)
 
 
-def require_layout(node: NodeStatusSource) -> DriveFormat:
+def require_layout(node: NodeStatusSource) -> ClusterLayout:
     layout = node.formation.bootstrap.cluster
     if layout is None:
         raise Unavailable("the node is waiting for its cluster")
@@ -89,11 +89,11 @@ class LayoutChanger:
                 edit = partial(changes.cancel, facts=self._facts)
         return await self._plan_or_apply(wanted, await self._run_edit(edit))
 
-    async def _run_edit(self, edit: LayoutEdit) -> DriveFormat:
+    async def _run_edit(self, edit: LayoutEdit) -> ClusterLayout:
         return await self._core.cpu.run(edit, self._layout)
 
     async def _build_plan(
-        self, wanted: models.LayoutChange, planned: DriveFormat, warnings: Sequence[str]
+        self, wanted: models.LayoutChange, planned: ClusterLayout, warnings: Sequence[str]
     ) -> models.LayoutPlan:
         """Raises ClientError if the request confirms another plan."""
         run, known = self._core.cpu.run, self._exchange.list_known_drives()
@@ -109,7 +109,7 @@ class LayoutChanger:
     async def _plan_or_apply(
         self,
         wanted: models.LayoutChange,
-        planned: DriveFormat,
+        planned: ClusterLayout,
         warnings: Sequence[str] = (),
         lost: Sequence[str] = (),
     ) -> models.LayoutPlan:
@@ -117,7 +117,7 @@ class LayoutChanger:
         if not wanted.confirm:
             return plan
 
-        def adopt(newest: DriveFormat) -> DriveFormat:
+        def adopt(newest: ClusterLayout) -> ClusterLayout:
             if newest.revision != planned.revision:
                 raise _Superseded(plans.OUTDATED)
             return planned
@@ -166,7 +166,7 @@ class LayoutChanger:
     async def _check_data_loss(
         self,
         wanted: models.RemoveDriveRequest | models.RemoveNodesRequest,
-        planned: DriveFormat,
+        planned: ClusterLayout,
         path: str | None = None,
     ) -> list[str]:
         """Refuses to give up what may be the only copy of some data. With `force`, returns a warning instead."""
@@ -216,7 +216,7 @@ class LayoutChanger:
         return self._record_applied(plan, await self._wait_for_drives(paths))
 
     def _predict_drive(
-        self, layout: DriveFormat, node: str, report: DriveReport
+        self, layout: ClusterLayout, node: str, report: DriveReport
     ) -> tuple[LayoutDrive, DriveReport]:
         """A missing drive that returns at another path keeps its id and its shards."""
         if known := layout.drives_by_id.get(report.drive_id):

@@ -7,13 +7,13 @@ from collections.abc import Iterator
 from erasure.key_ranges import POINTS, measure_moves, measure_shares
 from erasure.planning.spread import Spread
 from node.app.status.layout.summary import name_drives
-from node.cluster.drives.format_file import DriveFormat
+from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.layout.assessment import measure_intended_spread, measure_set_spread
 from node.cluster.layout.move_steps import list_targets
 from node.cluster.layout.recovery import list_lost_drives
 
 
-def list_remedies(layout: DriveFormat, failed: set[str], rebuilding: set[str]) -> Iterator[str]:
+def list_remedies(layout: ClusterLayout, failed: set[str], rebuilding: set[str]) -> Iterator[str]:
     """Takes the ids of the drives that are not online, and of the slots that are being rebuilt."""
     lost, drives = list_lost_drives(layout), set[str]()
     for each in (layout.sets_by_index[index] for index in list_targets(layout)):
@@ -29,7 +29,7 @@ def list_remedies(layout: DriveFormat, failed: set[str], rebuilding: set[str]) -
         )
 
 
-def is_rebuilt_weaker(before: DriveFormat, after: DriveFormat) -> bool:
+def is_rebuilt_weaker(before: ClusterLayout, after: ClusterLayout) -> bool:
     """Returns whether a target's lost slot goes to a node or site that has too many of its shards."""
     intended = measure_intended_spread(before)
     for index in list_targets(before) & after.sets_by_index.keys():
@@ -41,11 +41,11 @@ def is_rebuilt_weaker(before: DriveFormat, after: DriveFormat) -> bool:
     return False
 
 
-def find_abandoned(before: DriveFormat, after: DriveFormat) -> set[int]:
+def find_abandoned(before: ClusterLayout, after: ClusterLayout) -> set[int]:
     return list_targets(before) - after.sets_by_index.keys()
 
 
-def list_warnings(before: DriveFormat, after: DriveFormat) -> Iterator[str]:
+def list_warnings(before: ClusterLayout, after: ClusterLayout) -> Iterator[str]:
     if not (dead := find_abandoned(before, after)) or before.former_ranges is None:
         return
     moves = measure_moves(before.former_ranges, before.ranges)

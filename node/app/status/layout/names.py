@@ -5,13 +5,13 @@ from __future__ import annotations
 import posixpath
 
 from node.base.errors import ClientError
-from node.cluster.drives.format_file import DriveFormat
+from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.drives.members import LayoutDrive, MemberState
 
 _MIN_ID_PREFIX = 8  # as much as `holdfast layout` shows
 
 
-def find_node(layout: DriveFormat, name: str) -> str:
+def find_node(layout: ClusterLayout, name: str) -> str:
     """Returns the id of the node with this id or, failing that, this address or host."""
     nodes = {n.id: n.address for n in layout.members if n.state is not MemberState.REMOVED}
     name = name.lower()
@@ -33,7 +33,7 @@ def _get_host(address: str) -> str:
     return address.rpartition(":")[0].strip("[]")
 
 
-def parse_drive_location(layout: DriveFormat, text: str) -> tuple[str, str]:
+def parse_drive_location(layout: ClusterLayout, text: str) -> tuple[str, str]:
     """Returns the node's id and the path of NODE:/PATH, NODE/PATH or, with only one node, /PATH."""
     name, slash, rest = text.partition("/")
     if not slash or name.startswith((".", "~")) or not text.isprintable():
@@ -49,7 +49,7 @@ def parse_drive_location(layout: DriveFormat, text: str) -> tuple[str, str]:
     return layout.nodes[0], path
 
 
-def find_drive(layout: DriveFormat, text: str) -> LayoutDrive:
+def find_drive(layout: ClusterLayout, text: str) -> LayoutDrive:
     if "/" in text:
         location = parse_drive_location(layout, text)
         found = [drive for drive in layout.drives if (drive.node, drive.path) == location]

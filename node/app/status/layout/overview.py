@@ -19,7 +19,7 @@ from node.app.status.layout.summary import summarize
 from node.app.status.nodes import describe_drives
 from node.app.status.pools import describe_rebalance_progress
 from node.app.status.reports import NodeReport
-from node.cluster.drives.format_file import DriveFormat
+from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.drives.members import LayoutNode, MemberState
 
 # Advice that takes longer appears in a later response.
@@ -86,7 +86,7 @@ class LayoutOverview:
         )
 
     async def _measure_progress(
-        self, layout: DriveFormat, move: models.RebalanceProgress | None
+        self, layout: ClusterLayout, move: models.RebalanceProgress | None
     ) -> models.ChangeProgress | None:
         if not layout.is_placement_changing:
             return None

@@ -30,7 +30,7 @@ from node.app.status.layout.summary import (
 )
 from node.app.status.reports import DriveReport
 from node.base.errors import ClientError, CodedError
-from node.cluster.drives.format_file import DriveFormat
+from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.drives.members import MemberState
 from node.cluster.layout.advice import list_missing_room
 from node.cluster.layout.assessment import (
@@ -56,8 +56,8 @@ _STATE_STEPS = {
 
 
 def build_plan(
-    before: DriveFormat,
-    after: DriveFormat,
+    before: ClusterLayout,
+    after: ClusterLayout,
     drives: Sequence[DriveReport],
     warnings: Sequence[str] = (),
     known: Sequence[DriveReport] = (),
@@ -119,20 +119,20 @@ def require_confirmation(plan: models.LayoutPlan, wanted: models.LayoutChange) -
         raise ClientError("the change lowers the fault tolerance: accept that with --weaker")
 
 
-def _measure_most_movement_percent(before: DriveFormat, after: DriveFormat) -> int:
+def _measure_most_movement_percent(before: ClusterLayout, after: ClusterLayout) -> int:
     """A running change may reach its goal before the confirmation arrives."""
     starts = (after.current_plan, before.final_plan)
     return round(100 * max(measure_movement(start, after.final_plan) for start in starts))
 
 
-def _is_cancelled(before: DriveFormat, after: DriveFormat) -> bool:
+def _is_cancelled(before: ClusterLayout, after: ClusterLayout) -> bool:
     return bool(before.undo_plan) and not after.undo_plan
 
 
-def find_drives_given_up(before: DriveFormat, after: DriveFormat) -> set[str]:
+def find_drives_given_up(before: ClusterLayout, after: ClusterLayout) -> set[str]:
     """Returns the drives that stop serving their slots before their data has moved."""
 
-    def find_serving(layout: DriveFormat) -> set[str]:
+    def find_serving(layout: ClusterLayout) -> set[str]:
         return {d for each in layout.sets_with_keys for d in each.drives} - list_lost_drives(layout)
 
     gone = find_serving(before) - find_serving(after)
@@ -141,14 +141,14 @@ def find_drives_given_up(before: DriveFormat, after: DriveFormat) -> set[str]:
     return gone
 
 
-def _list_write_outages(layout: DriveFormat, given_up: set[str], facts: Facts) -> Iterator[str]:
+def _list_write_outages(layout: ClusterLayout, given_up: set[str], facts: Facts) -> Iterator[str]:
     remaining = omit_lost_drives(layout, facts).keys() - given_up
     affected = (each for each in layout.sets_with_keys if given_up.intersection(each.drives))
     if any(len(remaining.intersection(s.drives)) < s.geometry.write_quorum for s in affected):
         yield "too few drives remain for writes, which fail until the lost shards are rebuilt"
 
 
-def _list_tight_drives(before: DriveFormat, after: DriveFormat, facts: Facts) -> Iterator[str]:
+def _list_tight_drives(before: ClusterLayout, after: ClusterLayout, facts: Facts) -> Iterator[str]:
     """A moved object takes space twice until its old copy is freed."""
     used = after.planned_drives & facts.keys()
     tight = {d for d in used if facts[d].stored_bytes > facts[d].capacity_bytes * _TIGHT_FILL}
@@ -157,7 +157,7 @@ def _list_tight_drives(before: DriveFormat, after: DriveFormat, facts: Facts) ->
 
 
 def _list_shared_disks(
-    before: DriveFormat, after: DriveFormat, drives: Sequence[DriveReport]
+    before: ClusterLayout, after: ClusterLayout, drives: Sequence[DriveReport]
 ) -> list[str]:
     """Warns of new sets whose tolerance is less than their code suggests."""
     disks = {drive.drive_id: drive.location.disk for drive in drives if drive.location.disk}
@@ -171,7 +171,7 @@ def _list_shared_disks(
 
 
 def _list_member_steps(
-    before: DriveFormat, after: DriveFormat, given_up: set[str]
+    before: ClusterLayout, after: ClusterLayout, given_up: set[str]
 ) -> Iterator[str]:
     changed = {n.id: n for n in after.members if n.state is not before.nodes_by_id[n.id].state}
     for node in changed.values():
@@ -187,7 +187,7 @@ def _list_member_steps(
     yield from (f"add {d}" for d in after.drives if d.id not in before.drives_by_id)
 
 
-def _list_data_steps(before: DriveFormat, after: DriveFormat) -> Iterator[str]:
+def _list_data_steps(before: ClusterLayout, after: ClusterLayout) -> Iterator[str]:
     slots = (slot for each in after.sets for slot in each.slots)
     if targets := {slot.drive for slot in slots if slot.id not in before.places_by_slot}:
         yield f"rebuild the lost shards on {name_drives(after, targets)}"

@@ -15,7 +15,7 @@ from node.app.status.layout.advisor import Outlook
 from node.app.status.layout.summary import name_drives
 from node.app.status.reports import NodeReport
 from node.base.limits import MIB
-from node.cluster.drives.format_file import DriveFormat
+from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.drives.members import MemberState
 from node.cluster.layout.assessment import (
     Facts,
@@ -33,7 +33,7 @@ _MIN_MEASURABLE_BYTES = 4 * MIB  # less is mostly the size of the catalogs
 
 
 def describe_progress(
-    layout: DriveFormat,
+    layout: ClusterLayout,
     maintenance: Maintenance,
     reports: Mapping[str, NodeReport],
     outlook: Outlook,
@@ -69,7 +69,7 @@ def describe_progress(
 
 
 def measure_progress(
-    layout: DriveFormat, facts: Facts, counted_share: float
+    layout: ClusterLayout, facts: Facts, counted_share: float
 ) -> models.ChangeProgress:
     """Takes the fraction of all objects that the nodes have counted in this step. It is slow with many sets."""
     moves = measure_moves(layout.former_ranges or layout.ranges, layout.ranges)
@@ -88,7 +88,7 @@ def measure_progress(
     )
 
 
-def _measure_arrived_share(layout: DriveFormat, facts: Facts, targets: set[int]) -> float:
+def _measure_arrived_share(layout: ClusterLayout, facts: Facts, targets: set[int]) -> float:
     """Returns what the targets hold beyond their earlier share. Unlike the nodes' counts, it survives restarts."""
     sizes = {s.index: s.geometry.k * measure_slot_bytes(s, facts) for s in layout.sets_with_keys}
     is_unknown = any(
@@ -101,7 +101,7 @@ def _measure_arrived_share(layout: DriveFormat, facts: Facts, targets: set[int])
     return sum(sizes[index] / total - before[index] / POINTS for index in targets)
 
 
-def _list_change_steps(layout: DriveFormat, maintenance: Maintenance) -> Iterator[str]:
+def _list_change_steps(layout: ClusterLayout, maintenance: Maintenance) -> Iterator[str]:
     if not is_changing(layout):
         return
     new = {d.id for d in layout.drives if d.is_new and d.state is MemberState.ACTIVE}
@@ -124,14 +124,16 @@ def _list_change_steps(layout: DriveFormat, maintenance: Maintenance) -> Iterato
     yield from (f"waiting: {reason}" for reason in maintenance.layout.awaited)
 
 
-def _list_voter_steps(layout: DriveFormat, reports: Mapping[str, NodeReport]) -> Iterator[str]:
+def _list_voter_steps(layout: ClusterLayout, reports: Mapping[str, NodeReport]) -> Iterator[str]:
     """The cluster tolerates the loss of a node only once the lock servers have followed the data."""
     wanted = find_wanted_voters(layout)
     if set(wanted).intersection(reports) - set(layout.voters) or set(layout.voters) - set(wanted):
         yield "the lock servers are moving to the nodes that hold data"
 
 
-def _list_starting_spares(layout: DriveFormat, reports: Mapping[str, NodeReport]) -> Iterator[str]:
+def _list_starting_spares(
+    layout: ClusterLayout, reports: Mapping[str, NodeReport]
+) -> Iterator[str]:
     """Omits offline nodes and failed spares, which would keep a change from ever ending."""
     known = {(node, d.index): d for node, report in reports.items() for d in report.drives}
     for drive in (d for d in layout.spares if d.node in reports and not (d.is_new or d.is_evicted)):
@@ -144,7 +146,7 @@ def _list_starting_spares(layout: DriveFormat, reports: Mapping[str, NodeReport]
             yield f"{drive} is starting"
 
 
-def list_space_problems(layout: DriveFormat, reports: Mapping[str, NodeReport]) -> Iterator[str]:
+def list_space_problems(layout: ClusterLayout, reports: Mapping[str, NodeReport]) -> Iterator[str]:
     """A write that a full drive refuses is acknowledged with fewer shards than the layout's tolerance assumes."""
     full = {drive.drive_id for report in reports.values() for drive in report.drives if drive.full}
     blocking = {
@@ -159,7 +161,7 @@ def list_space_problems(layout: DriveFormat, reports: Mapping[str, NodeReport]) 
         yield f"some objects tolerate fewer failures until there is space on {names}: see `holdfast status`"
 
 
-def list_closing_drives(layout: DriveFormat, reports: Mapping[str, NodeReport]) -> Iterator[str]:
+def list_closing_drives(layout: ClusterLayout, reports: Mapping[str, NodeReport]) -> Iterator[str]:
     """A report from before the removal still lists the drive as online."""
     for node in filter(reports.__contains__, layout.nodes):
         online = (d for d in reports[node].drives if d.state == "online" and d.drive_id)
@@ -169,7 +171,7 @@ def list_closing_drives(layout: DriveFormat, reports: Mapping[str, NodeReport]) 
 
 
 def _list_rebuilding_drives(
-    layout: DriveFormat, maintenance: Maintenance, reports: Mapping[str, NodeReport]
+    layout: ClusterLayout, maintenance: Maintenance, reports: Mapping[str, NodeReport]
 ) -> Iterator[str]:
     """Includes the slots that a drive has yet to create, so that `--wait` does not end before a rebuild begins."""
     cluster = maintenance.engine.cluster
@@ -186,7 +188,7 @@ def _list_rebuilding_drives(
 
 
 def _list_coming_recoveries(
-    layout: DriveFormat, watch: DriveWatch, reports: Mapping[str, NodeReport], outlook: Outlook
+    layout: ClusterLayout, watch: DriveWatch, reports: Mapping[str, NodeReport], outlook: Outlook
 ) -> Iterator[str]:
     delays_s, holders = {}, {drive for each in layout.sets_with_keys for drive in each.drives}
     for drive in (each for each in layout.drives if each.id in holders):
@@ -200,7 +202,7 @@ def _list_coming_recoveries(
 
 
 def _list_evicted(
-    layout: DriveFormat, watch: DriveWatch, reports: Mapping[str, NodeReport]
+    layout: ClusterLayout, watch: DriveWatch, reports: Mapping[str, NodeReport]
 ) -> Iterator[tuple[str, str]]:
     """Yields the name and the remedy of each failed node and drive that no object depends on any more."""
     needed = {slot.drive for each in layout.sets for slot in (*each.slots, *each.superseded)}

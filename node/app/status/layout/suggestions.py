@@ -15,7 +15,7 @@ from node.app.status.layout.summary import describe_tolerance, is_weaker, join_n
 from node.app.status.reports import DriveReport
 from node.base.config.sizes import format_size
 from node.base.errors import ClientError
-from node.cluster.drives.format_file import DriveFormat
+from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.layout import changes, planning
 from node.cluster.layout.advice import suggest_code
 from node.cluster.layout.assessment import Facts, assess, measure_intended_spread
@@ -26,7 +26,7 @@ _MIN_USED_SHARE = 0.25  # of the space of an addition that helps
 _NEARLY_BEST = 0.95
 
 
-def list_advice(layout: DriveFormat, drives: Sequence[DriveReport]) -> tuple[str, ...]:
+def list_advice(layout: ClusterLayout, drives: Sequence[DriveReport]) -> tuple[str, ...]:
     facts = derive_facts(drives)
     is_about_to_change = any(drive.is_new and drive.id in facts for drive in layout.drives)
     if is_about_to_change or _lacks_sizes(layout, facts):
@@ -34,11 +34,11 @@ def list_advice(layout: DriveFormat, drives: Sequence[DriveReport]) -> tuple[str
     return *suggest_codes(layout, drives), *suggest_addition(layout, facts)
 
 
-def _lacks_sizes(layout: DriveFormat, facts: Facts) -> bool:
+def _lacks_sizes(layout: ClusterLayout, facts: Facts) -> bool:
     return bool(layout.planned_drives - facts.keys() - list_lost_drives(layout))
 
 
-def suggest_codes(layout: DriveFormat, drives: Sequence[DriveReport]) -> tuple[str, ...]:
+def suggest_codes(layout: ClusterLayout, drives: Sequence[DriveReport]) -> tuple[str, ...]:
     facts = derive_facts(drives)
     if _lacks_sizes(layout, facts) or list_lost_target_slots(layout):  # that has its own remedy
         return ()
@@ -50,7 +50,7 @@ def suggest_codes(layout: DriveFormat, drives: Sequence[DriveReport]) -> tuple[s
     return *(each for each in suggest_spreading(layout, drives) if command not in each), line
 
 
-def suggest_spreading(layout: DriveFormat, drives: Sequence[DriveReport]) -> tuple[str, ...]:
+def suggest_spreading(layout: ClusterLayout, drives: Sequence[DriveReport]) -> tuple[str, ...]:
     """Notes if the drives could hold much more, as in a new cluster on unequal drives."""
     facts, now = derive_facts(drives), summarize(layout, drives)
     wanted_bytes = now.capacity_bytes * _MUCH_MORE
@@ -76,7 +76,7 @@ def suggest_spreading(layout: DriveFormat, drives: Sequence[DriveReport]) -> tup
 
 
 def _suggest_larger_drive(
-    layout: DriveFormat, facts: Facts, wanted_bytes: float
+    layout: ClusterLayout, facts: Facts, wanted_bytes: float
 ) -> tuple[str, ...]:
     """Without parity, further drives stay unused, so only a larger one adds capacity."""
     used = layout.drives_by_id[min(layout.planned_drives)]
@@ -97,7 +97,7 @@ def _list_similar_codes(code: Geometry) -> Iterator[Geometry]:
             yield Geometry(k=k, n=n)
 
 
-def suggest_addition(layout: DriveFormat, facts: Facts) -> Iterator[str]:
+def suggest_addition(layout: ClusterLayout, facts: Facts) -> Iterator[str]:
     """Names the smallest addition of drives like the largest one that adds capacity at the same tolerance."""
     code, *others = {each.geometry for each in layout.final_plan}
     spread, drives = measure_intended_spread(layout), planning.list_usable_drives(layout, facts)

@@ -12,7 +12,7 @@ from node.api.console.health_summary import format_count
 from node.app.status.drive_facts import derive_facts
 from node.app.status.reports import DriveReport
 from node.base.config.sizes import format_size
-from node.cluster.drives.format_file import DriveFormat
+from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.drives.layout_edits import set_drive_states
 from node.cluster.drives.members import MemberState
 from node.cluster.layout.assessment import Assessment, Facts, assess
@@ -23,7 +23,7 @@ _WELL_USED = 0.85
 
 
 def summarize(
-    layout: DriveFormat, drives: Sequence[DriveReport], known: Sequence[DriveReport] = ()
+    layout: ClusterLayout, drives: Sequence[DriveReport], known: Sequence[DriveReport] = ()
 ) -> models.LayoutSummary:
     """An absent drive counts as it was last `known`. Otherwise the failure of the smallest would add capacity."""
     newest = {drive.drive_id: drive for drive in (*known, *drives)}
@@ -47,12 +47,12 @@ def summarize(
     )
 
 
-def assess_intact(layout: DriveFormat, facts: Facts) -> Assessment:
+def assess_intact(layout: ClusterLayout, facts: Facts) -> Assessment:
     """Assesses the layout as if no drive were lost."""
     return assess(set_drive_states(layout, layout.drives_by_id, MemberState.ACTIVE), facts)
 
 
-def _list_limits(layout: DriveFormat, facts: Facts, found: Assessment) -> Iterator[str]:
+def _list_limits(layout: ClusterLayout, facts: Facts, found: Assessment) -> Iterator[str]:
     if lost := layout.planned_drives & list_lost_drives(layout):
         yield f"this capacity needs a replacement for {name_drives(layout, lost)}"
     if unknown := layout.planned_drives - facts.keys() - lost:
@@ -75,7 +75,7 @@ def _list_limits(layout: DriveFormat, facts: Facts, found: Assessment) -> Iterat
     )
 
 
-def explain_spare(layout: DriveFormat, node: str) -> str:
+def explain_spare(layout: ClusterLayout, node: str) -> str:
     """Returns why a new drive of `node` gets no data."""
     found = assess(layout, {})
     code = found.codes[0]
@@ -103,18 +103,18 @@ def describe_tolerance(found: Assessment) -> str:
     return reads if reads == writes else f"{reads} for reads, {writes} for writes"
 
 
-def is_weaker(after: DriveFormat, before: DriveFormat) -> bool:
+def is_weaker(after: ClusterLayout, before: ClusterLayout) -> bool:
     """Ignores vacant slots: they can be filled again, and must not hide that new sets are weaker for good."""
     now, then = assess_intact(before, {}), assess_intact(after, {})
     return then.tolerance.is_less_than(now.tolerance) or not then.spread.covers(now.spread)
 
 
-def omit_lost_drives(layout: DriveFormat, facts: Facts) -> Facts:
+def omit_lost_drives(layout: ClusterLayout, facts: Facts) -> Facts:
     usable = (d.id for d in layout.drives if d.state is not MemberState.LOST)
     return {d: facts[d] for d in usable if d in facts}
 
 
-def name_drives(layout: DriveFormat, ids: Iterable[str]) -> str:
+def name_drives(layout: ClusterLayout, ids: Iterable[str]) -> str:
     return join_names(str(layout.drives_by_id[drive]) for drive in ids)
 
 

@@ -20,7 +20,7 @@ from node.base.protocol import drive_ops
 from node.base.protocol import epoch as ep
 from node.base.protocol import record as rec
 from node.base.protocol.bucket_labels import CATALOG_PREFIX
-from node.storage_engine import drive_opening, layout
+from node.storage_engine import drive_opening, folder_files
 from node.storage_engine.catalog.rocksdb import RocksDatabase
 from node.storage_engine.drive_opening import DriveOptions
 from node.storage_engine.salvage.journal_upkeep import VERIFY_EVERY_S, JournalUpkeep
@@ -110,7 +110,7 @@ class SingleDrive:
         with plain, self.running(segments=segments) as engine:
             yield engine
         (self.path / "catalog/synced").unlink()
-        (self.path / layout.CHECK_NAME).write_bytes(self.random.randbytes(16) * 256)
+        (self.path / folder_files.CHECK_NAME).write_bytes(self.random.randbytes(16) * 256)
 
     def ask(self, op: drive_ops.DriveOp) -> Any:
         self.server.handle_batch([(1, memoryview(DRIVE + drive_ops.encode(op)))])
@@ -165,4 +165,4 @@ class SingleDrive:
 
     def list_shard_files(self, record: bytes) -> list[Path]:
         ids = [part.data_id for part in rec.decode(record).parts if part.data_id]
-        return [Path(layout.shard_file_path(str(self.path), data_id)) for data_id in ids]
+        return [Path(folder_files.shard_file_path(str(self.path), data_id)) for data_id in ids]

@@ -22,7 +22,7 @@ from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.rocksdb import DEFAULT_SIZES, RocksDatabase
 from node.storage_engine.catalog.synced_sequence import read_synced_sequence
 from node.storage_engine.errors import DriveError
-from node.storage_engine.layout import FreeSpace
+from node.storage_engine.folder_files import FreeSpace
 from node.storage_engine.salvage.journal_files import JournalDirectory, JournalFile
 from node.storage_engine.salvage.journaled_database import prepare_journaled_database
 from node.storage_engine.salvage.recovered_rows import RowRecovery, survey_journal

@@ -10,14 +10,14 @@ from node.app.joining.inviter import Inviter
 from node.app.joining.joiner import join_cluster
 from node.base.config.sources import resolve_settings
 from node.base.config.volumes import parse_volumes
-from node.cluster.drives.format_file import DriveFormat, new_format, new_pool
+from node.cluster.drives.format_file import ClusterLayout, new_format, new_pool
 from node.cluster.drives.layout_edits import derive_layout
 from node.cluster.rpc.transport.grpc_transport import GrpcServer, GrpcTransport
 from node.runtime.system.system_resources import SystemClock
 from tests.servers.process import free_port
 
 
-def make_layout(cluster_id: bytes = b"c" * 16) -> DriveFormat:
+def make_layout(cluster_id: bytes = b"c" * 16) -> ClusterLayout:
     pool = new_pool(nodes=("local:9002",), drives_per_node=1, parity=0, drive_ids=(b"d" * 16,))
     cluster = new_format(cluster_id=cluster_id, pool=pool, durability="strict", created="")
     return derive_layout(cluster, parse_volumes("/data"))

@@ -30,7 +30,7 @@ from node.base.errors import ClientError
 from node.cli.layout.output import format_plan, format_progress
 from node.cli.pools import print_pools
 from node.cli.terminal_output import make_plain_console
-from node.cluster.drives.format_file import DriveFormat, new_format, new_pool
+from node.cluster.drives.format_file import ClusterLayout, new_format, new_pool
 from node.cluster.drives.layout_edits import derive_layout, put_drive, put_node
 from node.cluster.drives.members import LayoutDrive, LayoutNode
 from node.cluster.drives.set_edits import add_sets, begin_step, set_plan
@@ -41,7 +41,7 @@ from tests.fakes.in_process_cluster import InlineCpu
 from tests.unit.cluster.layout.hardware import Hardware
 
 
-def make_layout() -> DriveFormat:
+def make_layout() -> ClusterLayout:
     """Returns a mirror on a:1 and b:1, and two more nodes with two spares each."""
     ids = (b"\xaa" * 16, b"\xbb" * 16)
     pool = new_pool(nodes=("a:1", "b:1"), drives_per_node=1, parity=1, drive_ids=ids)
@@ -81,7 +81,7 @@ def is_confirmed(plan: models.LayoutPlan, seen: str) -> bool:
     return False
 
 
-def plan_mirror(layout: DriveFormat, *drives: str) -> DriveFormat:
+def plan_mirror(layout: ClusterLayout, *drives: str) -> ClusterLayout:
     return set_plan(layout, (PlannedSet(drives=drives, parity=1, share=POINTS),))
 
 
@@ -297,7 +297,7 @@ async def test_advice_leads_back_from_a_mirror_whose_new_drive_fails_during_the_
     advisor = LayoutAdvisor(InlineCpu(), SimpleNamespace(monotonic=lambda: 0.0))
     watch = SimpleNamespace(failed=frozenset({new}), seconds_until_recovery=lambda _: 3600)
 
-    async def look(layout: DriveFormat):
+    async def look(layout: ClusterLayout):
         advisor.get_outlook(layout, drives, watch)
         await advisor.wait(10)
         return advisor.get_outlook(layout, drives, watch)

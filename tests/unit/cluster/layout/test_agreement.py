@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from node.base.errors import ClientError, TargetDown, Unavailable
 from node.base.protocol import drive_ops
-from node.cluster.drives.format_file import DriveFormat, FormatError, new_format, new_pool
+from node.cluster.drives.format_file import ClusterLayout, FormatError, new_format, new_pool
 from node.cluster.drives.layout_edits import derive_layout, put_node
 from node.cluster.drives.members import LayoutNode, MemberState
 from node.cluster.layout.agreement import LayoutAgreement
@@ -62,7 +62,7 @@ class Node:
         task.add_done_callback(self.tasks.discard)
         return task
 
-    def merge_peer_format(self, other: DriveFormat) -> None:
+    def merge_peer_format(self, other: ClusterLayout) -> None:
         self.world.values.setdefault(other.revision, set()).add(other.cluster_wide_fields)
         if other.revision > self.cluster.revision:
             self.cluster = other
@@ -80,15 +80,15 @@ class Node:
         self.files[index] = op.data
         return drive_ops.Done()
 
-    async def change(self, edit, lost: Collection[str] = ()) -> DriveFormat:
+    async def change(self, edit, lost: Collection[str] = ()) -> ClusterLayout:
         return await self.agreement.change(edit, deadline=CLOCK.monotonic() + 600, lost=lost)
 
-    async def mark(self, name: str) -> DriveFormat:
+    async def mark(self, name: str) -> ClusterLayout:
         entry = LayoutNode(id=name, address="", state=MemberState.REMOVED)
         return await self.change(partial(put_node, node=entry))
 
-    async def declare_lost(self, *names: str) -> DriveFormat:
-        def edit(layout: DriveFormat) -> DriveFormat:
+    async def declare_lost(self, *names: str) -> ClusterLayout:
+        def edit(layout: ClusterLayout) -> ClusterLayout:
             for name in names:
                 layout = put_node(layout, replace(layout.nodes_by_id[name], state=MemberState.LOST))
             return layout

@@ -10,13 +10,13 @@ from node.base.config.volumes import MAX_VOLUMES
 from node.base.errors import ClientError
 from node.base.limits import DRIVE_MESSAGE_BYTES, PEER_MAX_MESSAGE_BYTES
 from node.cluster.drives import format_file
-from node.cluster.drives.format_file import MAX_FORMAT_BYTES, DriveFormat, encode_format
+from node.cluster.drives.format_file import MAX_FORMAT_BYTES, ClusterLayout, encode_format
 from node.cluster.drives.layout_edits import derive_layout
 from node.cluster.drives.set_edits import add_sets, set_plan
 from node.cluster.layout.size_limit import check_layout_size
 
 
-def build_layout(drives: int) -> DriveFormat:
+def build_layout(drives: int) -> ClusterLayout:
     nodes = tuple(f"node{n}.storage.example.com:9002" for n in range(drives // 16))
     ids = tuple(n.to_bytes(16) for n in range(drives))
     pool = format_file.new_pool(nodes=nodes, drives_per_node=16, parity=4, drive_ids=ids)
@@ -26,7 +26,7 @@ def build_layout(drives: int) -> DriveFormat:
     return derive_layout(formed, ())
 
 
-def plan_slots(layout: DriveFormat, slots_per_drive: int) -> DriveFormat:
+def plan_slots(layout: ClusterLayout, slots_per_drive: int) -> ClusterLayout:
     ids = [drive.id for drive in layout.drives]
     ring, starts = ids + ids, (n for n in range(len(ids)) if 0 < n % 16 <= slots_per_drive)
     sets = (PlannedSet(drives=tuple(ring[n : n + 16]), parity=4, share=1) for n in starts)

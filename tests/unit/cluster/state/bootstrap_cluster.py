@@ -13,7 +13,7 @@ from node.base.config.options import Secret
 from node.base.config.settings import Settings
 from node.base.config.volumes import node_names, parse_volumes
 from node.base.errors import DriveFailed, HoldfastError
-from node.cluster.drives.format_file import DriveFormat, LayoutEdit, decode_format
+from node.cluster.drives.format_file import ClusterLayout, LayoutEdit, decode_format
 from node.cluster.drives.layout_edits import derive_layout
 from node.cluster.state.bootstrap import ClusterBootstrap
 from tests.fakes.virtual_time import SeededRng
@@ -117,7 +117,7 @@ class BootstrapCluster:
         if (node, drive) in self.broken:
             raise self.broken[node, drive]
 
-    def format(self, node: str, drive: int) -> DriveFormat:
+    def format(self, node: str, drive: int) -> ClusterLayout:
         return decode_format(self.content[node, drive])
 
     def settings(self, node: str, **changes: Any) -> Settings:
@@ -160,7 +160,7 @@ class BootstrapCluster:
         )
         return bootstrap, clock, log
 
-    async def form(self) -> DriveFormat:
+    async def form(self) -> ClusterLayout:
         """Bootstraps all nodes and returns the first node's view of the cluster."""
         bootstraps = [self.node(name)[0] for name in self.nodes]
         clusters = await asyncio.gather(*(bootstrap.run() for bootstrap in bootstraps))
@@ -168,6 +168,6 @@ class BootstrapCluster:
         return clusters[0]
 
 
-def count_replacements(cluster: DriveFormat) -> int:
+def count_replacements(cluster: ClusterLayout) -> int:
     layout = cluster if cluster.has_layout else derive_layout(cluster, ())
     return sum(each.view for each in layout.sets)

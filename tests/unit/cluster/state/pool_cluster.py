@@ -10,7 +10,7 @@ from node.app.status.pools import current_rebalance_phase as change_of
 from node.base.config.feature_levels import NEWEST, SCALE
 from node.base.config.volumes import volume_list_hash
 from node.base.errors import Unavailable
-from node.cluster.drives.format_file import DriveFormat
+from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.state.bootstrap import ClusterBootstrap
 from node.cluster.state.heartbeat_fields import CAPACITY, FREE, LEVEL, LISTED, REVISION
 from node.cluster.state.lock_server import LOCKS_RECOVERING
@@ -62,7 +62,7 @@ class PoolNode:
         self.running = asyncio.ensure_future(self.forming.run())
 
     @property
-    def cluster(self) -> DriveFormat:
+    def cluster(self) -> ClusterLayout:
         assert self.forming.cluster is not None
         return self.forming.cluster
 

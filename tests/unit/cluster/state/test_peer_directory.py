@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from node.base.config.settings import InvalidConfig, Settings, load_settings
-from node.cluster.drives.format_file import BootstrapState, DriveFormat, new_format, new_pool
+from node.cluster.drives.format_file import BootstrapState, ClusterLayout, new_format, new_pool
 from node.cluster.drives.layout_edits import derive_layout, put_node
 from node.cluster.drives.members import LayoutNode, MemberState
 from node.cluster.state.node_identity import find_sites, identify_node
@@ -27,11 +27,11 @@ RELEASED = replace(
 LAYOUT = derive_layout(RELEASED, configure(LISTED, "n1:1").volumes)
 
 
-def drives(node: str, count: int = 4, layout: DriveFormat = LAYOUT) -> list[DriveFormat]:
+def drives(node: str, count: int = 4, layout: ClusterLayout = LAYOUT) -> list[ClusterLayout]:
     return [layout.copy_for_drive(node, number) for number in range(count)]
 
 
-def build_directory(volumes: str, layout: DriveFormat = LAYOUT) -> PeerDirectory:
+def build_directory(volumes: str, layout: ClusterLayout = LAYOUT) -> PeerDirectory:
     return PeerDirectory(identify_node(configure(volumes, "n1:1"), drives("n1:1", 4, layout)))
 
 
@@ -46,7 +46,7 @@ def build_directory(volumes: str, layout: DriveFormat = LAYOUT) -> PeerDirectory
     ],
     ids=["empty", "swapped", "stray drive", "tie", "no layout"],
 )
-def test_id_comes_from_most_drives(formats: list[DriveFormat], expected: str) -> None:
+def test_id_comes_from_most_drives(formats: list[ClusterLayout], expected: str) -> None:
     listed = configure("a=n1:1/a{1...4} b=n2:1/b{1...4}", "n1:1")
     settings = identify_node(listed, formats)
     assert (settings.node, settings.configured_address) == (expected, "n1:1")

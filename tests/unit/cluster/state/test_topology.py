@@ -11,7 +11,7 @@ from node.base.errors import ClientError, DriveFailed, HoldfastError, TargetFail
 from node.base.protocol import drive_ops
 from node.cluster.drives.format_file import (
     BootstrapState,
-    DriveFormat,
+    ClusterLayout,
     decode_format,
     encode_format,
 )
@@ -206,7 +206,7 @@ async def test_handshake_with_another_cluster_is_reported_on_both_sides() -> Non
     )
 
 
-async def _write(mesh: Mesh, drive: int, value: DriveFormat) -> None:
+async def _write(mesh: Mesh, drive: int, value: ClusterLayout) -> None:
     access = RpcFormatFileClient(
         "node1:9002", OneDispatcher(mesh.world, "node1:9002"), _Calls(mesh, "node1:9002")
     )

@@ -27,8 +27,8 @@ DOCUMENT_WRITERS = {
     "job settings, which depend on the hardware": "jobs/controls jobs/repair_pause",
     "progress and queues of the lost cluster's jobs": """
         events/event_delivery events/event_outbox migration/job_store migration/job_store migration/job_store
-        object_jobs/cold_storage object_jobs/inventory object_jobs/lifecycle object_jobs/source_drain
-        object_jobs/unreadable_moves
+        object_jobs/cold_storage object_jobs/inventory object_jobs/lifecycle rebalance/source_drain
+        rebalance/unreadable_moves
         objects/upload_cleanup replication/resync_progress replication/resync_progress tombstones/passes
     """,
 }

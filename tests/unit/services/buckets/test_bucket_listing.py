@@ -18,7 +18,7 @@ from node.storage_engine.catalog import bucket_index, row_format
 from node.storage_engine.catalog.bucket_index import BucketIndex
 from tests.fakes.in_process_cluster import InProcessCluster, NodePoweredOff, simulate
 from tests.unit.services.buckets.listings import count_rows_read
-from tests.unit.services.object_jobs.rebalancing import TWO_POOLS, move
+from tests.unit.services.rebalance.rebalancing import TWO_POOLS, move
 
 SETTLED_S = 2.0  # until every drive has the commit notification
 SMALL = {"nodes": 4, "drives": 1}

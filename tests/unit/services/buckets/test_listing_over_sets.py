@@ -15,8 +15,8 @@ from tests.fakes.catalog_rows import count_work, write_keys
 from tests.fakes.in_process_cluster import simulate_with
 from tests.fakes.mixed_pools import MixedPools
 from tests.unit.services.buckets.listings import oracle
-from tests.unit.services.object_jobs.move_ranges import move_range
 from tests.unit.services.objects import versioning
+from tests.unit.services.rebalance.move_ranges import move_range
 
 CODES = ("2+2", "2+1", "2+2")
 

@@ -22,7 +22,7 @@ from node.services.identity.directory_encryption import DOCUMENT, DirectoryCiphe
 from node.services.identity.directory_store import SEGMENT_PREFIX
 from node.services.identity.local_copies import LocalDirectoryCopies
 from node.services.identity.replica import IdentityUnreadable
-from node.storage_engine.layout import IamDataFile
+from node.storage_engine.folder_files import IamDataFile
 from tests.fakes.virtual_time import SeededRng, run_virtual
 from tests.unit.services.identity.identity_cluster import (
     CLUSTER_ID,

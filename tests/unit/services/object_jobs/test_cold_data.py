@@ -25,7 +25,7 @@ from tests.unit.services.object_jobs.cold_cluster import (
     ColdCluster,
     small_and_quick,  # noqa: F401
 )
-from tests.unit.services.object_jobs.rebalancing import move
+from tests.unit.services.rebalance.rebalancing import move
 from tests.unit.services.replication.replicating_cluster import TO_COPY
 
 

@@ -15,19 +15,14 @@ from node.base.model.objects import NewObjectMetadata
 from node.base.protocol import drive_ops
 from node.services.jobs import ranges
 from node.services.jobs.controls import JobSettings
-from node.services.object_jobs import (
-    bucket_ranges,
-    inventory_rows,
-    key_mover,
-    lifecycle_actions,
-    source_drain,
-)
+from node.services.object_jobs import bucket_ranges, inventory_rows, lifecycle_actions
+from node.services.rebalance import key_mover, source_drain
 from tests.fakes.in_process_cluster import InProcessCluster, simulate, simulate_with
 from tests.unit.services.buckets.listings import count_rows_read
 from tests.unit.services.object_jobs import inventories
 from tests.unit.services.object_jobs.lifecycle_rules import ShortDays, bucket, midnight, rule, work
-from tests.unit.services.object_jobs.rebalancing import live_keys, move
 from tests.unit.services.objects.versioning import delete, put, versions
+from tests.unit.services.rebalance.rebalancing import live_keys, move
 from tests.unit.services.replication import replicating_cluster as replication
 
 EXPIRE = "<Expiration><Days>1</Days></Expiration>"

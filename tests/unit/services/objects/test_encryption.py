@@ -18,7 +18,7 @@ from node.services.encryption import DataKeyManager, DecryptingReader, ObjectEnc
 from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate
 from tests.fakes.key_ring import PlaintextKeyRing
 from tests.fakes.virtual_time import SeededRng
-from tests.unit.services.object_jobs.rebalancing import TWO_POOLS, move
+from tests.unit.services.rebalance.rebalancing import TWO_POOLS, move
 
 S3 = NewObjectMetadata(encryption=EncryptionSettings(method=SseMethod.S3))
 

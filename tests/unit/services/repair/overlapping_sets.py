@@ -16,7 +16,7 @@ from node.cluster.state.topology import DriveSlot, ErasureSet
 from node.storage_engine.errors import DriveError
 from tests.fakes.in_process_cluster import InProcessCluster
 from tests.fakes.memory_drive import MemoryDisk, check_frames
-from tests.unit.services.object_jobs.rebalancing import move
+from tests.unit.services.rebalance.rebalancing import move
 
 
 class OverlappingSets(InProcessCluster):

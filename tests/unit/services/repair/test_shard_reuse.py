@@ -19,9 +19,9 @@ from node.services.jobs.step import Step
 from node.services.repair import verify
 from tests.fakes.in_process_cluster import make_data, simulate_with
 from tests.fakes.memory_drive import MemoryDisk
-from tests.unit.services.object_jobs.move_ranges import move_range
-from tests.unit.services.object_jobs.rebalancing import move
 from tests.unit.services.objects import versioning
+from tests.unit.services.rebalance.move_ranges import move_range
+from tests.unit.services.rebalance.rebalancing import move
 from tests.unit.services.repair.overlapping_sets import OverlappingSets
 
 SETS = ("1a 2a 3a 4a", "1b 1a 2a 3a")  # 4a leaves, and 1b arrives

@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 
 import msgspec
 
-from node.app.notifications.ledger import Incident
+from node.app.alerting.ledger import Incident
 from node.base.escaping import escape_line
 from node.runtime.observe.alerts import NODE_NOT_SERVING, load_alert_rules
 

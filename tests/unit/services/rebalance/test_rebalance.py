@@ -19,13 +19,13 @@ from node.base.protocol.record import RecordKind
 from node.cluster.quorum.group_commit import tombstone_factory
 from node.cluster.quorum.slot_requests import run_ops_on_slots
 from node.cluster.shards.upload_bodies import BytesBody
-from node.services.object_jobs import key_mover, source_drain
 from node.services.objects.upload_records import part_record_name, upload_record_name
 from node.services.objects.version_names import noncurrent_record_name
+from node.services.rebalance import key_mover, source_drain
 from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate
-from tests.unit.services.object_jobs.rebalancing import TWO_POOLS, live_keys, move
 from tests.unit.services.objects.shard_faults import corrupt_inline
 from tests.unit.services.objects.versioning import delete, get, put, versioned, versions
+from tests.unit.services.rebalance.rebalancing import TWO_POOLS, live_keys, move
 
 SMALL, LARGE = 3_000, 2 * MIB + 77
 COUNT = 12

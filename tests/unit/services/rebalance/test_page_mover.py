@@ -9,12 +9,12 @@ from contextlib import suppress
 import pytest
 
 from node.base.errors import DeadlineExceeded, PlacementChanged, QuorumLost
-from node.services.object_jobs import key_mover, page_mover
+from node.services.rebalance import key_mover, page_mover
 from tests.fakes.catalog_rows import count_work
 from tests.fakes.in_process_cluster import make_data, simulate_with
 from tests.fakes.mixed_pools import MixedPools
-from tests.unit.services.object_jobs.move_ranges import move_range, put_small_keys
-from tests.unit.services.object_jobs.rebalancing import live_keys, move
+from tests.unit.services.rebalance.move_ranges import move_range, put_small_keys
+from tests.unit.services.rebalance.rebalancing import live_keys, move
 
 CODES = ("2+1", "2+2")
 

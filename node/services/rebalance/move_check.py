@@ -69,7 +69,7 @@ def describe_obstacle(cluster: Cluster, view: SetView, slots: Collection[int]) -
 
 
 class MoveChecker:
-    """Checks one key at a time. node.services.object_jobs.page_mover handles small keys that have all their shards."""
+    """Checks one key at a time. node.services.rebalance.page_mover handles small keys that have all their shards."""
 
     def __init__(
         self,

@@ -15,14 +15,14 @@ from node.base.protocol import epoch as ep
 from node.base.protocol import record as records
 from node.base.protocol.record import SYSTEM_BUCKET, catalog_key
 from node.cluster.quorum import move_hints
-from node.services.object_jobs import key_mover
+from node.services.rebalance import key_mover
 from node.storage_engine.errors import DriveError
 from tests.fakes.catalog_rows import count_work
 from tests.fakes.in_process_cluster import make_data, simulate_with
 from tests.fakes.mixed_pools import MixedPools
-from tests.unit.services.object_jobs.move_events import finish_move
-from tests.unit.services.object_jobs.move_ranges import move_range, put_small_keys, seal_move
-from tests.unit.services.object_jobs.rebalancing import live_keys
+from tests.unit.services.rebalance.move_events import finish_move
+from tests.unit.services.rebalance.move_ranges import move_range, put_small_keys, seal_move
+from tests.unit.services.rebalance.rebalancing import live_keys
 
 run = partial(simulate_with, MixedPools, codes=("2+1", "2+2"))
 

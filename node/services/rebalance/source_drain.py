@@ -1,4 +1,4 @@
-"""Coordinates the scans and deletions that empty one source of a move (node.services.object_jobs.rebalance).
+"""Coordinates the scans and deletions that empty one source of a move (node.services.rebalance.job).
 
 A scan's cursor is stored. Pending deletions are not: after a crash, the next scan finds those keys again.
 """
@@ -27,8 +27,8 @@ from node.services.documents.store import DocumentStore
 from node.services.jobs.job import JobHandle
 from node.services.jobs.key_ranges import find_range_end
 from node.services.jobs.progress import Progress
-from node.services.object_jobs import key_mover
-from node.services.object_jobs.key_mover import DeleteRequest, MisplacedKey, MoveRequest, MoveResult
+from node.services.rebalance import key_mover
+from node.services.rebalance.key_mover import DeleteRequest, MisplacedKey, MoveRequest, MoveResult
 
 # With a stored layout, listings scan previous sets first and need no grace. This covers commit notifications.
 DELETE_DELAY_S = 0.25

@@ -16,10 +16,10 @@ from pathlib import Path
 
 import msgspec
 
-from node.app.notifications.ledger import Incident, Ledger
+from node.app.alerting.ledger import Incident, Ledger
 from node.base.limits import MIB
 from node.runtime.interfaces import CpuExecutor
-from node.storage_engine.layout import CATALOG
+from node.storage_engine.folder_files import CATALOG
 
 FILE_NAME = "alerts.state"
 _WAIT_S = 3.0

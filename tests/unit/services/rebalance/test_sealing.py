@@ -19,12 +19,12 @@ from node.cluster.quorum.group_commit import GroupCommitter
 from node.cluster.quorum.moving_keys import find_moving_key
 from node.cluster.quorum.old_views import OLD_VIEW_S
 from node.cluster.shards.upload_bodies import BytesBody
-from node.services.object_jobs.page_mover import PageMover
+from node.services.rebalance.page_mover import PageMover
 from tests.fakes.in_process_cluster import InProcessCluster, make_data, simulate, simulate_with
-from tests.unit.services.object_jobs.move_events import finish_move, run_jobs
-from tests.unit.services.object_jobs.rebalancing import live_keys
 from tests.unit.services.objects import versioning
 from tests.unit.services.objects.versioning import versioned
+from tests.unit.services.rebalance.move_events import finish_move, run_jobs
+from tests.unit.services.rebalance.rebalancing import live_keys
 
 LAYOUT = {"nodes": 5, "drives": 1, "pools": (3, 2), "has_layout": True}  # 2+1 and 1+1
 run = partial(simulate, **LAYOUT)

@@ -6,10 +6,10 @@ import asyncio
 import time
 from collections.abc import Sequence
 
-from node.app.notifications import delivery
-from node.app.notifications.ledger import Ledger
-from node.app.notifications.ledger_files import LedgerFiles
-from node.app.notifications.messages import build_message
+from node.app.alerting import delivery
+from node.app.alerting.ledger import Ledger
+from node.app.alerting.ledger_files import LedgerFiles
+from node.app.alerting.messages import build_message
 from node.base.config.options import Secret
 from node.base.config.settings import parse_setting_values
 from node.base.config.sources import ResolvedSettings

@@ -14,21 +14,21 @@ from node.base.model.objects import NewObjectMetadata
 from node.base.protocol import drive_ops
 from node.base.protocol import record as records
 from node.cluster.shards.upload_bodies import BytesBody
-from node.services.object_jobs import source_drain
-from node.services.object_jobs.rebalance import Rebalancer
-from node.services.object_jobs.unreadable_moves import allow_moves_without_data
+from node.services.rebalance import source_drain
+from node.services.rebalance.job import Rebalancer
+from node.services.rebalance.unreadable_moves import allow_moves_without_data
 from node.services.repair.relocate import KeyRelocator
 from tests.fakes.in_process_cluster import make_data, simulate_with
 from tests.fakes.mixed_pools import MixedPools
-from tests.unit.services.object_jobs.move_events import (
+from tests.unit.services.objects import versioning
+from tests.unit.services.rebalance.move_events import (
     corrupt,
     finish_move,
     publish_drive_states,
     run_jobs,
 )
-from tests.unit.services.object_jobs.move_ranges import list_intact_shards, put_small_keys
-from tests.unit.services.object_jobs.rebalancing import live_keys
-from tests.unit.services.objects import versioning
+from tests.unit.services.rebalance.move_ranges import list_intact_shards, put_small_keys
+from tests.unit.services.rebalance.rebalancing import live_keys
 
 run = partial(simulate_with, MixedPools, codes=("1+1", "2+1", "1+1"))
 

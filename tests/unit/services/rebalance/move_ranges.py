@@ -7,7 +7,7 @@ from contextlib import suppress
 
 from erasure.frame import verify_inline
 from node.base.protocol import record as records
-from node.services.object_jobs import key_mover
+from node.services.rebalance import key_mover
 from node.storage_engine.errors import DriveError
 from tests.fakes.in_process_cluster import InProcessCluster, make_data
 from tests.fakes.memory_drive import MemoryDisk, check_frames

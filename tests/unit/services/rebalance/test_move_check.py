@@ -17,15 +17,15 @@ from node.base.model.objects import NewObjectMetadata
 from node.base.protocol import drive_ops
 from node.base.protocol import record as records
 from node.cluster.shards.upload_bodies import BytesBody
-from node.services.object_jobs import move_check
-from node.services.object_jobs.source_drain import RebalanceStatus, SourceDrain
+from node.services.rebalance import move_check
+from node.services.rebalance.source_drain import RebalanceStatus, SourceDrain
 from tests.fakes.in_process_cluster import make_data, simulate_with
 from tests.fakes.memory_drive import MemoryDisk
 from tests.fakes.mixed_pools import MixedPools
-from tests.unit.services.object_jobs.move_events import corrupt, publish_drive_states
-from tests.unit.services.object_jobs.move_ranges import list_intact_shards
-from tests.unit.services.object_jobs.rebalancing import live_keys, move
 from tests.unit.services.objects import versioning
+from tests.unit.services.rebalance.move_events import corrupt, publish_drive_states
+from tests.unit.services.rebalance.move_ranges import list_intact_shards
+from tests.unit.services.rebalance.rebalancing import live_keys, move
 
 CODES = ("1+0", "1+1", "2+1", "2+2", "3+1", "4+2", "4+4", "6+2", "8+8", "12+4")
 SMALL, LARGE = 1000, 2 * MIB

@@ -34,15 +34,15 @@ from node.services.buckets.listing import KeyLister
 from node.services.buckets.registry import BucketRegistry
 from node.services.documents.store import DocumentStore
 from node.services.jobs.job import JobHandle
-from node.services.object_jobs.move_check import MoveChecker, describe_obstacle
-from node.services.object_jobs.page_mover import PageMover
-from node.services.object_jobs.unreadable_moves import UnreadableMover
 from node.services.objects.upload_records import (
     PART_PREFIX,
     UPLOAD_PREFIX,
     parse_upload_record_name,
 )
 from node.services.objects.version_names import parse_noncurrent_record_name
+from node.services.rebalance.move_check import MoveChecker, describe_obstacle
+from node.services.rebalance.page_mover import PageMover
+from node.services.rebalance.unreadable_moves import UnreadableMover
 from node.services.repair.key_repair import KeyRepairer
 from node.services.repair.relocate import KeyRelocator
 

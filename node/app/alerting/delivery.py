@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from node.app.notifications.messages import Message
+from node.app.alerting.messages import Message
 from node.base.config.options import Secret
 
 SEND_TIMEOUT_S = 40.0
@@ -28,7 +28,7 @@ async def send_message(
     request = {"url": url.value, "message": message, "lifetime_s": math.ceil(timeout_s) + 5}
     try:
         process = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-P", "-m", "node.app.notifications.apprise_process"),
+            *(sys.executable, "-P", "-m", "node.app.alerting.apprise_process"),
             stdin=asyncio.subprocess.PIPE,  # other users could read a command line
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.DEVNULL,

@@ -15,11 +15,11 @@ from dataclasses import dataclass
 import msgspec
 from msgspec.structs import replace
 
+from node.app.alerting import delivery
+from node.app.alerting.ledger import Incident, Ledger
+from node.app.alerting.ledger_files import LedgerFiles
+from node.app.alerting.messages import build_message, build_test_message, select_most_urgent
 from node.app.core import ProcessCore
-from node.app.notifications import delivery
-from node.app.notifications.ledger import Incident, Ledger
-from node.app.notifications.ledger_files import LedgerFiles
-from node.app.notifications.messages import build_message, build_test_message, select_most_urgent
 from node.base.config.options import Secret
 from node.base.errors import ClientError
 from node.base.escaping import escape_line

@@ -1,7 +1,7 @@
 """Moves keys between erasure sets, in a step of a layout change or after a change of the pools' weights.
 
 During a move, requests find a key in either its owning or its previous set. One node coordinates each source
-(node.services.object_jobs.source_drain), whose key ranges run on all nodes (node.services.object_jobs.key_mover):
+(node.services.rebalance.source_drain), whose key ranges run on all nodes (node.services.rebalance.key_mover):
 1. Copy each misplaced key to its owning set (node.services.repair.relocate).
 2. Delete the previous copy once the new drives have verified the checksums of their shards. System documents wait
    for the objects of all sources, which would be useless without them if a target were lost.
@@ -27,9 +27,9 @@ from node.runtime.observe.log import Log
 from node.services.buckets.listing import KeyLister
 from node.services.documents.store import DocumentStore
 from node.services.jobs.job import JobHandle
-from node.services.object_jobs import source_drain
-from node.services.object_jobs.move_check import describe_obstacle
-from node.services.object_jobs.source_drain import CURSOR_DEADLINE_S, RebalanceStatus, SourceDrain
+from node.services.rebalance import source_drain
+from node.services.rebalance.move_check import describe_obstacle
+from node.services.rebalance.source_drain import CURSOR_DEADLINE_S, RebalanceStatus, SourceDrain
 from node.services.repair.rebuild.new_sets import copy_fences_to_new_sets
 from node.services.repair.tombstones import passes
 from node.services.repair.work_assignment import rendezvous_rank
