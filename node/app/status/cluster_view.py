@@ -3,26 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
-from importlib.metadata import version
-from typing import Any
 
 import msgspec
-from msgspec.structs import replace
 
 from locks.messages import ForceRelease, Reply
 from node.api.admin import models
 from node.app.engine import NodeEngine
 from node.app.maintenance import Maintenance
-from node.app.status import alerts as alert_status
 from node.app.status import data_guards, node_logs, safe_shutdown, unreadable
 from node.app.status import job_progress as repair_status
 from node.app.status import jobs as job_status
 from node.app.status import metrics_history as history_status
-from node.app.status import nodes as member_status
-from node.app.status import pools as pool_status
 from node.app.status import replication as replication_status
-from node.app.status import upgrade as upgrade_status
 from node.app.status import vault_keys as encryption_status
 from node.app.status.admin_messages import (
     ActivateDriveRequest,
@@ -32,22 +24,15 @@ from node.app.status.admin_messages import (
     ReloadJobSettingsRequest,
     StartScrubRequest,
 )
+from node.app.status.cluster_status import ClusterStatusReporter
 from node.app.status.exchange import StatusExchange
 from node.app.status.interfaces import NodeStatusSource
 from node.app.status.layout.changer import LayoutChanger
-from node.app.status.layout.overview import LayoutOverview
-from node.app.status.notices import collect_operator_notices
 from node.app.status.pool_commands import PoolCommands
-from node.app.status.reports import NodeReport
 from node.app.status.safe_shutdown import NodeReadiness, ReadinessRequest, StopNodeRequest
-from node.app.status.sets import assess_sets, measure_free_after_reclaim, sum_free_bytes
-from node.app.status.uploads import IncompleteUploads
-from node.base.config.feature_levels import OLDEST
 from node.base.errors import Unavailable
 from node.base.limits import ADMIN_PAGE, LOCK_ATTEMPT_S
-from node.base.model.buckets import BucketUsage
 from node.cluster.quorum.fan_out import FanOut
-from node.cluster.state.heartbeat_fields import LEVEL
 from node.cluster.state.unfinalized_pools import UnfinalizedPools
 from node.runtime.observe.ring_buffers import RecordPage, TracedRequest
 from node.services.rebalance.unreadable_moves import allow_moves_without_data
@@ -55,15 +40,12 @@ from node.services.rebalance.unreadable_moves import allow_moves_without_data
 _readiness_decoder = msgspec.msgpack.Decoder(NodeReadiness)
 
 
-class ClusterAdminService:
+class ClusterAdminService(ClusterStatusReporter):
     """Reports cluster status and runs administrative actions. It is loaded lazily, with the console."""
 
     def __init__(self, node: NodeStatusSource, exchange: StatusExchange) -> None:
+        super().__init__(node, exchange)
         self.inviter = node.inviter
-        self._node, self._core = node, node.core
-        self._exchange = exchange
-        self._layout = LayoutOverview(node, exchange)
-        self._uploads: IncompleteUploads | None = None
 
     def _require_maintenance(self) -> Maintenance:
         maintenance = self._node.maintenance
@@ -74,113 +56,12 @@ class ClusterAdminService:
     def _require_engine(self) -> NodeEngine:
         return self._require_maintenance().engine
 
-    def _require_uploads(self) -> IncompleteUploads:
-        engine = self._require_engine()
-        self._uploads = self._uploads or IncompleteUploads(engine.cluster, engine.data_path.lister)
-        return self._uploads
-
     # ---- status ---------------------------------------------------------------------------------
-    async def refresh_usage(self) -> None:
-        if (engine := self._node.engine) is not None:
-            uploads = self._require_uploads()
-            await asyncio.gather(
-                engine.usages.refresh_for_status(),
-                uploads.refresh_total(),
-                self._layout.refresh_notes(),
-            )
-
-    async def list_uploads(self, after: str, *, deadline: float) -> models.IncompleteUploads:
-        cursor = unreadable.parse_cursor(after)
-        return await self._require_uploads().list_page(cursor, deadline=deadline)
 
     async def list_unreadable(self, after: str, *, deadline: float) -> models.UnreadableObjects:
         finder, cursor = self._require_maintenance().unreadable, unreadable.parse_cursor(after)
         page = await finder.list_page(cursor, ADMIN_PAGE, deadline=deadline)
         return unreadable.describe_page(page, self.repair_status().census)
-
-    def cluster_status(self) -> models.ClusterStatus:
-        node = self._node
-        self._exchange.record_status_viewed()
-        engine = node.engine
-        topology = engine.topology if engine is not None else None
-        ready, details = self._node.health.check_read_ready()
-        now = node.core.clock.monotonic()
-        reports = {name: (now - at, report) for name, (at, report) in self._exchange.cached.items()}
-        reports[node.core.settings.node] = (0.0, self._exchange.local.build_report())
-        by_node = self._exchange.reports_of_online_nodes()
-        online = by_node.values()
-        sets = assess_sets(engine.cluster, by_node) if engine is not None else []
-        is_full, (free, protected) = any(each.is_full for each in sets), sum_free_bytes(sets)
-        later = measure_free_after_reclaim(engine.cluster, by_node) if engine is not None else 0
-        capacity = models.Capacity(
-            free_bytes=free,
-            protected_free_bytes=protected,
-            full=is_full,
-            reclaimable_bytes=max(later - free, 0),
-        )
-        uploads = self._uploads.total if self._uploads else None
-        durability: Any = (
-            topology.durability if topology else node.core.settings.durability or "strict"
-        )
-        parity = topology.parity if topology else 0
-        if topology and topology.has_layout:
-            parity = min(each.view.geometry.m for each in sets)
-        return models.ClusterStatus(
-            cluster_id=topology.cluster_id.hex() if topology else "",
-            node=node.core.settings.node,
-            version=version("holdfast"),
-            parity=parity,
-            durability=durability,
-            ready=ready,
-            write_ready=self._node.health.check_write_ready()[0] and not is_full,
-            notices=collect_operator_notices(
-                node,
-                details.get("reasons", ()),
-                replication=self._replication_blocked_reason(),
-                inventory=max(report.inventory_problem for report in online),
-            ),
-            nodes=member_status.describe_nodes(node, reports),
-            sets=tuple(map(member_status.describe_erasure_set, sets)),
-            capacity=capacity if sets else None,
-            unreadable=node.maintenance.unreadable.count if node.maintenance else 0,
-            placement=self.list_pools(),
-            layout=self._layout.describe_notes(),
-            upgrade=self.upgrade_status(),
-            repair=self.repair_status(),
-            lifecycle=repair_status.describe_lifecycle(online),
-            holds=_summarize_usage(engine.usages.total, uploads) if engine is not None else None,
-        )
-
-    def repair_status(self) -> models.RepairStatus:
-        """Returns the repair status: the longest queue of any online node, and the sum of their repairs."""
-        self._exchange.record_status_viewed()
-        reports = self._exchange.reports_of_online_nodes()
-        every = list(reports.values())
-        queue = max(f.queue for f in every)
-        repaired = sum(f.repaired for f in every)
-        rate = self._exchange.repairs_per_second(repaired)
-        rebuilds = [(name, run) for name, f in reports.items() for run in f.list_runs("rebuild")]
-        if (engine := self._node.engine) and engine.scheduler.is_paused("rebuild"):
-            rebuilds = [(name, replace(run, blocked="the job is paused")) for name, run in rebuilds]
-        blocked = [run.blocked for f in every for run in f.list_runs("repair")]
-        problem = max(blocked, default="") if queue and all(blocked) else ""
-        return models.RepairStatus(
-            problem=problem,
-            queue=queue,
-            oldest_s=max(f.oldest_s for f in every) if queue else 0.0,
-            oldest_repairable_s=max(
-                f.oldest_s if f.oldest_repairable_s is None else f.oldest_repairable_s
-                for f in every
-            ),
-            undecided=max(f.undecided for f in every),
-            undecided_oldest_s=max(f.undecided_oldest_s for f in every),
-            repaired=repaired,
-            rate_per_s=rate,
-            eta_s=queue / rate if queue and rate > 0 and not problem else None,
-            paused=any(f.paused for f in every),
-            fills=tuple(repair_status.describe_rebuild(name, run) for name, run in rebuilds),
-            census=repair_status.find_newest_redundancy_scan(reports),
-        )
 
     # ---- actions --------------------------------------------------------------------------------
     async def set_repair_paused(self, paused: bool, *, deadline: float) -> models.RepairStatus:
@@ -206,16 +87,11 @@ class ClusterAdminService:
         await self._exchange.broadcast_admin_request(ReloadJobSettingsRequest(), deadline=deadline)
         return await self.list_jobs(deadline=deadline)
 
-    def _replication_blocked_reason(self) -> str:
-        return max(
-            each.replication_problem for each in self._exchange.reports_of_online_nodes().values()
-        )
-
     async def replication_status(self, bucket: str, *, deadline: float) -> models.ReplicationStatus:
         return await replication_status.fetch_replication_status(
             self._require_maintenance(),
             bucket,
-            self._replication_blocked_reason(),
+            replication_status.find_blocked_reason(self._exchange.reports_of_online_nodes()),
             deadline=deadline,
         )
 
@@ -308,7 +184,7 @@ class ClusterAdminService:
     # ---- the layout -----------------------------------------------------------------------------
     async def get_layout(self, *, deadline: float) -> models.Layout:
         await self._exchange.refresh_stale_reports(deadline)
-        return await self._layout.describe_layout(self._require_maintenance(), deadline)
+        return await self.layout.describe_layout(self._require_maintenance(), deadline)
 
     async def change_layout(
         self, wanted: models.LayoutChange, *, deadline: float
@@ -317,25 +193,6 @@ class ClusterAdminService:
         return await LayoutChanger(self._node, self._exchange, deadline).run(wanted)
 
     # ---- pools ----------------------------------------------------------------------------------
-    def list_pools(self) -> models.Pools:
-        node, maintenance = self._node, self._node.maintenance
-        cluster = node.formation.bootstrap.cluster
-        peers = node.core.membership.peer_states()
-        drives = {name: reports.drives for name, (_, reports) in self._exchange.cached.items()}
-        drives[node.core.settings.node] = self._exchange.local.build_report().drives
-        levels = [peer.versions.get(LEVEL, OLDEST) for peer in peers]
-        move = None
-        if cluster and (cluster.former_weights or cluster.former_ranges):
-            move = pool_status.describe_rebalance_progress(self._exchange.reports_of_online_nodes())
-        return models.Pools(
-            pools=pool_status.describe_pools(cluster, node.core.settings.pools, drives),
-            revision=cluster.revision if cluster else 0,
-            feature_level=min([node.core.settings.feature_level, *levels]),
-            change=pool_status.current_rebalance_phase(cluster),
-            awaited=maintenance.pools.awaited + maintenance.layout.awaited if maintenance else (),
-            move=move,
-            tolerance=pool_status.describe_tolerance(cluster),
-        )
 
     def _choose_pool_commands(self) -> PoolCommands | UnfinalizedPools:
         unfinalized = self._require_maintenance().pools
@@ -363,11 +220,6 @@ class ClusterAdminService:
         return self.list_pools()
 
     # ---- upgrades -------------------------------------------------------------------------------
-    def upgrade_status(self) -> models.Upgrade:
-        self._exchange.record_status_viewed()
-        reports = {name: report for name, (_, report) in self._exchange.cached.items()}
-        reports[self._core.settings.node] = self._exchange.local.build_report()
-        return upgrade_status.describe_upgrade(self._node, reports)
 
     async def finalize_upgrade(self, *, deadline: float) -> models.Upgrade:
         pools = self._require_maintenance().pools
@@ -424,9 +276,6 @@ class ClusterAdminService:
             self._node, self._exchange, node, request, deadline=deadline
         )
 
-    def list_node_names(self) -> tuple[str, ...]:
-        return member_status.list_node_names(self._node)
-
     async def follow_log(
         self, node: str, after: int | None, *, deadline: float
     ) -> RecordPage[bytes]:
@@ -453,47 +302,5 @@ class ClusterAdminService:
             self._node, self._exchange, node, coarse=coarse, deadline=deadline
         )
 
-    def list_alerts(self) -> models.Alerts:
-        self._exchange.record_status_viewed()
-        online = self._exchange.reports_of_online_nodes()
-        silent = tuple(
-            models.UnreportedNode(node=name, reason=reason)
-            for name in self.list_node_names()
-            if (reason := self._reason_alerts_are_unknown(name, online))
-        )
-        return alert_status.merge_alerts(online, silent)
-
     async def send_test_alert(self) -> dict[str, str]:
         return await self._node.notifier.send_test_message()
-
-    def _reason_alerts_are_unknown(self, name: str, reports: Mapping[str, NodeReport]) -> str:
-        """Returns why a node's current alerts are unknown, or "" if they are known."""
-        membership = self._core.membership
-        if name == self._core.settings.node:
-            return ""
-        if name not in membership.online_peers():
-            return "offline"
-        if membership.is_suspect_or_offline(name):
-            return "not responding"
-        return "" if name in reports else "no status report yet"
-
-    def list_settings(self) -> tuple[models.ConfigValue, ...]:
-        return tuple(
-            models.ConfigValue(name=name, value=value, origin=origin)
-            for name, value, origin in self._core.settings.shown
-        )
-
-
-def _summarize_usage(
-    total: BucketUsage | None, uploads: tuple[int, int] | None
-) -> models.ClusterUsage | None:
-    if total is None:
-        return None
-    return models.ClusterUsage(
-        objects=total.objects + total.older_versions,
-        size_bytes=total.size_bytes + total.older_bytes,
-        older_versions=total.older_versions,
-        older_bytes=total.older_bytes,
-        uploads=uploads[0] if uploads else None,
-        upload_bytes=uploads[1] if uploads else None,
-    )

@@ -12,6 +12,7 @@ from node.app.formation import ClusterFormation
 from node.app.joining.inviter import Inviter
 from node.app.maintenance import Maintenance
 from node.app.takeover_start import TakeoverStart
+from node.base.errors import Unavailable
 from node.runtime.observe.alerts import AlertMonitor
 from node.runtime.observe.health import HealthChecks
 from node.runtime.observe.metrics_history import MetricsHistory
@@ -35,3 +36,9 @@ class NodeStatusSource(Protocol):
     certificate_monitor: CertificateMonitor | None
 
     def require_engine(self, *, explain: bool = False) -> NodeEngine: ...
+
+
+def require_maintenance(node: NodeStatusSource) -> Maintenance:
+    if node.maintenance is None:
+        raise Unavailable("the node is waiting for its cluster")
+    return node.maintenance

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from node.api.admin import models
 from node.app.maintenance import Maintenance
+from node.app.status.reports import NodeReport
 from node.base.errors import CodedError
 from node.base.model.replication import REPLICATION, parse_stored_rules
 
@@ -41,3 +44,7 @@ async def fetch_replication_status(
             finished_s=scan.finished_s or None,
         ),
     )
+
+
+def find_blocked_reason(reports: Mapping[str, NodeReport]) -> str:
+    return max(each.replication_problem for each in reports.values())
