@@ -6,7 +6,6 @@ import asyncio
 import json
 from dataclasses import replace
 
-import msgspec
 import pytest
 
 from node.base.config.feature_levels import SCALE
@@ -193,9 +192,6 @@ def test_a_resumed_rebuild_has_the_same_rate_in_every_status():
         (fill,) = (await request(world, "GET", "/heal"))[1]["fills"]
         assert (fill["path"], fill["keys"], fill["expected"]) == ("/d1", 8250, 9000)
         assert [listed["eta_s"], fill["eta_s"]] == pytest.approx([30, 30], rel=0.1)
-        # Nodes of 4c66aa2b read it at this position of the report.
-        sent = msgspec.to_builtins(world.boxes[1].node.status_exchange.local.build_report())
-        assert sent[6] == (("/d1", 8250, 9000, pytest.approx(330, rel=0.1), ""),)
 
     run(scenario, nodes=1, console=True)
 

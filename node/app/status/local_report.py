@@ -99,13 +99,6 @@ class LocalReporter:
         preparing = _list_preparing_paths(node.formation.bootstrap.cluster, drives)
         every = maintenance.engine.scheduler.build_reports()
         runs = tuple(run for run in every if run.job != "rebuild" or run.subject not in preparing)
-        rebuilds = tuple(
-            (r.subject, r.done, r.total, r.done / r.rate_per_s if r.rate_per_s else 0.0, r.blocked)
-            for r in runs
-            if r.job == "rebuild"
-        )
-        moves = [run for run in runs if run.job == "rebalance"]
-        left, rate = sum(run.remaining for run in moves), sum(run.rate_per_s for run in moves)
         if not moving.problem or moving.moved != self._moved:
             self._moved, self._progress_at = moving.moved, now
         return NodeReport(
@@ -115,23 +108,20 @@ class LocalReporter:
             resolver.undecided,
             status.repaired,
             maintenance.engine.scheduler.is_paused("repair"),
-            rebuilds,
-            _build_redundancy_scan_report(maintenance.redundancy_scanner, now),
-            resolver.oldest_s,
-            RebalanceReport(
+            census=_build_redundancy_scan_report(maintenance.redundancy_scanner, now),
+            undecided_oldest_s=resolver.oldest_s,
+            move=RebalanceReport(
                 moving.moved,
                 moving.moved_bytes,
-                left,
-                rate,
-                moving.problem,
-                now - self._progress_at,
+                problem=moving.problem,
+                stalled_s=now - self._progress_at,
             ),
-            maintenance.engine.lifecycle.status,
-            maintenance.replication.status.problem,
-            maintenance.engine.inventories.problem,
-            node.alerts.active,
-            node.core.clock.now(),
-            node.alerts.pending,
+            lifecycle=maintenance.engine.lifecycle.status,
+            replication_problem=maintenance.replication.status.problem,
+            inventory_problem=maintenance.engine.inventories.problem,
+            alerts=node.alerts.active,
+            clock_s=node.core.clock.now(),
+            pending_alerts=node.alerts.pending,
             jobs=runs,
             console_port=node.core.settings.console_listen[1],
             fewest_shards=maintenance.repairs.count_fewest_shards(),
@@ -184,9 +174,7 @@ def _build_redundancy_scan_report(scanner: RedundancyScanner, now: float) -> Red
         )
     finished_s = last.finished_s if last is not None else 0.0
     if progress is None:
-        return RedundancyScanReport(
-            finished_s, sets, seconds=0.0 if scanner.is_running else -1.0, problem=scanner.problem
-        )
-    return RedundancyScanReport(
-        finished_s, sets, progress.keys, progress.expected, now - progress.began, scanner.problem
-    )
+        seconds = 0.0 if scanner.is_running else -1.0
+    else:
+        seconds = now - progress.began
+    return RedundancyScanReport(finished_s, sets, seconds=seconds, problem=scanner.problem)

@@ -1,4 +1,8 @@
-"""The status report that a node sends to its peers."""
+"""The status report that a node sends to its peers.
+
+The reports are arrays, so new fields may only be appended. An `unused_` field keeps a position at which 0.3.0 sends
+and expects a value of that type.
+"""
 
 from __future__ import annotations
 
@@ -38,11 +42,11 @@ class DriveReport(msgspec.Struct, array_like=True, frozen=True):
     problem: str = ""  # why it is not in service
     uses_segments: bool = False
     unconverted_bytes: int = 0
-    live_bytes: int | None = None  # None from older versions, like the next two
+    live_bytes: int | None = None  # None if unknown, like the next two
     reclaimable_bytes: int | None = None
     delay_s: float | None = None
     saturated: bool = False
-    reserve_bytes: int | None = None  # None from older versions
+    reserve_bytes: int | None = None  # None if unknown
     location: DriveLocation = DriveLocation()
     slots: tuple[SlotReport, ...] = ()
 
@@ -74,8 +78,8 @@ class RedundancyScanReport(msgspec.Struct, array_like=True, frozen=True):
 
     finished_s: float = 0.0
     sets: tuple[ErasureSetScanReport, ...] = ()
-    keys: int = 0
-    expected: int = 0
+    unused_keys: int = 0
+    unused_expected: int = 0
     seconds: float = -1.0
     problem: str = ""
 
@@ -85,18 +89,14 @@ class RebalanceReport(msgspec.Struct, array_like=True, frozen=True):
 
     moved: int = 0
     moved_bytes: int = 0
-    keys_left: int = 0
-    rate: float = 0.0
+    unused_keys_left: int = 0
+    unused_rate: float = 0.0
     problem: str = ""
     stalled_s: float = 0.0  # since it last had no problem, or moved a key
 
 
 class NodeReport(msgspec.Struct, array_like=True, frozen=True):
-    """A node's drive and background job status, as sent to peers. New fields may only be appended.
-
-    Progress is read from `jobs` alone. Nodes of 4c66aa2b read it from `fills`, `census.keys`, `census.expected`,
-    `move.keys_left` and `move.rate`, so those are still sent.
-    """
+    """A node's drive and background job status, as sent to peers."""
 
     drives: tuple[DriveReport, ...]
     queue: int = 0
@@ -104,7 +104,7 @@ class NodeReport(msgspec.Struct, array_like=True, frozen=True):
     undecided: int = 0
     repaired: int = 0
     paused: bool = False
-    fills: tuple[tuple[str, int, int, float, str], ...] = ()  # path, done, total, seconds, blocked
+    unused_fills: tuple[object, ...] = ()
     census: RedundancyScanReport = RedundancyScanReport()
     undecided_oldest_s: float = 0.0
     move: RebalanceReport = RebalanceReport()
@@ -112,11 +112,11 @@ class NodeReport(msgspec.Struct, array_like=True, frozen=True):
     replication_problem: str = ""  # why it is blocked
     inventory_problem: str = ""  # why inventory reports are blocked
     alerts: tuple[Alert, ...] = ()
-    clock_s: float = 0.0  # its Unix time; 0 from older versions
+    clock_s: float = 0.0  # its Unix time; 0 while the node starts
     pending_alerts: tuple[Alert, ...] = ()
     jobs: tuple[ProgressReport, ...] | None = None  # None while the node starts
     fewest_shards: dict[int, int] = {}  # of a queued key, by erasure set
-    oldest_repairable_s: float | None = None  # None from older versions
+    oldest_repairable_s: float | None = None  # None while the node starts
     console_port: int = 0
     closing_paths: tuple[str, ...] = ()  # of removed drives that cannot be unmounted yet
 
