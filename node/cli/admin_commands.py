@@ -22,6 +22,7 @@ from node.cli import (
     nodes,
     pools,
     replication,
+    responses,
     upgrade,
 )
 from node.cli.admin_requests import (
@@ -34,6 +35,7 @@ from node.cli.admin_requests import (
     print_rows,
     quote_path_segment,
 )
+from node.cli.client import RequestFailed, decode_response
 from node.cli.heal import build_heal_app
 from node.cli.jobs import build_jobs_app
 from node.cli.layout.commands import add_drives, build_layout_app, remove_drive
@@ -118,15 +120,19 @@ def show_status(
 ) -> None:
     """Show the state of nodes, drives and erasure sets. Exits with code 1 if the cluster rejects writes."""
     response = api.request("GET", "/cluster")
-    actions = get_response_list(response, "actions") if check else []
     if as_json:
         print_json(response)
-    elif check:
-        for line in [*map(format_action, actions)] or ["no action is needed"]:
+    status = decode_response(responses.ClusterStatus, response)
+    if check and status.actions is None:
+        raise RequestFailed(
+            "the response has no list of actions; check that the node runs the same version"
+        )
+    if check and not as_json:
+        for line in [*map(format_action, status.actions or ())] or ["no action is needed"]:
             print_line(line)
-    else:
-        print_status(response, make_plain_console())
-    raise typer.Exit(0 if response.get("write_ready", True) and not actions else 1)
+    elif not as_json:
+        print_status(status, make_plain_console())
+    raise typer.Exit(0 if status.write_ready and not (check and status.actions) else 1)
 
 
 # ---- accounts ------------------------------------------------------------------------------------------
@@ -278,7 +284,7 @@ def _list_drives(api: AdminApi, as_json: AsJson = False) -> None:
         rows = [{"node": node["name"], **drive} for node in nodes for drive in node["drives"]]
         print_json({"drives": rows})
     else:
-        print_drives(nodes, make_plain_console())
+        print_drives(decode_response(list[responses.Node], nodes), make_plain_console())
 
 
 def _accept_drive(api: AdminApi, drive: Drive, force: ForceDataLoss = False) -> None:

@@ -7,16 +7,23 @@ import json
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import cached_property, wraps
-from typing import Annotated, Any
+from typing import Annotated, Any, TypeVar
 from urllib.parse import quote
 
 import typer
 
 from node.base.config.sources import get_os_environ
 from node.base.limits import ADMIN_PAGE
-from node.cli.client import AdminClient, ClientConfig, RequestFailed, load_client_config
+from node.cli.client import (
+    AdminClient,
+    ClientConfig,
+    RequestFailed,
+    decode_response,
+    load_client_config,
+)
 from node.cli.terminal_output import make_plain_console, make_table, print_document
 
+T = TypeVar("T")
 Command = Callable[..., None]
 Query = tuple[tuple[str, str], ...]
 AsJson = Annotated[bool, typer.Option("--json", help="Print the response as JSON.")]
@@ -40,9 +47,15 @@ class AdminApi:
         return load_client_config(get_os_environ(), endpoint=self.endpoint, console=self.console)
 
     def request(self, method: str, path: str, body: object = None, *, query: Query = ()) -> Any:
-        """Returns the decoded response. Raises RequestFailed or InvalidConfig."""
+        """Returns the JSON as the node sent it. Raises RequestFailed or InvalidConfig."""
         client = AdminClient(self.config)
         return client.request(method, f"/admin/v1{path}", query=query, body=body)
+
+    def fetch(
+        self, model: type[T], method: str, path: str, body: object = None, *, query: Query = ()
+    ) -> T:
+        """Sends a request, and returns its response as a class of `responses`."""
+        return decode_response(model, self.request(method, path, body, query=query))
 
     def iter_pages(self, path: str) -> Iterator[dict[str, Any]]:
         """Yields the responses of a route whose pages end with `next_after`."""

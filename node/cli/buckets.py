@@ -11,13 +11,13 @@ import typer
 from node.base.config.sizes import parse_binary_size
 from node.base.errors import ConfigError
 from node.base.model.names import is_valid_bucket_name
+from node.base.model.quantities import format_size
 from node.cli.admin_requests import AdminApi, AsJson, Command, print_json, quote_path_segment
 from node.cli.archive_import import DryRun, Partial, import_archive
 from node.cli.bucket_emptying import empty_bucket
 from node.cli.client import RequestFailed
 from node.cli.declare.bucket_settings import BucketClient
 from node.cli.rewind.command import rewind_bucket
-from node.cli.status_output import format_bytes
 from node.cli.terminal_output import make_plain_console, make_table, make_text, print_line
 from node.cli.uploads import abort_upload, list_uploads
 
@@ -189,16 +189,16 @@ def _format_usage(row: dict[str, Any]) -> tuple[str, str, str]:
     """Formats the object count, size and noncurrent versions. Each is "?" while the drives are still counting."""
     if row.get("objects") is None:
         return "?", "?", "?"
-    older = f"{row['older_versions']:,} ({format_bytes(row['older_bytes'])})"
+    older = f"{row['older_versions']:,} ({format_size(row['older_bytes'])})"
     return (
         f"{row['objects']:,}",
-        format_bytes(row["size_bytes"]),
+        format_size(row["size_bytes"]),
         older if row["older_versions"] else "",
     )
 
 
 def _format_quota(row: dict[str, Any]) -> str:
-    limits = [format_bytes(row["quota_bytes"])] if row.get("quota_bytes") else []
+    limits = [format_size(row["quota_bytes"])] if row.get("quota_bytes") else []
     if row.get("quota_objects"):
         limits.append(f"{row['quota_objects']:,} objects")
     return ", ".join(limits)

@@ -9,8 +9,10 @@ import ssl
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache, partial
-from typing import Any
+from typing import Any, TypeVar
 from urllib.parse import urlsplit
+
+import msgspec
 
 from iam.signer import encode_pairs, sign_headers
 from node.app.launch.local_credentials import find_local_credentials
@@ -21,6 +23,8 @@ from node.base.limits import MAX_ADMIN_RESPONSE_BYTES
 from node.cli.healthcheck import read_url_file
 from node.runtime.network.tls import read_pem, temporary_pem_file
 from node.runtime.system.system_resources import SystemClock
+
+T = TypeVar("T")
 
 TIMEOUT_S = 10.0
 _READ_RETRIES = 2
@@ -169,6 +173,17 @@ class AdminClient:
                 if not timed_out or probe_http_status(config.s3, "/health/live") != 200:
                     raise
         return send()
+
+
+def decode_response(model: type[T], document: object) -> T:
+    """Converts JSON to a class of `responses`, ignoring unknown fields. Raises RequestFailed if it does not fit."""
+    try:
+        return msgspec.convert(document, model)
+    except msgspec.ValidationError as error:
+        raise RequestFailed(
+            f"cannot read the node's response ({error}); check that the node runs the same version",
+            200,
+        ) from None
 
 
 def _reject_console_as_s3_endpoint(config: ClientConfig) -> None:

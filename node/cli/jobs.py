@@ -6,6 +6,7 @@ from typing import Annotated, Any
 
 import typer
 
+from node.base.model.quantities import format_duration, format_size
 from node.cli.admin_requests import (
     AdminApi,
     AsJson,
@@ -15,7 +16,6 @@ from node.cli.admin_requests import (
     print_json,
     quote_path_segment,
 )
-from node.cli.status_output import format_bytes, format_duration
 from node.cli.terminal_output import make_plain_console, make_table, print_line
 
 JobName = Annotated[str, typer.Argument(metavar="JOB", help="A name from `holdfast jobs`.")]
@@ -79,7 +79,7 @@ def _format_run(run: dict[str, Any], unit: str) -> tuple[str, ...]:
     total = "" if run["total"] is None else f" of {run['total']:,}"
     rate = f"{run['rate_per_s']:,.{0 if run['rate_per_s'] >= 10 else 1}f}/s"
     if run["bytes_per_s"]:
-        rate += f", {format_bytes(round(run['bytes_per_s']))}/s"
+        rate += f", {format_size(round(run['bytes_per_s']))}/s"
     left = "" if run["eta_s"] is None else format_duration(run["eta_s"])
     return _format_place(run), f"{run['done']:,}{total} {unit}", rate, left
 

@@ -19,13 +19,13 @@ from node.base.config.sources import get_os_environ, resolve_settings
 from node.base.config.volumes import node_names, parse_volumes, sites_by_node
 from node.base.errors import ConfigError
 from node.base.limits import MAX_NODE_DRIVES
+from node.base.model.quantities import format_count, format_size
 from node.cli import secrets, serve
 from node.cli.admin_requests import add_commands
 from node.cli.declare.apply import apply_config
 from node.cli.declare.export import export_config
 from node.cli.healthcheck import DEFAULT_PATH, check_health
-from node.cli.mixed_plan import format_count, print_mixed_plan
-from node.cli.status_output import format_bytes
+from node.cli.mixed_plan import print_mixed_plan
 from node.cli.terminal_output import make_plain_console, make_table, print_line
 
 _STATIC_DIR = Path(__file__).with_name("static")
@@ -146,12 +146,12 @@ def plan_capacity(
         raise ConfigError(str(error)) from error
     raw = nodes * drives * size
     n = default.geometry.n
-    drive = format_bytes(size)
+    drive = format_size(size)
     if drive.replace(" ", "") != drive_size.replace(" ", ""):
         drive = f"{drive_size} ({drive})"
     print_line(
         f"{format_count(nodes, 'node')} with {format_count(drives, 'drive')} of {drive}: "
-        f"{format_count(default.sets, 'erasure set')} of {format_count(n, 'drive')}, {format_bytes(raw)} raw"
+        f"{format_count(default.sets, 'erasure set')} of {format_count(n, 'drive')}, {format_size(raw)} raw"
     )
     heads = ["stripe", "usable", "reads tolerate", "writes tolerate", ""]
     if node_sites:
@@ -164,7 +164,7 @@ def plan_capacity(
             after_site_loss.append(_format_operations_after_site_loss(losses))
         shown.add_row(
             f"{row.geometry.k}+{m}",
-            f"{format_bytes(row.usable_bytes(raw))} ({row.usable_fraction:.0%})",
+            f"{format_size(row.usable_bytes(raw))} ({row.usable_fraction:.0%})",
             _format_fault_tolerance(
                 row.read_nodes_dark, row.read_spare_drives, row.max_offline_drives_for_reads
             ),

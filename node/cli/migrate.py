@@ -9,6 +9,7 @@ from typing import Annotated, Any
 import typer
 from rich.console import Console
 
+from node.base.model.quantities import format_duration, format_size
 from node.cli.admin_requests import AdminApi, AsJson, Command, print_json, quote_path_segment
 from node.cli.client import RequestFailed
 from node.cli.migrate_adopt import adopt_node
@@ -19,7 +20,6 @@ from node.cli.migrate_start import (
     split_accept_loss_options,
     start_migration,
 )
-from node.cli.status_output import format_bytes, format_duration
 from node.cli.terminal_output import make_plain_console, make_table, make_text, print_line
 
 MIGRATION_POLL_S = 2.0
@@ -106,8 +106,8 @@ def _format_progress(row: dict[str, Any]) -> tuple[str, str, str, str]:
     left = row["left_s"]
     return (
         f"{row['versions']:,} of {row['expected_versions']:,}{more}",
-        f"{format_bytes(row['size_bytes'])} of {format_bytes(row['expected_bytes'])}{more}",
-        f"{row['versions_per_s']:,.0f}/s, {format_bytes(int(row['bytes_per_s']))}/s",
+        f"{format_size(row['size_bytes'])} of {format_size(row['expected_bytes'])}{more}",
+        f"{row['versions_per_s']:,.0f}/s, {format_size(int(row['bytes_per_s']))}/s",
         "" if left is None else format_duration(left),
     )
 
@@ -128,7 +128,7 @@ def _print_task_reports(row: dict[str, Any], reports: dict[str, Any], terminal: 
         )
         took = format_duration(report["finished_s"] - report["begun_s"])
         terminal.print(
-            f"{task}: {report['versions']:,} versions, {format_bytes(report['size_bytes'])} in {took}"
+            f"{task}: {report['versions']:,} versions, {format_size(report['size_bytes'])} in {took}"
             + (f": {counts}" if counts else ": identical to the source")
         )
         if task in ("verify", "content") and not row.get("takeover"):

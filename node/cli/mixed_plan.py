@@ -12,7 +12,7 @@ from erasure.planning.planner import plan_sets
 from erasure.planning.spread import choose_option, find_lowest_spread, list_options, measure_spread
 from node.base.config.sizes import parse_decimal_or_binary_size
 from node.base.limits import MAX_NODE_DRIVES, MIB
-from node.cli.status_output import format_bytes
+from node.base.model.quantities import format_count, format_size
 from node.cli.terminal_output import make_plain_console, make_table, print_line
 
 _USUAL_CODES = ((1, 1), (2, 1), (2, 2), (4, 2), (6, 3), (8, 4), (12, 4), (8, 8))
@@ -29,7 +29,7 @@ def print_mixed_plan(nodes: Sequence[str], code: str | None, parity: int | None)
         shown.add_row(*_describe_code(drives, geometry, raw_bytes))
     print_line(
         f"{format_count(len(nodes), 'node')} with {format_count(len(drives), 'drive')} in total: "
-        f"{format_bytes(raw_bytes)} raw"
+        f"{format_size(raw_bytes)} raw"
     )
     make_plain_console().print(shown)
     print_line("`holdfast layout set K+M` arranges a cluster's drives in this way.")
@@ -82,7 +82,7 @@ def _describe_code(drives: list[Drive], geometry: Geometry, raw_bytes: int) -> l
     usable_bytes = measure_capacity(drives, plan)
     return [
         name,
-        f"{format_bytes(usable_bytes)} ({usable_bytes / raw_bytes:.0%})",
+        f"{format_size(usable_bytes)} ({usable_bytes / raw_bytes:.0%})",
         str(len(plan)),
         _format_tolerance(spread.read_sites, spread.read_nodes, geometry.m),
         _format_tolerance(
@@ -94,7 +94,3 @@ def _describe_code(drives: list[Drive], geometry: Geometry, raw_bytes: int) -> l
 def _format_tolerance(sites: int, nodes: int, drives: int) -> str:
     counts = {"site": sites, "node": nodes, "drive": drives}
     return " or ".join(format_count(n, what) for what, n in counts.items() if n) or "no failure"
-
-
-def format_count(count: int, what: str) -> str:
-    return f"{count} {what}" if count == 1 else f"{count} {what}s"

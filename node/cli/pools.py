@@ -11,8 +11,8 @@ from rich.console import Console
 from erasure.errors import ErasureError
 from erasure.sites import default_pool_parity
 from erasure.survival import ClusterTolerance, combine_tolerances
+from node.base.model.quantities import format_duration, format_size
 from node.cli.admin_requests import AdminApi, AsJson, Command, print_json
-from node.cli.status_output import format_bytes, format_duration
 from node.cli.terminal_output import make_plain_console, make_table, print_line
 
 Number = Annotated[int, typer.Argument(help="Pool number, as shown by `holdfast pool list`.")]
@@ -123,8 +123,8 @@ def print_pools(answer: dict[str, Any], console: Console) -> None:
             str(pool.get("number") or "-"),
             str(pool.get("state", "?")),
             f"{100 * pool.get('share', 0):.0f} %",
-            format_bytes(pool.get("free_bytes")),
-            format_bytes(pool.get("total_bytes")),
+            format_size(pool.get("free_bytes")),
+            format_size(pool.get("total_bytes")),
             str(pool.get("drives") or f"{len(nodes)} x {pool.get('drives_per_node', '?')}"),
             "" if pool.get("parity") is None else str(pool["parity"]),
             " ".join(nodes),
@@ -153,7 +153,7 @@ def _format_rebalance_progress(move: dict[str, Any] | None) -> str:
     )
     problem = f" ({move['problem']})" if move.get("problem") else ""
     return (
-        f": {move.get('moved', 0)} moved ({format_bytes(move.get('bytes'))}), at most {left} keys "
+        f": {move.get('moved', 0)} moved ({format_size(move.get('bytes'))}), at most {left} keys "
         f"left to scan{eta}{problem}"
     )
 

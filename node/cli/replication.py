@@ -7,8 +7,8 @@ from typing import Annotated, Any
 
 import typer
 
+from node.base.model.quantities import format_duration
 from node.cli.admin_requests import AdminApi, AsJson, Command, print_json, quote_path_segment
-from node.cli.status_output import format_duration
 from node.cli.terminal_output import make_plain_console, make_text
 
 RESYNC_POLL_S = 2.0

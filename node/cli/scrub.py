@@ -9,9 +9,9 @@ import typer
 from rich.progress import BarColumn, Progress, TaskID, TextColumn, TimeElapsedColumn
 
 from node.base.escaping import escape_line
+from node.base.model.quantities import format_size
 from node.cli.admin_requests import AdminApi, AsJson, print_json
 from node.cli.client import RequestFailed
-from node.cli.status_output import format_bytes
 from node.cli.terminal_output import make_plain_console, make_table, make_text
 
 SCRUB_POLL_INTERVAL_S = 1.0
@@ -55,7 +55,7 @@ def _wait_for_scrub(api: AdminApi, before: dict[str, Any]) -> dict[str, Any]:
                 if name not in tasks:
                     tasks[name] = progress.add_task(escape_line(name), total=None, read="")
                 total = max(drive.get("expected", 0), keys, 1)
-                read = format_bytes(drive.get("size_bytes", 0))
+                read = format_size(drive.get("size_bytes", 0))
                 progress.update(tasks[name], completed=keys, total=total, read=read)
             left = [
                 drive["drive"]
@@ -86,7 +86,7 @@ def _print_scrub_result(response: dict[str, Any], faults: int, *, can_repair: bo
         shown.add_row(
             make_text(drive["drive"]),
             f"{drive.get('keys', 0):,}",
-            format_bytes(drive.get("size_bytes", 0)),
+            format_size(drive.get("size_bytes", 0)),
             str(drive.get("faults", 0)),
         )
     terminal = make_plain_console()

@@ -1,13 +1,15 @@
-"""Prints the tables of `holdfast status`, and formats durations and sizes."""
+"""Prints the tables of `holdfast status`."""
 
 from __future__ import annotations
 
 import re
-from typing import Any
+from collections.abc import Sequence
 
 from rich.console import Console
 from rich.text import Text
 
+from node.base.model.quantities import format_duration, format_size
+from node.cli import responses
 from node.cli.terminal_output import make_table, make_text
 
 _BAD = frozenset({"offline", "condemned", "hung", "foreign", "wrong", "corrupt", "lost"})
@@ -15,66 +17,65 @@ _BAD = frozenset({"offline", "condemned", "hung", "foreign", "wrong", "corrupt",
 _STATES = {"up": "online", "dead": "offline"}
 
 
-def print_status(answer: dict[str, Any], console: Console) -> None:
-    """Prints a response of GET /admin/v1/cluster. Missing fields are skipped."""
-    _print_summary(answer, console)
-    nodes = answer.get("nodes", [])
+def print_status(status: responses.ClusterStatus, console: Console) -> None:
+    """Prints a response of GET /admin/v1/cluster."""
+    _print_summary(status, console)
+    nodes = status.nodes
     _print_nodes(nodes, console)
-    print_drives(nodes, console, with_problems="actions" not in answer)
-    _print_erasure_sets(answer.get("sets", []), console)
-    if usage := answer.get("holds"):
+    print_drives(nodes, console, with_problems=status.actions is None)
+    _print_erasure_sets(status.sets, console)
+    if usage := status.holds:
         console.print(_format_usage(usage))
-    if capacity := answer.get("capacity"):
-        free, protected = capacity["free_bytes"], capacity["protected_free_bytes"]
+    if capacity := status.capacity:
+        free, protected = capacity.free_bytes, capacity.protected_free_bytes
         detail = ""
         if free - protected > free / 100:
-            detail = f", and {format_bytes(free - protected)} more" if protected else ""
+            detail = f", and {format_size(free - protected)} more" if protected else ""
             detail += " with less or no redundancy"
-        if (more := capacity.get("reclaimable_bytes", 0)) > free / 100:
-            detail += f"; {format_bytes(more)} more once deleted and moved data is freed"
-        console.print(f"free: clients can store {format_bytes(protected or free)}{detail}")
-    repair = answer.get("repair")
-    if repair:
-        console.print(
-            f"repair: {repair.get('queue', 0)} queued, {repair.get('undecided', 0)} in-doubt writes"
-            + (f", oldest {format_duration(repair['oldest_s'])}" if repair.get("oldest_s") else "")
-            + (f", blocked: {repair['problem']}" if repair.get("problem") else "")
-        )
-    if layout := answer.get("layout"):
+        if (more := capacity.reclaimable_bytes) > free / 100:
+            detail += f"; {format_size(more)} more once deleted and moved data is freed"
+        console.print(f"free: clients can store {format_size(protected or free)}{detail}")
+    repair = status.repair
+    console.print(
+        f"repair: {repair.queue} queued, {repair.undecided} in-doubt writes"
+        + (f", oldest {format_duration(repair.oldest_s)}" if repair.oldest_s else "")
+        + (f", blocked: {repair.problem}" if repair.problem else "")
+    )
+    if layout := status.layout:
         # The problems of lost members are printed above, as their remedy.
-        problems = [] if layout["lost"] else layout["problems"]
-        for line in (*layout["pending"], *problems, *layout["notes"], *layout["advice"]):
+        problems = () if layout.lost else layout.problems
+        for line in (*layout.pending, *problems, *layout.notes, *layout.advice):
             console.print(f"layout: {line}")
-    _print_lifecycle_progress(answer.get("lifecycle") or {}, console)
-    if (upgrade := answer.get("upgrade")) and upgrade["finalized"] is not None:
-        for line in format_upgrade_status(upgrade):
+    _print_lifecycle_progress(status.lifecycle, console)
+    if status.upgrade.finalized is not None:
+        for line in format_upgrade_status(status.upgrade):
             console.print(line)
 
 
-def format_action(action: dict[str, str]) -> str:
-    return ": ".join(filter(None, (action["problem"], action["remedy"])))
+def format_action(action: responses.RequiredAction) -> str:
+    return ": ".join(filter(None, (action.problem, action.remedy)))
 
 
-def _format_usage(usage: dict[str, Any]) -> str:
-    if "older_versions" not in usage:  # from an older node
-        return f"usage: {usage['objects']:,} objects, {format_bytes(usage['size_bytes'])}"
-    older, older_bytes = usage["older_versions"], usage["older_bytes"]
+def _format_usage(usage: responses.ClusterUsage) -> str:
+    if usage.older_versions is None:  # from an older node
+        return f"usage: {usage.objects:,} objects, {format_size(usage.size_bytes)}"
+    older, older_bytes = usage.older_versions, usage.older_bytes
     uploads = "incomplete uploads not counted yet"
-    if usage["uploads"] is not None:
-        uploads = f"{usage['uploads']:,} incomplete uploads, {format_bytes(usage['upload_bytes'])}"
+    if usage.uploads is not None:
+        uploads = f"{usage.uploads:,} incomplete uploads, {format_size(usage.upload_bytes)}"
     return (
-        f"usage: {usage['objects'] - older:,} objects, {format_bytes(usage['size_bytes'] - older_bytes)}; "
-        f"{older:,} noncurrent versions, {format_bytes(older_bytes)}; {uploads}"
+        f"usage: {usage.objects - older:,} objects, {format_size(usage.size_bytes - older_bytes)}; "
+        f"{older:,} noncurrent versions, {format_size(older_bytes)}; {uploads}"
     )
 
 
-def format_upgrade_status(upgrade: dict[str, Any]) -> list[str]:
+def format_upgrade_status(upgrade: responses.Upgrade) -> list[str]:
     """Returns a line for each step in a response of GET /admin/v1/upgrade."""
     lines = [_format_segments_step(upgrade)]
-    blockers = ", ".join(upgrade.get("layout_blockers", ()))
-    if upgrade.get("layout") == "starting":
+    blockers = ", ".join(upgrade.layout_blockers)
+    if upgrade.layout == "starting":
         lines.append("stored layout: starting" + (f", but {blockers}" if blockers else ""))
-    elif upgrade.get("layout") == "off":
+    elif upgrade.layout == "off":
         lines.append(
             "stored layout: not started; when you need no downgrade to 0.2.0, run `holdfast upgrade finalize`"
             + (f". It cannot start while {blockers}" if blockers else "")
@@ -82,146 +83,142 @@ def format_upgrade_status(upgrade: dict[str, Any]) -> list[str]:
     return lines
 
 
-def _format_segments_step(upgrade: dict[str, Any]) -> str:
-    if upgrade["finalized"] is None:
+def _format_segments_step(upgrade: responses.Upgrade) -> str:
+    if upgrade.finalized is None:
         return "upgrade: unknown, because the node is waiting for its cluster"
-    if blockers := upgrade["blockers"]:
+    if blockers := upgrade.blockers:
         return (
             "upgrade: not finalized; every node must first be online and run this version "
             f"without HOLDFAST_FEATURE_LEVEL, but {', '.join(blockers)}"
         )
-    if not upgrade["finalized"]:
+    if not upgrade.finalized:
         return "upgrade: not finalized; when you need no downgrade, run `holdfast upgrade finalize`"
-    converted, drives, left = (
-        upgrade[name] for name in ("converted_drives", "drives", "unconverted_bytes")
-    )
-    state = "partly finalized" if upgrade.get("layout") in ("off", "starting") else "finalized"
+    converted, drives, left = (upgrade.converted_drives, upgrade.drives, upgrade.unconverted_bytes)
+    state = "partly finalized" if upgrade.layout in ("off", "starting") else "finalized"
     if converted < drives and not left:
         return f"upgrade: {state}"  # the others are offline, or have yet to report
     line = f"upgrade: {state}, {converted} of {drives} drives converted"
-    return line + (f", {format_bytes(left)} left" if left else "")
+    return line + (f", {format_size(left)} left" if left else "")
 
 
-def _print_lifecycle_progress(lifecycle: dict[str, Any], console: Console) -> None:
+def _print_lifecycle_progress(lifecycle: responses.LifecycleStatus, console: Console) -> None:
     """Prints lifecycle progress, or nothing if no bucket has rules."""
-    bucket, problem = lifecycle.get("bucket"), lifecycle.get("problem")
-    if not (bucket or problem or lifecycle.get("finished_s")):
+    bucket, problem = lifecycle.bucket, lifecycle.problem
+    if not (bucket or problem or lifecycle.finished_s):
         return
-    line = f"lifecycle: {lifecycle.get('expired', 0)} expired, {lifecycle.get('protected', 0)} protected"
-    if cold := lifecycle.get("cold_objects", 0):
-        size = format_bytes(lifecycle.get("cold_bytes", 0))
+    line = f"lifecycle: {lifecycle.expired} expired, {lifecycle.protected} protected"
+    if cold := lifecycle.cold_objects:
+        size = format_size(lifecycle.cold_bytes)
         line += f", {cold:,} objects in cold storage ({size})"
     line += f", scanning {bucket}" if bucket else ""
     console.print(line + (f", blocked: {problem}" if problem else ""))
 
 
-def _print_summary(response: dict[str, Any], console: Console) -> None:
-    if response.get("write_ready"):
+def _print_summary(status: responses.ClusterStatus, console: Console) -> None:
+    if status.write_ready:
         state = "ready for reads and writes"
-    elif (response.get("capacity") or {}).get("full"):
+    elif status.capacity and status.capacity.full:
         state = "full, uploads are rejected"
     else:
-        state = "read-only, writes are rejected" if response.get("ready") else "not ready"
+        state = "read-only, writes are rejected" if status.ready else "not ready"
     console.print(
-        f"cluster {response.get('cluster_id', '?')} as seen by {response.get('node', '?')}: {state}"
-        f" (parity {response.get('parity', '?')}, durability {response.get('durability', '?')})"
+        f"cluster {status.cluster_id} as seen by {status.node}: {state}"
+        f" (parity {status.parity}, durability {status.durability})"
     )
-    actions = response.get("actions")  # None from an older node
-    for notice in response.get("notices", []) if actions is None else map(format_action, actions):
+    actions = status.actions  # None from an older node
+    for notice in status.notices if actions is None else map(format_action, actions):
         console.print(f"  ! {notice}")
 
 
-def _print_nodes(nodes: list[dict[str, Any]], console: Console) -> None:
+def _print_nodes(nodes: Sequence[responses.Node], console: Console) -> None:
     heads = ["node", "state", "since", "round trip", "breakers", "drives"]
-    with_sites = any(node.get("site") for node in nodes)
+    with_sites = any(node.site for node in nodes)
     shown = make_table(*heads, *(["site"] if with_sites else []))
     for node in nodes:
-        drives = node.get("drives", [])
-        online = sum(drive.get("state") == "online" for drive in drives)
-        round_trip = node.get("rtt_ms")
-        is_slow = node.get("slow") and node["state"] == "up"
+        drives = node.drives
+        online = sum(drive.state == "online" for drive in drives)
+        round_trip = node.rtt_ms
+        is_slow = node.slow and node.state == "up"
         shown.add_row(
             make_text(_format_node_name(node)),
-            _format_state("slow" if is_slow else node.get("state", "?")),
-            format_duration(node.get("since_s")),
+            _format_state("slow" if is_slow else node.state),
+            format_duration(node.since_s),
             "" if round_trip is None else f"{round_trip:.1f} ms",
-            _format_circuit_breakers(node.get("breakers", {})),
+            _format_circuit_breakers(node.breakers),
             f"{online}/{len(drives)}",
-            *([str(node.get("site", ""))] if with_sites else []),
+            *([node.site] if with_sites else []),
         )
     console.print(shown)
 
 
-def _format_node_name(node: dict[str, Any]) -> str:
-    name = str(node.get("name", "?"))
-    notes = ["this"] if node.get("self") else []
-    if (node.get("address") or name) != name:
-        notes.append(f"at {node['address']}")
-    if node.get("membership", "active") != "active":
-        notes.append(node["membership"])
+def _format_node_name(node: responses.Node) -> str:
+    name = node.name
+    notes = ["this"] if node.this else []
+    if (node.address or name) != name:
+        notes.append(f"at {node.address}")
+    if node.membership != "active":
+        notes.append(node.membership)
     return f"{name} ({', '.join(notes)})" if notes else name
 
 
-def _format_drive_use(drive: dict[str, Any]) -> str:
-    sets = drive.get("sets", ())
-    parts = (f"{len(sets)} sets" if sets[1:] else drive.get("set"), drive.get("role"))
+def _format_drive_use(drive: responses.Drive) -> str:
+    sets = drive.sets
+    parts = (f"{len(sets)} sets" if sets[1:] else drive.set, drive.role)
     return ", ".join(str(part) for part in parts if part not in (None, "active", "lost"))
 
 
 def print_drives(
-    nodes: list[dict[str, Any]], console: Console, *, with_problems: bool = True
+    nodes: Sequence[responses.Node], console: Console, *, with_problems: bool = True
 ) -> None:
     shown = make_table(
         "drive", "set", "state", "free", "total", "live", "reclaimable", "last scrub"
     )
     for node in nodes:
-        for drive in node.get("drives", []):
+        for drive in node.drives:
             shown.add_row(
-                make_text(f"{node.get('name', '?')}{drive.get('path', '')}"),
+                make_text(f"{node.name}{drive.path}"),
                 _format_drive_use(drive),
                 _format_drive_state(drive),
-                format_bytes(drive.get("free_bytes")) + (", full" if drive.get("full") else ""),
-                format_bytes(drive.get("total_bytes")),
-                format_bytes(drive.get("live_bytes")) or "unknown",
-                format_bytes(drive.get("reclaimable_bytes")) or "unknown",
+                format_size(drive.free_bytes) + (", full" if drive.full else ""),
+                format_size(drive.total_bytes),
+                format_size(drive.live_bytes) or "unknown",
+                format_size(drive.reclaimable_bytes) or "unknown",
                 _format_scrub_status(drive),
             )
     if shown.row_count:
         console.print(shown)
     for node in nodes:
-        for drive in node.get("drives", []):
-            name = f"{node.get('name', '?')}{drive.get('path', '')}"
-            if with_problems and drive.get("state") == "unformatted":
+        for drive in node.drives:
+            name = f"{node.name}{drive.path}"
+            if with_problems and drive.state == "unformatted":
                 console.print(_format_empty_drive_advice(name))
-            elif drive.get("problem") and (
-                with_problems or drive["state"] in ("online", "starting")
-            ):
-                named = re.sub(r"(`holdfast drive \w+)`", rf"\1 {name}`", str(drive["problem"]))
+            elif drive.problem and (with_problems or drive.state in ("online", "starting")):
+                named = re.sub(r"(`holdfast drive \w+)`", rf"\1 {name}`", drive.problem)
                 console.print(f"  ! {name}: {named}")
-            if drive.get("full"):
+            if drive.full:
                 console.print(f"  ! {name} is full{_format_full_drive_outlook(drive)}")
-    _print_saturation([drive for node in nodes for drive in node.get("drives", [])], console)
+    _print_saturation([drive for node in nodes for drive in node.drives], console)
 
 
-def _format_drive_state(drive: dict[str, Any]) -> Text:
-    state, delay_s = drive.get("state", "?"), drive.get("delay_s")
-    if state != "online" or not (delay_s or drive.get("saturated")):
+def _format_drive_state(drive: responses.Drive) -> Text:
+    state, delay_s = drive.state, drive.delay_s
+    if state != "online" or not (delay_s or drive.saturated):
         return _format_state(state)
-    load = "saturated" if drive.get("saturated") else "slow"
+    load = "saturated" if drive.saturated else "slow"
     return make_text(f"{load} ({delay_s or 0:.1f} s)", style="yellow")
 
 
-def _format_full_drive_outlook(drive: dict[str, Any]) -> str:
-    reclaimable = drive.get("reclaimable_bytes")
+def _format_full_drive_outlook(drive: responses.Drive) -> str:
+    reclaimable = drive.reclaimable_bytes
     if reclaimable is None:
         return ""
     if not reclaimable:
         return " and has no deleted data to free: delete objects or add capacity"
-    return f": {format_bytes(reclaimable)} of deleted data will be freed"
+    return f": {format_size(reclaimable)} of deleted data will be freed"
 
 
-def _print_saturation(drives: list[dict[str, Any]], console: Console) -> None:
-    if delays_s := [drive.get("delay_s") or 0 for drive in drives if drive.get("saturated")]:
+def _print_saturation(drives: Sequence[responses.Drive], console: Console) -> None:
+    if delays_s := [drive.delay_s or 0 for drive in drives if drive.saturated]:
         console.print(
             f"saturated: {len(delays_s)} of {len(drives)} drives work at their limit, so clients "
             f"are slowed down (operations wait up to {max(delays_s):.1f} s)"
@@ -235,35 +232,34 @@ def _format_empty_drive_advice(drive: str) -> str:
     )
 
 
-def _format_scrub_status(drive: dict[str, Any]) -> str:
-    faults = drive.get("scrub_faults", 0)
+def _format_scrub_status(drive: responses.Drive) -> str:
+    faults = drive.scrub_faults
     found = f", {faults} errors" if faults else ""
-    if drive.get("scrubbing"):
+    if drive.scrubbing:
         return f"in progress{found}"
-    since = format_duration(drive.get("scrub_age_s"))
+    since = format_duration(drive.scrub_age_s)
     return f"{since} ago{found}" if since else ""
 
 
-def _print_erasure_sets(sets: list[dict[str, Any]], console: Console) -> None:
+def _print_erasure_sets(sets: Sequence[responses.ErasureSet], console: Console) -> None:
     shown = make_table(
         "set", "online", "stripe", "read tolerance", "write tolerance", "spare shards"
     )
     for row in sets:
-        k, n = row.get("k", 0), row.get("n", 0)
+        k, n = row.k, row.n
         shown.add_row(
-            str(row.get("index", "")),
-            f"{row.get('online', '?')}/{n}"
-            + (f", {row['rebuilding']} rebuilding" if row.get("rebuilding") else ""),
+            str(row.index),
+            f"{row.online}/{n}" + (f", {row.rebuilding} rebuilding" if row.rebuilding else ""),
             f"{k}+{n - k}",
-            str(row.get("read_tolerance", "")),
-            str(row.get("write_tolerance", "")),
-            str(row.get("margin", "")),
+            str(row.read_tolerance),
+            str(row.write_tolerance),
+            str(row.margin),
         )
     if shown.row_count:
         console.print(shown)
-    if any(row.get("k") and row.get("k") == row.get("n") for row in sets):
+    if any(row.k and row.k == row.n for row in sets):
         console.print("fault tolerance: none; without parity, a failed drive loses data")
-    elif any(row.get("shares_disk") for row in sets):
+    elif any(row.shares_disk for row in sets):
         console.print("several drives are on the same disk; if it fails, they all fail")
 
 
@@ -282,24 +278,3 @@ def _format_circuit_breakers(breakers: dict[str, str]) -> Text:
         if other
         else make_text("closed" if breakers else "")
     )
-
-
-def format_duration(seconds: float | None) -> str:
-    """Formats a duration in the largest unit that gives a value of at least 2."""
-    if seconds is None:
-        return ""
-    for unit, length in (("d", 86400), ("h", 3600), ("min", 60)):
-        if seconds >= 2 * length:
-            return f"{seconds / length:.0f} {unit}"
-    return f"{seconds:.0f} s"
-
-
-def format_bytes(count: int | None) -> str:
-    if count is None:
-        return ""
-    value, unit = float(count), "B"
-    for larger in ("KiB", "MiB", "GiB", "TiB", "PiB", "EiB"):
-        if value < 1024:
-            break
-        value, unit = value / 1024, larger
-    return f"{value:.4g} {unit}"

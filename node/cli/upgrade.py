@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import sys
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 
+from node.cli import responses
 from node.cli.admin_requests import AdminApi, AsJson, Command, print_json
+from node.cli.client import decode_response
 from node.cli.status_output import format_upgrade_status
 from node.cli.terminal_output import print_line
 
@@ -23,7 +25,7 @@ def _show_upgrade(api: AdminApi, as_json: AsJson = False) -> None:
     if as_json:
         print_json(response)
     else:
-        _print_steps(response)
+        _print_steps(decode_response(responses.Upgrade, response))
 
 
 def _finalize_upgrade(
@@ -36,24 +38,24 @@ def _finalize_upgrade(
     level 5 or 6, only the drives are converted; run it again later for the layout.
     """
     if not yes:
-        before = api.request("GET", "/upgrade")
-        can_start_layout = before.get("layout") == "off" and not before["layout_blockers"]
-        if (before.get("finalized") or before.get("blockers")) and not can_start_layout:
+        before = api.fetch(responses.Upgrade, "GET", "/upgrade")
+        can_start_layout = before.layout == "off" and not before.layout_blockers
+        if (before.finalized or before.blockers) and not can_start_layout:
             is_refused = _is_refused(before)
             _print_steps(before, err=is_refused)
             raise typer.Exit(1 if is_refused else 0)
         _require_confirmation()
-    _print_steps(api.request("POST", "/upgrade/finalize"))
+    _print_steps(api.fetch(responses.Upgrade, "POST", "/upgrade/finalize"))
 
 
-def _is_refused(upgrade: dict[str, Any]) -> bool:
+def _is_refused(upgrade: responses.Upgrade) -> bool:
     """Agrees with the node's response to --yes: a step that a node's feature level rules out is not due."""
-    blockers = upgrade.get("layout_blockers", ())
+    blockers = upgrade.layout_blockers
     is_held = any("feature level" in each for each in blockers)
-    return not upgrade["finalized"] or (bool(blockers) and not is_held)
+    return not upgrade.finalized or (bool(blockers) and not is_held)
 
 
-def _print_steps(upgrade: dict[str, Any], *, err: bool = False) -> None:
+def _print_steps(upgrade: responses.Upgrade, *, err: bool = False) -> None:
     for line in format_upgrade_status(upgrade):
         print_line(line, err=err)
 

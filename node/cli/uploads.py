@@ -8,10 +8,10 @@ from urllib.parse import quote
 
 import typer
 
+from node.base.model.quantities import format_duration, format_size
 from node.cli.admin_requests import AdminApi, AsJson, print_json
 from node.cli.client import RequestFailed
 from node.cli.declare.bucket_settings import BucketClient, bucket_path
-from node.cli.status_output import format_bytes, format_duration
 from node.cli.terminal_output import print_line
 
 
@@ -23,7 +23,7 @@ def list_uploads(api: AdminApi, as_json: AsJson = False) -> None:
         return
     for each in uploads:
         idle = format_duration(max(time.time() - each["active_s"], 0.0))
-        size, name = format_bytes(each["size_bytes"]), f"{each['bucket']}/{each['key']}"
+        size, name = format_size(each["size_bytes"]), f"{each['bucket']}/{each['key']}"
         print_line(f"{each['upload_id']}  {size:>10}  idle for {idle:<7}  {name}")
     if uploads:
         print_line("to free the space of one, run `holdfast bucket abort-upload ID`", err=True)
@@ -45,5 +45,5 @@ def abort_upload(
         raise RequestFailed(f"there is no incomplete upload {upload_id}")
     path = f"{bucket_path(found['bucket'])}/{quote(found['key'])}"
     BucketClient(api.config).request("DELETE", path, (("uploadId", upload_id),))
-    size = format_bytes(found["size_bytes"])
+    size = format_size(found["size_bytes"])
     print_line(f"aborted the upload of {found['bucket']}/{found['key']} ({size})")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from node.cli.status_output import format_bytes, format_duration
+from node.base.model.quantities import format_duration, format_size
 from node.cli.terminal_output import make_plain_console, make_table, print_line
 
 Json = dict[str, Any]
@@ -21,9 +21,9 @@ def print_layout(layout: Json) -> None:
                 f"{node['id']}{drive['path']}",
                 drive["role"],
                 drive["state"],
-                format_bytes(drive["total_bytes"]),
-                format_bytes(drive["live_bytes"]),
-                format_bytes(drive["free_bytes"]),
+                format_size(drive["total_bytes"]),
+                format_size(drive["live_bytes"]),
+                format_size(drive["free_bytes"]),
                 f"{drive['share']:.1%}",
                 drive["id"][:8],
             )
@@ -47,7 +47,7 @@ def format_progress(layout: Json) -> list[str]:
     if progress := layout["progress"]:
         # The final scans follow the last byte.
         done = "" if progress["done"] is None else f"{min(progress['done'], 0.99):.0%} done; "
-        size, share = format_bytes(progress["bytes_left"]), progress["share_left"]
+        size, share = format_size(progress["bytes_left"]), progress["share_left"]
         if progress["bytes_left"]:
             lines.append(f"{done}about {size} left to move, in {share:.0%} of the objects")
         else:  # shards that keep their drive are not copied
@@ -76,7 +76,7 @@ def format_plan(plan: Json) -> list[str]:
         former = "; ".join(notes) or "unchanged"
         lines.append(f"{name + ':':<14}{value} ({former})")
     size, share = plan["bytes_to_move"], plan["share_to_move"]
-    amount = f"about {format_bytes(size)}" if size else "none"
+    amount = f"about {format_size(size)}" if size else "none"
     objects = f", in {share:.0%} of the objects" if size and share else ""
     lines.append(f"data to move: {amount}{objects}")
     return lines + _format_remarks(plan["after"], plan["warnings"], plan["advice"])
@@ -85,7 +85,7 @@ def format_plan(plan: Json) -> list[str]:
 def _describe_summary(summary: Json) -> dict[str, str]:
     return {
         "code": ", ".join(summary["codes"]),
-        "capacity": format_bytes(summary["capacity_bytes"]),
+        "capacity": format_size(summary["capacity_bytes"]),
         "tolerance": summary["tolerance"]["description"],
     }
 

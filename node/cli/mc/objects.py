@@ -18,12 +18,12 @@ from defusedxml.ElementTree import fromstring
 
 from node.base.errors import ConfigError
 from node.base.limits import GIB, MIB
+from node.base.model.quantities import format_size
 from node.cli.admin_requests import Command, Query
 from node.cli.client import RequestFailed
 from node.cli.declare.bucket_settings import bucket_path, table_to_xml
 from node.cli.mc.aliases import Target, resolve_target
 from node.cli.mc.server import Server
-from node.cli.status_output import format_bytes
 from node.cli.terminal_output import print_line
 
 PART_BYTES = 8 * MIB
@@ -53,7 +53,7 @@ def list_names(context: typer.Context, path: str, recursive: Recursive = False) 
         # Scripts select the name by its column, so the columns are those of MinIO's client.
         time = f"{modified:%Y-%m-%d %H:%M:%S}" if modified else "---------- --------"
         name = ("STANDARD " if modified else "") + (key[prefix.rfind("/") + 1 :] or "/")
-        print_line(f"[{time} UTC] {format_bytes(size).replace(' ', ''):>8} {name}")
+        print_line(f"[{time} UTC] {format_size(size).replace(' ', ''):>8} {name}")
 
 
 def copy_files(

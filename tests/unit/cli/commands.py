@@ -17,7 +17,9 @@ from typer.testing import CliRunner
 from node.cli.app import app
 
 ROOT = {"HOLDFAST_ROOT_USER": "admin", "HOLDFAST_ROOT_PASSWORD": "long-enough"}
+DRIVE = {"index": 0, "drive_id": "d1", "state": "online"}
 CLUSTER = {
+    "version": "0.2.0",
     "cluster_id": "ab12",
     "node": "node1:9002",
     "parity": 8,
@@ -34,13 +36,28 @@ CLUSTER = {
             "rtt_ms": 1.25,
             "breakers": {"fast": "open", "bulk": "closed"},
             "drives": [
-                {"path": "/data/disk1", "set": 0, "state": "online", "free_bytes": 1 << 30},
-                {"path": "/data/disk2", "set": 0, "state": "hung"},
+                {
+                    **DRIVE,
+                    "path": "/data/disk1",
+                    "set": 0,
+                    "state": "online",
+                    "free_bytes": 1 << 30,
+                },
+                {**DRIVE, "path": "/data/disk2", "set": 0, "state": "hung"},
             ],
         }
     ],
     "sets": [
-        {"index": 0, "online": 12, "n": 16, "k": 8, "read_tolerance": 4, "write_tolerance": 3}
+        {
+            "index": 0,
+            "online": 12,
+            "n": 16,
+            "k": 8,
+            "read_tolerance": 4,
+            "write_tolerance": 3,
+            "write_quorum": 9,
+            "margin": 4,
+        }
     ],
     "repair": {"queue": 7, "oldest_s": 30.0, "undecided": 2},
 }

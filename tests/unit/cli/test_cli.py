@@ -30,7 +30,7 @@ from node.cli.client import RequestFailed, default_console_endpoint, load_client
 from node.cli.help_examples import EXAMPLES
 from node.runtime.system.shutdown import ShutdownSignal
 from tests.fakes.console_server import blocked_rebuild
-from tests.unit.cli.commands import CLUSTER, ROOT, Node, holdfast, node, run
+from tests.unit.cli.commands import CLUSTER, DRIVE, ROOT, Node, holdfast, node, run
 
 assert node  # a fixture
 
@@ -852,14 +852,17 @@ def test_finalizing_an_upgrade_needs_confirmation(node: str) -> None:
 
 
 def test_drive_list_shows_load_and_space_and_what_is_unknown(node: str) -> None:
-    known = {"state": "online", "free_bytes": 0, "total_bytes": 8192, "live_bytes": 1024}
+    known = {**DRIVE, "free_bytes": 0, "total_bytes": 8192, "live_bytes": 1024}
     drives = [
         {**known, "path": "/a", "reclaimable_bytes": 2048, "full": True},
         {**known, "path": "/b", "reclaimable_bytes": 0, "saturated": True, "delay_s": 1.5},
         {**known, "path": "/c", "reclaimable_bytes": 0, "delay_s": 9.0},
-        {"path": "/old", "state": "online", "free_bytes": 0, "total_bytes": 8192, "full": True},
+        {**DRIVE, "path": "/old", "free_bytes": 0, "total_bytes": 8192, "full": True},
     ]
-    Node.answers["/admin/v1/cluster"] = (200, {"nodes": [{"name": "n:1", "drives": drives}]})
+    Node.answers["/admin/v1/cluster"] = (
+        200,
+        CLUSTER | {"nodes": [{"name": "n:1", "state": "up", "drives": drives}]},
+    )
     output = run("drive", "list", "--console", node, **ROOT).stdout
     assert [" ".join(line.split()) for line in output.splitlines()[1:]] == [
         "n:1/a online 0 B, full 8 KiB 1 KiB 2 KiB",

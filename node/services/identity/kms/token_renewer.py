@@ -9,6 +9,7 @@ from contextlib import suppress
 
 from node.base.errors import VaultUnavailable
 from node.base.limits import TRANSIT_BACKOFF_S, VAULT_TOKEN_CHECK_INTERVAL_S
+from node.base.model.quantities import format_duration
 from node.runtime.interfaces import Clock
 from node.runtime.observe.log import Log
 from node.runtime.observe.metrics.identity import VaultMetrics
@@ -83,7 +84,7 @@ class TokenRenewer:
         if _is_expiring(lease):
             self._report_vault_state(
                 "vault token expiring",
-                f"the Vault token expires in {_format_duration(lease.ttl)} and cannot be renewed: write a new one to "
+                f"the Vault token expires in {format_duration(lease.ttl)} and cannot be renewed: write a new one to "
                 "HOLDFAST_VAULT_TOKEN_FILE",
                 expiring=True,
             )
@@ -121,10 +122,3 @@ def _is_expiring(lease: TokenLease) -> bool:
         return False
     warn_s = max(lease.creation_ttl * _WARN_BELOW, MIN_VAULT_TOKEN_WARN_S)
     return lease.ttl < min(warn_s, MAX_VAULT_TOKEN_WARN_S)
-
-
-def _format_duration(seconds: int) -> str:
-    for unit, length in (("days", 86_400), ("hours", 3600), ("minutes", 60)):
-        if seconds >= 2 * length:
-            return f"{seconds // length} {unit}"
-    return f"{seconds} s"

@@ -63,7 +63,7 @@ def test_status_warns_once_about_an_unmounted_disk() -> None:
     status = status.model_copy(update={"actions": list_required_actions(status, models.Alerts())})
     console = Console(width=400)
     with console.capture() as shown:
-        print_status(status.model_dump(), console)
+        print_status(status, console)
     assert shown.get().count("  ! ") == 1
     assert "holdfast drive accept node1:9002/data/disk1" in shown.get()
 
@@ -84,5 +84,6 @@ def test_waiting_is_the_remedy_while_a_change_frees_space(change: str, freed: in
 
 
 def test_status_names_the_fully_protected_space_first(capsys: pytest.CaptureFixture[str]) -> None:
-    print_status({"capacity": {"free_bytes": 500, "protected_free_bytes": 200}}, Console(width=400))
+    capacity = models.Capacity(free_bytes=500, protected_free_bytes=200)
+    print_status(healthy_status().model_copy(update={"capacity": capacity}), Console(width=400))
     assert "store 200 B, and 300 B more" in capsys.readouterr().out

@@ -45,11 +45,11 @@ def test_a_full_file_system_is_not_blamed_on_the_hardware() -> None:
 
 def test_a_drive_without_a_report_is_not_called_unconverted() -> None:
     upgrade = models.Upgrade(finalized=True, drives=2, converted_drives=1, layout="started")
-    assert format_upgrade_status(upgrade.model_dump()) == ["upgrade: finalized"]
+    assert format_upgrade_status(upgrade) == ["upgrade: finalized"]
 
 
 @pytest.mark.parametrize("layout", ["off", "starting"])
 def test_each_step_of_an_upgrade_has_its_own_line(layout: str) -> None:
     upgrade = models.Upgrade(finalized=False, drives=2, converted_drives=0, layout=layout)
-    steps = [line.partition(":")[0] for line in format_upgrade_status(upgrade.model_dump())]
+    steps = [line.partition(":")[0] for line in format_upgrade_status(upgrade)]
     assert steps == ["upgrade", "stored layout"]
