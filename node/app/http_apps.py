@@ -16,6 +16,7 @@ from node.api.iam.local_client import LocalIamClient
 from node.api.minio.bucket_metrics import BucketSeries
 from node.api.minio.dispatch import MinioAdminDispatcher
 from node.api.s3.app import S3App, SharedPortApi, create_app
+from node.app.admin.local_admin import LocalAdmin
 from node.app.core import NodeNotReady, ProcessCore
 from node.app.engine import NodeEngine
 from node.app.machine import App
@@ -60,8 +61,11 @@ def build_s3_app(
 class HttpApps:
     """The applications of the main process."""
 
-    def __init__(self, node: NodeStatusSource, exchange: StatusExchange) -> None:
+    def __init__(
+        self, node: NodeStatusSource, exchange: StatusExchange, local_admin: LocalAdmin
+    ) -> None:
         self._node, self._exchange, core = node, exchange, node.core
+        self._local_admin = local_admin
         self._get_identity = lambda: self._require_engine().identity
         self._issuers = IdTokenVerifier(
             core.machine.http.get, core.guard, core.clock, core.machine.http.send
@@ -113,7 +117,7 @@ class HttpApps:
     def build_console(self) -> App:
         # Imported here to keep them out of the node's startup time.
         from node.api.console.app import create_console
-        from node.app.status.cluster_view import ClusterAdminService
+        from node.app.admin.cluster_admin import build_cluster_admin
 
         node, core = self._node, self._node.core
         logins, request = core.settings.openid_logins, core.machine.http.send
@@ -132,7 +136,7 @@ class HttpApps:
             self.s3.local_client,
             self._build_iam_client(login_flow),
             lambda: node.require_engine().data_path.documents,
-            ClusterAdminService(node, self._exchange),
+            build_cluster_admin(node, self._exchange, self._local_admin),
             cache(self._build_migration_admin_api),
             core.metrics.requests,
             core.clock,
@@ -152,15 +156,17 @@ class HttpApps:
         from node.api.minio.body_encryption import BodyCipher
         from node.api.minio.rolling_restart import RollingRestart
         from node.api.minio.types import HandlerDependencies
-        from node.app.status.cluster_view import ClusterAdminService
+        from node.app.admin.cluster_admin import build_cluster_admin
 
         node, core = self._node, self._node.core
-        view, log = ClusterAdminService(node, self._exchange), get_logger("holdfast.madmin")
+        admin = build_cluster_admin(node, self._exchange, self._local_admin)
+        log = get_logger("holdfast.madmin")
         services = HandlerDependencies(
             get_store=lambda: node.require_engine().migration.store,
             authorizer=self._build_iam_client(),
-            view=view,
-            restarts=RollingRestart(view, core.clock, log),
+            view=admin.view,
+            monitoring=admin.monitoring,
+            restarts=RollingRestart(admin.view, admin.nodes, core.clock, log),
             clock=core.clock,
             region=core.settings.region,
             s3=self.s3.local_client,

@@ -52,11 +52,16 @@ from node.services.replication.resync import ResyncJob
 _TOPOLOGY_LOCK = "cluster/shape"
 
 
-class DriveAdmin(Protocol):
+class DriveReports(Protocol):
     """Implemented by the StatusExchange, which in turn reports on the maintenance."""
 
     def is_any_drive_rebuilding(self) -> bool: ...
     def collect_drive_facts(self) -> Facts: ...
+
+
+class LocalDriveAdmin(Protocol):
+    """Implemented by node.app.admin.local_admin, which in turn uses the maintenance."""
+
     async def require_data_elsewhere(self, node: str, path: str) -> None: ...
     async def put_drive_into_service(self, path: str, *, rebuild: bool, force: bool) -> None: ...
 
@@ -65,7 +70,12 @@ class Maintenance:
     """Holds the coordinators of the jobs. node.app.jobs runs them, and any process runs their key ranges."""
 
     def __init__(
-        self, core: ProcessCore, engine: NodeEngine, formation: ClusterFormation, admin: DriveAdmin
+        self,
+        core: ProcessCore,
+        engine: NodeEngine,
+        formation: ClusterFormation,
+        reports: DriveReports,
+        admin: LocalDriveAdmin,
     ) -> None:
         self._core, self.engine = core, engine
         cluster, path, job = engine.cluster, engine.data_path, engine.scheduler.job
@@ -75,7 +85,7 @@ class Maintenance:
         steps = MoveSteps(formation.bootstrap, formation.agreement)
         self.rebalancer = _build_rebalancer(core, steps, path, job("rebalance"))
         observations = Observations(
-            collect_facts=admin.collect_drive_facts,
+            collect_facts=reports.collect_drive_facts,
             have_old_requests_ended=self.rebalancer.have_old_requests_ended,
             is_rebuild_paused=partial(engine.scheduler.controls.is_paused, "rebuild"),
             require_data_elsewhere=admin.require_data_elsewhere,
@@ -88,7 +98,7 @@ class Maintenance:
         self.repairs = repairs = RepairQueue(cluster, drives, job("repair"), metrics.repair)
         self.redundancy_scanner = scanner = RedundancyScanner(cluster, drives, job("scan"))
         self.completion_check = RepairCompletionCheck(
-            cluster, scanner, repairs, admin.is_any_drive_rebuilding, metrics.repair, log
+            cluster, scanner, repairs, reports.is_any_drive_rebuilding, metrics.repair, log
         )
         self.resolver = InDoubtResolver(
             cluster, drives, path.repairer, job("in-doubt"), metrics.repair

@@ -12,6 +12,8 @@ from functools import partial
 from importlib.metadata import version
 
 from erasure.codec import backend_name
+from node.app.admin.drive_activation import is_any_set_degraded
+from node.app.admin.local_admin import LocalAdmin
 from node.app.alerting.notifier import AlertNotifier
 from node.app.audit import build_audit_log, wrap_with_audit
 from node.app.capacity_report import run_capacity_report_loop
@@ -36,7 +38,6 @@ from node.app.state_log import (
     log_drive_state_change,
     log_peer_status_change,
 )
-from node.app.status.drive_activation import is_any_set_degraded
 from node.app.status.exchange import StatusExchange
 from node.app.status.health import add_set_states, build_health_snapshot
 from node.app.status.sets import assess_sets
@@ -124,12 +125,13 @@ class Node:
         self.alerts = AlertMonitor(settings.node, core.metrics, core.clock)
         self.notifier = AlertNotifier(core, self.alerts, self._get_waiting_reason)
         self.status_exchange: StatusExchange = StatusExchange(self)
+        self.local_admin: LocalAdmin = LocalAdmin(self, self.status_exchange.local)
         self.event_feed = feed = EventFeed(self._announce_event_filters)
         self._listeners = EventListeners(
             core.peers, core.membership, core.clock, feed.publish, feed.handle_call
         )
         self.audit = build_audit_log(settings, machine.http.post_json, core.clock, core.metrics)
-        self.apps: HttpApps = HttpApps(self, self.status_exchange)
+        self.apps: HttpApps = HttpApps(self, self.status_exchange, self.local_admin)
         s3 = wrap_with_audit(self.apps.s3, self.audit, core)
         self._workers: WorkerSupervisor | NoWorkers = (
             WorkerSupervisor(self, s3, environment(core.drive_clients))
@@ -213,7 +215,7 @@ class Node:
             RpcMethod.FORMING: self.formation.handle_request,
             RpcMethod.LAYOUT: self.formation.handle_layout_request,
             RpcMethod.INFO: self.status_exchange.handle_report_request,
-            RpcMethod.ADMIN: self.status_exchange.handle_admin_request,
+            RpcMethod.ADMIN: self.local_admin.handle_admin_request,
             RpcMethod.EVENTS: lambda _, payload: self.event_feed.handle_call(payload),
         }
 
@@ -226,7 +228,9 @@ class Node:
         topology = build_topology(core.settings, cluster)
         keks = await derive_node_keks(core.settings, topology.cluster_id, core.cpu)
         engine = NodeEngine(core, self._workers.siblings, self._listeners, topology, keks)
-        maintenance = Maintenance(core, engine, self.formation, self.status_exchange)
+        maintenance = Maintenance(
+            core, engine, self.formation, self.status_exchange, self.local_admin
+        )
         self.engine, self.maintenance = engine, maintenance
         core.inbound.handlers |= engine.rpc_handlers
         is_importing = bool(self.takeover.not_ready_reason)

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import hashlib
 import json
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields
 from typing import Any
 
 import httpx
 
 from iam.sigv4 import encode_pairs, sign_headers
 from node.api.admin import models
+from node.api.admin.interfaces import ClusterAdmin
 from node.api.console.app import create_console
 from node.api.iam.local_client import LocalIamClient
 from node.api.s3.app import create_app
@@ -137,7 +138,7 @@ def blocked_rebuild() -> models.Job:
 
 @dataclass
 class FakeClusterView:
-    """Implements `ClusterView` with scripted results."""
+    """Stands in for `ClusterAdmin` and for each of its subjects, with scripted results."""
 
     facts: models.ClusterStatus = field(default_factory=healthy_status)
     held: dict[str, models.Lock] = field(default_factory=dict)
@@ -150,6 +151,10 @@ class FakeClusterView:
         default_factory=lambda: models.MetricsHistory(step_s=10, nodes=("node1:9002",))
     )
     active: models.Alerts = field(default_factory=models.Alerts)
+
+    def __post_init__(self) -> None:
+        for subject in fields(ClusterAdmin):
+            setattr(self, subject.name, self)
 
     def cluster_status(self) -> models.ClusterStatus:
         if self.failure is not None:

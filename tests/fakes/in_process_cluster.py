@@ -487,7 +487,9 @@ class FakeNode:
         self.engine = NodeEngine(
             core, Siblings(epochs=self.epochs), self.listeners, world.topology(name), _KEKS
         )
-        self.maintenance = Maintenance(core, self.engine, formation, self.status_exchange)
+        self.maintenance = Maintenance(
+            core, self.engine, formation, self.status_exchange, NullMetrics()
+        )
         self.maintenance.replicator.may_copy = _allow_replication  # this cluster has no IAM roles
         self.handlers = self.engine.rpc_handlers
 

@@ -54,6 +54,7 @@ class MinioAdminServer(Console):
             get_store=lambda: self.store,
             authorizer=authorizer,
             view=self.view,
+            monitoring=self.view,
             restarts=self.restarts,
             clock=self.clock,
             region=REGION,

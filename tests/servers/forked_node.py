@@ -35,13 +35,20 @@ _PRELOADED = (
     "node.app.launch.prepare",
     "node.app.process",
     "node.api.console.app",
-    "node.app.status.cluster_view",
+    "node.app.admin.cluster_admin",
     "node.api.minio.api",
     "node.app.announce",
     "pydantic.v1",  # FastAPI imports it for its first validator
     "yaml",
 )
-_PRELOADED_OF_RELEASES = ("node.cli.app", "node.compose", "node.app.process", "node.console.app")
+_PRELOADED_OF_RELEASES = (
+    "node.cli.app",
+    "node.compose",
+    "node.app.process",
+    "node.console.app",
+    "node.api.console.app",
+    "node.app.status.cluster_view",
+)
 _CHECKOUT = Path(__file__).resolve().parents[2]
 
 

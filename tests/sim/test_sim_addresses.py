@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from msgspec.structs import replace as replace_fields
 
-from node.app.status.pool_commands import PoolCommands
+from node.app.admin.pool_commands import PoolCommands
 from node.base.errors import ClientError, TargetDown
 from node.cluster.drives.layout_edits import drop_drives, put_node, set_drive_states
 from node.cluster.drives.members import MemberState

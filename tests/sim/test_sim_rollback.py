@@ -154,7 +154,7 @@ def test_rolled_back_drives_serve_when_the_operator_accepts_them() -> None:
         await roll_back_without_quorum(world)
         node = world.boxes[2].node
         for path in node.core.settings.local_drive_paths:
-            await world.on(2, node.status_exchange.put_drive_into_service(path, rebuild=False))
+            await world.on(2, node.local_admin.put_drive_into_service(path, rebuild=False))
         await asyncio.sleep(2 * BOOTSTRAP_REPORT_S)
         assert await get(world, 1, "kept") == b"kept"
 
@@ -186,8 +186,8 @@ def test_no_forgotten_write_replaces_one_that_accepted_drives_acknowledged(
             world.power_on(number)
         await asyncio.sleep(10)
         for number, drive in chosen:
-            exchange = world.boxes[number].node.status_exchange
-            await world.on(number, exchange.put_drive_into_service(drive.disk.path, rebuild=False))
+            admin = world.boxes[number].node.local_admin
+            await world.on(number, admin.put_drive_into_service(drive.disk.path, rebuild=False))
 
         async def overwrite(key: str) -> None:
             async with asyncio.timeout(60):
@@ -220,7 +220,7 @@ def test_accepting_a_drive_succeeds_while_its_rebuild_starts_automatically() -> 
         await asyncio.sleep(10)
 
         async def accept(number: int) -> None:
-            activate = world.boxes[number].node.status_exchange.put_drive_into_service
+            activate = world.boxes[number].node.local_admin.put_drive_into_service
             await world.on(number, activate(drives[number].disk.path, rebuild=False))
 
         await accept(2)

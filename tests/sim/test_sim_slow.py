@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 import pytest
 
-from node.app.status.cluster_view import ClusterAdminService
+from node.app.status.cluster_status import ClusterStatusReporter
 from tests.sim.branch import run_in_fork
 from tests.sim.world import SimulatedCluster, simulate
 
@@ -89,7 +89,9 @@ def test_slow_node_or_drive_at_most_doubles_p99(node: int, drive_of: int) -> Non
         assert (
             sum(
                 each.slow
-                for each in ClusterAdminService(shown, shown.status_exchange).cluster_status().nodes
+                for each in ClusterStatusReporter(shown, shown.status_exchange)
+                .cluster_status()
+                .nodes
             )
             == 1
         )

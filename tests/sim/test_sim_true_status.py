@@ -103,8 +103,8 @@ def test_objects_lost_to_staggered_snapshots_are_named_until_they_are_replaced(
         world.power_on(1)
         for drive in reversed((await fetch_status(world)).nodes[0].drives):
             if drive.state != "online":
-                exchange = box.node.status_exchange
-                await world.on(1, exchange.put_drive_into_service(drive.path, rebuild=False))
+                admin = box.node.local_admin
+                await world.on(1, admin.put_drive_into_service(drive.path, rebuild=False))
         await asyncio.sleep(40)
 
         async def list_keys() -> list[str]:

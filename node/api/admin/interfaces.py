@@ -7,6 +7,7 @@ handler cannot skip authorization. Status pages use cached reports, so an offlin
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Protocol
 
 from iam.entities import AccountRecord
@@ -48,6 +49,7 @@ from node.api.admin.models import (
 )
 from node.api.http.asgi import Scope
 from node.base.model.buckets import BucketInfo, BucketPage, BucketUsage
+from node.runtime.observe.ring_buffers import RecordPage, TracedRequest
 from node.services.identity.callers import AuthenticatedRequest, Caller, Credential
 from node.services.identity.directory_backup import DirectoryBackup
 from node.services.identity.key_usage import KeyUsageTracker
@@ -136,32 +138,61 @@ class BucketAdmin(Protocol):
 
 
 # ---- the cluster ------------------------------------------------------------------------------------
+@dataclass(frozen=True, kw_only=True)
+class ClusterAdmin:
+    """The cluster's status and commands, by subject. They check no permissions: each route requires its action."""
+
+    view: ClusterView
+    replication: ReplicationView
+    inviter: NodeInviter
+    repair: RepairControl
+    jobs: JobControl
+    vault_keys: VaultKeyControl
+    locks: LockControl
+    drives: DriveControl
+    pools: PoolControl
+    upgrade: UpgradeControl
+    nodes: NodeControl
+    monitoring: MonitoringControl
+
+
 class ClusterView(Protocol):
-    """Cluster status and administration. Synchronous methods return immediately from memory."""
+    """Reports the status and changes nothing. Synchronous methods return immediately from memory."""
 
     def cluster_status(self) -> ClusterStatus: ...
 
     async def refresh_usage(self) -> None:
         """Counts objects and incomplete uploads for `cluster_status`, and waits only a moment for the result."""
 
-    @property
-    def inviter(self) -> NodeInviter: ...
-
     async def list_uploads(self, after: str, *, deadline: float) -> IncompleteUploads: ...
-
-    async def list_unreadable(self, after: str, *, deadline: float) -> UnreadableObjects: ...
 
     def repair_status(self) -> RepairStatus: ...
 
+    def list_pools(self) -> Pools: ...
+
+    def upgrade_status(self) -> Upgrade: ...
+
+    def list_alerts(self) -> Alerts:
+        """Returns the alerts of all online nodes, without runbooks."""
+
+    def list_settings(self) -> tuple[ConfigValue, ...]:
+        """Returns the effective settings and their sources, with secrets masked."""
+
+    def list_node_names(self) -> tuple[str, ...]: ...
+
+
+class ReplicationView(Protocol):
+    async def replication_status(self, bucket: str, *, deadline: float) -> ReplicationStatus:
+        """Returns the replication status of a bucket. Raises ClientError if it has no replication rules."""
+
+
+class RepairControl(Protocol):
     async def set_repair_paused(self, paused: bool, *, deadline: float) -> RepairStatus:
         """Pauses or resumes repair on all nodes. Raises Unavailable if too few are reachable to store the setting."""
 
+    async def list_unreadable(self, after: str, *, deadline: float) -> UnreadableObjects: ...
+
     async def give_up_unreadable(self, *, deadline: float) -> RepairStatus: ...
-
-    async def list_jobs(self, *, deadline: float) -> Jobs: ...
-
-    async def update_job(self, name: str, wanted: UpdateJobRequest, *, deadline: float) -> Jobs:
-        """Stores a job's settings for all nodes. Raises Unavailable if too few are reachable."""
 
     async def run_redundancy_scan_and_wait(self, *, deadline: float) -> RedundancyScan:
         """Runs a redundancy scan and waits for it. This is the only call that may take more than a second."""
@@ -176,9 +207,15 @@ class ClusterView(Protocol):
 
     def scrub_status(self) -> ScrubStatus: ...
 
-    async def replication_status(self, bucket: str, *, deadline: float) -> ReplicationStatus:
-        """Returns the replication status of a bucket. Raises ClientError if it has no replication rules."""
 
+class JobControl(Protocol):
+    async def list_jobs(self, *, deadline: float) -> Jobs: ...
+
+    async def update_job(self, name: str, wanted: UpdateJobRequest, *, deadline: float) -> Jobs:
+        """Stores a job's settings for all nodes. Raises Unavailable if too few are reachable."""
+
+
+class VaultKeyControl(Protocol):
     async def list_vault_keys(self) -> VaultKeys: ...
 
     async def scan_master_key_usage(
@@ -186,12 +223,16 @@ class ClusterView(Protocol):
     ) -> KeyScanResult:
         """Counts or rewraps the next batch of objects encrypted with a Vault key."""
 
+
+class LockControl(Protocol):
     def list_locks(self, after: str | None = None) -> tuple[Lock, ...]:
         """Returns a page of this node's lock table: the oldest locks, or those whose names sort after `after`."""
 
     async def force_release_lock(self, resource: str, *, deadline: float) -> bool:
         """Force-releases a lock on every reachable lock server. Returns False if it was not held."""
 
+
+class DriveControl(Protocol):
     async def put_drive_into_service(
         self, node: str, path: str, *, rebuild: bool = False, force: bool = False, deadline: float
     ) -> None:
@@ -203,8 +244,8 @@ class ClusterView(Protocol):
     async def change_layout(self, wanted: LayoutChange, *, deadline: float) -> LayoutPlan:
         """Plans a change, and applies it if it confirms that plan. Raises ClientError if it does not fit."""
 
-    def list_pools(self) -> Pools: ...
 
+class PoolControl(Protocol):
     async def add_pool(self, parity: int | None, *, deadline: float) -> Pools:
         """Adds a pool. Like all pool changes, raises ClientError or Unavailable with the unmet precondition."""
 
@@ -215,11 +256,13 @@ class ClusterView(Protocol):
 
     async def replace_node(self, old: str, new: str, *, force: bool, deadline: float) -> Pools: ...
 
-    def upgrade_status(self) -> Upgrade: ...
 
+class UpgradeControl(Protocol):
     async def finalize_upgrade(self, *, deadline: float) -> Upgrade:
         """Switches the cluster to the newest drive format. Raises ClientError with the nodes that prevent it."""
 
+
+class NodeControl(Protocol):
     async def fetch_readiness(self, node: str, *, deadline: float) -> NodeReadiness:
         """Requests a node's readiness from that node. Raises Unavailable if it does not respond."""
 
@@ -228,15 +271,29 @@ class ClusterView(Protocol):
     ) -> NodeReadiness:
         """Stops or restarts a node gracefully. Without `force`, refuses if the cluster needs the node."""
 
+
+class MonitoringControl(Protocol):
+    """Calls that name a node raise Unavailable if it does not respond, except `fetch_metrics_history`."""
+
     async def fetch_log(
         self, node: str, after: int | None, level: LogLevel, *, deadline: float
     ) -> RecentLogLines:
-        """Returns recent log lines of `node` (default: this one). Raises Unavailable if it does not respond."""
+        """Returns recent log lines of `node` (default: this one)."""
 
     async def fetch_recent_requests(
         self, node: str, after: int | None, *, failed: bool, slow: bool, deadline: float
     ) -> RecentRequests:
         """Returns recent S3 requests of `node`, optionally only the failed or slow ones."""
+
+    async def follow_log(
+        self, node: str, after: int | None, *, deadline: float
+    ) -> RecordPage[bytes]:
+        """Returns the JSON log lines that follow the cursor `after`, or the newest ones if it is None."""
+
+    async def follow_requests(
+        self, node: str, after: int | None, *, deadline: float
+    ) -> RecordPage[TracedRequest]:
+        """Returns S3 requests like `follow_log`, and makes the node record the details of further requests."""
 
     async def fetch_support_bundle(self, node: str, *, deadline: float) -> SupportBundle:
         """Returns a node's support bundle, with secrets redacted."""
@@ -246,14 +303,8 @@ class ClusterView(Protocol):
     ) -> MetricsHistory:
         """Returns the metrics of `node` (default: all) for the last minutes, or hours if `coarse` is set."""
 
-    def list_alerts(self) -> Alerts:
-        """Returns the alerts of all online nodes, without runbooks."""
-
     async def send_test_alert(self) -> dict[str, str]:
         """Returns the error of each of this node's alert targets, which is "" if it accepted the message."""
-
-    def list_settings(self) -> tuple[ConfigValue, ...]:
-        """Returns the effective settings and their sources, with secrets masked."""
 
 
 class NodeInviter(Protocol):

@@ -8,7 +8,13 @@ from typing import Any
 
 from fastapi import Request
 
-from node.api.admin.interfaces import BucketAdmin, ClusterView, IdentityAccess, MigrationControl
+from node.api.admin.interfaces import (
+    BucketAdmin,
+    ClusterAdmin,
+    ClusterView,
+    IdentityAccess,
+    MigrationControl,
+)
 from node.api.admin.revoked_sessions import RevokedSessions
 from node.api.admin.session import LoginThrottle
 from node.api.iam.local_client import LocalIamClient
@@ -28,13 +34,17 @@ class RouteServices:
     data: LocalS3Client
     authorizer: LocalIamClient
     revoked_sessions: RevokedSessions
-    view: ClusterView
+    admin: ClusterAdmin
     get_migrations: Callable[[], MigrationControl]
     clock: Clock
     rng: Rng
     settings: Settings
     log: Any
     throttle: LoginThrottle = field(default_factory=LoginThrottle)
+
+    @property
+    def view(self) -> ClusterView:
+        return self.admin.view
 
     @property
     def store(self) -> BucketAdmin:

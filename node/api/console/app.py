@@ -18,7 +18,7 @@ from starlette.exceptions import HTTPException
 from iam.errors import IamError
 from node.api.admin.access_control import AccessControl
 from node.api.admin.errors import HttpErrorDetails, NotLoggedIn, translate_error
-from node.api.admin.interfaces import BucketAdmin, ClusterView, IdentityAccess, MigrationControl
+from node.api.admin.interfaces import BucketAdmin, ClusterAdmin, IdentityAccess, MigrationControl
 from node.api.admin.revoked_sessions import RevokedSessions
 from node.api.admin.routes import router as api
 from node.api.admin.services import TRANSFER, RouteServices
@@ -119,7 +119,7 @@ def create_console(
     data: LocalS3Client,
     authorizer: LocalIamClient,
     documents: Callable[[], DocumentStore],
-    view: ClusterView,
+    admin: ClusterAdmin,
     migrations: Callable[[], MigrationControl],
     metrics: RequestMetrics,
     clock: Clock,
@@ -135,7 +135,7 @@ def create_console(
         data=data,
         authorizer=authorizer,
         revoked_sessions=RevokedSessions(documents, clock),
-        view=view,
+        admin=admin,
         get_migrations=migrations,
         clock=clock,
         rng=rng,

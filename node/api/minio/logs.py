@@ -31,7 +31,7 @@ async def follow_logs(call: MinioAdminRequest) -> RecordStream[bytes]:
     cluster_id = view.cluster_status().cluster_id
 
     async def fetch(node: str, after: int | None, deadline: float) -> RecordPage[bytes]:
-        return await view.follow_log(node, after, deadline=deadline)
+        return await call.services.monitoring.follow_log(node, after, deadline=deadline)
 
     def render(node: str, line: bytes) -> Any:
         entry = _render_line(cluster_id, node, msgspec.json.decode(line))

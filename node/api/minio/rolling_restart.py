@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 
-from node.api.admin.interfaces import ClusterView
+from node.api.admin.interfaces import ClusterView, NodeControl
 from node.api.admin.models import NodeReadiness
 from node.base import limits
 from node.base.errors import CodedError, HoldfastError
@@ -20,8 +20,9 @@ _REQUEST_TIMEOUT_S = 5.0
 
 
 class RollingRestart:
-    def __init__(self, view: ClusterView, clock: Clock, log: Log) -> None:
+    def __init__(self, view: ClusterView, nodes: NodeControl, clock: Clock, log: Log) -> None:
         self._view = view
+        self._nodes = nodes
         self._clock = clock
         self._log = log
         self.work: asyncio.Task[None] | None = None
@@ -31,7 +32,7 @@ class RollingRestart:
         if self.work is not None and not self.work.done():
             raise CodedError("OperationAborted", "a rolling restart is already in progress")
         # A single-node cluster cannot stay available, so its restart is forced.
-        before = await self._view.stop_node(
+        before = await self._nodes.stop_node(
             names[0], restart=True, force=len(names) == 1, deadline=deadline
         )
         self.work = asyncio.create_task(self._restart_all(names, before))
@@ -53,7 +54,7 @@ class RollingRestart:
         end = self._clock.monotonic() + limits.NODE_RESTART_TIMEOUT_S
         while True:
             try:
-                return await self._view.stop_node(
+                return await self._nodes.stop_node(
                     name, restart=True, force=False, deadline=self._new_deadline()
                 )
             except HoldfastError:
@@ -64,7 +65,7 @@ class RollingRestart:
         while True:
             await self._sleep_or_raise_timeout(end)
             with suppress(HoldfastError):  # the node is still starting
-                now = await self._view.fetch_readiness(name, deadline=self._new_deadline())
+                now = await self._nodes.fetch_readiness(name, deadline=self._new_deadline())
                 if now.incarnation != incarnation and now.takes_writes:
                     return
 

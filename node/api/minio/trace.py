@@ -39,7 +39,7 @@ async def trace_requests(call: MinioAdminRequest) -> RecordStream[TracedRequest]
     view, clock = call.services.view, call.services.clock
 
     async def fetch(node: str, after: int | None, deadline: float) -> RecordPage[TracedRequest]:
-        return await view.follow_requests(node, after, deadline=deadline)
+        return await call.services.monitoring.follow_requests(node, after, deadline=deadline)
 
     def render(node: str, request: TracedRequest) -> Any:
         is_wanted = request.seconds >= threshold_s and (request.failed or not only_errors)

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
-from typing import Any, Protocol, TypeVar
+from typing import Any, TypeVar
 
 import msgspec
 
 from iam.errors import AuthError
 from iam.model import Directory
-from node.api.admin.interfaces import BucketAdmin, ClusterView
+from node.api.admin.interfaces import BucketAdmin, ClusterView, MonitoringControl
 from node.api.http.asgi import Scope
 from node.api.iam.local_client import AuthorizedDirectory, LocalIamClient
 from node.api.minio.policy_names import PolicyNames
@@ -19,7 +19,6 @@ from node.api.s3.local_client import LocalS3Client
 from node.base import limits
 from node.base.errors import CodedError
 from node.runtime.interfaces import Clock
-from node.runtime.observe.ring_buffers import RecordPage, TracedRequest
 from node.services.identity.callers import Caller
 
 T = TypeVar("T")
@@ -33,27 +32,12 @@ def invalid_argument_error(message: str) -> MinioAdminError:
     return MinioAdminError("XMinioAdminInvalidArgument", message)
 
 
-class FollowableClusterView(ClusterView, Protocol):
-    """Adds the calls that streams need. They raise Unavailable if the node does not respond."""
-
-    def list_node_names(self) -> tuple[str, ...]: ...
-
-    async def follow_log(
-        self, node: str, after: int | None, *, deadline: float
-    ) -> RecordPage[bytes]:
-        """Returns the JSON log lines that follow the cursor `after`, or the newest ones if it is None."""
-
-    async def follow_requests(
-        self, node: str, after: int | None, *, deadline: float
-    ) -> RecordPage[TracedRequest]:
-        """Returns S3 requests in the same way, and makes the node record the details of further requests."""
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HandlerDependencies:
     get_store: Callable[[], BucketAdmin]  # raises Unavailable until the node is ready
     authorizer: LocalIamClient
-    view: FollowableClusterView
+    view: ClusterView
+    monitoring: MonitoringControl
     restarts: RollingRestart
     clock: Clock
     region: str

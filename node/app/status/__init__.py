@@ -1,1 +1,1 @@
-"""Collects status from this node and its peers, and implements the cluster operations of the admin API."""
+"""Collects and reports the status of this node and its peers. Commands are in node.app.admin."""

@@ -12,7 +12,8 @@ from node.app.formation import ClusterFormation
 from node.app.joining.inviter import Inviter
 from node.app.maintenance import Maintenance
 from node.app.takeover_start import TakeoverStart
-from node.base.errors import Unavailable
+from node.base.errors import ClientError, Unavailable
+from node.cluster.drives.format_file import ClusterLayout
 from node.runtime.observe.alerts import AlertMonitor
 from node.runtime.observe.health import HealthChecks
 from node.runtime.observe.metrics_history import MetricsHistory
@@ -42,3 +43,12 @@ def require_maintenance(node: NodeStatusSource) -> Maintenance:
     if node.maintenance is None:
         raise Unavailable("the node is waiting for its cluster")
     return node.maintenance
+
+
+def require_layout(node: NodeStatusSource) -> ClusterLayout:
+    layout = node.formation.bootstrap.cluster
+    if layout is None:
+        raise Unavailable("the node is waiting for its cluster")
+    if not layout.has_layout:
+        raise ClientError("this needs a finalized upgrade: run `holdfast upgrade finalize`")
+    return layout

@@ -1,4 +1,4 @@
-"""Combines the nodes' reports of their background jobs, and changes the jobs' settings."""
+"""Combines the nodes' reports of their background jobs."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ from node.api.admin import models
 from node.api.admin.models.jobs import JobState
 from node.app.engine import NodeEngine
 from node.app.status.reports import NodeReport
-from node.base.errors import ClientError
 from node.services.jobs.catalog import JOB_SPECS, JobSpec
 from node.services.jobs.progress import ProgressReport
 from node.services.jobs.scheduler import JobScheduler
@@ -70,15 +69,3 @@ def _describe_run(node: str, run: ProgressReport) -> models.JobRun:
         eta_s=run.eta_s,
         blocked=run.blocked,
     )
-
-
-async def store_job_settings(
-    engine: NodeEngine, name: str, wanted: models.UpdateJobRequest, *, deadline: float
-) -> None:
-    if not JOB_SPECS[name].adjustable:
-        raise ClientError(f"the job {name} cannot be paused or slowed, because clients wait for it")
-    controls = engine.scheduler.controls
-    if wanted.share is not None:
-        await controls.set_share(name, wanted.share, deadline=deadline)
-    if wanted.paused is not None:
-        await controls.set_paused(name, wanted.paused, deadline=deadline)

@@ -6,9 +6,21 @@ from collections.abc import Mapping
 
 from node.api.admin import models
 from node.app.maintenance import Maintenance
+from node.app.status.exchange import StatusExchange
+from node.app.status.interfaces import NodeStatusSource, require_maintenance
 from node.app.status.reports import NodeReport
 from node.base.errors import CodedError
 from node.base.model.replication import REPLICATION, parse_stored_rules
+
+
+class ReplicationReporter:
+    def __init__(self, node: NodeStatusSource, exchange: StatusExchange) -> None:
+        self._node, self._exchange = node, exchange
+
+    async def replication_status(self, bucket: str, *, deadline: float) -> models.ReplicationStatus:
+        maintenance = require_maintenance(self._node)
+        reason = find_blocked_reason(self._exchange.reports_of_online_nodes())
+        return await fetch_replication_status(maintenance, bucket, reason, deadline=deadline)
 
 
 async def fetch_replication_status(

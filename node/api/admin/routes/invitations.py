@@ -33,7 +33,7 @@ def add_invitation_routes(
     @router.post("/nodes/invite", dependencies=access.require_action("InviteNode"))
     async def invite_node(request: Request, given: InviteRequest) -> NodeInvitation:
         """Returns a token with which one machine can join and get the cluster's secrets. Only root may call it."""
-        inviter, expires_s = services.view.inviter, int(services.clock.now()) + 60 * given.minutes
+        inviter, expires_s = services.admin.inviter, int(services.clock.now()) + 60 * given.minutes
         token, address = await inviter.invite(
             given.address, expires_s, deadline=get_request_deadline(request)
         )

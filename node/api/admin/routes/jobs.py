@@ -15,7 +15,7 @@ def add_job_routes(router: APIRouter, services: RouteServices, access: AccessCon
     @router.get("/jobs", dependencies=access.require_action("ListJobs"))
     async def list_jobs(request: Request) -> models.Jobs:
         """Returns the state, progress, rate and time left of every background job, and what blocks it."""
-        return await services.view.list_jobs(deadline=get_request_deadline(request))
+        return await services.admin.jobs.list_jobs(deadline=get_request_deadline(request))
 
     @router.post("/jobs/{name}", dependencies=access.require_action("UpdateJob"))
     async def update_job(
@@ -30,4 +30,6 @@ def add_job_routes(router: APIRouter, services: RouteServices, access: AccessCon
         if wanted.paused is not None and name in PAUSED_WITH_REPAIR:
             # A policy that denies pausing repair must hold for this route too.
             await access.make_permission_dependency("PauseRepair")(request)
-        return await services.view.update_job(name, wanted, deadline=get_request_deadline(request))
+        return await services.admin.jobs.update_job(
+            name, wanted, deadline=get_request_deadline(request)
+        )

@@ -11,18 +11,18 @@ from node.runtime.observe import audit
 
 
 def add_layout_routes(router: APIRouter, services: RouteServices, access: AccessControl) -> None:
-    view, requires = services.view, access.require_action
+    admin, requires = services.admin, access.require_action
 
     async def change(request: Request, wanted: models.LayoutChange) -> models.LayoutPlan:
         audit.record_targets(
             wanted.model_dump(exclude_defaults=True) | {"dry_run": not wanted.confirm}
         )
-        return await view.change_layout(wanted, deadline=get_request_deadline(request))
+        return await admin.drives.change_layout(wanted, deadline=get_request_deadline(request))
 
     @router.get("/layout", dependencies=requires("GetCluster"))
     async def get_layout(request: Request) -> models.Layout:
         """Returns the nodes and drives, the capacity and what limits it, and the progress of a change."""
-        return await view.get_layout(deadline=get_request_deadline(request))
+        return await admin.drives.get_layout(deadline=get_request_deadline(request))
 
     @router.post("/layout/code", dependencies=requires("SetLayout"))
     async def set_code(request: Request, wanted: models.SetCodeRequest) -> models.LayoutPlan:

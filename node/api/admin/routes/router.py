@@ -116,7 +116,7 @@ def list_active_alerts(services: RouteServices) -> models.Alerts:
 def _add_monitoring_routes(
     router: APIRouter, services: RouteServices, access: AccessControl
 ) -> None:
-    view, requires = services.view, access.require_action
+    admin, requires = services.admin, access.require_action
 
     @router.get("/alerts", dependencies=requires("GetCluster"))
     async def list_alerts() -> models.Alerts:
@@ -126,7 +126,7 @@ def _add_monitoring_routes(
     @router.post("/alerts/test", dependencies=requires("TestAlerts"))
     async def send_test_alert() -> models.AlertTestResult:
         """Sends a test message from this node to each target in HOLDFAST_ALERT_URLS."""
-        errors = await view.send_test_alert()
+        errors = await admin.monitoring.send_test_alert()
         targets = (models.AlertTarget(name=name, error=error) for name, error in errors.items())
         return models.AlertTestResult(targets=tuple(targets))
 
@@ -135,7 +135,7 @@ def _add_monitoring_routes(
         request: Request, node: str = "", hours: bool = False
     ) -> models.MetricsHistory:
         """Returns requests, errors, latency and throughput for the last 30 minutes, or 12 hours with `hours`."""
-        return await view.fetch_metrics_history(
+        return await admin.monitoring.fetch_metrics_history(
             node, coarse=hours, deadline=get_request_deadline(request)
         )
 
@@ -144,7 +144,9 @@ def _add_monitoring_routes(
         request: Request, node: str = "", after: int | None = None, level: models.LogLevel = "debug"
     ) -> models.RecentLogLines:
         """Returns recent log lines of a node (default: this one) at `level` or above."""
-        return await view.fetch_log(node, after, level, deadline=get_request_deadline(request))
+        return await admin.monitoring.fetch_log(
+            node, after, level, deadline=get_request_deadline(request)
+        )
 
     @router.get("/trace", dependencies=requires("GetTrace"))
     async def get_trace(
@@ -155,95 +157,103 @@ def _add_monitoring_routes(
         slow: bool = False,
     ) -> models.RecentRequests:
         """Returns recent S3 requests of a node. `failed` and `slow` select requests that match either filter."""
-        return await view.fetch_recent_requests(
+        return await admin.monitoring.fetch_recent_requests(
             node, after, failed=failed, slow=slow, deadline=get_request_deadline(request)
         )
 
 
 def _add_repair_routes(router: APIRouter, services: RouteServices, access: AccessControl) -> None:
-    view, requires = services.view, access.require_action
+    admin, requires = services.admin, access.require_action
 
     @router.get("/heal", dependencies=requires("GetRepair"))
     async def get_repair() -> models.RepairStatus:
         """Returns the repair backlog and progress."""
-        return view.repair_status()
+        return services.view.repair_status()
 
     @router.post("/heal", dependencies=requires("PauseRepair"))
     async def pause_repair(
         request: Request, wanted: models.PauseRepairRequest
     ) -> models.RepairStatus:
         """Pauses or resumes repair on all nodes."""
-        return await view.set_repair_paused(wanted.paused, deadline=get_request_deadline(request))
+        return await admin.repair.set_repair_paused(
+            wanted.paused, deadline=get_request_deadline(request)
+        )
 
     @router.get("/heal/census", dependencies=requires("GetCensus"))
     async def run_scan(request: Request) -> models.RedundancyScan:
         """Runs a redundancy scan and waits for it. It reads every catalog, so use POST on large clusters."""
-        return await view.run_redundancy_scan_and_wait(deadline=get_request_deadline(request))
+        return await admin.repair.run_redundancy_scan_and_wait(
+            deadline=get_request_deadline(request)
+        )
 
     @router.post("/heal/census", dependencies=requires("StartCensus"))
     async def start_scan() -> models.RedundancyScan:
         """Starts a redundancy scan in the background on this node and returns the previous result."""
-        return view.start_redundancy_scan()
+        return admin.repair.start_redundancy_scan()
 
     @router.get("/heal/census/progress", dependencies=requires("GetCensus"))
     async def get_scan_progress() -> models.RedundancyScan:
         """Returns the progress of this node's redundancy scan and its last result."""
-        return view.get_redundancy_scan_progress()
+        return admin.repair.get_redundancy_scan_progress()
 
     @router.get("/heal/unreadable", dependencies=requires("ListUnreadable"))
     async def list_unreadable(request: Request, after: str = "") -> models.UnreadableObjects:
         """Lists the object versions of all accounts that are known to be unreadable."""
-        return await view.list_unreadable(after, deadline=get_request_deadline(request))
+        return await admin.repair.list_unreadable(after, deadline=get_request_deadline(request))
 
     @router.post("/heal/give-up", dependencies=requires("RemoveDrive"))
     async def give_up_unreadable(request: Request) -> models.RepairStatus:
         """Lets the running step of a layout change move unreadable versions without what is left of their data."""
-        return await view.give_up_unreadable(deadline=get_request_deadline(request))
+        return await admin.repair.give_up_unreadable(deadline=get_request_deadline(request))
 
     @router.post("/heal/scrub", dependencies=requires("StartScrub"))
     async def start_scrub(request: Request) -> models.ScrubStatus:
         """Starts a background scrub, which reads all data on all drives and repairs any corruption."""
-        return await view.start_scrub(deadline=get_request_deadline(request))
+        return await admin.repair.start_scrub(deadline=get_request_deadline(request))
 
     @router.get("/heal/scrub", dependencies=requires("GetScrub"))
     async def get_scrub() -> models.ScrubStatus:
         """Returns the scrub progress and fault count of each drive."""
-        return view.scrub_status()
+        return admin.repair.scrub_status()
 
 
 def _add_replication_routes(
     router: APIRouter, services: RouteServices, access: AccessControl
 ) -> None:
-    view, requires = services.view, access.require_action
+    admin, requires = services.admin, access.require_action
 
     @router.get("/replication/{bucket}", dependencies=requires("GetReplication"))
     async def get_replication(request: Request, bucket: str) -> models.ReplicationStatus:
         """Returns a bucket's replication backlog and resync progress."""
-        return await view.replication_status(bucket, deadline=get_request_deadline(request))
+        return await admin.replication.replication_status(
+            bucket, deadline=get_request_deadline(request)
+        )
 
     @router.post("/replication/{bucket}/resync", dependencies=requires("StartResync"))
     async def start_resync(request: Request, bucket: str) -> models.ReplicationStatus:
         """Starts replicating all matching versions that the destinations are missing. Does not wait for it."""
         deadline = get_request_deadline(request)
-        await view.replication_status(bucket, deadline=deadline)  # fails without rules
+        await admin.replication.replication_status(bucket, deadline=deadline)  # fails without rules
         await services.store.start_replication_resync(bucket, deadline=deadline)
-        return await view.replication_status(bucket, deadline=deadline)
+        return await admin.replication.replication_status(bucket, deadline=deadline)
 
 
 def _add_lock_and_drive_routes(
     router: APIRouter, services: RouteServices, access: AccessControl
 ) -> None:
-    view, requires = services.view, access.require_action
+    admin, requires = services.admin, access.require_action
 
     @router.get("/locks", dependencies=requires("ListLocks"))
     async def list_locks(after: str = "") -> models.Locks:
         """Lists this node's lock table by name. To get the next page, pass the last name as `after`."""
-        return models.Locks(locks=view.list_locks(after))
+        return models.Locks(locks=admin.locks.list_locks(after))
 
     @router.delete("/locks", status_code=204, dependencies=requires("ReleaseLock"))
     async def delete_lock(request: Request, resource: str) -> None:
         """Force-releases a lock. This cannot corrupt data, because commits do not rely on locks."""
-        if not await view.force_release_lock(resource, deadline=get_request_deadline(request)):
+        if not await admin.locks.force_release_lock(
+            resource, deadline=get_request_deadline(request)
+        ):
             raise CodedError("NoSuchLock", f"no lock is held on {resource}")
 
     @router.post("/locks/release", status_code=204, dependencies=requires("ReleaseLock"))
@@ -254,14 +264,14 @@ def _add_lock_and_drive_routes(
     @router.post("/drives/accept", status_code=204, dependencies=requires("AcceptDrive"))
     async def accept_drive(request: Request, wanted: models.AcceptDriveRequest) -> None:
         """Accepts an empty directory as a drive and starts rebuilding it."""
-        await view.put_drive_into_service(
+        await admin.drives.put_drive_into_service(
             wanted.node, wanted.path, force=wanted.force, deadline=get_request_deadline(request)
         )
 
     @router.post("/drives/rebuild", status_code=204, dependencies=requires("RebuildDrive"))
     async def rebuild_drive(request: Request, wanted: models.AcceptDriveRequest) -> None:
         """Rebuilds a drive whose catalog is corrupt or missing. Its old contents are moved aside."""
-        await view.put_drive_into_service(
+        await admin.drives.put_drive_into_service(
             wanted.node,
             wanted.path,
             rebuild=True,
@@ -271,17 +281,17 @@ def _add_lock_and_drive_routes(
 
 
 def _add_pool_routes(router: APIRouter, services: RouteServices, access: AccessControl) -> None:
-    view, requires = services.view, access.require_action
+    admin, requires = services.admin, access.require_action
 
     @router.get("/pools", dependencies=requires("ListPools"))
     async def list_pools() -> models.Pools:
         """Lists pools with their capacity and share of objects, and the progress of any pool change."""
-        return view.list_pools()
+        return services.view.list_pools()
 
     @router.post("/pools", dependencies=requires("AddPool"))
     async def add_pool(request: Request, wanted: models.NewPool) -> models.Pools:
         """Adds the first configured pool that is not yet in the cluster. Objects are rebalanced in the background."""
-        return await view.add_pool(wanted.parity, deadline=get_request_deadline(request))
+        return await admin.pools.add_pool(wanted.parity, deadline=get_request_deadline(request))
 
     @router.post("/pools/{number}/drain", dependencies=requires("DrainPool"))
     async def drain_pool(
@@ -289,63 +299,67 @@ def _add_pool_routes(router: APIRouter, services: RouteServices, access: AccessC
     ) -> models.Pools:
         """Moves all objects of a pool to the other pools."""
         force = wanted is not None and wanted.force
-        return await view.drain_pool(number, force=force, deadline=get_request_deadline(request))
+        return await admin.pools.drain_pool(
+            number, force=force, deadline=get_request_deadline(request)
+        )
 
     @router.delete("/pools/{number}", dependencies=requires("RemovePool"))
     async def remove_pool(request: Request, number: int) -> models.Pools:
         """Removes a drained, empty pool."""
-        return await view.remove_pool(number, deadline=get_request_deadline(request))
+        return await admin.pools.remove_pool(number, deadline=get_request_deadline(request))
 
 
 def _add_node_routes(router: APIRouter, services: RouteServices, access: AccessControl) -> None:
-    view, requires = services.view, access.require_action
+    admin, requires = services.admin, access.require_action
 
     @router.get("/nodes/standing", dependencies=requires("GetStanding"))
     async def get_readiness(request: Request, node: str) -> models.NodeReadiness:
         """Returns a node's incarnation and whether it accepts writes, as reported by that node."""
-        return await view.fetch_readiness(node, deadline=get_request_deadline(request))
+        return await admin.nodes.fetch_readiness(node, deadline=get_request_deadline(request))
 
     @router.get("/nodes/diagnosis", dependencies=requires("GetDiagnosis"))
     async def get_support_bundle(request: Request, node: str) -> models.SupportBundle:
         """Returns a node's support bundle, with secrets redacted."""
-        return await view.fetch_support_bundle(node, deadline=get_request_deadline(request))
+        return await admin.monitoring.fetch_support_bundle(
+            node, deadline=get_request_deadline(request)
+        )
 
     @router.post("/nodes/restart", status_code=202, dependencies=requires("RestartNode"))
     async def restart_node(
         request: Request, wanted: models.StopNodeRequest
     ) -> models.NodeReadiness:
         """Restarts a node gracefully. It has restarted when its incarnation differs from the one returned."""
-        return await view.stop_node(
+        return await admin.nodes.stop_node(
             wanted.node, restart=True, force=wanted.force, deadline=get_request_deadline(request)
         )
 
     @router.post("/nodes/stop", status_code=202, dependencies=requires("StopNode"))
     async def stop_node(request: Request, wanted: models.StopNodeRequest) -> models.NodeReadiness:
         """Stops a node gracefully, as SIGTERM does, with exit code 0."""
-        return await view.stop_node(
+        return await admin.nodes.stop_node(
             wanted.node, restart=False, force=wanted.force, deadline=get_request_deadline(request)
         )
 
     @router.post("/nodes/replace", dependencies=requires("ReplaceNode"))
     async def replace_node(request: Request, wanted: models.ReplaceNodeRequest) -> models.Pools:
         """Assigns the slots of an offline node to a new node and starts rebuilding its drives."""
-        return await view.replace_node(
+        return await admin.pools.replace_node(
             wanted.old, wanted.new, force=wanted.force, deadline=get_request_deadline(request)
         )
 
 
 def _add_upgrade_routes(router: APIRouter, services: RouteServices, access: AccessControl) -> None:
-    view, requires = services.view, access.require_action
+    admin, requires = services.admin, access.require_action
 
     @router.get("/upgrade", dependencies=requires("GetCluster"))
     async def get_upgrade() -> models.Upgrade:
         """Returns whether the upgrade is finalized, and how many drives are converted."""
-        return view.upgrade_status()
+        return services.view.upgrade_status()
 
     @router.post("/upgrade/finalize", dependencies=requires("FinalizeUpgrade"))
     async def finalize_upgrade(request: Request) -> models.Upgrade:
         """Starts converting all drives to the newest format. Irreversible: older versions cannot read them."""
-        return await view.finalize_upgrade(deadline=get_request_deadline(request))
+        return await admin.upgrade.finalize_upgrade(deadline=get_request_deadline(request))
 
 
 # ---- master keys and accounts ---------------------------------------------------------------------
@@ -353,7 +367,7 @@ def _add_master_key_routes(
     router: APIRouter, services: RouteServices, access: AccessControl
 ) -> None:
 
-    view, requires = services.view, access.require_action
+    admin, requires = services.admin, access.require_action
 
     def to_model(key: StoredMasterKey) -> models.MasterKey:
         return models.MasterKey(name=key.name, versions=len(key.versions))
@@ -378,14 +392,14 @@ def _add_master_key_routes(
     @router.get("/master-keys/vault", dependencies=requires("kms:ListKeys"))
     async def list_vault_keys() -> models.VaultKeys:
         """Lists the keys of Vault's transit engine."""
-        return await view.list_vault_keys()
+        return await admin.vault_keys.list_vault_keys()
 
     @router.post("/master-keys/usage", dependencies=requires("kms:DescribeKey"))
     async def count_key_usage(
         request: Request, wanted: models.KeyScanRequest
     ) -> models.KeyScanResult:
         """Counts the next objects under a Vault key by key version. Repeat it until `next` is null."""
-        return await view.scan_master_key_usage(
+        return await admin.vault_keys.scan_master_key_usage(
             wanted, rewrap=False, deadline=get_request_deadline(request)
         )
 
@@ -394,7 +408,7 @@ def _add_master_key_routes(
         request: Request, wanted: models.KeyScanRequest
     ) -> models.KeyScanResult:
         """Rewraps the next objects with the newest version of a Vault key. Repeat it until `next` is null."""
-        return await view.scan_master_key_usage(
+        return await admin.vault_keys.scan_master_key_usage(
             wanted, rewrap=True, deadline=get_request_deadline(request)
         )
 

@@ -60,7 +60,9 @@ def add_pages(router: PageRouter, pages: PageRenderer) -> None:
     @router.page_route("/unreadable")
     async def unreadable(request: Request, after: str = "") -> Response:
         requester = await access.make_permission_dependency("ListUnreadable")(request)
-        found = await services.view.list_unreadable(after, deadline=get_request_deadline(request))
+        found = await services.admin.repair.list_unreadable(
+            after, deadline=get_request_deadline(request)
+        )
         return pages.render(request, "unreadable.html", requester, found=found, after=after)
 
     @router.page_route("/uploads")
@@ -131,7 +133,9 @@ async def _load_health_page(services: RouteServices, request: Request, may: May)
 
 async def _load_layout_page(services: RouteServices, request: Request, may: May) -> Values:
     try:
-        return {"found": await services.view.get_layout(deadline=get_request_deadline(request))}
+        return {
+            "found": await services.admin.drives.get_layout(deadline=get_request_deadline(request))
+        }
     except ClientError as error:  # the upgrade is not finalized
         return {"found": None, "problem": str(error)}
 
@@ -145,11 +149,11 @@ async def _load_alerts_page(services: RouteServices, request: Request, may: May)
 
 
 async def _load_jobs_page(services: RouteServices, request: Request, may: May) -> Values:
-    return {"found": await services.view.list_jobs(deadline=get_request_deadline(request))}
+    return {"found": await services.admin.jobs.list_jobs(deadline=get_request_deadline(request))}
 
 
 async def _load_locks_page(services: RouteServices, request: Request, may: May) -> Values:
-    return {"locks": services.view.list_locks(), "may_release": may("ReleaseLock")}
+    return {"locks": services.admin.locks.list_locks(), "may_release": may("ReleaseLock")}
 
 
 async def _load_migrations_page(services: RouteServices, request: Request, may: May) -> Values:
@@ -172,7 +176,7 @@ async def _fetch_replication_statuses(
     )
     shown = [info.name for info in page.buckets]
     found = await asyncio.gather(
-        *(services.view.replication_status(name, deadline=deadline) for name in shown),
+        *(services.admin.replication.replication_status(name, deadline=deadline) for name in shown),
         return_exceptions=True,
     )
     statuses = []

@@ -1,1 +1,1 @@
-"""Implements the admin API's view of the layout, and the operator's changes to it."""
+"""Describes the layout, the progress of a change, and what would improve it."""

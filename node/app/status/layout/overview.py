@@ -10,10 +10,9 @@ from node.api.admin import models
 from node.app.maintenance import Maintenance
 from node.app.status.drive_facts import list_online_drives
 from node.app.status.exchange import StatusExchange
-from node.app.status.interfaces import NodeStatusSource
+from node.app.status.interfaces import NodeStatusSource, require_layout
 from node.app.status.job_progress import describe_rebuild
 from node.app.status.layout.advisor import LayoutAdvisor
-from node.app.status.layout.changer import require_layout
 from node.app.status.layout.progress import describe_progress, list_space_problems, measure_progress
 from node.app.status.layout.summary import summarize
 from node.app.status.nodes import describe_drives

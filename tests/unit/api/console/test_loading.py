@@ -26,7 +26,7 @@ class Cpu:
 
 
 def test_a_node_starts_without_the_console() -> None:
-    parts = "{'jinja2', 'node.app.status.cluster_view', 'node.api.console.app', 'node.api.admin.models'}"
+    parts = "{'jinja2', 'node.app.admin.cluster_admin', 'node.api.console.app', 'node.api.admin.models'}"
     asked = f"import sys, node.app.storage_node; print({parts} & sys.modules.keys())"
     done = subprocess.run(
         [sys.executable, "-c", asked], capture_output=True, text=True, timeout=100

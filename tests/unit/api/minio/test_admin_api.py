@@ -413,7 +413,7 @@ async def test_nodes_restart_one_after_another(monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.setattr("node.base.limits.NODE_POLL_INTERVAL_S", 0.001)
     monkeypatch.setattr("node.base.limits.REPAIR_STATUS_DELAY_S", 0.002)
     view = Restarting()
-    restarts = RollingRestart(view, LoopClock(), NullLog())
+    restarts = RollingRestart(view, view, LoopClock(), NullLog())
     with pytest.raises(CodedError, match="misses"):
         await restarts.start(("a", "b"), deadline=9.0)
     await restarts.start(("a", "b"), deadline=9.0)

@@ -9,10 +9,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.app.status.admin_messages import ActivateDriveRequest
 from node.app.status.exchange import StatusExchange
 from node.app.status.reports import NodeReport
-from node.base.errors import Unavailable
 from node.base.limits import STATUS_REPORT_IDLE_INTERVAL_S, STATUS_REPORT_INTERVAL_S
 from node.cluster.drives.monitored_drive import DriveState, LocalDriveStatus
 
@@ -110,32 +108,3 @@ def test_empty_drive_is_reported_unformatted_only_if_bootstrap_skipped_it(
     node.bootstrap = SimpleNamespace(left_empty={1} if left_out else set())
     (reported,) = StatusExchange(node).local.build_report().drives  # type: ignore[arg-type]
     assert reported.state == state
-
-
-async def test_empty_drive_can_be_accepted_before_the_engine_exists(node: Node) -> None:
-    accepted = []
-
-    async def accept(index: int) -> None:
-        accepted.append(index)
-
-    drive = LocalDriveStatus(
-        index=0,
-        path="/a",
-        label="0-0",
-        drive_id=b"",
-        state=DriveState.UNFORMATTED,
-        detail="",
-        usage=None,
-        checked_at=0.0,
-    )
-    node.dispatcher = SimpleNamespace(local_drives=lambda: (drive,))
-    node.drive_paths = ("/a",)
-    node.bootstrap = SimpleNamespace(cluster=None, left_empty={0}, accept_empty_drive=accept)
-    exchange = StatusExchange(node)  # type: ignore[arg-type]
-    request = msgspec.msgpack.encode(ActivateDriveRequest("/a", force=True))
-    with pytest.raises(Unavailable):
-        await exchange.handle_admin_request(None, request)
-    assert accepted == []
-    node.bootstrap.cluster = SimpleNamespace(is_alone_in_set=lambda *_: False)
-    await exchange.handle_admin_request(None, request)
-    assert accepted == [0]

@@ -1,11 +1,8 @@
-"""A name selects one node or drive, and a confirmed plan has its result or none."""
+"""Tests the summary of a layout, the progress of a change, and the advice."""
 
 from __future__ import annotations
 
 import asyncio
-import random
-from contextlib import suppress
-from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -13,9 +10,9 @@ from msgspec.structs import replace
 
 from erasure.key_ranges import POINTS
 from erasure.planning.model import PlannedSet
-from node.api.admin import models
+from node.app.admin.layout import plans
 from node.app.status.drive_facts import derive_facts
-from node.app.status.layout import names, plans, suggestions
+from node.app.status.layout import suggestions
 from node.app.status.layout.advisor import CachedResult, LayoutAdvisor
 from node.app.status.layout.progress import (
     list_closing_drives,
@@ -24,116 +21,31 @@ from node.app.status.layout.progress import (
 )
 from node.app.status.layout.summary import summarize
 from node.app.status.pools import describe_pools
-from node.app.status.reports import DriveReport, NodeReport, SlotReport
-from node.base.config.volumes import Volume
-from node.base.errors import ClientError
-from node.cli.layout.output import format_plan, format_progress
+from node.app.status.reports import NodeReport, SlotReport
+from node.cli.layout.output import format_progress
 from node.cli.pools import print_pools
 from node.cli.terminal_output import make_plain_console
-from node.cluster.drives.format_file import ClusterLayout, new_format, new_pool
-from node.cluster.drives.layout_edits import derive_layout, put_drive, put_node
-from node.cluster.drives.members import LayoutDrive, LayoutNode
+from node.cluster.drives.format_file import ClusterLayout
+from node.cluster.drives.layout_edits import put_drive
 from node.cluster.drives.set_edits import add_sets, begin_step, set_plan
 from node.cluster.layout import changes, steps
 from node.cluster.layout.assessment import estimate_bytes_to_move
-from node.runtime.system.drive_locations import DriveLocation
 from tests.fakes.in_process_cluster import InlineCpu
+from tests.unit.app.mirror_layout import (
+    B0,
+    B1,
+    C0,
+    C1,
+    DRIVES,
+    FACTS,
+    LAYOUT,
+    TB,
+    A,
+    B,
+    plan_mirror,
+    report,
+)
 from tests.unit.cluster.layout.hardware import Hardware
-
-
-def make_layout() -> ClusterLayout:
-    """Returns a mirror on a:1 and b:1, and two more nodes with two spares each."""
-    ids = (b"\xaa" * 16, b"\xbb" * 16)
-    pool = new_pool(nodes=("a:1", "b:1"), drives_per_node=1, parity=1, drive_ids=ids)
-    cluster = new_format(cluster_id=bytes(16), pool=pool, durability="strict", created="")
-    layout = derive_layout(cluster, [Volume(host=host, port=1, path="/d") for host in "ab"])
-    for node, address in (("b:2", "b:2"), ("c:1", "[fd00::7]:9")):
-        layout = put_node(layout, LayoutNode(id=node, address=address))
-        for n in range(2):
-            drive = LayoutDrive(id=f"{len(layout.drives):032x}", node=node, number=n, path=f"/s{n}")
-            layout = put_drive(layout, drive)
-    return layout
-
-
-TB = 10**12
-LAYOUT = make_layout()
-A, B, B0, B1, C0, C1 = LAYOUT.drives_by_id
-
-
-def report(drive: str, size: int = TB, **fields) -> DriveReport:
-    return DriveReport(
-        0, "", drive, "online", size, size, reserve_bytes=0, slots=(SlotReport(drive),), **fields
-    )
-
-
-DRIVES = [report(drive) for drive in LAYOUT.drives_by_id]
-FACTS = derive_facts(DRIVES)
-
-
-def make_plan(edit, layout=LAYOUT, drives=DRIVES) -> models.LayoutPlan:
-    return plans.build_plan(layout, edit(layout, derive_facts(drives)), drives)
-
-
-def is_confirmed(plan: models.LayoutPlan, seen: str) -> bool:
-    with suppress(ClientError):
-        plans.require_confirmation(plan, models.LayoutChange(confirm=seen, weaker=True))
-        return True
-    return False
-
-
-def plan_mirror(layout: ClusterLayout, *drives: str) -> ClusterLayout:
-    return set_plan(layout, (PlannedSet(drives=drives, parity=1, share=POINTS),))
-
-
-def test_names_select_one_drive() -> None:
-    for text in ("a:/d", "A/d/", "a:1/d", "a:1://d", "a" * 8, "A" * 32):
-        assert str(names.find_drive(LAYOUT, text)) == "a:1/d"
-    for text in ("c:/s1", "[fd00::7]:9/s1", "[fd00::7]:/s1"):
-        assert str(names.find_drive(LAYOUT, text)) == "c:1/s1"
-    for text in ("", "a", "/d", "./d", "b:/d", "x:/d", "a:/e", "a:/d\0", "0" * 8):
-        with pytest.raises(ClientError):
-            names.find_drive(LAYOUT, text)
-
-
-def test_confirmation_applies_to_its_own_change_despite_jitter() -> None:
-    edits = [partial(changes.set_code, k=k, m=m) for k, m in ((1, 1), (2, 2), (1, 0))]
-    edits += [partial(changes.remove_drive, drive_id=drive, lost=True) for drive in FACTS]
-    edits += [lambda *both, node=node: changes.remove_nodes(*both, node) for node in LAYOUT.nodes]
-    rng, seen = random.Random(1), {edit: make_plan(edit).id for edit in edits}
-    for edit in edits * 3:
-        plan = make_plan(edit, drives=[report(d, TB - rng.randrange(10**9)) for d in FACTS])
-        assert 0 < len(plan.steps) <= 3
-        assert [each for each in edits if is_confirmed(plan, seen[each])] == [edit]
-
-
-def test_confirmation_does_not_cover_less_capacity_or_more_movement() -> None:
-    edit = partial(changes.set_code, k=2, m=2)
-    smaller = make_plan(edit, drives=[report(drive, TB * 9 // 10) for drive in FACTS])
-    for seen in (make_plan(edit).id, "yes", smaller.id + "9" * 5000):
-        assert not is_confirmed(smaller, seen)
-    one, both = (plans.build_plan(LAYOUT, plan_mirror(LAYOUT, d, C0), DRIVES) for d in (A, B0))
-    assert is_confirmed(one, both.id) and not is_confirmed(both, one.id)
-
-
-def test_vacant_slot_does_not_hide_a_weaker_set() -> None:
-    lost = changes.remove_drive(LAYOUT, {A: FACTS[A]}, B, lost=True)
-    plan = plans.build_plan(lost, plan_mirror(lost, C0, C1), DRIVES)
-    assert plan.weaker and plan.before.tolerance.read_nodes == plan.after.tolerance.read_nodes
-
-
-def test_giving_up_the_second_site_is_weaker() -> None:
-    layout = put_node(LAYOUT, replace(LAYOUT.nodes_by_id["b:1"], site="far"))
-    plan = plans.build_plan(layout, plan_mirror(layout, A, C0), DRIVES)
-    assert plan.weaker and "1 site" in plan.before.tolerance.description
-    assert not plans.build_plan(layout, plan_mirror(layout, B, C0), DRIVES).weaker
-
-
-def test_only_the_used_folders_divide_a_file_system() -> None:
-    drives = [report(d, location=DriveLocation("one", "one")) for d in FACTS]
-    plan = make_plan(partial(changes.set_code, k=1, m=1), drives=drives)
-    sizes = plan.before.capacity_bytes, plan.after.capacity_bytes
-    assert sizes == pytest.approx((TB / 2, TB / 2), rel=0.05) and len(plan.warnings) == 1
-    assert not suggestions.suggest_spreading(LAYOUT, drives)
 
 
 def test_capacity_stays_while_a_full_drive_frees_deleted_data() -> None:
@@ -196,11 +108,6 @@ def test_a_single_drive_is_advised_to_move_to_a_larger_spare() -> None:
     assert "`holdfast drive remove b:2/s0` moves the objects to b:2/s1" in line
 
 
-def test_a_relative_path_is_explained() -> None:
-    with pytest.raises(ClientError, match="must be absolute"):
-        names.parse_drive_location(LAYOUT, "mnt/b")
-
-
 def test_the_limit_names_the_full_and_the_unused_drives() -> None:
     (limit,) = summarize(LAYOUT, [report(A, 3 * TB), report(B)]).limits
     full, unused = (str(LAYOUT.drives_by_id[drive]) for drive in (B, A))
@@ -216,16 +123,6 @@ def test_an_absent_drive_adds_no_capacity() -> None:
         assert caveat in limit
         assert others == ([] if layout is lost else ["this tolerance needs b:1/d online"])
     assert not suggestions.list_advice(LAYOUT, known[:1])
-
-
-def test_a_weaker_plan_does_not_call_the_tolerance_unchanged() -> None:
-    lost = changes.remove_drive(LAYOUT, {A: FACTS[A]}, B, lost=True)
-    for plan, reason in (
-        (make_plan(partial(changes.remove_drive, drive_id=B, lost=True)), "(lower until"),
-        (make_plan(partial(changes.set_code, k=1, m=0), lost), "1 failed drive or 1 node"),
-    ):
-        (line,) = (each for each in format_plan(plan.model_dump()) if "tolerance:" in each)
-        assert plan.weaker and reason in line and "unchanged" not in line
 
 
 @pytest.mark.parametrize("code", [(2, 1), (2, 2)])
@@ -309,12 +206,3 @@ async def test_advice_leads_back_from_a_mirror_whose_new_drive_fails_during_the_
     lost = changes.remove_drive(cancelled, facts, new, lost=True)
     assert "layout set 1+0" in (await look(lost)).missing[0]
     assert not (await look(changes.set_code(lost, facts, 1, 0))).missing
-
-
-@pytest.mark.parametrize("percent", [50, 88])
-def test_a_move_on_nearly_full_drives_warns_of_rejected_uploads(percent) -> None:
-    used = TB * percent // 100
-    drives = [replace(report(A, live_bytes=used), free_bytes=TB - used), *DRIVES[1:]]
-    plan = plans.build_plan(LAYOUT, plan_mirror(LAYOUT, A, C0), drives)
-    assert ["a:1/d" in each for each in plan.warnings] == [True] * (percent == 88)
-    assert not plans.build_plan(LAYOUT, LAYOUT, drives).warnings

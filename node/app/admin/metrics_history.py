@@ -8,10 +8,9 @@ from itertools import accumulate
 import msgspec
 
 from node.api.admin import models
-from node.app.status.admin_messages import MetricsHistoryRequest
-from node.app.status.exchange import StatusExchange
+from node.app.admin.messages import MetricsHistoryRequest
+from node.app.admin.peers import require_configured_node
 from node.app.status.interfaces import NodeStatusSource
-from node.app.status.node_logs import require_configured_node
 from node.cluster.quorum.fan_out import FanOut
 from node.cluster.rpc.methods import RpcMethod
 from node.runtime.observe.metric_types import CALL_BOUNDS_S, REQUEST_BOUNDS_S
@@ -24,12 +23,7 @@ _page_decoder = msgspec.msgpack.Decoder(HistoryPage)
 
 
 async def collect_metrics_history(
-    node: NodeStatusSource,
-    exchange: StatusExchange,
-    only_node: str,
-    *,
-    coarse: bool,
-    deadline: float,
+    node: NodeStatusSource, only_node: str, *, coarse: bool, deadline: float
 ) -> models.MetricsHistory:
     """Returns the metrics of one node, or of all nodes. Does not wait for offline or unresponsive nodes."""
     me, request = node.core.settings.node, MetricsHistoryRequest(coarse)
@@ -47,7 +41,7 @@ async def collect_metrics_history(
     await fan_out.wait_for_responsive_nodes(node.core.membership.has_no_recent_traffic)
     pages = {peer: _page_decoder.decode(answer) for peer, answer in fan_out.results.items()}
     if me in queried_nodes:
-        pages[me] = exchange.read_metrics_history(request)
+        pages[me] = node.history.get_page(coarse=coarse)
     missing_nodes = tuple(
         models.UnreportedNode(
             node=name, reason=_describe_why_node_is_missing(name in alive, fan_out.errors.get(name))

@@ -13,15 +13,16 @@ import msgspec
 from msgspec.structs import replace
 
 from node.api.admin import models
-from node.app.status import data_guards, node_logs
-from node.app.status.admin_messages import NewDrivesRequest
+from node.app.admin import data_guards
+from node.app.admin.layout import names, plans
+from node.app.admin.messages import NewDrivesRequest
+from node.app.admin.new_drives import NewDrive, NewDriveHandler
+from node.app.admin.peers import send_admin_request
 from node.app.status.drive_facts import derive_facts, list_online_drives
 from node.app.status.exchange import StatusExchange
-from node.app.status.interfaces import NodeStatusSource
-from node.app.status.layout import names, plans
+from node.app.status.interfaces import NodeStatusSource, require_layout
 from node.app.status.layout.suggestions import suggest_codes
 from node.app.status.layout.summary import omit_lost_drives
-from node.app.status.new_drives import NewDrive
 from node.app.status.reports import DriveReport, SlotReport
 from node.base.errors import ClientError, CodedError, Unavailable
 from node.cluster.drives.format_file import ClusterLayout, LayoutEdit
@@ -36,15 +37,6 @@ _RESPONSE_TIME_S = 2.0  # left for an error that names the cause, before the req
 _new_drives_decoder = msgspec.msgpack.Decoder(list[NewDrive] | None)
 
 
-def require_layout(node: NodeStatusSource) -> ClusterLayout:
-    layout = node.formation.bootstrap.cluster
-    if layout is None:
-        raise Unavailable("the node is waiting for its cluster")
-    if not layout.has_layout:
-        raise ClientError("this needs a finalized upgrade: run `holdfast upgrade finalize`")
-    return layout
-
-
 class _Superseded(ClientError):
     """Another revision was chosen while the change was being planned."""
 
@@ -52,8 +44,15 @@ class _Superseded(ClientError):
 class LayoutChanger:
     """Serves one request."""
 
-    def __init__(self, node: NodeStatusSource, exchange: StatusExchange, deadline: float) -> None:
+    def __init__(
+        self,
+        node: NodeStatusSource,
+        exchange: StatusExchange,
+        new_drives: NewDriveHandler,
+        deadline: float,
+    ) -> None:
         self._node, self._core, self._exchange = node, node.core, exchange
+        self._new_drives = new_drives
         self._deadline = deadline - _RESPONSE_TIME_S
         self._take_snapshot()
 
@@ -265,12 +264,10 @@ class LayoutChanger:
         request = NewDrivesRequest(self._core.rng.bytes(8), tuple(paths), add)
         while self._core.clock.monotonic() < self._deadline:
             if node == self._core.settings.node:
-                found = await self._exchange.new_drives.handle_request(request)
+                found = await self._new_drives.handle_request(request)
             else:
                 found = _new_drives_decoder.decode(
-                    await node_logs.send_admin_request(
-                        self._node, self._exchange, node, request, self._deadline
-                    )
+                    await send_admin_request(self._node, node, request, self._deadline)
                 )
             if found is not None:
                 return found

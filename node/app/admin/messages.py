@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import msgspec
 
+from node.app.admin.safe_shutdown import ReadinessRequest, StopNodeRequest
+from node.app.admin.support_bundle import SupportBundleRequest
 from node.app.alerting.notifier import AlertSyncRequest
-from node.app.status.safe_shutdown import ReadinessRequest, StopNodeRequest
-from node.app.status.support_bundle import SupportBundleRequest
 from node.runtime.observe.ring_buffers import TracedRequest
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from node.app.status import data_guards
+from node.app.admin import data_guards
 from node.app.status.interfaces import NodeStatusSource
 from node.app.status.reports import NodeReport
 from node.app.status.sets import may_have_unreadable_keys

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import msgspec
 
-from node.app.status.admin_messages import NewDrivesRequest
+from node.app.admin.messages import NewDrivesRequest
 from node.app.status.interfaces import NodeStatusSource
 from node.app.status.local_report import LocalReporter
 from node.app.status.reports import DriveReport

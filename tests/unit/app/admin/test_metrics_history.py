@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.app.status.metrics_history import collect_metrics_history
+from node.app.admin.metrics_history import collect_metrics_history
 from node.base.errors import TargetDown
 from node.base.limits import HISTORY_COARSE_S, HISTORY_FINE_S, HISTORY_HOURS, HISTORY_MINUTES
 from node.runtime.observe.metrics import Metrics
@@ -86,7 +86,7 @@ def page(*steps: tuple[int, int], ahead_s: int = 0) -> HistoryPage:
     )
 
 
-def node_with(pages: dict[str, Any], alive: tuple[str, ...]) -> tuple[Any, Any]:
+def node_with(pages: dict[str, Any], alive: tuple[str, ...]) -> Any:
     def call(peer: str, *_: Any, **__: Any) -> asyncio.Future[bytes]:
         answer: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
         found = pages.get(peer)
@@ -105,15 +105,13 @@ def node_with(pages: dict[str, Any], alive: tuple[str, ...]) -> tuple[Any, Any]:
         ),
         peers=SimpleNamespace(call=call),
     )
-    return SimpleNamespace(core=node), SimpleNamespace(
-        read_metrics_history=lambda order: pages["a:1"]
-    )
+    return SimpleNamespace(core=node, history=SimpleNamespace(get_page=lambda coarse: pages["a:1"]))
 
 
 async def test_missing_nodes_are_named_and_gaps_stay_empty() -> None:
     pages = {"a:1": page((0, 10), (1, 20), (4, 40)), "b:1": page((1, 30)), "d:1": None}
-    node, facts = node_with(pages, ("b:1", "d:1"))
-    found = await collect_metrics_history(node, facts, "", coarse=False, deadline=5.0)
+    node = node_with(pages, ("b:1", "d:1"))
+    found = await collect_metrics_history(node, "", coarse=False, deadline=5.0)
     assert found.nodes == ("a:1", "b:1", "c:1", "d:1")
     assert {each.node: each.reason for each in found.silent} == {
         "c:1": "offline",
@@ -128,13 +126,13 @@ async def test_missing_nodes_are_named_and_gaps_stay_empty() -> None:
 
 async def test_clock_skew_is_corrected() -> None:
     pages = {"a:1": page((0, 10)), "b:1": page((0, 10), ahead_s=3600)}
-    node, facts = node_with(pages, ("b:1",))
-    found = await collect_metrics_history(node, facts, "", coarse=False, deadline=5.0)
+    node = node_with(pages, ("b:1",))
+    found = await collect_metrics_history(node, "", coarse=False, deadline=5.0)
     assert (found.at_s, found.requests_per_s) == ((BEGAN_S,), (2.0,))
 
 
 async def test_a_node_of_an_older_version_is_named() -> None:
-    node, facts = node_with({"b:1": TargetDown("no order that is known here")}, ("b:1",))
-    found = await collect_metrics_history(node, facts, "b:1", coarse=False, deadline=5.0)
+    node = node_with({"b:1": TargetDown("no order that is known here")}, ("b:1",))
+    found = await collect_metrics_history(node, "b:1", coarse=False, deadline=5.0)
     assert found.at_s == () and found.nodes == ("b:1",)
     assert "no order that is known here" in found.silent[0].reason

@@ -6,8 +6,8 @@ from unittest import mock
 
 import pytest
 
-from node.app.status import data_guards
-from node.app.status.data_guards import wait_for_data_elsewhere
+from node.app.admin import data_guards
+from node.app.admin.data_guards import wait_for_data_elsewhere
 from node.base.protocol.drive_ops import BacklogSummary
 from tests.fakes.virtual_time import LoopClock, run_virtual
 

@@ -1,0 +1,1 @@
+"""Plans and applies the operator's changes to the layout."""

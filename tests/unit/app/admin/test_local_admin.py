@@ -1,0 +1,48 @@
+"""Tests how a node handles the admin requests of its peers."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import msgspec
+import pytest
+
+from node.app.admin.local_admin import LocalAdmin
+from node.app.admin.messages import ActivateDriveRequest
+from node.app.status.local_report import LocalReporter
+from node.base.errors import Unavailable
+from node.cluster.drives.monitored_drive import DriveState, LocalDriveStatus
+
+
+async def test_empty_drive_can_be_accepted_before_the_engine_exists() -> None:
+    accepted = []
+
+    async def accept(index: int) -> None:
+        accepted.append(index)
+
+    drive = LocalDriveStatus(
+        index=0,
+        path="/a",
+        label="0-0",
+        drive_id=b"",
+        state=DriveState.UNFORMATTED,
+        detail="",
+        usage=None,
+        checked_at=0.0,
+    )
+    node = SimpleNamespace(
+        maintenance=None, health=None, settings=SimpleNamespace(node="a:1", volumes=())
+    )
+    node.core = node.formation = node
+    node.clock = SimpleNamespace(monotonic=lambda: 0.0)
+    node.dispatcher = SimpleNamespace(local_drives=lambda: (drive,))
+    node.drive_paths = ("/a",)
+    node.bootstrap = SimpleNamespace(cluster=None, left_empty={0}, accept_empty_drive=accept)
+    admin = LocalAdmin(node, LocalReporter(node))  # type: ignore[arg-type]
+    request = msgspec.msgpack.encode(ActivateDriveRequest("/a", force=True))
+    with pytest.raises(Unavailable):
+        await admin.handle_admin_request(None, request)
+    assert accepted == []
+    node.bootstrap.cluster = SimpleNamespace(is_alone_in_set=lambda *_: False)
+    await admin.handle_admin_request(None, request)
+    assert accepted == [0]
