@@ -27,7 +27,7 @@ from starlette.routing import Route
 
 from node.api.iam.actions import ACTIONS
 from node.api.s3.operations.table import CONTROL, IMPLEMENTED
-from node.base.config.options import VARIABLES
+from node.base.config.declarations import VARIABLES
 from node.cli.app import app
 from node.runtime.observe.metrics import Metrics
 from tests.fakes.console_server import Console

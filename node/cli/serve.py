@@ -161,11 +161,15 @@ def serve_like_minio(
     _run_node(resolved)
 
 
+def _print_notice(text: str) -> None:
+    print_line(f"holdfast: {text}", err=True)
+
+
 def _join_cluster(resolved: ResolvedSettings) -> None:
     from node.app.joining.joiner import join_cluster
 
     try:
-        has_joined = asyncio.run(join_cluster(resolved))
+        has_joined = asyncio.run(join_cluster(resolved, _print_notice))
     except Unavailable as error:  # a service manager retries after this exit code
         raise RequestFailed(f"{error}. To continue the join, run this command again") from error
     if has_joined:
@@ -187,7 +191,7 @@ def _run_node(resolved: ResolvedSettings) -> None:
             from node.app.alerting.failed_start import report_refused_launch
 
             for problem in report_refused_launch(resolved, str(error)):
-                print_line(f"holdfast: {problem}", err=True)
+                _print_notice(problem)
         raise
     from node.app import process
     from node.app.announce import announce

@@ -10,9 +10,9 @@ import struct
 
 from node.base.config.options import (
     LOOPBACK_BY_WILDCARD,
-    is_domain_name,
     parse_listen_address,
 )
+from node.base.config.parsers import is_domain_name
 from node.base.config.settings import Settings
 from node.base.config.volumes import LOCAL_HOST, format_host_port
 from node.runtime.network.tls import CertificateStore

@@ -18,7 +18,8 @@ from node.app.joining.protocol import Invitation, JoinRequest, JoinResponse, Pro
 from node.app.launch.secrets_file import PASSWORD_KEK
 from node.app.launch.stored_secrets import MINIO_DEFAULT
 from node.app.machine import PeerListener
-from node.base.config.options import BY_NAME, Address
+from node.base.config.declarations import BY_NAME
+from node.base.config.options import Address
 from node.base.config.settings import SINGLE_NODE_PEER_LISTEN, Settings
 from node.base.config.volumes import LOCAL_HOST
 from node.base.errors import ClientError, TargetFailed, Unavailable

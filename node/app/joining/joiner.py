@@ -7,13 +7,13 @@ new drives, and then the layout on them. Until the last one, a second run repeat
 from __future__ import annotations
 
 import secrets
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from node.app.joining import protocol
 from node.app.joining.addresses import choose_peer_address
 from node.app.joining.admission import NEW_TOKEN
 from node.app.joining.protocol import JoinRequest, JoinResponse, JoinToken
-from node.app.joining.shared_settings import hash_settings
+from node.app.joining.shared_settings import hash_settings, list_secret_variables
 from node.app.launch.drive_files import DriveFiles
 from node.app.launch.folders import (
     Folder,
@@ -24,6 +24,7 @@ from node.app.launch.folders import (
 )
 from node.app.launch.join_record import JoinRecord, read_join_record, store_join_record
 from node.app.launch.prepare import build_provisional_settings, list_awaited_drives
+from node.app.launch.secrets_file import FILE_NAMES
 from node.base.config.options import Address
 from node.base.config.settings import parse_setting_values
 from node.base.config.sources import ResolvedSettings
@@ -35,7 +36,7 @@ from node.runtime.interfaces import InboundPeerStream
 from node.runtime.network.tls import CertificateStore
 
 
-async def join_cluster(resolved: ResolvedSettings) -> bool:
+async def join_cluster(resolved: ResolvedSettings, report: Callable[[str], None]) -> bool:
     """Returns False if there was nothing to do. Raises ConfigError, or Unavailable if a second run may succeed."""
     token = protocol.decode_token(resolved.values["join"].text or "")
     if not (volumes := parse_setting_values(resolved, [])["volumes"]):
@@ -51,7 +52,7 @@ async def join_cluster(resolved: ResolvedSettings) -> bool:
     if is_admitted or list_awaited_drives(resolved, folders):
         return False
     check_folders(folders)
-    await _redeem(token, resolved, folders, record)
+    await _redeem(token, resolved, folders, record, report)
     return True
 
 
@@ -69,6 +70,7 @@ async def _redeem(
     resolved: ResolvedSettings,
     folders: Sequence[Folder],
     earlier: JoinRecord | None,
+    report: Callable[[str], None],
 ) -> None:
     settings = build_provisional_settings(resolved, folders)
     certificates = CertificateStore(settings.tls) if settings.tls else None
@@ -98,9 +100,21 @@ async def _redeem(
         store_join_record(folders, earlier)
         raise
     files = DriveFiles(secrets=response.secrets, has_spare=len(folders) == 1)
+    report(_describe_stored_secrets(files, folders))
     if errors := files.restore_all([folder.path for folder in folders])[1]:
         raise ConfigError("\n".join([*errors, "Correct this, and run the command again"]))
     store_join_record(folders, JoinRecord(request.claim, token.invitation.id, response.format))
+
+
+def _describe_stored_secrets(files: DriveFiles, folders: Sequence[Folder]) -> str:
+    if not (variables := list_secret_variables(files.secrets)):
+        return "the join stores no secret on this node's drives"
+    names = FILE_NAMES if files.has_spare else FILE_NAMES[:1]
+    paths = [f"{folder.path}/{name}" for folder in folders for name in names]
+    return (
+        f"the join stores {', '.join(variables)} in plain text in {', '.join(paths)}. "
+        "A stolen drive reveals them (docs/operate/secrets.md)"
+    )
 
 
 async def _request_admission(

@@ -6,22 +6,13 @@ import hashlib
 import json
 from collections.abc import Mapping
 
-from node.app.launch.secrets_file import INHERITED, can_store
-from node.base.config.options import BY_NAME
+from node.app.launch.secrets_file import INHERITED, STORED_AS_VARIABLES, can_store, decode_inherited
+from node.base.config.declarations import BY_NAME, OPTIONS
+from node.base.config.options import Scope
 from node.base.config.sources import SettingValue
 
-_SECRETS = ("root_user", "root_password", "cluster_secret")
-# With different values, the result of a request would depend on the node that receives it.
-_EQUAL = ("region", "compatibility", "lifecycle_day_s", "storage_classes")
-# The new node may have values of its own, such as other credentials for the same target.
-_DEFAULTS = (
-    "adopted_cluster", "alert_urls", "audit_when_full", "cors_origins", "domain", "openid_logins",
-    "peer_transport", "replication_targets", "s3_url", "trusted_proxies", "webhook_tokens", "webhooks",
-    "website_domain", "drive_failure_delay", "node_failure_delay", "console_url", "openid_providers",
-    "openid_max_age",
-)  # fmt: skip
-# These depend on files of the new machine.
-_LOCAL = ("tls_certificate", "tls_key", "tls_ca", "vault", "vault_token_file", "audit")
+_EQUAL = [option.name for option in OPTIONS if option.scope is Scope.EQUAL]
+_COPIED = [option.name for option in OPTIONS if option.scope is not Scope.LOCAL]
 
 Values = Mapping[str, SettingValue]
 
@@ -42,8 +33,8 @@ def hash_settings(values: Values) -> dict[str, bytes]:
 def list_required_settings(values: Values) -> list[str]:
     """Returns the names of the settings that cannot be inherited."""
     own = _select_configured(values)
-    names = [name for name in _LOCAL if name in own]
-    names += (name for name in _SECRETS if name in own and not can_store(own[name]))
+    names = [name for name in own if BY_NAME[name].on_every_node]
+    names += (name for name in STORED_AS_VARIABLES if name in own and not can_store(own[name]))
     # The credentials in that file may be renewed.
     if "replication_targets" in own and values["replication_targets"].path:
         names.append("replication_targets")
@@ -51,7 +42,7 @@ def list_required_settings(values: Values) -> list[str]:
 
 
 def list_conflicts(values: Values, durability: str, theirs: Mapping[str, bytes]) -> list[str]:
-    expected = {name: values[name].text or "" for name in (*_SECRETS, *_EQUAL) if name in theirs}
+    expected = {name: values[name].text or "" for name in _EQUAL if name in theirs}
     missing = [
         f"{BY_NAME[name].env_variable} is set in the cluster and cannot be copied: set it on this machine"
         for name in list_required_settings(values)
@@ -69,5 +60,12 @@ def select_inheritance(values: Values, theirs: Mapping[str, bytes]) -> dict[str,
     own = {name: text for name, text in _select_configured(values).items() if name not in theirs}
     if "webhooks" in theirs:
         own.pop("webhook_tokens", None)
-    settings = {name: own[name] for name in (*_EQUAL, *_DEFAULTS) if name in own}
-    return {name: own[name] for name in _SECRETS if name in own} | {INHERITED: json.dumps(settings)}
+    settings = {name: own[name] for name in _COPIED if name in own}
+    variables = {name: settings.pop(name) for name in STORED_AS_VARIABLES if name in settings}
+    return variables | {INHERITED: json.dumps(settings)}
+
+
+def list_secret_variables(inheritance: Mapping[str, str]) -> list[str]:
+    """Names the secret settings in a result of `select_inheritance`."""
+    names = {*inheritance, *decode_inherited(inheritance.get(INHERITED, "{}"))}
+    return [option.env_variable for option in OPTIONS if option.secret and option.name in names]

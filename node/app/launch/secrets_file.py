@@ -20,8 +20,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from node.base.config import text_files
+from node.base.config.declarations import BY_NAME
 from node.base.config.env_files import parse_env_text
-from node.base.config.options import BY_NAME
 from node.base.limits import MAX_CONFIG_BYTES
 from node.storage_engine import folder_files
 
@@ -30,9 +30,8 @@ FILE_NAMES = (folder_files.SECRETS_NAME, folder_files.SPARE_SECRETS_NAME)
 PASSWORD_KEK = "password_kek"
 # The settings that a node received when it joined, as JSON. They are only defaults, so they too are in a comment.
 INHERITED = "inherited"
-_VARIABLES = {
-    name: BY_NAME[name].env_variable for name in ("root_user", "root_password", "cluster_secret")
-}
+STORED_AS_VARIABLES = ("root_user", "root_password", "cluster_secret")
+_VARIABLES = {name: BY_NAME[name].env_variable for name in STORED_AS_VARIABLES}
 _CHECKSUM_LINE = re.compile(r"^# checksum (\S*)", re.MULTILINE)
 _KEK_LINE = re.compile(r"^# previous key ([0-9a-f]{64})\s*$", re.MULTILINE)
 _INHERITED_LINE = re.compile(r"^# inherited (\{.*\})\s*$", re.MULTILINE)

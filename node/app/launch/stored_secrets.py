@@ -21,7 +21,8 @@ from node.app.launch.secrets_file import (
     SecretsCopy,
     decode_inherited,
 )
-from node.base.config.options import BY_NAME, Secret
+from node.base.config.declarations import BY_NAME
+from node.base.config.options import Secret
 from node.base.config.settings import Settings
 from node.base.config.sources import ResolvedSettings, SettingValue
 from node.base.errors import ConfigError

@@ -21,9 +21,6 @@ class DataPorts:
         return self.fixed[index] if self.fixed else 0
 
 
-AUTO_DATA_PORTS = DataPorts()
-
-
 def parse_data_ports(text: str) -> DataPorts:
     if text.lower() in ("auto", "off"):
         return DataPorts(enabled=text.lower() == "auto")

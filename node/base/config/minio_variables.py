@@ -14,13 +14,14 @@ from urllib.parse import quote
 
 from node.base.config import text_files
 from node.base.config.console_url import parse_console_url
+from node.base.config.declarations import BY_NAME, OPTIONS
 from node.base.config.env_files import read_env_file
 from node.base.config.openid_providers import take_minio_providers
-from node.base.config.options import is_domain_name
+from node.base.config.parsers import is_domain_name
 
 PREFIX = "MINIO_"
-USER_VARIABLES = ("MINIO_ROOT_USER", "MINIO_ACCESS_KEY")
-PASSWORD_VARIABLES = ("MINIO_ROOT_PASSWORD", "MINIO_SECRET_KEY")
+USER_VARIABLES = BY_NAME["root_user"].minio
+PASSWORD_VARIABLES = BY_NAME["root_password"].minio
 SECRETS_DIRECTORY = Path("/run/secrets")  # where Docker mounts secrets; the base of relative names
 # MinIO's image sets these variables, so a compose file can provide the files without naming them.
 _IMAGE_FILES = {
@@ -32,13 +33,6 @@ _IMAGE_FILES = {
     "MINIO_CONFIG_ENV_FILE": "config.env",
 }
 
-# The variables for each setting, in order of precedence.
-_CREDENTIALS = {"root_user": USER_VARIABLES, "root_password": PASSWORD_VARIABLES}
-_RENAMED = {
-    "region": ("MINIO_SITE_REGION", "MINIO_REGION_NAME", "MINIO_REGION"),
-    "s3_url": ("MINIO_SERVER_URL",),
-    "cluster_secret_previous": ("MINIO_ROOT_PASSWORD_OLD", "MINIO_SECRET_KEY_OLD"),
-}
 # These stand for arguments of `minio server`; node.base.config.minio_arguments reads them.
 _ARGUMENTS = frozenset({"MINIO_VOLUMES", "MINIO_ADDRESS", "MINIO_CONSOLE_ADDRESS", "MINIO_BROWSER"})
 # NAME=VALUE pairs that ask for what a node does anyway, and the service links that Kubernetes sets.
@@ -143,13 +137,12 @@ def translate_minio_variables(
 ) -> Translation:
     """Translates the variables. `configured` names the settings that Holdfast's own sources provide."""
     result, unread = Translation(), dict(variables)
-    for setting, pair in _CREDENTIALS.items():
-        for name in reversed(pair):
-            _take_credential(setting, name, unread, result)
-    for setting, names in _RENAMED.items():
-        for name in reversed(names):
-            if name in unread:
-                result.values[setting] = (unread.pop(name), f"environment {name}")
+    for option in OPTIONS:
+        for name in reversed(option.minio):
+            if name in (*USER_VARIABLES, *PASSWORD_VARIABLES):
+                _take_credential(option.name, name, unread, result)
+            elif name in unread:
+                result.values[option.name] = (unread.pop(name), f"environment {name}")
     _take_domains(unread, result)
     _take_console_url(unread, result)
     _take_parity(unread, result)
@@ -158,8 +151,6 @@ def translate_minio_variables(
     _take_webhooks(unread, result)
     if providers := take_minio_providers(unread, result.problems, result.warnings):
         result.values["openid_providers"] = (providers, "environment MINIO_IDENTITY_OPENID_*")
-    if origins := unread.pop("MINIO_API_CORS_ALLOW_ORIGIN", None):
-        result.values["cors_origins"] = (origins, "environment MINIO_API_CORS_ALLOW_ORIGIN")
     for name, value in sorted(unread.items()):
         if name not in _ARGUMENTS and not _WITHOUT_EFFECT.fullmatch(f"{name}={value}"):
             _report_unsupported(name, configured, result)

@@ -7,23 +7,18 @@ from __future__ import annotations
 
 import difflib
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import groupby
-from typing import Any, Literal, cast
+from typing import Any, cast
 
 from erasure.errors import ErasureError
 from erasure.geometry import group_drives
 from erasure.sites import default_pool_parity, interleave_sites
-from node.base.config import feature_levels
 from node.base.config.console_url import get_base_path
-from node.base.config.data_ports import AUTO_DATA_PORTS, DataPorts, describe_data_port_problems
-from node.base.config.drive_reserve import DEFAULT_RESERVE, DriveReserve
-from node.base.config.openid_providers import SignOnProvider
+from node.base.config.data_ports import DataPorts, describe_data_port_problems
+from node.base.config.declarations import BY_NAME, OPTIONS, DeclaredSettings
 from node.base.config.options import (
-    BY_NAME,
     Address,
-    OpenIdProviderConfig,
-    RemoteTargetConfig,
     Secret,
 )
 from node.base.config.sources import (
@@ -48,9 +43,8 @@ from node.base.config.workers import (
     describe_unbudgeted_drives,
 )
 from node.base.errors import ConfigError
-from node.base.limits import MAX_NODE_DRIVES, MIB, MIN_PASSWORD_CHARACTERS
+from node.base.limits import MAX_NODE_DRIVES
 
-Durability = Literal["strict", "relaxed"]
 SINGLE_NODE_PEER_LISTEN = ("127.0.0.1", 0)
 
 
@@ -77,70 +71,18 @@ class ConfiguredPool:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Settings:
-    """The validated configuration of one node."""
+class Settings(DeclaredSettings):
+    """The validated configuration of one node: the declared settings, and what is derived from them."""
 
-    volumes: tuple[Volume, ...]
-    node: str  # this node's id, and its name in `volumes` (node.cluster.state.node_identity)
     address: str = ""  # HOLDFAST_NODE, if that may differ from the id
     listed_volumes: tuple[Volume, ...] = ()  # as configured, if this node is renamed in `volumes`
     launch_format: bytes = field(default=b"", repr=False)  # the layout that gave the node its id
     seed_format: bytes = field(default=b"", repr=False)  # the layout that a joining node received
     admitting_nodes: tuple[str, ...] = ()  # the addresses of the pool in HOLDFAST_JOIN_POOL
-    root_user: str
-    root_password: Secret
-    cluster_secret: Secret | None = None
-    previous_cluster_secret: Secret | None = None
     retired_keks: tuple[bytes, ...] = field(default=(), repr=False)  # from the stored secrets
-    discarded_identity_version: int | None = None
-    adopted_cluster: tuple[bytes, Secret] | None = None  # its id and cluster secret
-    s3_listen: Address = ("0.0.0.0", 9000)
-    console_listen: Address = ("0.0.0.0", 9001)
-    peer_listen: Address = ("0.0.0.0", 9002)
-    data_ports: DataPorts = AUTO_DATA_PORTS
-    grpc_only: bool = False  # neither open data ports nor use those of peers
-    parity: int | None = None  # None: as stored in the cluster, or the default of its geometry
-    durability: Durability | None = None  # None: as stored in the cluster, or strict
-    region: str = "us-east-1"
     any_region: bool = True  # no region is configured, so signatures for any region are accepted
-    minio_compatible: bool = False  # behave like MinIO where it differs from AWS
-    cors_origins: tuple[str, ...] = ("*",)  # for buckets without rules, if `minio_compatible`
-    public_bucket_metrics: bool = False
-    domains: tuple[str, ...] = ()
-    website_domain: str | None = None
-    s3_url: str | None = None
-    console_url: str | None = None
-    alert_urls: tuple[Secret, ...] = ()
-    webhooks: Mapping[str, Secret] = field(default_factory=dict)  # URL by name
-    webhook_tokens: Mapping[str, Secret] = field(default_factory=dict)  # by webhook name
-    replication_targets: Mapping[str, RemoteTargetConfig] = field(default_factory=dict)  # by name
     replication_targets_file: str | None = None  # read again for renewed credentials
-    storage_classes: Mapping[str, str] = field(default_factory=dict)  # TARGET/BUCKET by name
-    openid_logins: Mapping[str, OpenIdProviderConfig] = field(default_factory=dict)  # by name
-    openid_providers: Mapping[str, SignOnProvider] = field(default_factory=dict)  # by name
-    openid_max_age_s: float = 30 * 86400.0
-    drive_failure_delay_s: float = 3600.0
-    node_failure_delay_s: float = 86400.0
-    lifecycle_day_s: float = 86400.0
-    endpoint: str | None = None
-    memory_limit_bytes: int = 512 * MIB
-    workers: int = 1  # processes that serve clients, including the main process
     workers_on_demand: bool = False  # they run only under load
-    merges_minio_changes: bool = False
-    minio_has_random_etags: bool = False
-    drive_reserve: DriveReserve = DEFAULT_RESERVE
-    direct_io: bool = True
-    feature_level: int = feature_levels.NEWEST
-    guarded: bool = True  # False only to measure the guard's overhead
-    log_level: str = "info"
-    log_format: str = "auto"
-    url_file: str | None = None
-    trusted_proxies: tuple[str, ...] = ()
-    vault: str | None = None  # URL of a transit engine
-    vault_token_file: str | None = None  # set if `vault` is
-    audit: Secret | None = None  # a path or a URL
-    audit_outbox: str | None = None  # set unless `audit` is a path
-    audit_when_full: str = "drop"
     tls: TlsFiles | None = None
     warnings: tuple[str, ...] = ()
     shown: tuple[tuple[str, str, str], ...] = ()  # (variable, masked value, origin) of each option
@@ -210,10 +152,10 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
     """Validates the values individually and in combination. Raises InvalidConfig with every problem."""
     problems = list(resolved.problems)
     parsed = parse_setting_values(resolved, problems)
-    for name, advice in _REQUIRED.items():
-        variable = BY_NAME[name].env_variable
-        if resolved.values[name].text is None and not any(p.startswith(variable) for p in problems):
-            problems.append(f"{variable} is not set: {advice}")
+    for option in OPTIONS:
+        is_missing = option.required and resolved.values[option.name].text is None
+        if is_missing and not any(p.startswith(option.env_variable) for p in problems):
+            problems.append(f"{option.env_variable} is not set: {option.required}")
     volumes = cast(tuple[Volume, ...] | None, parsed["volumes"])
     node = None
     if volumes is not None:
@@ -246,65 +188,18 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
     if problems:
         raise InvalidConfig(tuple(problems))
     assert volumes is not None and node is not None
-    return Settings(
-        volumes=volumes,
+    values = {o.attribute: o.empty if parsed[o.name] is None else parsed[o.name] for o in OPTIONS}
+    declared, region = Settings(**values), resolved.values["region"]
+    return replace(
+        declared,
         node=node,
-        address="" if parsed["node"] in (None, node) else parsed["node"],
+        address="" if declared.node == node else declared.node,
         admitting_nodes=admitting_nodes,
-        root_user=parsed["root_user"],
-        root_password=parsed["root_password"],
-        cluster_secret=parsed["cluster_secret"],
-        discarded_identity_version=parsed["discard_identity_version"],
-        adopted_cluster=parsed["adopted_cluster"],
-        previous_cluster_secret=parsed["cluster_secret_previous"]
+        previous_cluster_secret=declared.previous_cluster_secret
         or _legacy_secret_with_byte_order_mark(resolved),
-        s3_listen=parsed["s3_listen"],
-        console_listen=parsed["console_listen"],
-        peer_listen=parsed["peer_listen"],
-        data_ports=parsed["data_ports"] or AUTO_DATA_PORTS,
-        grpc_only=parsed["peer_transport"] == "grpc",
-        parity=parsed["parity"],
-        durability=parsed["durability"],
-        region=parsed["region"],
-        any_region=resolved.values["region"].origin == "default",
-        minio_compatible=parsed["compatibility"] == "minio",
-        cors_origins=parsed["cors_origins"] or (),
-        public_bucket_metrics=parsed["bucket_metrics"] == "public",
-        domains=parsed["domain"] or (),
-        website_domain=parsed["website_domain"],
-        s3_url=parsed["s3_url"],
-        console_url=parsed["console_url"],
-        alert_urls=parsed["alert_urls"] or (),
-        webhooks=parsed["webhooks"] or {},
-        webhook_tokens=parsed["webhook_tokens"] or {},
-        replication_targets=parsed["replication_targets"] or {},
+        any_region=region.origin == "default" or region.text is None,
         replication_targets_file=resolved.values["replication_targets"].path,
-        storage_classes=parsed["storage_classes"] or {},
-        openid_logins=parsed["openid_logins"] or {},
-        openid_providers=parsed["openid_providers"] or {},
-        openid_max_age_s=parsed["openid_max_age"],
-        drive_failure_delay_s=parsed["drive_failure_delay"],
-        node_failure_delay_s=parsed["node_failure_delay"],
-        lifecycle_day_s=parsed["lifecycle_day_s"],
-        endpoint=parsed["endpoint"],
-        memory_limit_bytes=parsed["memory_limit"],
-        workers=parsed["workers"],
         workers_on_demand=resolved.values["workers"].text is None,
-        minio_has_random_etags=parsed["minio_etags"] == "random",
-        merges_minio_changes=parsed["minio_changes"] == "merge",
-        drive_reserve=parsed["drive_reserve"] or DEFAULT_RESERVE,
-        direct_io=parsed["direct_io"] != "off",
-        log_level=parsed["log_level"],
-        log_format=parsed["log_format"] or "auto",
-        url_file=parsed["url_file"],
-        feature_level=parsed["feature_level"],
-        guarded=parsed["guard"] != "off",
-        trusted_proxies=parsed["trusted_proxies"] or (),
-        vault=parsed["vault"],
-        vault_token_file=parsed["vault_token_file"],
-        audit=parsed["audit"],
-        audit_outbox=parsed["audit_outbox"],
-        audit_when_full=parsed["audit_when_full"],
         tls=tls,
         warnings=(*resolved.warnings, *memory_warnings),
         shown=tuple(
@@ -312,15 +207,6 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
             for v in resolved.values.values()
         ),
     )
-
-
-_REQUIRED = {
-    "volumes": "list the drives of all nodes, such as node{1...4}:9002/data/disk{1...4}, or name a "
-    "folder for a single node, as in `holdfast serve /data`",
-    "root_user": "choose the root user's access key; there is no default",
-    "root_password": f"choose a secret of {MIN_PASSWORD_CHARACTERS} or more characters, or name its file "
-    "in HOLDFAST_ROOT_PASSWORD_FILE; there is no default",
-}
 
 
 _PLACEHOLDER = "replace-me"
@@ -462,7 +348,7 @@ def _set_default_peer_listen_address(
     mine = next((volume for volume in volumes or () if volume.node == node), None)
     mine = _parse_own_address(parsed["node"]) or mine
     if mine is None:
-        parsed["peer_listen"], origin = ("0.0.0.0", 9002), "default"
+        parsed["peer_listen"], origin = value.option.empty, "default"
     elif mine.host == LOCAL_HOST:
         parsed["peer_listen"], origin = (
             SINGLE_NODE_PEER_LISTEN,
@@ -475,7 +361,7 @@ def _set_default_peer_listen_address(
 
 
 def _disable_data_ports_for_grpc(resolved: ResolvedSettings, parsed: dict[str, Any]) -> None:
-    if parsed["peer_transport"] == "grpc":
+    if parsed["peer_transport"]:  # parsed as `grpc_only`
         parsed["data_ports"] = DataPorts(enabled=False)
         resolved.values["data_ports"] = SettingValue(
             option=BY_NAME["data_ports"], text="off", origin="HOLDFAST_PEER_TRANSPORT=grpc"

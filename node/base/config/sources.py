@@ -14,6 +14,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from node.base.config import text_files
+from node.base.config.declarations import BY_NAME, OPTIONS, VARIABLES
 from node.base.config.minio_arguments import (
     MinioArguments,
     is_distributed,
@@ -25,30 +26,17 @@ from node.base.config.minio_variables import (
     has_minio_credentials,
     translate_minio_variables,
 )
-from node.base.config.options import (
-    BY_NAME,
-    OPTIONS,
-    PREFIX,
-    VARIABLES,
-    Option,
-    parse_http_listen_address,
-)
+from node.base.config.options import PREFIX, Option, parse_http_listen_address
 from node.base.config.volumes import format_host_port, make_entry_absolute
 
 # The equivalent variables of MinIO and RustFS, which often remain in the environment after a migration.
 # They are not read unless the node is started the MinIO way.
 _FOREIGN_VARIABLES = {
-    "MINIO_ROOT_USER": "root_user",
-    "MINIO_ACCESS_KEY": "root_user",
+    **{name: option.name for option in OPTIONS for name in option.minio},
     "RUSTFS_ACCESS_KEY": "root_user",
-    "MINIO_ROOT_PASSWORD": "root_password",
-    "MINIO_SECRET_KEY": "root_password",
     "RUSTFS_SECRET_KEY": "root_password",
     "MINIO_VOLUMES": "volumes",
     "RUSTFS_VOLUMES": "volumes",
-    "MINIO_REGION": "region",
-    "MINIO_REGION_NAME": "region",
-    "MINIO_SITE_REGION": "region",
     "RUSTFS_REGION": "region",
     "MINIO_DOMAIN": "domain",
     "RUSTFS_SERVER_DOMAINS": "domain",

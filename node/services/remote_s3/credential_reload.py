@@ -6,7 +6,8 @@ import math
 from collections.abc import Mapping
 
 from node.base.config import text_files
-from node.base.config.options import BY_NAME, RemoteTargetConfig
+from node.base.config.declarations import BY_NAME
+from node.base.config.options import RemoteTargetConfig
 from node.base.limits import REMOTE_CREDENTIALS_S
 from node.runtime.interfaces import Clock
 from node.runtime.observe.log import Log

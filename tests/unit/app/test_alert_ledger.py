@@ -9,7 +9,7 @@ import pytest
 
 from node.app.alerting.ledger import MAX_RESOLVED, RETRY_RESOLVED_S, Ledger
 from node.app.alerting.ledger_files import FILE_NAME, LedgerFiles
-from node.base.config.options import BY_NAME
+from node.base.config.declarations import BY_NAME
 from node.runtime.observe.alerts import Alert
 from node.runtime.system.file_threads import FileThreads
 

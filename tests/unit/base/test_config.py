@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from node.base.config.declarations import OPTIONS
 from node.base.config.drive_reserve import DEFAULT_RESERVE, parse_reserve
-from node.base.config.options import OPTIONS, Secret, parse_listen_address
+from node.base.config.options import Secret, parse_listen_address
 from node.base.config.settings import InvalidConfig, load_settings
 from node.base.config.sizes import parse_binary_size
 from node.base.config.sources import resolve_settings

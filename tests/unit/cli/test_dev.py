@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
+from node.base.config.declarations import BY_NAME
 from node.base.config.drive_reserve import DEFAULT_RESERVE, DriveReserve, parse_reserve
-from node.base.config.options import BY_NAME
 from node.base.config.settings import InvalidConfig, load_settings
 from node.base.errors import ConfigError
 from node.base.limits import GIB

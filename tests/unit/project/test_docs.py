@@ -12,7 +12,7 @@ import pytest
 import typer.main
 
 from node.api.s3.operations.table import UNSUPPORTED
-from node.base.config.options import OPTIONS, VARIABLES
+from node.base.config.declarations import OPTIONS, VARIABLES
 from node.base.config.settings import load_settings
 from node.cli.app import app
 from node.services.jobs.catalog import JOB_SPECS

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from node.base.config.options import OPTIONS
+from node.base.config.declarations import OPTIONS
 from node.base.config.settings import InvalidConfig, load_settings
 from scripts.docs.generate import PAGES
 from tests import surface
@@ -40,7 +40,7 @@ def test_every_released_name_has_an_entry(section, page, form):
 def test_the_required_settings_are_marked():
     with pytest.raises(InvalidConfig) as refused:
         load_settings({}, {})
-    marked = {option.env_variable for option in OPTIONS if option.if_unset == "required"}
+    marked = {option.env_variable for option in OPTIONS if option.required}
     assert marked == {problem.split()[0] for problem in refused.value.problems}
 
 

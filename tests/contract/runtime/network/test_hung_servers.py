@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from iam.errors import AuthError
 from iam.model import Provider
-from node.base.config.options import BY_NAME
+from node.base.config.declarations import BY_NAME
 from node.runtime.guard.guard import Guard
 from node.runtime.guard.policy import ADMIN, BACKGROUND_CALLS, RetryPolicy
 from node.runtime.network.http_client import HttpClient

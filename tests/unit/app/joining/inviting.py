@@ -53,4 +53,4 @@ class InvitingNode:
 
 async def join(token: str, *folders: str, **env: str) -> bool:
     env = {"HOLDFAST_PEER_LISTEN": f"127.0.0.1:{free_port()}", **env}
-    return await join_cluster(resolve_settings({"join": token}, env, folders=folders))
+    return await join_cluster(resolve_settings({"join": token}, env, folders=folders), print)

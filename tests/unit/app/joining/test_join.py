@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import os
+import re
 from pathlib import Path
 
 import pytest
@@ -11,13 +12,21 @@ from msgspec.structs import replace
 
 from node.app.joining.addresses import choose_peer_address
 from node.app.joining.protocol import decode_token, encode_token
+from node.app.joining.shared_settings import hash_settings, list_conflicts, select_inheritance
+from node.base.config.declarations import OPTIONS
+from node.base.config.options import Scope
+from node.base.config.sources import resolve_settings
 from node.base.errors import ClientError, ConfigError, OutcomeUnknown, Unavailable
 from node.cluster.drives.format_file import BootstrapState, encode_format
 from tests.servers.process import free_port
 from tests.unit.app.joining.inviting import InvitingNode, join, make_layout
 from tests.unit.app.launching import OWN, serve, server, snapshot
 
-SHARED = {"HOLDFAST_REGION": "eu-1", "HOLDFAST_WEBHOOKS": "a=http://127.0.0.1:1/'\"ä"}
+SHARED = {
+    "HOLDFAST_BUCKET_METRICS": "public",
+    "HOLDFAST_REGION": "eu-1",
+    "HOLDFAST_WEBHOOKS": "a=http://127.0.0.1:1/'\"ä",
+}
 STRONG = {"HOLDFAST_CLUSTER_SECRET": "5f0c1e9ab3d2478866c7e1d40b9a2f35"}
 
 
@@ -43,6 +52,7 @@ def check_launch(first, *folders, **env):
         "cluster_secret",
         "region",
         "any_region",
+        "public_bucket_metrics",
         "webhooks",
     ):
         assert getattr(launch.settings, name) == getattr(first.settings, name)
@@ -53,9 +63,10 @@ async def test_node_inherits_secrets_and_settings(first, tmp_path):
     assert await join(token, "a", "b") and not await join(token, "a", "b")
     check_launch(first, "a", "b")
     check_launch(first, HOLDFAST_VOLUMES=str(tmp_path / "a"))
-    (tmp_path / "own.toml").write_text('webhooks = ""')
-    assert not serve("a", "b", HOLDFAST_CONFIG="own.toml").settings.webhooks
-    assert "HOLDFAST_REGION, HOLDFAST_WEBHOOKS" in str(
+    (tmp_path / "own.toml").write_text('webhooks = ""\nregion = ""')
+    dropped = serve("a", "b", HOLDFAST_CONFIG="own.toml").settings
+    assert (dropped.webhooks, dropped.region, dropped.any_region) == ({}, "us-east-1", True)
+    assert "HOLDFAST_REGION, HOLDFAST_BUCKET_METRICS, HOLDFAST_WEBHOOKS" in str(
         serve("a", "b", **OWN, **STRONG).settings.warnings
     )
     with pytest.raises(ConfigError, match="already used"):
@@ -63,7 +74,7 @@ async def test_node_inherits_secrets_and_settings(first, tmp_path):
 
 
 @pytest.mark.parametrize("password", ["operator-password", "both ' and \" # quotes"])
-async def test_configured_secrets_stay_off_the_drives(password):
+async def test_configured_secrets_stay_off_the_drives(password, capsys):
     own = OWN | STRONG | {"HOLDFAST_ROOT_PASSWORD": password}
     async with InvitingNode(serve("first", **own, **SHARED)) as first:
         if "'" in password:
@@ -73,6 +84,29 @@ async def test_configured_secrets_stay_off_the_drives(password):
     check_launch(first, "a", **own)
     stored = b"".join(snapshot(Path("a")).values())
     assert not any(value.encode() in stored for value in own.values())
+    assert re.findall(r"HOLDFAST_\w+", capsys.readouterr().out) == ["HOLDFAST_WEBHOOKS"]
+
+
+@pytest.mark.parametrize("folders", ["a", "ab"])
+async def test_join_names_the_secrets_that_it_stores_and_their_files(
+    first, folders, capsys, tmp_path
+):
+    await join(await first.invite(), *folders)
+    notice, password = capsys.readouterr().out, first.settings.root_password.value
+    assert re.findall(r"HOLDFAST_(\w+)", notice) == ["ROOT_PASSWORD", "CLUSTER_SECRET", "WEBHOOKS"]
+    files = [file for folder in folders for file in (tmp_path / folder).iterdir()]
+    revealing = {str(file) for file in files if password in file.read_text()}
+    assert set(re.findall(r" (/\S+)[,.](?= )", notice)) == revealing and password not in notice
+
+
+@pytest.mark.parametrize("option", OPTIONS, ids=lambda option: option.name)
+def test_scope_decides_what_is_copied_and_refused(option):
+    ours, theirs = (resolve_settings({option.name: text}, {}).values for text in ("ours", "theirs"))
+    own_value = hash_settings(theirs)
+    assert ("ours" in str(select_inheritance(ours, {}))) == (option.scope is not Scope.LOCAL)
+    assert "ours" not in str(select_inheritance(ours, own_value))
+    assert bool(list_conflicts(ours, "strict", own_value)) == (option.scope is Scope.EQUAL)
+    assert bool(list_conflicts(ours, "strict", {})) == option.on_every_node
 
 
 async def test_refusal_names_its_cause_and_changes_nothing(first):

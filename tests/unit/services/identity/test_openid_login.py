@@ -12,7 +12,8 @@ import pytest
 
 from node.api.console.app import create_console
 from node.api.iam.local_client import LocalIamClient
-from node.base.config.options import BY_NAME, OpenIdProviderConfig
+from node.base.config.declarations import BY_NAME
+from node.base.config.options import OpenIdProviderConfig
 from node.runtime.network.http_client import HttpClient
 from node.services.identity.openid import IdTokenVerifier
 from node.services.identity.openid_login import OpenIdLoginFlow

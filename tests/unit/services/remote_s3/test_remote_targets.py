@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from node.base.config.options import BY_NAME
+from node.base.config.declarations import BY_NAME
 from node.base.errors import CodedError, QuorumLost, TargetFailed
 from node.runtime.network.http_client import HttpResponse
 from node.runtime.system.system_resources import SystemClock

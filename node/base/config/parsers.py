@@ -1,0 +1,317 @@
+"""Parses the text of settings. The parser of a secret setting quotes no part of the text in its errors."""
+
+from __future__ import annotations
+
+import ipaddress
+import itertools
+import math
+import re
+from collections.abc import Callable
+from typing import TypeVar
+from urllib.parse import unquote
+
+from node.base.config.feature_levels import NEWEST, OLDEST
+from node.base.config.options import OpenIdProviderConfig, RemoteTargetConfig, Secret
+from node.base.config.sizes import parse_binary_size
+from node.base.limits import MIB, MIN_MEMORY_BYTES, MIN_PASSWORD_CHARACTERS
+
+MIN_USER_CHARACTERS = 3
+MIN_CLUSTER_SECRET_CHARACTERS = 16
+MAX_ALERT_URLS = 8  # each delivery is a process
+
+_Choice = TypeVar("_Choice", bound=str)
+
+
+def parse_memory_limit(text: str) -> int:
+    size = parse_binary_size(text)
+    if size < MIN_MEMORY_BYTES:
+        raise ValueError(
+            f"{text!r} is too small; a node needs at least {MIN_MEMORY_BYTES // MIB}MiB"
+        )
+    return size
+
+
+def parse_root_user(text: str) -> str:
+    if len(text) < MIN_USER_CHARACTERS:
+        raise ValueError(f"the root user needs at least {MIN_USER_CHARACTERS} characters")
+    if not re.fullmatch(r"[A-Za-z0-9._@+!#$%^&*~/-]{1,128}", text):
+        raise ValueError(
+            "the root user may contain only letters, digits and . _ @ + - ! # $ % ^ & * ~ / (at most 128 characters)"
+        )
+    return text
+
+
+def _make_secret_parser(min_length: int, description: str) -> Callable[[str], Secret]:
+    def parse(text: str) -> Secret:
+        if len(text) < min_length:
+            raise ValueError(
+                f"{description} needs at least {min_length} characters; it has {len(text)}"
+            )
+        return Secret(text)
+
+    return parse
+
+
+def parse_parity(text: str) -> int:
+    if not re.fullmatch(r"\d{1,2}", text):
+        raise ValueError(f"{text!r} is not a number of parity shards, such as 4")
+    return int(text)
+
+
+def parse_identity_version(text: str) -> int:
+    if not (text.isascii() and text.isdigit()):
+        raise ValueError("use the number that the node logged")
+    return int(text)
+
+
+def parse_pool_number(text: str) -> int:
+    if not (text.isascii() and text.isdigit() and int(text)):
+        raise ValueError("use a number from 1")
+    return int(text)
+
+
+def parse_feature_level(text: str) -> int:
+    if not text.isdecimal() or not OLDEST <= int(text) <= NEWEST:
+        raise ValueError(f"{text!r} is not a supported feature level; use {OLDEST} to {NEWEST}")
+    return int(text)
+
+
+def make_choice_parser(*choices: _Choice) -> Callable[[str], _Choice]:
+    def parse(text: str) -> _Choice:
+        for choice in choices:
+            if choice == text.lower():
+                return choice
+        raise ValueError(f"{text!r} is not one of {', '.join(choices)}")
+
+    return parse
+
+
+def make_switch_parser(**values: bool) -> Callable[[str], bool]:
+    choose = make_choice_parser(*values)
+    return lambda text: values[choose(text)]
+
+
+def parse_delay(text: str) -> float:
+    if text.lower() == "off":
+        return math.inf
+    if not (match := re.fullmatch(r"([1-9]\d{0,5}) ?([smhd])", text.lower())):
+        raise ValueError(f"{text!r} is not a delay; write 90s, 30m, 12h, 7d or off")
+    return float(match[1]) * {"s": 1, "m": 60, "h": 3600, "d": 86_400}[match[2]]
+
+
+def parse_lifecycle_day_seconds(text: str) -> float:
+    if not re.fullmatch(r"\d{1,6}", text) or not 0 < int(text) <= 86_400:
+        raise ValueError(f"{text!r} is not a day length; use 1 to 86400 seconds")
+    return float(text)
+
+
+def parse_region(text: str) -> str:
+    if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_-]{0,62}", text):
+        raise ValueError(f"{text!r} is not a region name; use letters, digits, - and _")
+    return text
+
+
+def is_domain_name(text: str) -> bool:
+    label = r"[a-z0-9]([a-z0-9_-]{0,61}[a-z0-9])?"  # the names of containers can have underscores
+    return len(text) <= 253 and bool(re.fullmatch(rf"{label}(\.{label})*", text.lower()))
+
+
+def parse_domain(text: str) -> str:
+    if not is_domain_name(text):
+        raise ValueError(f"{text!r} is not a domain name, such as s3.example.com")
+    return text.lower()
+
+
+def parse_domains(text: str) -> tuple[str, ...]:
+    domains = tuple(map(parse_domain, text.replace(",", " ").split()))
+    for inner, outer in itertools.permutations(domains, 2):
+        if inner.endswith(f".{outer}"):
+            raise ValueError(f"{inner} would also be a bucket of {outer}; remove one of them")
+    return domains
+
+
+def parse_endpoint(text: str) -> str:
+    if not re.fullmatch(r"https?://[^/\s?#]+/?", text):
+        raise ValueError(f"{text!r} is not an endpoint URL; use http://host:port")
+    return text.rstrip("/")
+
+
+def _split_named_urls(text: str) -> list[str]:
+    """Splits a list of NAME=URL. A comma would become part of a path or a secret, and send it to the wrong host."""
+    if re.search(r"[,;]\s*[A-Za-z0-9_-]{1,80}=https?://", text):
+        raise ValueError("separate the entries with spaces, not with commas or semicolons")
+    return text.split()
+
+
+def parse_webhooks(text: str) -> dict[str, Secret]:
+    found = {}
+    for item in _split_named_urls(text):
+        match = re.fullmatch(r"([A-Za-z0-9_-]{1,80})=(https?://[^/\s?#]+(?:[/?]\S*)?)", item)
+        if match is None:
+            raise ValueError("use NAME=https://host/path for each webhook, separated by spaces")
+        if match[1] in found:
+            raise ValueError(f"the webhook {match[1]} is listed twice")
+        found[match[1]] = Secret(match[2])
+    return found
+
+
+def parse_webhook_tokens(text: str) -> dict[str, Secret]:
+    found = {}
+    for item in text.split():
+        name, _, encoded = item.partition("=")
+        if not name or not re.fullmatch(r"[ -~]+", unquote(encoded)):
+            raise ValueError(
+                "use NAME=TOKEN for each webhook, separated by spaces; a token has printable ASCII "
+                "characters, with %20 for a space"
+            )
+        found[name] = Secret(unquote(encoded))
+    return found
+
+
+def parse_alert_urls(text: str) -> tuple[Secret, ...]:
+    """Checks only the form of the list, because loading Apprise would slow down every start."""
+    urls = text.split()
+    if re.search(r"[,;]\s*[A-Za-z0-9]+://", text):
+        raise ValueError("separate the URLs with spaces, not with commas or semicolons")
+    if len(urls) > MAX_ALERT_URLS:
+        raise ValueError(f"at most {MAX_ALERT_URLS} URLs are allowed")
+    for number, url in enumerate(urls, 1):
+        if not url.isprintable() or not re.fullmatch(r"[A-Za-z0-9]{1,32}://\S*", url):
+            raise ValueError(
+                f"entry {number} is not an Apprise URL, such as jsons://host/path; write a space as %20"
+            )
+    return tuple(map(Secret, dict.fromkeys(urls)))
+
+
+def parse_cors_origins(text: str) -> tuple[str, ...]:
+    return tuple(filter(None, re.split(r"[\s,]+", text)))
+
+
+def parse_remote_targets(text: str) -> dict[str, RemoteTargetConfig]:
+    """Parses remote targets. A secret may contain anything but white space, so the host starts after the last @."""
+    found = {}
+    for item in _split_named_urls(text):
+        match = re.fullmatch(
+            r"([A-Za-z0-9_-]{1,80})=(https?://)([^\s:]+):(\S+)@([^\s@/?#]+)/?(?:\?([^\s@]+))?",
+            item,
+        )
+        if match is None:
+            raise ValueError(
+                "use NAME=https://ACCESSKEY:SECRET@host:port for each replication target, "
+                "separated by spaces; append ?region=REGION unless the region is us-east-1"
+            )
+        name, scheme, access_key, secret, host, query = match.groups()
+        region, token = _parse_remote_target_url_query(name, query)
+        if name in found:
+            raise ValueError(f"the replication target {name} is listed twice")
+        found[name] = RemoteTargetConfig(
+            endpoint=scheme + host,
+            region=region,
+            access_key=access_key,
+            secret=Secret(secret),
+            session_token=token,
+        )
+    return found
+
+
+def _parse_remote_target_url_query(name: str, query: str | None) -> tuple[str, Secret | None]:
+    """Returns the region and the session token. The error never quotes the query, which may hold the token."""
+    found: dict[str, str] = {}
+    for pair in query.split("&") if query else ():
+        key, _, value = pair.partition("=")
+        pattern = {"region": r"[A-Za-z0-9_-]+", "session_token": r"[!-~]+"}.get(key)
+        if pattern is None or key in found or not re.fullmatch(pattern, unquote(value)):
+            raise ValueError(
+                f"the replication target {name} accepts ?region=REGION&session_token=TOKEN after its host, "
+                "each at most once; a region has letters, digits, hyphens and underscores"
+            )
+        found[key] = unquote(value)
+    token = found.get("session_token")
+    return found.get("region", "us-east-1"), Secret(token) if token else None
+
+
+def parse_vault_url(text: str) -> str:
+    if not re.fullmatch(r"https?://[^/\s?#@]+/v1/[^\s?#]+", text):
+        raise ValueError(
+            f"{text!r} is not a transit engine URL, such as https://vault.example.com:8200/v1/transit"
+        )
+    return text
+
+
+def parse_audit_destination(text: str) -> Secret:
+    if not re.fullmatch(r"/\S*[^/\s]|syslog://[^/\s?#@]+|https?://[^/\s?#]+(?:[/?]\S*)?", text):
+        raise ValueError(
+            "the audit log destination must be a file (/var/log/holdfast/audit.jsonl), "
+            "syslog://host:port or https://host/path"
+        )
+    return Secret(text)
+
+
+def parse_path(text: str) -> str:
+    if not text.startswith("/"):
+        raise ValueError(f"{text!r} is not an absolute path")
+    return text
+
+
+def parse_storage_classes(text: str) -> dict[str, str]:
+    found = {}
+    for item in text.split():
+        match = re.fullmatch(
+            r"([A-Z][A-Z0-9_]{0,49})=([A-Za-z0-9_-]{1,80}/[a-z0-9][a-z0-9.-]{1,61}[a-z0-9])", item
+        )
+        if match is None or match[1] == "STANDARD":
+            raise ValueError(
+                "use NAME=TARGET/BUCKET for each storage class, separated by spaces; NAME "
+                "must be in upper case and cannot be STANDARD"
+            )
+        if match[1] in found:
+            raise ValueError(f"the storage class {match[1]} is listed twice")
+        found[match[1]] = match[2]
+    return found
+
+
+def parse_openid_logins(text: str) -> dict[str, OpenIdProviderConfig]:
+    """Parses OpenID Connect logins. The client ID and the secret may be percent-encoded."""
+    found = {}
+    for item in _split_named_urls(text):
+        match = re.fullmatch(
+            r"([A-Za-z0-9_-]{1,80})=(https?://)([^\s:@/]+)(?::(\S+))?@([^\s@?#]+)\?role=([\w+=.@,-]+)"
+            r"(?:&scope=([\w+=.,:/%~-]+))?",
+            item,
+        )
+        if match is None:
+            raise ValueError(
+                "use NAME=https://CLIENT:SECRET@issuer/path?role=ROLE for each login, "
+                "separated by spaces; omit :SECRET for a public client, separate roles with "
+                "commas, and optionally append &scope=SCOPE,SCOPE"
+            )
+        name, scheme, client, secret, place, roles, scopes = match.groups()
+        if name in found:
+            raise ValueError(f"the login {name} is listed twice")
+        found[name] = OpenIdProviderConfig(
+            issuer=scheme + place.rstrip("/"),
+            client=unquote(client),
+            secret=Secret(unquote(secret)) if secret else None,
+            roles=tuple(filter(None, roles.split(","))),
+            scopes=tuple(unquote(scope) for scope in (scopes or "").split(",") if scope),
+        )
+    return found
+
+
+def parse_adopted_cluster(text: str) -> tuple[bytes, Secret]:
+    match = re.fullmatch(r"([0-9a-f]{32}):(.+)", text)
+    if match is None:
+        raise ValueError("use ID:SECRET, with the cluster id that `holdfast status` shows")
+    return bytes.fromhex(match[1]), Secret(match[2])
+
+
+def parse_trusted_proxies(text: str) -> tuple[str, ...]:
+    return tuple(
+        str(ipaddress.ip_network(part)) for part in re.split(r"[\s,]+", text.strip()) if part
+    )
+
+
+parse_password = _make_secret_parser(MIN_PASSWORD_CHARACTERS, "the root password")
+parse_cluster_secret = _make_secret_parser(MIN_CLUSTER_SECRET_CHARACTERS, "a cluster secret")
+# The previous secret may be the root password, which is used when no cluster secret is set.
+parse_previous_secret = _make_secret_parser(MIN_PASSWORD_CHARACTERS, "the previous cluster secret")
