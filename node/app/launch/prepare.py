@@ -23,6 +23,7 @@ from node.app.launch.folders import (
 from node.app.launch.join_record import has_traces_of_join, require_seed_format
 from node.app.launch.memory import fit_to_available_memory
 from node.app.launch.minio_folders import place_drives_beside_minio
+from node.app.launch.start_kind import StartKind, classify_start
 from node.app.launch.stored_secrets import StoredSecrets
 from node.base.config.minio_names import BESIDE_MINIO
 from node.base.config.settings import Settings, build_settings, parse_setting_values
@@ -57,6 +58,23 @@ class Launch:
     recheck_drives: Callable[[Sequence[Folder]], tuple[str, ...]] = lambda _: ()
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Start:
+    """The kind of a start, and the folders from which it was classified."""
+
+    kind: StartKind
+    is_single: bool  # the volume list names one node
+    has_secrets: bool
+    listed: Sequence[Folder]
+    added: Sequence[Folder]  # by `holdfast drive add`
+    minio_folders: Sequence[str]  # the parents of the drives that are beside MinIO's data
+    awaited_drives: tuple[str, ...]
+
+    @property
+    def folders(self) -> list[Folder]:
+        return [*self.listed, *self.added]
+
+
 def prepare_launch(resolved: ResolvedSettings) -> Launch:
     """Raises ConfigError, and then has written nothing unless the writing itself failed.
 
@@ -64,59 +82,31 @@ def prepare_launch(resolved: ResolvedSettings) -> Launch:
     HOLDFAST_VOLUMES is a drive that is not mounted yet, and the node waits for it.
     """
     resolved = place_drives_beside_minio(resolved)
-    creates_folders = _creates_folders(resolved)
-    parsed = parse_setting_values(resolved, [])
-    volumes = parsed["volumes"] or ()
-    is_single = len(node_names(volumes)) == 1
-    folders = inspect_folders([v.path for v in volumes if is_single or v.node == parsed["node"]])
-    is_invited = is_single and (bool(resolved.values["join"].text) or has_traces_of_join(folders))
-    # A node of a cluster has stored secrets only if it began as a single node, or joined.
-    has_secrets = any(each.format and SECRETS_NAME in each.credential_files for each in folders)
-    has_grown = has_secrets and has_other_nodes(folders)
-    if not (is_invited or has_grown or (is_single and creates_folders)):
-        _build_settings(resolved, StoredSecrets())  # its credentials must be configured
-    listed, added = [folder.path for folder in folders], inspect_added_drives(folders)
-    folders += added
-    list_awaited = partial(list_awaited_drives, resolved)
-    if is_single and (awaited := list_awaited(folders)):
-        settings = build_provisional_settings(resolved, folders)
-        return Launch(settings=settings, awaited_drives=awaited, recheck_drives=list_awaited)
-    if creates_folders:
-        check_folders(folders)
-    is_new = not any(folder.is_formatted for folder in folders)
-    seed = require_seed_format(folders) if is_new and is_invited else None
-    is_new = is_new and seed is None
-    stored = StoredSecrets()
-    if is_single or has_secrets:
-        stored = stored_secrets.load_secrets(resolved, folders)
-    if is_single and is_new and not stored.values:
-        stored = stored_secrets.generate_secrets(resolved, folders)
-    has_password = resolved.values["root_password"].text is not None
-    try:
-        settings = _build_settings(resolved, stored)
-    except ConfigError as error:
-        if is_new or has_password or stored.values or resolved.is_minio_start:
-            raise
-        hint = f"If this node generated its credentials, restore {SECRETS_NAME} to a drive instead"
-        raise ConfigError(f"{error}\n{hint}") from error
-    if is_new and settings.address:
-        raise ConfigError(
-            f"the node address {settings.address} is set, but the drives are empty. Mount them or, if they "
-            "are lost, run `holdfast node remove NODE --lost` and `holdfast node invite` in the cluster. "
-            "To create a new, empty store, omit --node and HOLDFAST_NODE"
+    start = _inspect_start(resolved)
+    kind, folders = start.kind, start.folders
+    if kind is StartKind.WAITING:
+        return Launch(
+            settings=build_provisional_settings(resolved, folders),
+            awaited_drives=start.awaited_drives,
+            recheck_drives=partial(list_awaited_drives, resolved),
         )
-    takeover = _check_takeover(listed, settings, is_new=is_new)
-    if takeover is not None and is_new and settings.parity is None:
+    seed = require_seed_format(folders) if kind is StartKind.JOINING else None
+    stored = _load_or_generate_secrets(resolved, start)
+    settings = _validate_settings(resolved, stored, kind)
+    takeover = _check_takeover(start, settings)
+    if takeover is not None and kind is StartKind.TAKEOVER and settings.parity is None:
         settings = replace(settings, parity=takeover.parity)
-    uses_file = not has_password and "root_password" in stored.values
+    has_password = resolved.values["root_password"].text is not None
     if not has_password:
         check_fallback(settings, stored, folders)
     files = DriveFiles(
         secrets=stored.select_needed(settings),
-        record=choose_record(settings, stored, folders, has_default=creates_folders),
+        record=choose_record(settings, stored, folders, has_default=_creates_folders(resolved)),
         has_spare=len(folders) == 1,
     )
-    if creates_folders:
+
+    # Nothing has been written up to here.
+    if _creates_folders(resolved):
         create_missing_folders(folders)
     if takeover is not None:
         takeover.record()
@@ -126,9 +116,11 @@ def prepare_launch(resolved: ResolvedSettings) -> Launch:
         *stored_secrets.list_secret_warnings(resolved, settings, stored, folders),
         *mount_checks.list_file_system_warnings(folders),
     )
-    if is_single:
+    if start.is_single:
         mount_checks.remember_mounts(folders)
-        mount_checks.remember_added_drives(listed, [drive.path for drive in added])
+        mount_checks.remember_added_drives(
+            [f.path for f in start.listed], [f.path for f in start.added]
+        )
     if seed is not None:
         settings = replace(
             assume_identity(settings, seed.node, seed), seed_format=encode_format(seed)
@@ -136,24 +128,90 @@ def prepare_launch(resolved: ResolvedSettings) -> Launch:
     return Launch(
         values=stored_secrets.apply_secrets(resolved, stored).values,
         settings=identify_node(replace(settings, warnings=warnings), (f.format for f in folders)),
-        is_first_start=is_new,
-        remembers_drives=is_single,
+        is_first_start=kind.is_first,
+        remembers_drives=start.is_single,
         is_minio_start=resolved.is_minio_start,
-        credentials_file=stored.path if uses_file else "",
+        credentials_file=stored.path
+        if not has_password and "root_password" in stored.values
+        else "",
         drive_files=files,
         takeover=takeover,
     )
 
 
-def _check_takeover(
-    paths: Sequence[str], settings: Settings, *, is_new: bool
-) -> TakeoverLaunch | None:
-    folders = [os.path.dirname(path) for path in paths if os.path.basename(path) == BESIDE_MINIO]
-    if not folders or (is_new and not any(map(has_minio_data, folders))):
+def _inspect_start(resolved: ResolvedSettings) -> _Start:
+    """Reads the folders and classifies the start. Raises ConfigError for unusable folders or missing credentials."""
+    parsed = parse_setting_values(resolved, [])
+    volumes = parsed["volumes"] or ()
+    is_single = len(node_names(volumes)) == 1
+    listed = inspect_folders([v.path for v in volumes if is_single or v.node == parsed["node"]])
+    is_invited = bool(resolved.values["join"].text) or has_traces_of_join(listed)
+    # A node of a cluster has stored secrets only if it began as a single node, or joined.
+    has_secrets = any(each.format and SECRETS_NAME in each.credential_files for each in listed)
+    has_grown = has_secrets and has_other_nodes(listed)
+    if not (has_grown or (is_single and (is_invited or _creates_folders(resolved)))):
+        _build_settings(resolved, StoredSecrets())  # its credentials must be configured
+    added = inspect_added_drives(listed)
+    folders = [*listed, *added]
+    awaited = list_awaited_drives(resolved, folders) if is_single else ()
+    if _creates_folders(resolved) and not awaited:
+        check_folders(folders)
+    is_formatted = any(folder.is_formatted for folder in folders)
+    minio = [os.path.dirname(f.path) for f in listed if os.path.basename(f.path) == BESIDE_MINIO]
+    kind = classify_start(
+        is_single=is_single,
+        awaits_drives=bool(awaited),
+        is_formatted=is_formatted,
+        is_invited=is_invited,
+        # This read has no timeout, and a waiting or existing node must start with a hung drive.
+        has_minio_data=not (awaited or is_formatted) and any(map(has_minio_data, minio)),
+    )
+    return _Start(
+        kind=kind,
+        is_single=is_single,
+        has_secrets=has_secrets,
+        listed=listed,
+        added=added,
+        minio_folders=minio,
+        awaited_drives=awaited,
+    )
+
+
+def _load_or_generate_secrets(resolved: ResolvedSettings, start: _Start) -> StoredSecrets:
+    if not (start.is_single or start.has_secrets):
+        return StoredSecrets()
+    stored = stored_secrets.load_secrets(resolved, start.folders)
+    if start.is_single and start.kind.is_first and not stored.values:
+        return stored_secrets.generate_secrets(resolved, start.folders)
+    return stored
+
+
+def _validate_settings(
+    resolved: ResolvedSettings, stored: StoredSecrets, kind: StartKind
+) -> Settings:
+    try:
+        settings = _build_settings(resolved, stored)
+    except ConfigError as error:
+        has_password = resolved.values["root_password"].text is not None
+        if kind.is_first or has_password or stored.values or resolved.is_minio_start:
+            raise
+        hint = f"If this node generated its credentials, restore {SECRETS_NAME} to a drive instead"
+        raise ConfigError(f"{error}\n{hint}") from error
+    if kind.is_first and settings.address:
+        raise ConfigError(
+            f"the node address {settings.address} is set, but the drives are empty. Mount them or, if they "
+            "are lost, run `holdfast node remove NODE --lost` and `holdfast node invite` in the cluster. "
+            "To create a new, empty store, omit --node and HOLDFAST_NODE"
+        )
+    return settings
+
+
+def _check_takeover(start: _Start, settings: Settings) -> TakeoverLaunch | None:
+    if not start.minio_folders or start.kind is StartKind.NEW:
         return None
     from node.app.launch.minio_takeover import check_takeover  # loads the admin API's models
 
-    return check_takeover(folders, settings, is_new=is_new)
+    return check_takeover(start.minio_folders, settings, is_new=start.kind is StartKind.TAKEOVER)
 
 
 def _creates_folders(resolved: ResolvedSettings) -> bool:
