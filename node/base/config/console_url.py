@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from urllib.parse import urlsplit
 
+from node.base.config.redaction import strip_url_credentials
+
 # The first segments of the console's own paths. They tell whether a proxy has removed the base path.
 CONSOLE_SEGMENTS = frozenset(
     """
@@ -20,7 +22,8 @@ def parse_console_url(text: str) -> str:
     match = re.fullmatch(r"https?://[^/\s?#@]+((?:/[\w~-][\w.~-]*)*)/*", text, re.ASCII)
     if match is None:
         raise ValueError(
-            f"{text!r} is not a console URL; use https://host/path, with letters, digits and ._~- in the path"
+            f"{strip_url_credentials(text)!r} is not a console URL; "
+            "use https://host/path, with letters, digits and ._~- in the path"
         )
     first = match[1][1:].partition("/")[0]
     if first in CONSOLE_SEGMENTS and first not in _UNAMBIGUOUS:

@@ -18,6 +18,7 @@ from node.base.config.declarations import BY_NAME, OPTIONS
 from node.base.config.env_files import read_env_file
 from node.base.config.openid_providers import take_minio_providers
 from node.base.config.parsers import is_domain_name
+from node.base.config.redaction import describe_secret_file
 
 PREFIX = "MINIO_"
 USER_VARIABLES = BY_NAME["root_user"].minio
@@ -170,7 +171,8 @@ def _take_credential(setting: str, name: str, unread: dict[str, str], result: Tr
         if not content:
             raise ValueError("it is empty")
     except (OSError, ValueError) as error:
-        message = f"{name}_FILE: {path} cannot be read: {_describe(error)}"
+        shown = path if os.path.lexists(path) else describe_secret_file(file_name)
+        message = f"{name}_FILE: {shown} cannot be read: {_describe(error)}"
         is_optional = text is not None and isinstance(error, FileNotFoundError)
         (result.warnings if is_optional else result.problems).append(message)
         return

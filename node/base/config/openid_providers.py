@@ -58,7 +58,10 @@ def parse_sign_on_providers(text: str) -> dict[str, SignOnProvider]:
         found = msgspec.json.decode(text, type=dict[_Name, SignOnProvider])
     except msgspec.DecodeError as error:
         example = '{"work": {"config_url": "https://…", "client_id": "…"}}'
-        raise ValueError(f"{error}; use JSON such as {example}") from None
+        # Of msgspec's messages, only this one quotes the text.
+        known = f"an unknown field (known: {', '.join(SignOnProvider.__struct_fields__)})"
+        reason = re.sub(r"unknown field .*", known, str(error), flags=re.DOTALL)
+        raise ValueError(f"{reason}; use JSON such as {example}") from None
     if len({each.client_id for each in found.values()}) < len(found):
         raise ValueError("two providers have the same client ID; give each its own")
     return found
@@ -92,7 +95,7 @@ def _translate(parts: dict[str, str], suffix: str) -> dict[str, object] | None:
 
     def is_on(name: str, default: bool = False) -> bool:
         if name in parts and parts[name].lower() not in _SWITCH:
-            raise ValueError(f"{name}{suffix} is {parts[name]!r}: use on or off")
+            raise ValueError(f"{name}{suffix} is not valid: use on or off")
         return _SWITCH[parts[name].lower()] if name in parts else default
 
     def split(name: str) -> list[str]:

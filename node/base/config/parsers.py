@@ -8,10 +8,11 @@ import math
 import re
 from collections.abc import Callable
 from typing import TypeVar
-from urllib.parse import unquote
+from urllib.parse import unquote, urlsplit
 
 from node.base.config.feature_levels import NEWEST, OLDEST
 from node.base.config.options import OpenIdProviderConfig, RemoteTargetConfig, Secret
+from node.base.config.redaction import strip_url_credentials
 from node.base.config.sizes import parse_binary_size
 from node.base.limits import MIB, MIN_MEMORY_BYTES, MIN_PASSWORD_CHARACTERS
 
@@ -132,7 +133,9 @@ def parse_domains(text: str) -> tuple[str, ...]:
 
 def parse_endpoint(text: str) -> str:
     if not re.fullmatch(r"https?://[^/\s?#]+/?", text):
-        raise ValueError(f"{text!r} is not an endpoint URL; use http://host:port")
+        raise ValueError(
+            f"{strip_url_credentials(text)!r} is not an endpoint URL; use http://host:port"
+        )
     return text.rstrip("/")
 
 
@@ -145,12 +148,12 @@ def _split_named_urls(text: str) -> list[str]:
 
 def parse_webhooks(text: str) -> dict[str, Secret]:
     found = {}
-    for item in _split_named_urls(text):
+    for number, item in enumerate(_split_named_urls(text), 1):
         match = re.fullmatch(r"([A-Za-z0-9_-]{1,80})=(https?://[^/\s?#]+(?:[/?]\S*)?)", item)
         if match is None:
             raise ValueError("use NAME=https://host/path for each webhook, separated by spaces")
         if match[1] in found:
-            raise ValueError(f"the webhook {match[1]} is listed twice")
+            raise ValueError(f"entry {number} repeats the name of another webhook")
         found[match[1]] = Secret(match[2])
     return found
 
@@ -190,7 +193,7 @@ def parse_cors_origins(text: str) -> tuple[str, ...]:
 def parse_remote_targets(text: str) -> dict[str, RemoteTargetConfig]:
     """Parses remote targets. A secret may contain anything but white space, so the host starts after the last @."""
     found = {}
-    for item in _split_named_urls(text):
+    for number, item in enumerate(_split_named_urls(text), 1):
         match = re.fullmatch(
             r"([A-Za-z0-9_-]{1,80})=(https?://)([^\s:]+):(\S+)@([^\s@/?#]+)/?(?:\?([^\s@]+))?",
             item,
@@ -201,9 +204,9 @@ def parse_remote_targets(text: str) -> dict[str, RemoteTargetConfig]:
                 "separated by spaces; append ?region=REGION unless the region is us-east-1"
             )
         name, scheme, access_key, secret, host, query = match.groups()
-        region, token = _parse_remote_target_url_query(name, query)
+        region, token = _parse_remote_target_url_query(number, query)
         if name in found:
-            raise ValueError(f"the replication target {name} is listed twice")
+            raise ValueError(f"entry {number} repeats the name of another target")
         found[name] = RemoteTargetConfig(
             endpoint=scheme + host,
             region=region,
@@ -214,7 +217,7 @@ def parse_remote_targets(text: str) -> dict[str, RemoteTargetConfig]:
     return found
 
 
-def _parse_remote_target_url_query(name: str, query: str | None) -> tuple[str, Secret | None]:
+def _parse_remote_target_url_query(number: int, query: str | None) -> tuple[str, Secret | None]:
     """Returns the region and the session token. The error never quotes the query, which may hold the token."""
     found: dict[str, str] = {}
     for pair in query.split("&") if query else ():
@@ -222,7 +225,7 @@ def _parse_remote_target_url_query(name: str, query: str | None) -> tuple[str, S
         pattern = {"region": r"[A-Za-z0-9_-]+", "session_token": r"[!-~]+"}.get(key)
         if pattern is None or key in found or not re.fullmatch(pattern, unquote(value)):
             raise ValueError(
-                f"the replication target {name} accepts ?region=REGION&session_token=TOKEN after its host, "
+                f"entry {number} accepts ?region=REGION&session_token=TOKEN after its host, "
                 "each at most once; a region has letters, digits, hyphens and underscores"
             )
         found[key] = unquote(value)
@@ -233,7 +236,8 @@ def _parse_remote_target_url_query(name: str, query: str | None) -> tuple[str, S
 def parse_vault_url(text: str) -> str:
     if not re.fullmatch(r"https?://[^/\s?#@]+/v1/[^\s?#]+", text):
         raise ValueError(
-            f"{text!r} is not a transit engine URL, such as https://vault.example.com:8200/v1/transit"
+            f"{strip_url_credentials(text)!r} is not a transit engine URL, "
+            "such as https://vault.example.com:8200/v1/transit"
         )
     return text
 
@@ -244,6 +248,11 @@ def parse_audit_destination(text: str) -> Secret:
             "the audit log destination must be a file (/var/log/holdfast/audit.jsonl), "
             "syslog://host:port or https://host/path"
         )
+    if text.startswith("syslog:"):
+        try:
+            _ = urlsplit(text).port
+        except ValueError:
+            raise ValueError("use syslog://host:port, with a port up to 65535") from None
     return Secret(text)
 
 
@@ -273,7 +282,7 @@ def parse_storage_classes(text: str) -> dict[str, str]:
 def parse_openid_logins(text: str) -> dict[str, OpenIdProviderConfig]:
     """Parses OpenID Connect logins. The client ID and the secret may be percent-encoded."""
     found = {}
-    for item in _split_named_urls(text):
+    for number, item in enumerate(_split_named_urls(text), 1):
         match = re.fullmatch(
             r"([A-Za-z0-9_-]{1,80})=(https?://)([^\s:@/]+)(?::(\S+))?@([^\s@?#]+)\?role=([\w+=.@,-]+)"
             r"(?:&scope=([\w+=.,:/%~-]+))?",
@@ -287,7 +296,7 @@ def parse_openid_logins(text: str) -> dict[str, OpenIdProviderConfig]:
             )
         name, scheme, client, secret, place, roles, scopes = match.groups()
         if name in found:
-            raise ValueError(f"the login {name} is listed twice")
+            raise ValueError(f"entry {number} repeats the name of another login")
         found[name] = OpenIdProviderConfig(
             issuer=scheme + place.rstrip("/"),
             client=unquote(client),

@@ -177,8 +177,11 @@ def build_settings(resolved: ResolvedSettings) -> Settings:
         problems.append(
             "HOLDFAST_VAULT_TOKEN_FILE is not set: specify the file that contains the Vault token"
         )
-    for name in sorted((parsed["webhook_tokens"] or {}).keys() - (parsed["webhooks"] or {}).keys()):
-        problems.append(f"HOLDFAST_WEBHOOK_TOKENS: HOLDFAST_WEBHOOKS has no webhook {name}")
+    for number, name in enumerate(parsed["webhook_tokens"] or (), 1):
+        if name not in (parsed["webhooks"] or ()):  # then it may be the start of a bare token
+            problems.append(
+                f"HOLDFAST_WEBHOOK_TOKENS: entry {number} names no webhook of HOLDFAST_WEBHOOKS; use NAME=TOKEN"
+            )
     drives = sum(volume.node == node for volume in volumes or ())
     memory_warnings = _resolve_memory_and_workers(drives, resolved, parsed, problems)
     _disable_data_ports_for_grpc(resolved, parsed)
@@ -401,10 +404,12 @@ def _check_domains_do_not_overlap(domain: str, website: str | None, problems: li
 
 
 def _check_login_names(parsed: dict[str, Any], problems: list[str]) -> None:
-    for name in sorted({*(parsed["openid_logins"] or ())} & {*(parsed["openid_providers"] or ())}):
-        problems.append(
-            f"HOLDFAST_OPENID_LOGINS and HOLDFAST_OPENID_PROVIDERS both have {name}: rename one of them"
-        )
+    for number, name in enumerate(parsed["openid_logins"] or (), 1):
+        if name in (parsed["openid_providers"] or ()):
+            problems.append(
+                f"HOLDFAST_OPENID_LOGINS: entry {number} has a name that HOLDFAST_OPENID_PROVIDERS has too: "
+                "rename one of them"
+            )
 
 
 def _check_port_conflicts(parsed: dict[str, Any], problems: list[str]) -> None:

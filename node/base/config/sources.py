@@ -27,6 +27,7 @@ from node.base.config.minio_variables import (
     translate_minio_variables,
 )
 from node.base.config.options import PREFIX, Option, parse_http_listen_address
+from node.base.config.redaction import describe_secret_file
 from node.base.config.volumes import format_host_port, make_entry_absolute
 
 # The equivalent variables of MinIO and RustFS, which often remain in the environment after a migration.
@@ -208,7 +209,7 @@ def _read_env_value(
         content = text_files.decode(data).strip("\n")
     except OSError as error:
         problems.append(
-            f"{file_variable}: {path} cannot be read ({_describe_error(error)}); make it readable"
+            f"{file_variable}: {describe_secret_file(path)} cannot be read ({_describe_error(error)}); make it readable"
         )
         return None
     except ValueError as error:

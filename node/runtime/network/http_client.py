@@ -12,6 +12,7 @@ from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from node.base.config.redaction import strip_url_credentials
 from node.base.errors import Unavailable
 from node.runtime.network.keepalive_http_client import KeepAliveHttpClient
 
@@ -74,7 +75,7 @@ class HttpClient:
                     raise Unavailable(f"returned status {response.status_code}")
                 return await _read_body(response, max_bytes)
         except Unavailable as error:
-            raise Unavailable(f"{url} {error}") from None
+            raise Unavailable(f"{strip_url_credentials(url)} {error}") from None
 
     async def post_json(self, url: str, data: bytes, authorization: str = "") -> int:
         """Returns the status, regardless of the response's body. Raises Unavailable if there is no response."""

@@ -25,6 +25,7 @@ from iam.model import Provider
 from iam.patterns import UNVERIFIED, normalize_condition_key
 from node.base import limits
 from node.base.config.openid_providers import SignOnProvider
+from node.base.config.redaction import strip_url_credentials
 from node.base.errors import HoldfastError, Unavailable
 from node.runtime.guard.guard import Guard
 from node.runtime.guard.policy import ADMIN
@@ -84,7 +85,8 @@ class Issuer(NamedTuple):
 
     @property
     def location(self) -> str:
-        return self.url or self.config_url
+        """The issuer's name in messages."""
+        return self.url or strip_url_credentials(self.config_url)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -278,7 +280,7 @@ def _parse_json_object(url: str, data: bytes) -> dict[str, Any]:
     except (ValueError, RecursionError):
         found = None
     if not isinstance(found, dict):
-        raise HoldfastError(f"{url} did not return a JSON object")
+        raise HoldfastError(f"{strip_url_credentials(url)} did not return a JSON object")
     return found
 
 

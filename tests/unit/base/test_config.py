@@ -142,7 +142,7 @@ def test_an_empty_value_counts_as_none() -> None:
         ("DOMAIN", "-x-", "not a domain name"),
         ("WEBSITE_DOMAIN", "-x-", "not a domain name"),
         ("WEBHOOKS", "audit=audit.example.com", "NAME=https://host/path"),
-        ("WEBHOOKS", "a=http://x a=http://y", "the webhook a is listed twice"),
+        ("WEBHOOKS", "a=http://x a=http://y", "entry 2 repeats the name"),
         ("ENDPOINT", "localhost:9000", "http://host:port"),
         ("REGION", "US EAST", "not a region name"),
         ("VOLUMES", "a:1/x b:1/x b:1/y", "same number of drives (a:1: 1, b:1: 2)"),

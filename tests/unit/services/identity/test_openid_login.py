@@ -14,8 +14,9 @@ from node.api.console.app import create_console
 from node.api.iam.local_client import LocalIamClient
 from node.base.config.declarations import BY_NAME
 from node.base.config.options import OpenIdProviderConfig
+from node.base.errors import HoldfastError
 from node.runtime.network.http_client import HttpClient
-from node.services.identity.openid import IdTokenVerifier
+from node.services.identity.openid import IdTokenVerifier, Issuer
 from node.services.identity.openid_login import OpenIdLoginFlow
 from tests.fakes.console_server import Console, FakeSettings
 from tests.fakes.openid_issuer import FakeIssuer
@@ -161,3 +162,17 @@ def test_the_setting_names_issuer_client_and_roles() -> None:
     ):
         with pytest.raises(ValueError, match="login"):
             parse(wrong)
+
+
+@pytest.mark.parametrize("body", [None, b"[]", b"{}"], ids=["too large", "no object", "no issuer"])
+async def test_discovery_error_omits_the_credentials_in_its_url(
+    console: Console, issuer: FakeIssuer, body: bytes | None
+) -> None:
+    async def fetch(url: str, *, max_bytes: int) -> bytes:
+        return body or await HttpClient().get(url, max_bytes=1)
+
+    verifier = IdTokenVerifier(fetch, console.guard, console.clock)
+    url = issuer.url.replace("://", "://user:hunter2@") + "/missing"
+    with pytest.raises(HoldfastError, match="/missing") as failed:
+        await verifier.fetch_discovery_document(Issuer(config_url=url))
+    assert "hunter2" not in str(failed.value)
