@@ -15,11 +15,13 @@ import msgspec
 from node.api.http.asgi import Scope
 from node.api.s3 import imported_settings as foreign
 from node.api.s3.bucket_imports import DryRunStore, parse_quota
-from node.api.s3.imported_settings import SETTINGS, SettingKind, UnsupportedSetting
+from node.api.s3.imported_settings import SETTINGS, UnsupportedSetting
 from node.api.s3.types import S3Services
 from node.base.errors import ClientError, CodedError, TargetFailed
+from node.base.model import setting_kinds as kinds
 from node.base.model.encryption import DEFAULT_ENCRYPTION
 from node.base.model.object_lock_rules import OBJECT_LOCK
+from node.base.model.setting_kinds import SettingKind
 from node.migration.source import Source
 from node.runtime.network.http_client import HttpResponse
 from node.services.buckets.quota import QUOTA, set_quota
@@ -72,7 +74,7 @@ async def plan_settings(
 
     async def apply(setting: SettingKind, response: HttpResponse) -> list[UnsupportedSetting]:
         try:
-            if setting is foreign.POLICY:
+            if setting is kinds.POLICY:
                 text = _parse_policy(response)
                 if text:
                     async with draft.without_new_policy_block(bucket, None, deadline):
@@ -105,11 +107,11 @@ async def plan_settings(
 
 async def is_versioned(source: Source) -> bool:
     """Returns whether versioning is or was enabled. Raises CodedError if the keys or the bucket are wrong."""
-    response = await source.fetch_setting(foreign.VERSIONING.query)
+    response = await source.fetch_setting(kinds.VERSIONING.query)
     if response.status in (401, 403, 404):
         raise CodedError("SourceRefuses", f"{source.name} {error_from_response(response)}")
     try:
-        return _parse_setting(foreign.VERSIONING, response) is not None
+        return _parse_setting(kinds.VERSIONING, response) is not None
     except ClientError as error:
         raise CodedError("SourceRefuses", f"the versioning of {source.name}: {error}") from None
 
@@ -185,7 +187,7 @@ def format_loss(loss: UnsupportedSetting) -> str:
 
 
 def _stored_setting_name(setting: SettingKind) -> str:
-    return OBJECT_LOCK if setting is foreign.OBJECT_LOCK else setting.query
+    return OBJECT_LOCK if setting is kinds.OBJECT_LOCK else setting.query
 
 
 def _normalize_setting(stored: str | None) -> object:

@@ -17,15 +17,17 @@ from iam.errors import AuthError
 from node.api.http.asgi import Scope
 from node.api.s3 import imported_settings as foreign
 from node.api.s3.authorization.authorizer import PUBLIC_ACCESS_BLOCK, parse_public_access_block
-from node.api.s3.imported_settings import SettingKind, UnsupportedSetting
+from node.api.s3.imported_settings import UnsupportedSetting
 from node.api.s3.local_client import LocalS3Client
 from node.api.s3.types import S3Services
 from node.base.errors import ClientError, CodedError, NoSuchBucket
+from node.base.model import setting_kinds as kinds
 from node.base.model.archives import InvalidArchive, unpack_archive
 from node.base.model.bucket_import import ImportOptions
 from node.base.model.buckets import NO_SETTINGS, BucketInfo, Quota
 from node.base.model.encryption import DEFAULT_ENCRYPTION
 from node.base.model.object_lock_rules import OBJECT_LOCK
+from node.base.model.setting_kinds import SettingKind
 from node.services.buckets.quota import get_quota, set_quota
 from node.services.identity.callers import Caller
 from node.services.identity.steps import iter_in_steps
@@ -34,16 +36,16 @@ from node.services.objects.store import ObjectStore
 _VERSIONING, _LOCK = "versioning.xml", "object-lock.xml"
 # The file, its setting and its title, in the order in which they depend on each other.
 SETTING_FILES = (
-    (_VERSIONING, foreign.VERSIONING, "versions"),
-    (_LOCK, foreign.OBJECT_LOCK, "object lock"),
-    ("public-access-block.xml", foreign.PUBLIC_ACCESS_BLOCK, "public access block"),
-    ("request-payment.xml", foreign.PAYMENT, "Requester Pays"),  # it refuses anonymous requests
-    ("policy.json", foreign.POLICY, "policy"),
-    ("lifecycle.xml", foreign.LIFECYCLE, "lifecycle rules"),
-    ("tagging.xml", foreign.TAGS, "tags"),
-    ("bucket-encryption.xml", foreign.ENCRYPTION, "encryption"),
-    ("cors.xml", foreign.CORS, "CORS rules"),
-    ("notification.xml", foreign.NOTIFICATIONS, "notifications"),
+    (_VERSIONING, kinds.VERSIONING, "versions"),
+    (_LOCK, kinds.OBJECT_LOCK, "object lock"),
+    ("public-access-block.xml", kinds.PUBLIC_ACCESS_BLOCK, "public access block"),
+    ("request-payment.xml", kinds.PAYMENT, "Requester Pays"),  # it refuses anonymous requests
+    ("policy.json", kinds.POLICY, "policy"),
+    ("lifecycle.xml", kinds.LIFECYCLE, "lifecycle rules"),
+    ("tagging.xml", kinds.TAGS, "tags"),
+    ("bucket-encryption.xml", kinds.ENCRYPTION, "encryption"),
+    ("cors.xml", kinds.CORS, "CORS rules"),
+    ("notification.xml", kinds.NOTIFICATIONS, "notifications"),
 )
 QUOTA_FILE, _REPLICATION, _TARGETS = "quota.json", "replication.xml", "bucket-targets.json"
 # Holdfast adds this file to each bucket that it exports. AWS_POLICY is true in it for a policy in AWS's dialect.
@@ -303,7 +305,7 @@ class BucketImporter:
         async def put(operation: str, document: bytes) -> None:
             await run(operation, bucket, document=document, deadline=self._deadline)
 
-        if setting is foreign.POLICY:
+        if setting is kinds.POLICY:
             before = self._before[bucket]
             async with self._draft.without_new_policy_block(bucket, before, self._deadline):
                 return await foreign.apply_policy(text, put, bucket, bucket, of_minio=of_minio)
@@ -311,7 +313,7 @@ class BucketImporter:
         losses = []
         if foreign.document_has_settings(setting, root):
             losses = await foreign.apply_setting(setting, root, put)
-        if setting is foreign.ENCRYPTION and not losses:
+        if setting is kinds.ENCRYPTION and not losses:
             self._stage_missing_master_key(bucket)
         return losses
 

@@ -19,115 +19,29 @@ from node.api.s3.messages import xml_bodies, xml_schema
 from node.api.s3.messages.xml_parser import parse_untrusted_xml
 from node.base.errors import ClientError
 from node.base.model.encryption import master_key_name
+from node.base.model.setting_kinds import (
+    ACCESS_LOG,
+    ACL,
+    CORS,
+    ENCRYPTION,
+    INVENTORY,
+    LIFECYCLE,
+    NOTIFICATIONS,
+    OBJECT_LOCK,
+    OWNERSHIP,
+    PAYMENT,
+    PUBLIC_ACCESS_BLOCK,
+    REPLICATION,
+    TAGS,
+    VERSIONING,
+    WEBSITE,
+)
+from node.base.model.setting_kinds import POLICY as POLICY
+from node.base.model.setting_kinds import SettingKind as SettingKind
 
 # Performs an S3 operation, such as PutBucketCors, with a document on the bucket being configured.
 Put = Callable[[str, bytes], Awaitable[object]]
 
-
-@dataclass(frozen=True, slots=True)
-class SettingKind:
-    """A kind of bucket configuration that can be imported, such as lifecycle rules or CORS.
-
-    `name` is what an operator passes to accept its loss. `query` is its S3 subresource, `root` the root element of its
-    document, and `sign` the path of an element that only a document with content has. `operation` applies it here; it
-    is empty if the setting refers to resources that exist only at the other server.
-    """
-
-    name: str
-    title: str
-    query: str
-    operation: str
-    root: str
-    sign: str
-
-
-VERSIONING = SettingKind(
-    "versioning",
-    "versioning",
-    "versioning",
-    "PutBucketVersioning",
-    "VersioningConfiguration",
-    "Status",
-)
-OBJECT_LOCK = SettingKind(
-    "object-lock",
-    "object lock",
-    "object-lock",
-    "PutObjectLockConfiguration",
-    "ObjectLockConfiguration",
-    "ObjectLockEnabled",
-)
-PUBLIC_ACCESS_BLOCK = SettingKind(
-    "public-access-block",
-    "public access block",
-    "publicAccessBlock",
-    "PutPublicAccessBlock",
-    "PublicAccessBlockConfiguration",
-    "*",
-)
-OWNERSHIP = SettingKind(
-    "ownership-controls",
-    "ownership controls",
-    "ownershipControls",
-    "PutBucketOwnershipControls",
-    "OwnershipControls",
-    "Rule/ObjectOwnership",
-)
-LIFECYCLE = SettingKind(
-    "lifecycle",
-    "lifecycle",
-    "lifecycle",
-    "PutBucketLifecycleConfiguration",
-    "LifecycleConfiguration",
-    "Rule",
-)
-CORS = SettingKind("cors", "CORS", "cors", "PutBucketCors", "CORSConfiguration", "CORSRule")
-TAGS = SettingKind("tags", "tags", "tagging", "PutBucketTagging", "Tagging", "TagSet/Tag")
-ENCRYPTION = SettingKind(
-    "encryption",
-    "default encryption",
-    "encryption",
-    "PutBucketEncryption",
-    "ServerSideEncryptionConfiguration",
-    "Rule/*/*",
-)
-NOTIFICATIONS = SettingKind(
-    "notifications",
-    "notifications",
-    "notification",
-    "PutBucketNotificationConfiguration",
-    "NotificationConfiguration",
-    "*",
-)
-WEBSITE = SettingKind(
-    "website", "website", "website", "PutBucketWebsite", "WebsiteConfiguration", "*"
-)
-PAYMENT = SettingKind(
-    "requester-pays",
-    "Requester Pays",
-    "requestPayment",
-    "PutBucketRequestPayment",
-    "RequestPaymentConfiguration",
-    "Payer[.='Requester']",
-)
-POLICY = SettingKind("policy", "policy", "policy", "PutBucketPolicy", "", "")
-REPLICATION = SettingKind(
-    "replication", "replication", "replication", "", "ReplicationConfiguration", "Rule"
-)
-ACCESS_LOG = SettingKind(
-    "access-log", "access log", "logging", "", "BucketLoggingStatus", "LoggingEnabled"
-)
-INVENTORY = SettingKind(
-    "inventory",
-    "inventories",
-    "inventory",
-    "",
-    "ListInventoryConfigurationsResult",
-    "InventoryConfiguration",
-)
-ACL = SettingKind(
-    "acl", "access control list", "acl", "", "AccessControlPolicy", "AccessControlList/Grant"
-)
 
 # The order matters: object lock needs versioning, and a policy may deny the operations that would follow it.
 SETTINGS = (

@@ -11,33 +11,31 @@ from xml.etree.ElementTree import Element, SubElement, tostring
 from defusedxml.ElementTree import ParseError, fromstring
 
 from node.base.limits import MAX_BUCKETS_LISTED
+from node.base.model import setting_kinds as kinds
 from node.cli.admin_requests import Query, quote_path_segment
 from node.cli.client import ClientConfig, RequestFailed, send_signed_request
 
 Table = dict[str, Any]
 
 _NAMESPACE = "http://s3.amazonaws.com/doc/2006-03-01/"
-_POLICY = "policy"
-# (name in the file, S3 subresource, XML root element). A setting comes after the settings that it depends on,
+# By their names in the file. A setting comes after the settings that it depends on,
 # and the policy after those that limit what it grants.
-_SETTINGS = (
-    ("versioning", "versioning", "VersioningConfiguration"),
-    ("object_lock", "object-lock", "ObjectLockConfiguration"),
-    ("ownership", "ownershipControls", "OwnershipControls"),
-    ("public_access", "publicAccessBlock", "PublicAccessBlockConfiguration"),
-    ("request_payment", "requestPayment", "RequestPaymentConfiguration"),
-    (_POLICY, "policy", ""),
-    ("tags", "tagging", "Tagging"),
-    ("encryption", "encryption", "ServerSideEncryptionConfiguration"),
-    ("lifecycle", "lifecycle", "LifecycleConfiguration"),
-    ("cors", "cors", "CORSConfiguration"),
-    ("website", "website", "WebsiteConfiguration"),
-    ("notifications", "notification", "NotificationConfiguration"),
-    ("logging", "logging", "BucketLoggingStatus"),
-    ("replication", "replication", "ReplicationConfiguration"),
-)
-SETTINGS = tuple(name for name, *_ in _SETTINGS)
-_SUBRESOURCES = {name: (address, root) for name, address, root in _SETTINGS}
+SETTINGS = {
+    "versioning": kinds.VERSIONING,
+    "object_lock": kinds.OBJECT_LOCK,
+    "ownership": kinds.OWNERSHIP,
+    "public_access": kinds.PUBLIC_ACCESS_BLOCK,
+    "request_payment": kinds.PAYMENT,
+    "policy": kinds.POLICY,
+    "tags": kinds.TAGS,
+    "encryption": kinds.ENCRYPTION,
+    "lifecycle": kinds.LIFECYCLE,
+    "cors": kinds.CORS,
+    "website": kinds.WEBSITE,
+    "notifications": kinds.NOTIFICATIONS,
+    "logging": kinds.ACCESS_LOG,
+    "replication": kinds.REPLICATION,
+}
 # Default values, which a file may omit.
 _DEFAULTS: Mapping[str, Table] = {
     "request_payment": {"Payer": "BucketOwner"},
@@ -98,29 +96,29 @@ class BucketClient:
 
     def get_setting(self, bucket: str, setting: str) -> Table:
         """Returns a setting as a table, which is empty if the setting is unset or has its default value."""
-        address, root = _SUBRESOURCES[setting]
+        kind = SETTINGS[setting]
         try:
-            response = self.request("GET", bucket_path(bucket), ((address, ""),))
+            response = self.request("GET", bucket_path(bucket), ((kind.query, ""),))
         except RequestFailed as error:
             if error.status == 404 and "NoSuchBucket:" not in str(error):
                 return {}
             raise
-        found: Table = json.loads(response) if not root else xml_to_table(fromstring(response))
+        found: Table = json.loads(response) if not kind.root else xml_to_table(fromstring(response))
         return {} if produce_same_xml(found, _DEFAULTS.get(setting, {})) else found
 
     def put_setting(self, bucket: str, setting: str, table: Table) -> None:
         """Saves a setting. An empty table removes it."""
-        address, root = _SUBRESOURCES[setting]
+        kind = SETTINGS[setting]
         method = "PUT"
-        if not root:
+        if not kind.root:
             data = json.dumps(table).encode()
         else:
-            data = tostring(table_to_xml(root, table), encoding="utf-8", xml_declaration=True)
+            data = tostring(table_to_xml(kind.root, table), encoding="utf-8", xml_declaration=True)
         if not table and setting in _DEFAULTS:
-            data = tostring(table_to_xml(root, _DEFAULTS[setting]))
+            data = tostring(table_to_xml(kind.root, _DEFAULTS[setting]))
         elif not table and setting not in ("versioning", "notifications", "logging"):
             method, data = "DELETE", b""
-        self.request(method, bucket_path(bucket), ((address, ""),), data)
+        self.request(method, bucket_path(bucket), ((kind.query, ""),), data)
 
     def request(
         self,
