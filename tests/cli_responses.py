@@ -6,6 +6,7 @@ It includes each model that the command line names as `responses.Model`, and the
 from __future__ import annotations
 
 import re
+from importlib import import_module
 from pathlib import Path
 from types import NoneType, UnionType
 from typing import Any, Literal, Union, get_args, get_origin
@@ -16,15 +17,19 @@ from node import cli
 from node.api.admin import models
 
 TARGET = Path(cli.__file__).with_name("responses.py")
-# Older nodes omit these fields, and the command line must tell that from their default.
-_NONE_IF_OMITTED = {
-    "ClusterStatus.actions",
-    "ClusterUsage.older_versions",
-    "RepairStatus.oldest_repairable_s",
+_OVERRIDES = {
+    # Older nodes omit these fields, and the command line must tell that from their default.
+    "ClusterStatus.actions": "{} | None = None",
+    "ClusterUsage.older_versions": "{} | None = None",
+    "RepairStatus.oldest_repairable_s": "{} | None = None",
+    # The API always sends this field today, but the first release does not.
+    "User.canonical_id": '{} = ""',
+    # A cursor goes back to the node whole, with any fields that are unknown here.
+    "KeyScanResult.next": "object = None",
 }
-_HEADER = '''"""The admin API's responses. Generated from node/api/admin/models by `python -m tests.cli_responses`.
+_HEADER = '''"""The admin API's responses. Generated from its models by `python -m tests.cli_responses`.
 
-The command line cannot use those models, because importing them and Pydantic adds half to the CPU time of a command.
+The command line does not import those models, because building them would slow down every command.
 Enumerated values are plain strings here, because a newer node may send others.
 """
 
@@ -34,9 +39,11 @@ from msgspec import Struct, field
 
 def render_module() -> str:
     source = "".join(path.read_text() for path in TARGET.parent.rglob("*.py"))
+    import_module("node.api.admin.routes.router")  # some routes define their own models
+    known = {model.__name__: model for model in models.ApiModel.__subclasses__()} | vars(models)
     classes: dict[str, str] = {}
     for name in sorted(set(re.findall(r"\bresponses\.([A-Z]\w+)", source))):
-        _render_type(getattr(models, name), classes)
+        _render_type(known[name], classes)
     return "\n\n".join([_HEADER, *classes.values()])
 
 
@@ -51,13 +58,16 @@ def _render_type(kind: Any, classes: dict[str, str]) -> str:
         parts = [_render_type(part, classes) for part in get_args(kind)]
         is_union = origin in (Union, UnionType)
         return " | ".join(parts) if is_union else f"{origin.__name__}[{', '.join(parts)}]"
+    if kind is Any:
+        return "object"
     model: str = kind.__name__
     if issubclass(kind, models.ApiModel):
         text = f"class {model}(Struct, frozen=True, kw_only=True):\n"
         for name, field in kind.model_fields.items():
-            is_optional = f"{model}.{name}" in _NONE_IF_OMITTED
-            default = " | None = None" if is_optional else _render_default(field)
-            text += f"    {name}: {_render_type(field.annotation, classes)}{default}\n"
+            declaration = _OVERRIDES.get(f"{model}.{name}", "{}" + _render_default(field))
+            if "{}" in declaration:
+                declaration = declaration.format(_render_type(field.annotation, classes))
+            text += f"    {name}: {declaration}\n"
         classes[model] = text
     return model
 

@@ -9,16 +9,16 @@ from typing import Annotated, Any
 import typer
 
 from node.base.errors import ConfigError
+from node.cli import responses
 from node.cli.admin_requests import (
     AdminApi,
     AsJson,
     Command,
-    get_response_list,
     print_json,
     print_rows,
     quote_path_segment,
 )
-from node.cli.client import RequestFailed
+from node.cli.client import RequestFailed, decode_response
 from node.cli.terminal_output import print_line
 
 _UNIT_SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
@@ -28,18 +28,22 @@ User = Annotated[str, typer.Argument(help="Name of the user.")]
 def _list_access_keys(api: AdminApi, user: User, as_json: AsJson = False) -> None:
     """List a user's access keys, when each expires and when it was last used (accurate to 15 minutes)."""
     response = api.request("GET", _keys_path(user))
+    if as_json:
+        print_json(response)
+        return
     rows = [
-        {
-            **row,
-            "created": _format_time(row.get("created_s")),
-            "last used": _format_time(row.get("used_s")),
-            "expires": _format_time(row.get("expires_s"))
-            + (" (expired)" if row.get("expired") else ""),
-        }
-        for row in get_response_list(response, "keys")
+        (
+            key.access_key,
+            key.enabled,
+            _format_time(key.created_s),
+            _format_time(key.used_s),
+            _format_time(key.expires_s) + (" (expired)" if key.expired else ""),
+            key.name,
+        )
+        for key in decode_response(responses.AccessKeyList, response).keys
     ]
     columns = ("access_key", "enabled", "created", "last used", "expires", "name")
-    print_rows(response if as_json else None, columns, rows)
+    print_rows(columns, rows)
 
 
 def _create_access_key(
@@ -60,17 +64,18 @@ def _create_access_key(
     if expires is not None:
         wanted["expires_s"] = parse_expiry(expires, datetime.now(UTC))
     response = api.request("POST", _keys_path(user), wanted)
-    if any(field not in response for field in wanted):
+    key = decode_response(responses.AccessKeyPair, response)
+    if (name and not key.name) or (expires is not None and key.expires_s is None):
         # An older node ignores these fields, and a key that should expire must not stay valid.
-        api.request("DELETE", f"{_keys_path(user)}/{quote_path_segment(response['access_key'])}")
+        api.request("DELETE", f"{_keys_path(user)}/{quote_path_segment(key.access_key)}")
         raise RequestFailed("this node does not support --name and --expires; upgrade it first")
     if as_json:
         print_json(response)
         return
-    print_line(f"access key  {response.get('access_key')}")
-    print_line(f"secret key  {response.get('secret_key')}")
+    print_line(f"access key  {key.access_key}")
+    print_line(f"secret key  {key.secret_key}")
     if expires is not None:
-        print_line(f"expires     {_format_time(response['expires_s'])}")
+        print_line(f"expires     {_format_time(key.expires_s)}")
 
 
 def _remove_access_key(

@@ -139,8 +139,14 @@ def show_status(
 def _list_accounts(api: AdminApi, as_json: AsJson = False) -> None:
     """List all accounts except the default account."""
     response = api.request("GET", "/accounts")
-    columns = ("display_name", "account_id", "access_keys")
-    print_rows(response if as_json else None, columns, get_response_list(response, "accounts"))
+    if as_json:
+        print_json(response)
+        return
+    accounts = decode_response(responses.Accounts, response).accounts
+    print_rows(
+        ("display_name", "account_id", "access_keys"),
+        [(each.display_name, each.account_id, each.access_keys) for each in accounts],
+    )
 
 
 def _add_account(api: AdminApi, name: AccountName, as_json: AsJson = False) -> None:
@@ -149,9 +155,12 @@ def _add_account(api: AdminApi, name: AccountName, as_json: AsJson = False) -> N
     if as_json:
         print_json(response)
         return
-    for member in ("id", "account_id", "display_name", "access_key", "secret_key"):
-        title = "canonical id" if member == "id" else member.replace("_", " ")
-        print_line(f"{title:<13} {response.get(member)}")
+    account = decode_response(responses.CreatedAccount, response)
+    print_line(f"canonical id  {account.id}")
+    print_line(f"account id    {account.account_id}")
+    print_line(f"display name  {account.display_name}")
+    print_line(f"access key    {account.access_key}")
+    print_line(f"secret key    {account.secret_key}")
 
 
 def _remove_account(api: AdminApi, name: AccountName) -> None:
@@ -163,9 +172,14 @@ def _remove_account(api: AdminApi, name: AccountName) -> None:
 # ---- users ---------------------------------------------------------------------------------------------
 def _list_users(api: AdminApi, as_json: AsJson = False) -> None:
     """List users with their policies and access keys."""
-    rows = api.fetch_all_pages("users")
-    columns = ("name", "enabled", "policies", "keys")
-    print_rows({"users": rows} if as_json else None, columns, rows)
+    if as_json:
+        print_json({"users": api.fetch_all_pages("users")})
+        return
+    users = api.fetch_all(responses.User, "users")
+    print_rows(
+        ("name", "enabled", "policies", "keys"),
+        [(each.name, each.enabled, each.policies, each.keys) for each in users],
+    )
 
 
 def _add_user(api: AdminApi, name: User) -> None:
@@ -183,8 +197,11 @@ def _remove_user(api: AdminApi, name: User) -> None:
 # ---- policies ------------------------------------------------------------------------------------------
 def _list_policies(api: AdminApi, as_json: AsJson = False) -> None:
     """List policies."""
-    rows = api.fetch_all_pages("policies")
-    print_rows({"policies": rows} if as_json else None, ("name",), rows)
+    if as_json:
+        print_json({"policies": api.fetch_all_pages("policies")})
+        return
+    policies = api.fetch_all(responses.Policy, "policies")
+    print_rows(("name",), [(each.name,) for each in policies])
 
 
 def _put_policy(
@@ -236,11 +253,11 @@ def _attachment_path(policy: str, user: str, group: str) -> str:
 def _list_master_keys(api: AdminApi, as_json: AsJson = False) -> None:
     """List master keys. Key material is never shown."""
     response = api.request("GET", "/master-keys")
-    print_rows(
-        response if as_json else None,
-        ("name", "versions"),
-        get_response_list(response, "master_keys"),
-    )
+    if as_json:
+        print_json(response)
+        return
+    keys = decode_response(responses.MasterKeys, response).master_keys
+    print_rows(("name", "versions"), [(each.name, each.versions) for each in keys])
 
 
 def _create_master_key(api: AdminApi, name: MasterKey) -> None:
@@ -251,17 +268,23 @@ def _create_master_key(api: AdminApi, name: MasterKey) -> None:
 
 def _rotate_master_key(api: AdminApi, name: MasterKey) -> None:
     """Add a new version of a master key for new objects. Existing objects stay readable."""
-    response = api.request("POST", "/master-keys/rotate", {"name": name})
-    print_line(f"rotated master key {name}; it now has {response['versions']} versions")
+    response = api.fetch(responses.MasterKey, "POST", "/master-keys/rotate", {"name": name})
+    print_line(f"rotated master key {name}; it now has {response.versions} versions")
 
 
 # ---- locks, drives -----------------------------------------------------------------------------
 def _list_locks(api: AdminApi, as_json: AsJson = False) -> None:
     """List held locks, oldest first."""
     rows = api.fetch_all_pages("locks", "resource")
-    rows.sort(key=lambda row: -row["age_s"])
-    columns = ("resource", "holder", "age_s", "waiters")
-    print_rows({"locks": rows} if as_json else None, columns, rows)
+    rows.sort(key=lambda row: -decode_response(responses.Lock, row).age_s)
+    if as_json:
+        print_json({"locks": rows})
+        return
+    locks = decode_response(list[responses.Lock], rows)
+    print_rows(
+        ("resource", "holder", "age_s", "waiters"),
+        [(each.resource, each.holder, each.age_s, each.waiters) for each in locks],
+    )
 
 
 def _release_lock(
@@ -281,7 +304,11 @@ def _list_drives(api: AdminApi, as_json: AsJson = False) -> None:
     """
     nodes = get_response_list(api.request("GET", "/cluster"), "nodes")
     if as_json:
-        rows = [{"node": node["name"], **drive} for node in nodes for drive in node["drives"]]
+        rows = [
+            {"node": node.get("name"), **drive}
+            for node in nodes
+            for drive in get_response_list(node, "drives")
+        ]
         print_json({"drives": rows})
     else:
         print_drives(decode_response(list[responses.Node], nodes), make_plain_console())

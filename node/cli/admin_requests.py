@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import inspect
 import json
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from functools import cached_property, wraps
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, TypeVar
 from urllib.parse import quote
 
 import typer
+from msgspec import Struct
 
 from node.base.config.sources import get_os_environ
 from node.base.limits import ADMIN_PAGE
@@ -34,6 +35,10 @@ _CONNECTION_OPTIONS = {
 }
 
 
+class _Page(Struct):
+    next_after: str | None = None
+
+
 @dataclass(frozen=True)
 class AdminApi:
     """The admin API of the node that a command's --endpoint and --console options select."""
@@ -46,7 +51,7 @@ class AdminApi:
         """Read once, because the local node's credentials cannot be found while it restarts."""
         return load_client_config(get_os_environ(), endpoint=self.endpoint, console=self.console)
 
-    def request(self, method: str, path: str, body: object = None, *, query: Query = ()) -> Any:
+    def request(self, method: str, path: str, body: object = None, *, query: Query = ()) -> object:
         """Returns the JSON as the node sent it. Raises RequestFailed or InvalidConfig."""
         client = AdminClient(self.config)
         return client.request(method, f"/admin/v1{path}", query=query, body=body)
@@ -57,16 +62,24 @@ class AdminApi:
         """Sends a request, and returns its response as a class of `responses`."""
         return decode_response(model, self.request(method, path, body, query=query))
 
-    def iter_pages(self, path: str) -> Iterator[dict[str, Any]]:
+    def iter_pages(self, path: str) -> Iterator[object]:
         """Yields the responses of a route whose pages end with `next_after`."""
         page = self.request("GET", path)
         yield page
-        while after := page["next_after"]:
+        while after := decode_response(_Page, page).next_after:
             page = self.request("GET", path, query=(("after", after),))
             yield page
 
-    def fetch_all_pages(self, collection: str, cursor_field: str = "name") -> list[dict[str, Any]]:
-        rows: list[dict[str, Any]] = []
+    def fetch_all(self, model: type[T], collection: str, cursor_field: str = "name") -> list[T]:
+        return [
+            decode_response(model, row) for row in self.fetch_all_pages(collection, cursor_field)
+        ]
+
+    def fetch_all_pages(
+        self, collection: str, cursor_field: str = "name"
+    ) -> list[dict[str, object]]:
+        """Returns the rows of a collection as the node sent them."""
+        rows: list[dict[str, object]] = []
         after = ""
         while True:
             query = (("after", after),) if after else ()
@@ -74,10 +87,10 @@ class AdminApi:
             page = get_response_list(response, collection)
             rows += page
             # A page of buckets is short if one was deleted while it was read, and then names its own end.
-            following = response.get("next_after") if isinstance(response, dict) else None
+            following = decode_response(_Page, response).next_after
             if not following and len(page) < ADMIN_PAGE:
                 return rows
-            after = str(following or page[-1][cursor_field])
+            after = following or decode_response(str, page[-1].get(cursor_field))
 
 
 def add_connection_options(command: Command) -> Command:
@@ -108,8 +121,8 @@ def quote_path_segment(text: str) -> str:
     return quote(text, safe="")
 
 
-def get_response_list(answer: Any, member: str) -> list[dict[str, Any]]:
-    """Returns the list of objects under `member`. Raises RequestFailed if the response has no such list."""
+def get_response_list(answer: object, member: str) -> list[dict[str, object]]:
+    """Returns the objects under `member` as the node sent them. Raises RequestFailed if there is no such list."""
     rows = answer.get(member) if isinstance(answer, dict) else answer
     if not isinstance(rows, list) or not all(isinstance(row, dict) for row in rows):
         raise RequestFailed(
@@ -118,25 +131,21 @@ def get_response_list(answer: Any, member: str) -> list[dict[str, Any]]:
     return rows
 
 
-def print_json(answer: Any) -> None:
+def print_json(answer: object) -> None:
     print_document(json.dumps(answer, indent=2) + "\n")
 
 
-def print_rows(as_json: Any, columns: tuple[str, ...], rows: list[dict[str, Any]]) -> None:
-    """Prints `as_json` if it is given, and otherwise a table of the rows."""
-    if as_json is not None:
-        print_json(as_json)
-        return
+def print_rows(columns: tuple[str, ...], rows: Iterable[tuple[object, ...]]) -> None:
     shown = make_table(*columns)
     for row in rows:
-        shown.add_row(*(_format_cell(row.get(column, "")) for column in columns))
+        shown.add_row(*(_format_cell(cell) for cell in row))
     make_plain_console().print(shown)
 
 
-def _format_cell(value: Any) -> str:
+def _format_cell(value: object) -> str:
     if value is None:
         return "?"  # unknown, or the caller may not see it
-    if isinstance(value, list):
+    if isinstance(value, tuple):
         return ", ".join(str(item) for item in value)
     if isinstance(value, bool):
         return "yes" if value else "no"

@@ -6,8 +6,9 @@ from dataclasses import replace
 
 import typer
 
-from node.cli.admin_requests import AdminApi, AsJson, Command, get_response_list, print_json
-from node.cli.client import AdminClient
+from node.cli import responses
+from node.cli.admin_requests import AdminApi, AsJson, Command, print_json
+from node.cli.client import AdminClient, decode_response
 from node.cli.terminal_output import print_line
 
 _TIMEOUT_S = 70.0  # longer than the node waits for a target
@@ -22,14 +23,14 @@ def _send_test_message(api: AdminApi, as_json: AsJson = False) -> None:
     """
     client = AdminClient(replace(api.config, timeout_s=_TIMEOUT_S))
     response = client.request("POST", "/admin/v1/alerts/test")
-    targets = get_response_list(response, "targets")
+    targets = decode_response(responses.AlertTestResult, response).targets
     if as_json:
         print_json(response)
     else:
         for target in targets:
-            result = f"failed: {target['error']}" if target["error"] else "sent"
-            print_line(f"target {target['name']}: {result}")
-    raise typer.Exit(1 if any(target["error"] for target in targets) else 0)
+            result = f"failed: {target.error}" if target.error else "sent"
+            print_line(f"target {target.name}: {result}")
+    raise typer.Exit(1 if any(target.error for target in targets) else 0)
 
 
 COMMANDS: dict[str, Command] = {"test": _send_test_message}

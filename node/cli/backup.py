@@ -13,6 +13,7 @@ from typing import Annotated
 import typer
 
 from node.base.errors import ConfigError
+from node.cli import responses
 from node.cli.admin_requests import AdminApi, Command
 from node.cli.backup_files import (
     check_backup_path,
@@ -44,7 +45,7 @@ def create_backup(api: AdminApi, file: File, passphrase_file: PassphraseFile = N
     try:
         backup = _fetch_backup(api)
         check_restorable(backup)
-        cluster_id = api.request("GET", "/cluster")["cluster_id"]
+        cluster_id = api.fetch(responses.ClusterStatus, "GET", "/cluster").cluster_id
         data = encryption.encrypt_file(backup, cluster_id, passphrase, os.urandom)
     except (InvalidBackup, RequestFailed) as error:
         raise RequestFailed(f"{file} was not written: {error}") from None
@@ -108,7 +109,8 @@ def _fetch_backup(api: AdminApi) -> Backup:
 def _fetch_pages(api: AdminApi, what: str) -> Iterator[Backup]:
     password, cursor = api.config.password.value, ""
     while True:
-        data = api.request("POST", f"/backup/{what}", query=(("cursor", cursor),))["data"]
+        query = (("cursor", cursor),)
+        data = api.fetch(responses.BackupPage, "POST", f"/backup/{what}", query=query).data
         try:
             page = encryption.decrypt_page(base64.b64decode(data), password, "this command")
         except InvalidBackup as error:

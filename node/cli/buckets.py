@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 
@@ -12,10 +12,11 @@ from node.base.config.sizes import parse_binary_size
 from node.base.errors import ConfigError
 from node.base.model.names import is_valid_bucket_name
 from node.base.model.quantities import format_size
+from node.cli import responses
 from node.cli.admin_requests import AdminApi, AsJson, Command, print_json, quote_path_segment
 from node.cli.archive_import import DryRun, Partial, import_archive
 from node.cli.bucket_emptying import empty_bucket
-from node.cli.client import RequestFailed
+from node.cli.client import RequestFailed, decode_response
 from node.cli.declare.bucket_settings import BucketClient
 from node.cli.rewind.command import rewind_bucket
 from node.cli.terminal_output import make_plain_console, make_table, make_text, print_line
@@ -32,8 +33,8 @@ def _list_buckets(api: AdminApi, as_json: AsJson = False) -> None:
         print_json({"buckets": rows})
         return
     shown = make_table("bucket", "objects", "size", "noncurrent versions", "quota")
-    for row in rows:
-        shown.add_row(make_text(row["name"]), *_format_usage(row), _format_quota(row))
+    for row in decode_response(list[responses.Bucket], rows):
+        shown.add_row(make_text(row.name), *_format_usage(row), _format_quota(row))
     make_plain_console().print(shown)
 
 
@@ -70,7 +71,9 @@ def _create_bucket(
         if versioning or object_lock:
             print_line(f"enabled versioning{' and object lock' if object_lock else ''}")
         if any(limits.values()):
-            response = api.request("PUT", f"/buckets/{quote_path_segment(bucket)}/quota", limits)
+            response = api.fetch(
+                responses.Bucket, "PUT", f"/buckets/{quote_path_segment(bucket)}/quota", limits
+            )
             print_line(f"set the quota to {_format_quota(response)}")
     except RequestFailed as error:
         raise RequestFailed(f"bucket {bucket} exists, but a setting is missing: {error}") from error
@@ -157,7 +160,7 @@ def _set_quota(
     """Set a bucket's quota. Writes that exceed it fail with QuotaExceeded. Existing objects are kept."""
     body = _parse_quota(size, objects)
     path = f"/buckets/{quote_path_segment(bucket)}/quota"
-    response = api.request("PUT", path, body)
+    response = api.fetch(responses.Bucket, "PUT", path, body)
     count, used, _ = _format_usage(response)
     print_line(
         f"quota of {bucket}: {_format_quota(response) or 'unlimited'}; current usage: {count} objects, {used}"
@@ -185,22 +188,22 @@ def _import_buckets(
     import_archive(api, "/buckets/import", archive, query, dry_run=dry_run, partial=partial)
 
 
-def _format_usage(row: dict[str, Any]) -> tuple[str, str, str]:
+def _format_usage(row: responses.Bucket) -> tuple[str, str, str]:
     """Formats the object count, size and noncurrent versions. Each is "?" while the drives are still counting."""
-    if row.get("objects") is None:
+    if row.objects is None:
         return "?", "?", "?"
-    older = f"{row['older_versions']:,} ({format_size(row['older_bytes'])})"
+    older = f"{row.older_versions:,} ({format_size(row.older_bytes)})"
     return (
-        f"{row['objects']:,}",
-        format_size(row["size_bytes"]),
-        older if row["older_versions"] else "",
+        f"{row.objects:,}",
+        format_size(row.size_bytes),
+        older if row.older_versions else "",
     )
 
 
-def _format_quota(row: dict[str, Any]) -> str:
-    limits = [format_size(row["quota_bytes"])] if row.get("quota_bytes") else []
-    if row.get("quota_objects"):
-        limits.append(f"{row['quota_objects']:,} objects")
+def _format_quota(row: responses.Bucket) -> str:
+    limits = [format_size(row.quota_bytes)] if row.quota_bytes else []
+    if row.quota_objects:
+        limits.append(f"{row.quota_objects:,} objects")
     return ", ".join(limits)
 
 

@@ -178,7 +178,7 @@ class AdminClient:
 def decode_response(model: type[T], document: object) -> T:
     """Converts JSON to a class of `responses`, ignoring unknown fields. Raises RequestFailed if it does not fit."""
     try:
-        return msgspec.convert(document, model)
+        return msgspec.convert(document, model, str_keys=True)
     except msgspec.ValidationError as error:
         raise RequestFailed(
             f"cannot read the node's response ({error}); check that the node runs the same version",

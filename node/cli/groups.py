@@ -6,6 +6,7 @@ from typing import Annotated
 
 import typer
 
+from node.cli import responses
 from node.cli.admin_requests import (
     AdminApi,
     AsJson,
@@ -23,8 +24,14 @@ User = Annotated[str, typer.Argument(help="Name of the user.")]
 
 def _list_groups(api: AdminApi, as_json: AsJson = False) -> None:
     """List groups with their policies and members."""
-    rows = api.fetch_all_pages("groups")
-    print_rows({"groups": rows} if as_json else None, ("name", "policies", "members"), rows)
+    if as_json:
+        print_json({"groups": api.fetch_all_pages("groups")})
+        return
+    groups = api.fetch_all(responses.Group, "groups")
+    print_rows(
+        ("name", "policies", "members"),
+        [(each.name, each.policies, each.members) for each in groups],
+    )
 
 
 def _add_group(api: AdminApi, name: Group) -> None:
@@ -41,15 +48,16 @@ def _remove_group(api: AdminApi, name: Group) -> None:
 
 def _list_members(api: AdminApi, group: Group, as_json: AsJson = False) -> None:
     """List the members of a group, one on each line."""
-    found = next((row for row in api.fetch_all_pages("groups") if row["name"] == group), None)
+    groups = api.fetch_all(responses.Group, "groups")
+    found = next((row for row in groups if row.name == group), None)
     if found is None:
         raise RequestFailed(f"group {group} does not exist")
-    if found["members"] is None:
+    if found.members is None:
         raise RequestFailed(f"listing the members of {group} requires the permission iam:GetGroup")
     if as_json:
-        print_json({"members": found["members"]})
+        print_json({"members": found.members})
         return
-    for member in found["members"]:
+    for member in found.members:
         print_line(member)
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 from rich.console import Console
@@ -18,14 +18,16 @@ from rich.progress import (
 from rich.text import Text
 
 from node.base.escaping import escape_line
+from node.cli import responses
 from node.cli.admin_requests import (
     AdminApi,
     AsJson,
     add_commands,
     add_connection_options,
+    get_response_list,
     print_json,
 )
-from node.cli.client import RequestFailed
+from node.cli.client import RequestFailed, decode_response
 from node.cli.scrub import run_scrub
 from node.cli.terminal_output import make_plain_console, make_table, make_text, print_line
 
@@ -108,13 +110,13 @@ def _run_redundancy_scan(api: AdminApi, as_json: AsJson = False) -> None:
     Exits with code 0 if all objects are healthy, and 1 otherwise. The scan runs on a node at low priority and
     continues if you interrupt this command.
     """
-    before = api.request("POST", "/heal/census")
-    response = _wait_for_redundancy_scan(api, before)
+    response = _scan_and_wait(api)
+    scan = decode_response(responses.RedundancyScan, response)
     if as_json:
         print_json(response)
     else:
-        print_redundancy_scan(response, make_plain_console())
-    raise typer.Exit(0 if response.get("whole") else EXIT_DEGRADED)
+        print_redundancy_scan(scan, make_plain_console())
+    raise typer.Exit(0 if scan.whole else EXIT_DEGRADED)
 
 
 def _list_unreadable_objects(
@@ -128,18 +130,20 @@ def _list_unreadable_objects(
     heal scrub` finds corrupt data. An entry disappears when its version is repaired or no longer exists.
     """
     if scan:
-        _wait_for_redundancy_scan(api, api.request("POST", "/heal/census"))
-    pages = list(api.iter_pages("/heal/unreadable"))
-    objects = [each for page in pages for each in page["objects"]]
-    gaps = sorted({gap for page in pages for gap in page["gaps"]})
-    scanned_s = pages[-1]["scanned_s"]
+        _scan_and_wait(api)
+    sent = list(api.iter_pages("/heal/unreadable"))
+    pages = decode_response(list[responses.UnreadableObjects], sent)
+    objects = [each for page in pages for each in page.objects]
+    gaps = sorted({gap for page in pages for gap in page.gaps})
+    scanned_s = pages[-1].scanned_s
     if as_json:
-        print_json({"objects": objects, "gaps": gaps, "scanned_s": scanned_s})
+        rows = [each for page in sent for each in get_response_list(page, "objects")]
+        print_json({"objects": rows, "gaps": gaps, "scanned_s": scanned_s})
     else:
         for each in objects:
-            version = each["version"] or "unknown"
-            detail = ": ".join(filter(None, (each["reason"], each.get("remedy"))))
-            print_line(f"{each['bucket']}/{each['key']}  version {version}  {detail}")
+            version = each.version or "unknown"
+            detail = ": ".join(filter(None, (each.reason, each.remedy)))
+            print_line(f"{each.bucket}/{each.key}  version {version}  {detail}")
         print_line(_RESTORE_ADVICE if objects else "no unreadable objects are known", err=True)
         for gap in gaps:
             print_line(f"the list is incomplete: {gap}", err=True)
@@ -166,8 +170,9 @@ def _give_up_unreadable_objects(
     print_line("unreadable versions now move without their data; `holdfast logs` names each one")
 
 
-def _wait_for_redundancy_scan(api: AdminApi, before: dict[str, Any]) -> dict[str, Any]:
-    """Polls until a scan newer than `before` has finished. Shows a progress bar on a terminal."""
+def _scan_and_wait(api: AdminApi) -> object:
+    """Starts a scan, and returns the node's JSON once it has finished. Shows a progress bar on a terminal."""
+    before = api.fetch(responses.RedundancyScan, "POST", "/heal/census")
     stalled_since: float | None = None
     columns = (
         TextColumn("scanning"),
@@ -183,22 +188,22 @@ def _wait_for_redundancy_scan(api: AdminApi, before: dict[str, Any]) -> dict[str
     with Progress(*columns, console=make_plain_console(err=True), transient=True) as progress:
         task = progress.add_task("census", total=None, rate=0.0, problem="")
         while True:
-            response: dict[str, Any] = api.request("GET", "/heal/census/progress")
-            running = response.get("running")
-            if not running and response.get("finished_s") != before.get("finished_s"):
+            response = api.request("GET", "/heal/census/progress")
+            scan = decode_response(responses.RedundancyScan, response)
+            if not scan.running and scan.finished_s != before.finished_s:
                 return response
-            problem = str(response.get("problem", ""))
+            problem = scan.problem
             progress.update(
                 task,
-                completed=response.get("counted", 0),
-                total=max(response.get("expected", 0), response.get("counted", 0)) or None,
-                rate=response.get("rate_per_s", 0.0),
+                completed=scan.counted,
+                total=max(scan.expected, scan.counted) or None,
+                rate=scan.rate_per_s,
                 problem=escape_line(problem),
             )
             if problem and stalled_since is None and not progress.console.is_terminal:
                 print_line(f"waiting: {problem}", err=True)
             now = time.monotonic()
-            stalled_since = (stalled_since or now) if problem or not running else None
+            stalled_since = (stalled_since or now) if problem or not scan.running else None
             if stalled_since is not None and now - stalled_since > SCAN_STALL_TIMEOUT_S:
                 raise RequestFailed(
                     f"the redundancy scan is not making progress: {problem or 'the node was restarted'}"
@@ -207,20 +212,21 @@ def _wait_for_redundancy_scan(api: AdminApi, before: dict[str, Any]) -> dict[str
 
 
 # ---- output ----
-def _print_repair_status(repair: dict[str, Any], as_json: bool) -> None:
+def _print_repair_status(response: object, as_json: bool) -> None:
     if as_json:
-        print_json(repair)
+        print_json(response)
         return
+    repair = decode_response(responses.RepairStatus, response)
     terminal = make_plain_console()
     terminal.print(_format_repair_queue(repair))
-    for rebuild in repair.get("fills", []):
+    for rebuild in repair.fills:
         terminal.print(
-            f"rebuilding {rebuild['node']}{rebuild['path']}: {rebuild['keys']:,} of at most "
-            f"{rebuild['expected']:,} keys, "
-            f"{rebuild['rate_per_s']:,.0f}/s{_format_time_left(rebuild)}{_format_blocked_reason(rebuild)}"
+            f"rebuilding {rebuild.node}{rebuild.path}: {rebuild.keys:,} of at most "
+            f"{rebuild.expected:,} keys, "
+            f"{rebuild.rate_per_s:,.0f}/s{_format_time_left(rebuild.eta_s)}{_format_blocked_reason(rebuild)}"
         )
-    scan = repair.get("census")
-    if scan and scan.get("whole") and (repair.get("queue") or repair.get("fills")):
+    scan = repair.census
+    if scan and scan.whole and (repair.queue or repair.fills):
         terminal.print("the last redundancy scan is out of date until repair has finished")
     elif scan:
         print_redundancy_scan(scan, terminal)
@@ -228,63 +234,62 @@ def _print_repair_status(repair: dict[str, Any], as_json: bool) -> None:
         terminal.print("no redundancy scan yet; run `holdfast heal --scan`")
 
 
-def _format_repair_queue(repair: dict[str, Any]) -> str:
-    queue = repair.get("queue", 0)
+def _format_repair_queue(repair: responses.RepairStatus) -> str:
+    queue = repair.queue
     words = [f"{queue:,} writes queued"]
-    if repair.get("paused"):
+    if repair.paused:
         words.append("paused")
-    elif repair.get("problem"):
-        words.append(f"blocked ({repair['problem']})")
+    elif repair.problem:
+        words.append(f"blocked ({repair.problem})")
     elif queue:
-        words.append(f"{repair.get('rate_per_s', 0.0):,.1f}/s{_format_time_left(repair)}")
-    words.append(f"{repair.get('undecided', 0):,} in-doubt writes")
-    words.append(f"{repair.get('repaired', 0):,} repaired since the nodes started")
+        words.append(f"{repair.rate_per_s:,.1f}/s{_format_time_left(repair.eta_s)}")
+    words.append(f"{repair.undecided:,} in-doubt writes")
+    words.append(f"{repair.repaired:,} repaired since the nodes started")
     return "repair: " + ", ".join(words)
 
 
-def _format_time_left(progress: dict[str, Any]) -> str:
-    eta_s = progress.get("eta_s")
+def _format_time_left(eta_s: float | None) -> str:
     return "" if eta_s is None else f", about {eta_s:,.0f} s left"
 
 
-def _format_blocked_reason(rebuild: dict[str, Any]) -> str:
-    return f"; blocked: {rebuild['problem']}" if rebuild.get("problem") else ""
+def _format_blocked_reason(rebuild: responses.DriveRebuild) -> str:
+    return f"; blocked: {rebuild.problem}" if rebuild.problem else ""
 
 
-def print_redundancy_scan(scan: dict[str, Any], terminal: Console) -> None:
+def print_redundancy_scan(scan: responses.RedundancyScan, terminal: Console) -> None:
     """Prints a response of GET /admin/v1/heal/census/progress: objects by erasure set and number of shards."""
-    if scan.get("running"):
+    if scan.running:
         terminal.print(
-            f"redundancy scan in progress on {scan.get('node', '?')}: "
-            f"{scan.get('counted', 0):,} of at most {scan.get('expected', 0):,} "
-            f"keys{_format_time_left(scan)}"
+            f"redundancy scan in progress on {scan.node}: "
+            f"{scan.counted:,} of at most {scan.expected:,} "
+            f"keys{_format_time_left(scan.eta_s)}"
         )
-    if not scan.get("finished_s"):
+    if not scan.finished_s:
         return
     shown = make_table("set", "shards", "objects", "")
-    for each in scan.get("sets", []):
-        n, k = each["n"], each["k"]
-        for shards in sorted({*map(int, each["by_shards"]), n}, reverse=True):
-            unasked = each.get("unasked", {}).get(str(shards), 0)
-            objects = each["by_shards"].get(str(shards), 0) - unasked
-            place = (str(each["index"]), f"{shards}/{n}")
+    for each in scan.sets:
+        n, k = each.n, each.k
+        for shards in sorted({*map(int, each.by_shards), n}, reverse=True):
+            unasked = each.unasked.get(str(shards), 0)
+            objects = each.by_shards.get(str(shards), 0) - unasked
+            place = (str(each.index), f"{shards}/{n}")
             if unasked:
                 shown.add_row(*place, f"{unasked:,}", "healthy on all reachable drives")
             if objects or not unasked:
                 shown.add_row(*place, f"{objects:,}", _format_shard_health(shards, n, k))
     terminal.print(shown)
-    age_s = max(time.time() - scan["finished_s"], 0.0)
-    words = "all objects are healthy" if scan.get("whole") else "some objects are degraded"
-    if not scan.get("objects"):
+    age_s = max(time.time() - scan.finished_s, 0.0)
+    words = "all objects are healthy" if scan.whole else "some objects are degraded"
+    if not scan.objects:
         words = "there are no objects"
-    unread = {drive for each in scan.get("sets", []) for drive in each.get("silent", [])}
-    if not scan.get("complete"):
+    unread = {drive for each in scan.sets for drive in each.silent}
+    if not scan.complete:
         words = "incomplete, because some drives could not be read"
     terminal.print(f"redundancy scan finished {age_s:,.0f} s ago: {words}")
-    if any(each.get("unreadable") for each in scan.get("sets", [])):
+    if any(each.unreadable for each in scan.sets):
         terminal.print("`holdfast heal unreadable` names the unreadable objects")
     for drive in sorted(unread):
-        problem = scan.get("drive_problems", {}).get(drive)
+        problem = scan.drive_problems.get(drive)
         terminal.print(
             f"  out of service: {drive} ({problem})" if problem else f"  unreachable: {drive}"
         )

@@ -7,6 +7,7 @@ from typing import Annotated
 
 import typer
 
+from node.cli import responses
 from node.cli.admin_requests import AdminApi, Command
 from node.cli.archive_import import DryRun, Partial, import_archive, print_section, read_archive
 from node.cli.policy_audit import audit_policies
@@ -53,11 +54,11 @@ def _fix_imported_policies(
         found = fix_imported_bucket_policies(api.config, policies, dry_run=dry_run)
     else:
         query = (("root", root), ("dry_run", str(dry_run).lower()))
-        found = api.request("POST", "/identities/correct", data, query=query)
-    print_section("would be replaced" if dry_run else "replaced", found["done"])
-    print_section("differs from the archive and was left unchanged", found["conflicts"])
-    print_section("to review", found["differences"])
-    if not found["done"]:
+        found = api.fetch(responses.ImportResult, "POST", "/identities/correct", data, query=query)
+    print_section("would be replaced" if dry_run else "replaced", found.done)
+    print_section("differs from the archive and was left unchanged", found.conflicts)
+    print_section("to review", found.differences)
+    if not found.done:
         print_line("No policy in this archive needs to be corrected.")
 
 

@@ -6,7 +6,9 @@ from typing import Annotated
 
 import typer
 
+from node.cli import responses
 from node.cli.admin_requests import AdminApi, AsJson, print_json
+from node.cli.client import decode_response
 from node.cli.terminal_output import print_line
 
 
@@ -28,16 +30,17 @@ def invite_node(
 
     The token gives its holder the root credentials. Changing the root password revokes all tokens.
     """
-    found = api.request("POST", "/nodes/invite", {"address": address, "minutes": minutes})
+    response = api.request("POST", "/nodes/invite", {"address": address, "minutes": minutes})
     if as_json:
-        print_json(found)
+        print_json(response)
         return
+    found = decode_response(responses.NodeInvitation, response)
     lines = ["On the new machine, run this with its empty folders in place of /data:", ""]
-    lines += [f"  {found['command']}", ""]
-    if names := found["required_settings"]:
+    lines += [f"  {found.command}", ""]
+    if names := found.required_settings:
         lines.append(f"First set these there, because they cannot be copied: {', '.join(names)}.")
     lines += [
-        f"That machine must reach this node at {found['address']}.",
+        f"That machine must reach this node at {found.address}.",
         f"The token works once, within {minutes} min. Keep it secret: it yields the root credentials.",
         "After the join, objects move to its drives if that adds capacity or tolerance with the present code.",
         "Otherwise they stay spares. `holdfast layout --wait` shows the progress, and suggests a better code.",

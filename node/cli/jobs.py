@@ -2,20 +2,21 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 
 from node.base.model.quantities import format_duration, format_size
+from node.cli import responses
 from node.cli.admin_requests import (
     AdminApi,
     AsJson,
     add_commands,
     add_connection_options,
-    get_response_list,
     print_json,
     quote_path_segment,
 )
+from node.cli.client import decode_response
 from node.cli.terminal_output import make_plain_console, make_table, print_line
 
 JobName = Annotated[str, typer.Argument(metavar="JOB", help="A name from `holdfast jobs`.")]
@@ -47,41 +48,39 @@ def _list_jobs(api: AdminApi, as_json: AsJson = False) -> None:
     if as_json:
         print_json(response)
         return
-    jobs, terminal = get_response_list(response, "jobs"), make_plain_console()
+    status, terminal = decode_response(responses.Jobs, response), make_plain_console()
     table = make_table("job", "priority", "share", "state", "on", "progress", "rate", "left")
-    for job in jobs:
-        head = (job["name"], job["priority"], _format_share(job), job["state"])
-        rows = [_format_run(run, job["unit"]) for run in job["runs"]] or [()]
+    for job in status.jobs:
+        head = (job.name, job.priority, _format_share(job), job.state)
+        rows = [_format_run(run, job.unit) for run in job.runs] or [()]
         for number, row in enumerate(rows):
             table.add_row(*(("",) * len(head) if number else head), *row)
     terminal.print(table)
-    for job in jobs:
-        for run in job["runs"]:
-            if run["blocked"]:
-                terminal.print(
-                    f"{job['name']} on {_format_place(run)} is blocked: {run['blocked']}"
-                )
-    terminal.print(f"clients need {response['client_load']:.0%} of the capacity; jobs get the rest")
-    if unreported := response["unreported"]:
+    for job in status.jobs:
+        for run in job.runs:
+            if run.blocked:
+                terminal.print(f"{job.name} on {_format_place(run)} is blocked: {run.blocked}")
+    terminal.print(f"clients need {status.client_load:.0%} of the capacity; jobs get the rest")
+    if unreported := status.unreported:
         terminal.print(f"not shown (offline or starting): {', '.join(unreported)}")
 
 
-def _format_share(job: dict[str, Any]) -> str:
-    is_raised = job["effective_share"] != job["share"]
-    return f"{job['share']}%" + (f" (now {job['effective_share']}%)" if is_raised else "")
+def _format_share(job: responses.Job) -> str:
+    is_raised = job.effective_share != job.share
+    return f"{job.share}%" + (f" (now {job.effective_share}%)" if is_raised else "")
 
 
-def _format_place(run: dict[str, Any]) -> str:
-    return f"{run['node']} {run['subject']}".rstrip()
+def _format_place(run: responses.JobRun) -> str:
+    return f"{run.node} {run.subject}".rstrip()
 
 
-def _format_run(run: dict[str, Any], unit: str) -> tuple[str, ...]:
-    total = "" if run["total"] is None else f" of {run['total']:,}"
-    rate = f"{run['rate_per_s']:,.{0 if run['rate_per_s'] >= 10 else 1}f}/s"
-    if run["bytes_per_s"]:
-        rate += f", {format_size(round(run['bytes_per_s']))}/s"
-    left = "" if run["eta_s"] is None else format_duration(run["eta_s"])
-    return _format_place(run), f"{run['done']:,}{total} {unit}", rate, left
+def _format_run(run: responses.JobRun, unit: str) -> tuple[str, ...]:
+    total = "" if run.total is None else f" of {run.total:,}"
+    rate = f"{run.rate_per_s:,.{0 if run.rate_per_s >= 10 else 1}f}/s"
+    if run.bytes_per_s:
+        rate += f", {format_size(run.bytes_per_s)}/s"
+    left = format_duration(run.eta_s)
+    return _format_place(run), f"{run.done:,}{total} {unit}", rate, left
 
 
 def _pause_job(api: AdminApi, name: JobName) -> None:
@@ -109,7 +108,7 @@ def _set_share(
 
 
 def _update_job(api: AdminApi, name: str, change: dict[str, object]) -> None:
-    response = api.request("POST", f"/jobs/{quote_path_segment(name)}", change)
-    for job in get_response_list(response, "jobs"):
-        if job["name"] == name.lower():
-            print_line(f"{job['name']}: {job['state']}, share {_format_share(job)}")
+    response = api.fetch(responses.Jobs, "POST", f"/jobs/{quote_path_segment(name)}", change)
+    for job in response.jobs:
+        if job.name == name.lower():
+            print_line(f"{job.name}: {job.state}, share {_format_share(job)}")

@@ -25,7 +25,6 @@ from node.cli.admin_requests import add_commands
 from node.cli.declare.apply import apply_config
 from node.cli.declare.export import export_config
 from node.cli.healthcheck import DEFAULT_PATH, check_health
-from node.cli.mixed_plan import print_mixed_plan
 from node.cli.terminal_output import make_plain_console, make_table, print_line
 
 _STATIC_DIR = Path(__file__).with_name("static")
@@ -137,6 +136,8 @@ def plan_capacity(
         size = parse_decimal_or_binary_size(drive_size)
         if node or code is not None:
             equal = [f"{site}={drives}x{size}" for site in node_sites or [""] * nodes]
+            from node.cli.mixed_plan import print_mixed_plan  # only this case needs the planner
+
             print_mixed_plan(node or equal, code, parity)
             return
         default = compute_tolerance(nodes, drives, default_pool_parity(nodes, drives, node_sites))

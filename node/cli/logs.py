@@ -7,12 +7,15 @@ import json
 import time
 from collections.abc import Iterator
 from datetime import UTC, datetime
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
+from msgspec import Struct
 
 from node.base.limits import FOLLOW_INTERVAL_S
+from node.cli import responses
 from node.cli.admin_requests import AdminApi, AsJson, Query, get_response_list, print_json
+from node.cli.client import decode_response
 from node.cli.terminal_output import print_line
 
 FOLLOW_TIMEOUT_S = 3600.0
@@ -25,6 +28,10 @@ Follow = Annotated[
 ]
 
 _COMMON_FIELDS = ("timestamp", "level", "logger", "event", "node")  # fields that every line has
+
+
+class _Page(Struct):
+    next_after: int
 
 
 class LogLevel(enum.StrEnum):
@@ -43,8 +50,8 @@ def show_logs(
 ) -> None:
     """Show a node's recent log lines."""
 
-    def show(answer: Any) -> None:
-        for line in get_response_list(answer, "lines"):
+    def show(answer: object) -> None:
+        for line in get_response_list(answer, "lines"):  # each event has its own fields
             extra = (key for key in line if key not in _COMMON_FIELDS)
             more = (f"{key}={_format_log_field(line[key])}" for key in extra)
             head = (_format_log_field(line.get(key, "-")) for key in _COMMON_FIELDS[:3])
@@ -67,14 +74,14 @@ def show_recent_requests(
 ) -> None:
     """Show a node's recent S3 requests: end time, status, duration, operation, bucket, error, client and ID."""
 
-    def show(answer: Any) -> None:
-        for row in get_response_list(answer, "requests"):
-            finished = datetime.fromtimestamp(row["finished_s"], UTC)
+    def show(answer: object) -> None:
+        for row in decode_response(responses.RecentRequests, answer).requests:
+            finished = datetime.fromtimestamp(row.finished_s, UTC)
             ended = finished.isoformat(timespec="milliseconds")
-            fields = ("bucket", "code", "client", "request_id")
-            words = (_format_log_field(row[name] or "-") for name in fields)
+            fields = (row.bucket, row.code, row.client, row.request_id)
+            words = (_format_log_field(field or "-") for field in fields)
             print_line(
-                f"{ended} {row['status'] or '-':>3} {row['seconds']:8.3f} s {row['operation']} "
+                f"{ended} {row.status or '-':>3} {row.seconds:8.3f} s {row.operation} "
                 + " ".join(words)
             )
 
@@ -85,20 +92,20 @@ def show_recent_requests(
 
 def _poll_recent_entries(
     api: AdminApi, path: str, member: str, query: Query, follow: bool
-) -> Iterator[Any]:
+) -> Iterator[object]:
     """Yields the latest page and, with `follow`, each later non-empty page until FOLLOW_TIMEOUT_S has passed."""
     until = time.monotonic() + FOLLOW_TIMEOUT_S
     response = api.request("GET", path, query=query)
     yield response
     while follow and time.monotonic() < until:
         time.sleep(FOLLOW_INTERVAL_S)
-        after = ("after", str(response["next_after"]))
+        after = ("after", str(decode_response(_Page, response).next_after))
         response = api.request("GET", path, query=(*query, after))
         if get_response_list(response, member):
             yield response
 
 
-def _format_log_field(value: Any) -> str:
+def _format_log_field(value: object) -> str:
     """Formats a value as one word. Uses JSON if it is empty or contains spaces or control characters."""
     text = value if isinstance(value, str) else json.dumps(value)
     return text if text and " " not in text and text.isprintable() else json.dumps(value)

@@ -10,8 +10,9 @@ import typer
 from rich.console import Console
 
 from node.base.model.quantities import format_duration, format_size
+from node.cli import responses
 from node.cli.admin_requests import AdminApi, AsJson, Command, print_json, quote_path_segment
-from node.cli.client import RequestFailed
+from node.cli.client import RequestFailed, decode_response
 from node.cli.migrate_adopt import adopt_node
 from node.cli.migrate_start import (
     AcceptLoss,
@@ -45,14 +46,13 @@ def _select_buckets(api: AdminApi, bucket: str, every: bool) -> Iterator[str]:
     if bucket:
         yield bucket
         return
-    rows = [
-        one for one in api.request("GET", "/migrations")["migrations"] if one["state"] != "ending"
-    ]
+    migrations = api.fetch(responses.Migrations, "GET", "/migrations").migrations
+    rows = [one for one in migrations if one.state != "ending"]
     if not rows:
         print_line("no bucket is being migrated")
     for row in rows:
-        print_line(f"{row['source']} -> {row['bucket']}")
-        yield row["bucket"]
+        print_line(f"{row.source} -> {row.bucket}")
+        yield row.bucket
 
 
 # ---- progress ----
@@ -72,83 +72,93 @@ def show_status(
     A "+" after a total means that the source is still being counted.
     """
     response = api.request("GET", _migration_url_path(bucket) if bucket else "/migrations")
-    rows = [response] if bucket else response["migrations"]
     if as_json:
         print_json(response)
         return
+    rows = (
+        (decode_response(responses.Migration, response),)
+        if bucket
+        else decode_response(responses.Migrations, response).migrations
+    )
     terminal = make_plain_console()
     if not rows:
         terminal.print("no bucket is being migrated")
         return
     shown = make_table("bucket", "source", "state", "versions", "size", "rate", "left")
     for row in rows:
-        shown.add_row(row["bucket"], row["source"], _format_state(row), *_format_progress(row))
+        shown.add_row(row.bucket, row.source, _format_state(row), *_format_progress(row))
     terminal.print(shown)
     for row in rows:
-        if row["waits"]:
-            terminal.print(f"{row['bucket']} is blocked: {row['waits']}")
+        if row.waits:
+            terminal.print(f"{row.bucket} is blocked: {row.waits}")
     if bucket:
-        _print_task_reports(response, response["reports"], terminal)
+        _print_task_reports(rows[0], rows[0].reports, terminal)
 
 
-def _format_state(row: dict[str, Any]) -> str:
-    if row["state"] == "working":
-        return f"{row['task']}, {len(row['nodes'])} nodes"
-    if row.get("recheck") and row["state"] == "resting":
+def _format_state(row: responses.Migration) -> str:
+    if row.state == "working":
+        return f"{row.task}, {len(row.nodes)} nodes"
+    if row.recheck and row.state == "resting":
         return "rechecked"
-    if row["state"] == "resting" and row["whole"]:
+    if row.state == "resting" and row.whole:
         return "fully copied"
-    return _STATES.get(row["state"], str(row["state"]))
+    return _STATES.get(row.state, row.state)
 
 
-def _format_progress(row: dict[str, Any]) -> tuple[str, str, str, str]:
-    more = "" if row["counted"] else "+"
-    left = row["left_s"]
+def _format_progress(row: responses.Migration) -> tuple[str, str, str, str]:
+    more = "" if row.counted else "+"
     return (
-        f"{row['versions']:,} of {row['expected_versions']:,}{more}",
-        f"{format_size(row['size_bytes'])} of {format_size(row['expected_bytes'])}{more}",
-        f"{row['versions_per_s']:,.0f}/s, {format_size(int(row['bytes_per_s']))}/s",
-        "" if left is None else format_duration(left),
+        f"{row.versions:,} of {row.expected_versions:,}{more}",
+        f"{format_size(row.size_bytes)} of {format_size(row.expected_bytes)}{more}",
+        f"{row.versions_per_s:,.0f}/s, {format_size(int(row.bytes_per_s))}/s",
+        format_duration(row.left_s),
     )
 
 
-def _print_task_reports(row: dict[str, Any], reports: dict[str, Any], terminal: Console) -> None:
-    bucket = row["bucket"]
-    for task, report in sorted(reports.items(), key=lambda one: one[1]["finished_s"]):
+def _print_task_reports(
+    row: responses.Migration, reports: dict[str, responses.MigrationReport], terminal: Console
+) -> None:
+    bucket = row.bucket
+    for task, report in sorted(reports.items(), key=lambda one: one[1].finished_s):
         counts = ", ".join(
-            f"{report[name]:,} {text}"
-            for name, text in (
-                ("copied", "copied"),
-                ("dropped", "deleted to match the source"),
-                ("different", "different"),
-                ("failed", "failed"),
-                ("etags", "with a different ETag than at the source"),
+            f"{count:,} {text}"
+            for count, text in (
+                (report.copied, "copied"),
+                (report.dropped, "deleted to match the source"),
+                (report.different, "different"),
+                (report.failed, "failed"),
+                (report.etags, "with a different ETag than at the source"),
             )
-            if report[name]
+            if count
         )
-        took = format_duration(report["finished_s"] - report["begun_s"])
+        took = format_duration(report.finished_s - report.begun_s)
         terminal.print(
-            f"{task}: {report['versions']:,} versions, {format_size(report['size_bytes'])} in {took}"
+            f"{task}: {report.versions:,} versions, {format_size(report.size_bytes)} in {took}"
             + (f": {counts}" if counts else ": identical to the source")
         )
-        if task in ("verify", "content") and not row.get("takeover"):
-            terminal.print(f"  {_format_source_totals(report.get('totals'))}")
-        named = report["named"]
+        if task in ("verify", "content") and not row.takeover:
+            terminal.print(f"  {_format_source_totals(report.totals)}")
+        named = report.named
         for line in named[:_MAX_DETAIL_LINES]:
             terminal.print(f"  {line}")
-        if more := len(named[_MAX_DETAIL_LINES:]) + report.get("unnamed", 0):
-            listed = f"the first {len(named):,}" if report.get("unnamed") else "all"
+        if more := len(named[_MAX_DETAIL_LINES:]) + report.unnamed:
+            listed = f"the first {len(named):,}" if report.unnamed else "all"
             terminal.print(
                 f"  and {more:,} more; `holdfast migrate status {bucket} --json` lists {listed}"
             )
 
 
-def _format_source_totals(totals: dict[str, int] | None) -> str:
+def _format_source_totals(totals: responses.MigrationTotals | None) -> str:
     if totals is None:
         return "not cross-checked: a node of an earlier version took part"
     versions, objects, copied, superseded = (
-        f"{totals[name]:,} ({totals[f'{name}_bytes']:,} bytes)"
-        for name in ("versions", "objects", "copied", "superseded")
+        f"{count:,} ({size_bytes:,} bytes)"
+        for count, size_bytes in (
+            (totals.versions, totals.versions_bytes),
+            (totals.objects, totals.objects_bytes),
+            (totals.copied, totals.copied_bytes),
+            (totals.superseded, totals.superseded_bytes),
+        )
     )
     return (
         f"cross-check: versions at the source {versions}, of which current {objects}; copied "
@@ -177,7 +187,7 @@ def run_final_sync(api: AdminApi, bucket: OneOrAll = "", every: All = False) -> 
     reports = [
         _run_migration_task(api, name, "switch") for name in _select_buckets(api, bucket, every)
     ]
-    raise typer.Exit(1 if any(report["failed"] for report in reports) else 0)
+    raise typer.Exit(1 if any(report.failed for report in reports) else 0)
 
 
 def verify_migration(
@@ -203,7 +213,7 @@ def verify_migration(
     reports = [
         _run_migration_task(api, one, task, options) for one in _select_buckets(api, bucket, every)
     ]
-    raise typer.Exit(1 if any(one["different"] or one["failed"] for one in reports) else 0)
+    raise typer.Exit(1 if any(one.different or one.failed for one in reports) else 0)
 
 
 def repair_migration(
@@ -216,7 +226,7 @@ def repair_migration(
     After `finish`, this also restores versions that clients have deleted in this cluster.
     """
     report = _run_migration_task(api, bucket, "repair", {"prefix": prefix})
-    raise typer.Exit(1 if report["failed"] else 0)
+    raise typer.Exit(1 if report.failed else 0)
 
 
 def copy_changes_to_source(api: AdminApi, bucket: Bucket, accept_loss: AcceptLoss = None) -> None:
@@ -227,7 +237,7 @@ def copy_changes_to_source(api: AdminApi, bucket: Bucket, accept_loss: AcceptLos
     report = _run_migration_task(
         api, bucket, "back", {"accept_losses": split_accept_loss_options(accept_loss)}
     )
-    raise typer.Exit(1 if report["failed"] else 0)
+    raise typer.Exit(1 if report.failed else 0)
 
 
 def reclaim_space(
@@ -245,49 +255,49 @@ def reclaim_space(
         for name in _select_buckets(api, bucket, every)
         for task in ("reclaim", "verify")
     ]
-    raise typer.Exit(1 if any(one["different"] or one["failed"] for one in reports) else 0)
+    raise typer.Exit(1 if any(one.different or one.failed for one in reports) else 0)
 
 
 def continue_live(api: AdminApi, source: Source) -> None:
     """Turn a takeover into a live migration from the MinIO that now runs on the same folders."""
     path = f"/migrations/sources/{quote_path_segment(source)}/live"
-    for row in api.request("POST", path)["migrations"]:
-        print_line(f"{row['source']} -> {row['bucket']}")
+    for row in api.fetch(responses.Migrations, "POST", path).migrations:
+        print_line(f"{row.source} -> {row.bucket}")
 
 
 def _run_migration_task(
     api: AdminApi, bucket: str, task: str, options: dict[str, Any] | None = None
-) -> dict[str, Any]:
+) -> responses.MigrationReport:
     """Requests the task and waits for its report. The task continues if this command is interrupted."""
-    row = api.request("POST", _migration_url_path(bucket, f"/tasks/{task}"), options)
-    before = row["reports"].get(task) if task in row.get("wanted", ()) else None
+    row = api.fetch(
+        responses.Migration, "POST", _migration_url_path(bucket, f"/tasks/{task}"), options
+    )
+    before = row.reports.get(task) if task in row.wanted else None
 
     def is_pending() -> bool:
         """Returns whether to keep waiting. The report of a run that began before this request does not count."""
-        is_running = row["task"] == task and row["state"] in ("working", "waiting")
-        return task in row.get("wanted", ()) or is_running or row["reports"].get(task) == before
+        is_running = row.task == task and row.state in ("working", "waiting")
+        return task in row.wanted or is_running or row.reports.get(task) == before
 
     terminal = make_plain_console(err=True)
     progressed_at, pause_s = time.monotonic(), _FIRST_POLL_S
     with terminal.status("", spinner="line") as line:
         while is_pending():
-            line.update(
-                make_text(f"{row['task']}: {', '.join(_format_progress(row))} {row['waits']}")
-            )
+            line.update(make_text(f"{row.task}: {', '.join(_format_progress(row))} {row.waits}"))
             time.sleep(pause_s)
             pause_s = min(pause_s * 1.5, MIGRATION_POLL_S)
-            row = api.request("GET", _migration_url_path(bucket))
-            if row["state"] == "paused" and is_pending():
+            row = api.fetch(responses.Migration, "GET", _migration_url_path(bucket))
+            if row.state == "paused" and is_pending():
                 raise RequestFailed(
                     f"{bucket} was paused; run `holdfast migrate resume` to continue"
                 )
-            if not row["waits"]:
+            if not row.waits:
                 progressed_at = time.monotonic()
             elif time.monotonic() - progressed_at > MIGRATION_STALL_TIMEOUT_S:
                 raise RequestFailed(
-                    f"{bucket} is blocked: {row['waits']}. The task resumes automatically when this is resolved"
+                    f"{bucket} is blocked: {row.waits}. The task resumes automatically when this is resolved"
                 )
-    report: dict[str, Any] = row["reports"][task]
+    report = row.reports[task]
     _print_task_reports(row, {task: report}, make_plain_console())
     return report
 
@@ -308,13 +318,13 @@ def finish_migration(
     refusals = []
     for name in _select_buckets(api, bucket, every):
         try:
-            row = api.request("POST", _migration_url_path(name, "/finish"), {"force": force})
+            row = api.fetch(
+                responses.Migration, "POST", _migration_url_path(name, "/finish"), {"force": force}
+            )
         except RequestFailed as error:  # the other buckets may be ready
             refusals.append(str(error))
             continue
-        what = (
-            "MinIO's files are" if row.get("takeover") and not force else "the migration's state is"
-        )
+        what = "MinIO's files are" if row.takeover and not force else "the migration's state is"
         print_line(f"{name}: finishing; {what} removed in the background")
     if refusals:
         raise RequestFailed("\n".join(refusals))

@@ -7,6 +7,7 @@ from typing import Annotated
 
 import typer
 
+from node.cli import responses
 from node.cli.admin_requests import AdminApi, quote_path_segment
 from node.cli.client import RequestFailed
 from node.cli.declare.bucket_settings import BucketClient, bucket_path
@@ -32,17 +33,20 @@ def adopt_node(
     keys. The command can be repeated, for example after a bucket was created at the source.
     """
     old = AdminApi(url, source_console)
-    if old.request("GET", "/cluster")["cluster_id"] == api.request("GET", "/cluster")["cluster_id"]:
+    theirs, ours = (each.fetch(responses.ClusterStatus, "GET", "/cluster") for each in (old, api))
+    if theirs.cluster_id == ours.cluster_id:
         raise RequestFailed(
             f"{url} belongs to this cluster; set HOLDFAST_ENDPOINT to a node of the new cluster"
         )
     api.request("GET", f"/migrations/sources/{quote_path_segment(source)}")  # checks the target
-    export = base64.b64decode(old.request("POST", "/identities/export")["data"])
-    counts = api.request("POST", "/identities/copy", export)
+    export = base64.b64decode(
+        old.fetch(responses.IdentityExport, "POST", "/identities/export").data
+    )
+    counts = api.fetch(dict[str, int], "POST", "/identities/copy", export)
     listed = ", ".join(f"{kind.replace('_', ' ')} {count:,}" for kind, count in counts.items())
     print_line(f"identities copied: {listed}")
     # Unlike ListBuckets, the admin API also lists the buckets of additional accounts.
-    names = [bucket["name"] for bucket in old.fetch_all_pages("buckets")]
+    names = [bucket.name for bucket in old.fetch_all(responses.Bucket, "buckets")]
     if "acl" not in split_accept_loss_options(accept_loss):
         _refuse_object_acls(BucketClient(old.config), names)
     start_buckets(api, source, names, accept_loss, paused=True, keep_owner=True)

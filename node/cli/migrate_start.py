@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any
+from collections.abc import Sequence
+from typing import Annotated
 
 import typer
 
+from node.cli import responses
 from node.cli.admin_requests import AdminApi, AsJson, print_json, quote_path_segment
-from node.cli.client import RequestFailed
+from node.cli.client import RequestFailed, decode_response
 from node.cli.terminal_output import make_plain_console, print_line
 
 Source = Annotated[
@@ -35,14 +37,15 @@ def plan_migration(
 
     Exits with code 1 if a setting would be lost.
     """
-    plans = [
+    sent = [
         _fetch_plan(api, source, name, "") for name in _select_source_buckets(api, source, buckets)
     ]
+    plans = decode_response(list[responses.MigrationPlan], sent)
     if as_json:
-        print_json({"buckets": plans})
+        print_json({"buckets": sent})
     else:
         _print_plans(plans)
-    raise typer.Exit(1 if any(one["lost"] for one in plans) else 0)
+    raise typer.Exit(1 if any(one.lost for one in plans) else 0)
 
 
 def start_migration(
@@ -99,7 +102,7 @@ def start_migration(
 
 
 def _select_common_buckets(api: AdminApi, source: str, names: list[str]) -> list[str]:
-    here = {bucket["name"] for bucket in api.fetch_all_pages("buckets")}
+    here = {bucket.name for bucket in api.fetch_all(responses.Bucket, "buckets")}
     for name in sorted(here.symmetric_difference(names)):
         side = source if name in here else "this cluster"
         print_line(f"warning: {name} is not copied, because {side} has no such bucket", err=True)
@@ -122,14 +125,15 @@ def start_buckets(
 ) -> None:
     """Starts a migration of each bucket, or of none if a check fails."""
     mode = {"keep_owner": keep_owner, "objects_only": objects_only}
-    plans = [_fetch_plan(api, source, name, into, **mode) for name in names]
+    sent = [_fetch_plan(api, source, name, into, **mode) for name in names]
+    plans = decode_response(list[responses.MigrationPlan], sent)
     _print_plans(plans)
     accepted = split_accept_loss_options(accept_loss)
     refused = {
-        loss["name"]: None
+        loss.name: None
         for one in plans
         for loss in _list_unmigrated_settings(one)
-        if loss["name"] not in accepted and (loss["critical"] or not accept)
+        if loss.name not in accepted and (loss.critical or not accept)
     }
     if refused:
         options = " ".join(f"--accept-loss {name}" if name else "--accept" for name in refused)
@@ -137,43 +141,48 @@ def start_buckets(
     for name in names:
         body = {"target": source, "bucket": name, "into": into, **mode}
         consent = {"accept": accept, "accept_losses": accepted}
-        begun = api.request("POST", "/migrations", body | consent | {"paused": paused})
-        doing = "paused, reading" if begun.get("state") == "paused" else "copying"
-        print_line(f"{begun['bucket']}: {doing} from {begun['source']}")
+        begun = api.fetch(
+            responses.Migration, "POST", "/migrations", body | consent | {"paused": paused}
+        )
+        doing = "paused, reading" if begun.state == "paused" else "copying"
+        print_line(f"{begun.bucket}: {doing} from {begun.source}")
 
 
 def split_accept_loss_options(options: list[str] | None) -> list[str]:
     return [name.strip() for option in options or () for name in option.split(",")]
 
 
-def _list_unmigrated_settings(plan: dict[str, Any]) -> list[dict[str, Any]]:
+def _list_unmigrated_settings(
+    plan: responses.MigrationPlan,
+) -> Sequence[responses.UnmigratedSetting]:
     """Returns the settings that would be lost. A node of an earlier version reports them without names."""
-    unnamed = [{"name": "", "text": text, "critical": False} for text in plan["lost"]]
-    return plan.get("losses") or unnamed
+    unnamed = [responses.UnmigratedSetting(name="", text=text) for text in plan.lost]
+    return plan.losses or unnamed
 
 
 def _select_source_buckets(api: AdminApi, source: str, buckets: list[str] | None) -> list[str]:
     if buckets:
         return buckets
-    found = api.request("GET", f"/migrations/sources/{quote_path_segment(source)}")
-    names: list[str] = found["buckets"]
+    found = api.fetch(
+        responses.SourceBuckets, "GET", f"/migrations/sources/{quote_path_segment(source)}"
+    )
+    names = list(found.buckets)
     if not names:
         raise RequestFailed(f"{source} lists no buckets for its access key")
     return names
 
 
-def _fetch_plan(api: AdminApi, source: str, bucket: str, into: str, **mode: bool) -> dict[str, Any]:
+def _fetch_plan(api: AdminApi, source: str, bucket: str, into: str, **mode: bool) -> object:
     body = {"target": source, "bucket": bucket, "into": into, **mode}
-    found: dict[str, Any] = api.request("POST", "/migrations/plan", body)
-    return found
+    return api.request("POST", "/migrations/plan", body)
 
 
-def _print_plans(plans: list[dict[str, Any]]) -> None:
+def _print_plans(plans: Sequence[responses.MigrationPlan]) -> None:
     terminal = make_plain_console()
     for one in plans:
-        what = "all versions" if one["versioned"] else "objects"
-        settings = f"; settings: {', '.join(one['carried'])}" if one["carried"] else ""
-        terminal.print(f"{one['source']} -> {one['bucket']}: {what}{settings}")
+        what = "all versions" if one.versioned else "objects"
+        settings = f"; settings: {', '.join(one.carried)}" if one.carried else ""
+        terminal.print(f"{one.source} -> {one.bucket}: {what}{settings}")
         for loss in _list_unmigrated_settings(one):
-            option = f" (--accept-loss {loss['name']})" if loss["name"] else ""
-            terminal.print(f"  not carried over: {loss['text']}{option}")
+            option = f" (--accept-loss {loss.name})" if loss.name else ""
+            terminal.print(f"  not carried over: {loss.text}{option}")

@@ -9,7 +9,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 
@@ -20,6 +20,7 @@ from node.base.limits import (
     REPAIR_RUN_S,
     REPAIR_STATUS_DELAY_S,
 )
+from node.cli import responses
 from node.cli.admin_requests import AdminApi, Command
 from node.cli.client import RequestFailed
 from node.cli.invite import invite_node
@@ -100,14 +101,14 @@ class NodeController:
 
     def list_nodes(self) -> list[str]:
         """Returns the online nodes. The contacted node comes last, because it reports on the others."""
-        cluster = self._api.request("GET", "/cluster")
+        cluster = self._api.fetch(responses.ClusterStatus, "GET", "/cluster")
         names = []
-        for node in cluster["nodes"]:
-            if node.get("state") in ("dead", "unknown"):
-                print_line(f"{node['name']}: skipped, because it is offline")
+        for node in cluster.nodes:
+            if node.state in ("dead", "unknown"):
+                print_line(f"{node.name}: skipped, because it is offline")
             else:
-                names.append(node["name"])
-        return sorted(names, key=cluster["node"].__eq__)
+                names.append(node.name)
+        return sorted(names, key=cluster.node.__eq__)
 
     def restart(self, names: list[str]) -> None:
         """Restarts the nodes in order. Raises RequestFailed with the command that restarts the remaining nodes."""
@@ -136,7 +137,7 @@ class NodeController:
 
         def blocker() -> str:
             try:
-                is_running = self._fetch_readiness(name)["incarnation"] == before
+                is_running = self._fetch_readiness(name).incarnation == before
             except RequestFailed:
                 return ""
             return "node is finishing its requests" if is_running else ""
@@ -153,12 +154,13 @@ class NodeController:
             nonlocal incarnation
             body = {"node": name, "force": self._force}
             try:
-                incarnation = self._api.request("POST", f"/nodes/{action}", body)["incarnation"]
+                node = self._api.fetch(responses.NodeReadiness, "POST", f"/nodes/{action}", body)
             except RequestFailed as error:
                 is_futile = action == "restart" and ALWAYS_NEEDED in str(error)
                 if error.status != 409 or not wait or is_futile:
                     raise
                 return str(error)
+            incarnation = node.incarnation
             return ""
 
         self._poll_until_no_wait_reason(
@@ -175,9 +177,9 @@ class NodeController:
                 now = self._fetch_readiness(name)
             except RequestFailed:
                 return "node is not responding yet" + self._describe_old_cluster()
-            if now["incarnation"] == before:
+            if now.incarnation == before:
                 return "node is finishing its requests"
-            return "; ".join(now["hindrances"])
+            return "; ".join(now.hindrances)
 
         self._poll_until_no_wait_reason(
             blocker, NODE_RESTART_TIMEOUT_S, f"{name} does not accept writes"
@@ -187,7 +189,7 @@ class NodeController:
     def _describe_old_cluster(self) -> str:
         """Names a cause that a 0.1.0 node cannot report, because it sees a newer peer only as offline."""
         with suppress(RequestFailed):
-            if self._api.request("GET", "/cluster").get("version") == "0.1.0":
+            if self._api.fetch(responses.ClusterStatus, "GET", "/cluster").version == "0.1.0":
                 return (
                     ". The cluster runs Holdfast 0.1.0, which is too old for a node newer than 0.2.0; "
                     'if you installed one, see "A peer is too old" in docs/operate/upgrade.md'
@@ -209,15 +211,17 @@ class NodeController:
             since_s = time.monotonic() - back
             if since_s < REPAIR_STATUS_DELAY_S:
                 return "collecting repair status from the drives"
-            repair = self._api.request("GET", "/heal")
-            oldest_s = repair.get("oldest_repairable_s", repair["oldest_s"])
-            if not repair["queue"] or oldest_s + REPAIR_RUN_S < since_s:
+            repair = self._api.fetch(responses.RepairStatus, "GET", "/heal")
+            oldest_s = repair.oldest_repairable_s
+            if oldest_s is None:  # from an older node
+                oldest_s = repair.oldest_s
+            if not repair.queue or oldest_s + REPAIR_RUN_S < since_s:
                 return ""
-            if repair["paused"]:
+            if repair.paused:
                 return "repair is paused"
             if not oldest_s:
                 return "checking that only offline drives still miss writes"
-            if problem := repair.get("problem"):
+            if problem := repair.problem:
                 return f"repair is blocked ({problem}); --force does not wait for it"
             return "repair is restoring missed writes"
 
@@ -239,8 +243,10 @@ class NodeController:
             last_reason = reason
             time.sleep(NODE_POLL_INTERVAL_S)
 
-    def _fetch_readiness(self, name: str) -> Any:
-        return self._api.request("GET", "/nodes/standing", query=(("node", name),))
+    def _fetch_readiness(self, name: str) -> responses.NodeReadiness:
+        return self._api.fetch(
+            responses.NodeReadiness, "GET", "/nodes/standing", query=(("node", name),)
+        )
 
 
 COMMANDS: dict[str, Command] = {

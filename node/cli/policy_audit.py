@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from itertools import groupby
-from typing import Any
 
+from node.cli import responses
 from node.cli.admin_requests import AdminApi, AsJson, get_response_list, print_json
 from node.cli.archive_import import print_section
-from node.cli.client import RequestFailed
+from node.cli.client import RequestFailed, decode_response
 from node.cli.terminal_output import print_line
 
 _FAULTS = {
@@ -25,20 +25,22 @@ def audit_policies(api: AdminApi, as_json: AsJson = False) -> None:
     It checks all accounts and changes nothing.
     """
     checked = {"buckets": 0, "roles": 0}
-    statements: list[dict[str, Any]] = []
+    sent: list[object] = []
     for kind in checked:
         after: str | None = ""
         while after is not None:
-            page = _fetch_page(api, kind, after)
-            statements += get_response_list(page, "statements")
-            checked[kind] += page["policies"]
-            after = page["next_after"]
+            response = _fetch_page(api, kind, after)
+            page = decode_response(responses.PolicyAudit, response)
+            sent += get_response_list(response, "statements")
+            checked[kind] += page.policies
+            after = page.next_after
     if as_json:
-        print_json({"checked": checked, "statements": statements})
+        print_json({"checked": checked, "statements": sent})
         return
-    for resource, found in groupby(statements, lambda each: each["resource"]):
+    statements = decode_response(list[responses.AuditedStatement], sent)
+    for resource, found in groupby(statements, lambda each: each.resource):
         print_section(resource, [_describe_statement(each) for each in found])
-    affected = len({each["resource"] for each in statements})
+    affected = len({each.resource for each in statements})
     print_line(
         f"Bucket policies: {checked['buckets']}. Trust policies: {checked['roles']}. "
         f"Affected before 0.3.0: {affected}."
@@ -49,7 +51,7 @@ def audit_policies(api: AdminApi, as_json: AsJson = False) -> None:
         )
 
 
-def _fetch_page(api: AdminApi, kind: str, after: str) -> Any:
+def _fetch_page(api: AdminApi, kind: str, after: str) -> object:
     try:
         return api.request("GET", f"/policy-audit/{kind}", query=(("after", after),))
     except RequestFailed as error:
@@ -60,7 +62,8 @@ def _fetch_page(api: AdminApi, kind: str, after: str) -> Any:
         ) from error
 
 
-def _describe_statement(found: dict[str, Any]) -> str:
-    sid = f" ({found['sid']!r})" if found["sid"] else ""
-    principals = ", ".join(found["principals"])
-    return f"statement {found['number']}{sid} {_FAULTS[found['fault']].format(principals)}"
+def _describe_statement(found: responses.AuditedStatement) -> str:
+    sid = f" ({found.sid!r})" if found.sid else ""
+    principals = ", ".join(found.principals)
+    fault = _FAULTS.get(found.fault, "was misapplied to {}")
+    return f"statement {found.number}{sid} {fault.format(principals)}"

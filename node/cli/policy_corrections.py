@@ -8,6 +8,7 @@ from iam.errors import MalformedPolicy
 from iam.foreign_policies import are_equivalent, translate_bucket_policy
 from node.base.errors import ConfigError
 from node.base.model.archives import InvalidArchive, unpack_archive
+from node.cli import responses
 from node.cli.client import ClientConfig
 from node.cli.declare.bucket_settings import BucketClient
 
@@ -29,25 +30,27 @@ def extract_bucket_policies(archive: bytes) -> dict[str, str] | None:
 
 def fix_imported_bucket_policies(
     access: ClientConfig, policies: dict[str, str], *, dry_run: bool
-) -> dict[str, list[str]]:
+) -> responses.ImportResult:
     """Replaces the affected policies. Returns a report in the format of the admin API's identity correction."""
     buckets = BucketClient(access)
-    found: dict[str, list[str]] = {"done": [], "conflicts": [], "differences": []}
+    done, conflicts, differences = [], [], []
     for bucket in sorted(policies.keys() & buckets.list_buckets()):
         what, stored = f"policy of the bucket {bucket}", buckets.get_setting(bucket, "policy")
         try:
             text, lost = translate_bucket_policy(policies[bucket], bucket)
         except MalformedPolicy as error:
-            found["differences"].append(f"{what}: {error}")
+            differences.append(f"{what}: {error}")
             continue
         here = json.dumps(stored) if stored else ""
         if are_equivalent(here, text):
             continue
         if not are_equivalent(here, policies[bucket]):
-            found["conflicts"].append(what)
+            conflicts.append(what)
             continue
         if not dry_run:
             buckets.put_setting(bucket, "policy", json.loads(text) if text else {})
-        found["done"].append(what)
-        found["differences"] += [f"{what}: {each}" for each in lost]
-    return found
+        done.append(what)
+        differences += [f"{what}: {each}" for each in lost]
+    return responses.ImportResult(
+        done=tuple(done), lost=(), conflicts=tuple(conflicts), differences=tuple(differences)
+    )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import asdict
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 from rich.console import Console
@@ -12,7 +12,9 @@ from erasure.errors import ErasureError
 from erasure.sites import default_pool_parity
 from erasure.survival import ClusterTolerance, combine_tolerances
 from node.base.model.quantities import format_duration, format_size
+from node.cli import responses
 from node.cli.admin_requests import AdminApi, AsJson, Command, print_json
+from node.cli.client import decode_response
 from node.cli.terminal_output import make_plain_console, make_table, print_line
 
 Number = Annotated[int, typer.Argument(help="Pool number, as shown by `holdfast pool list`.")]
@@ -29,7 +31,7 @@ def _list_pools(api: AdminApi, as_json: AsJson = False) -> None:
     if as_json:
         print_json(response)
     else:
-        print_pools(response, make_plain_console())
+        print_pools(decode_response(responses.Pools, response), make_plain_console())
 
 
 def _add_pool(
@@ -46,25 +48,27 @@ def _add_pool(
     ] = False,
 ) -> None:
     """Activate the pool that you appended to HOLDFAST_VOLUMES. Objects move to it in the background."""
-    before = api.request("GET", "/pools")
+    before = api.fetch(responses.Pools, "GET", "/pools")
     _check_new_pool_fault_tolerance(before, parity, weaker=weaker)
-    response = api.request("POST", "/pools", {"parity": parity})
+    response = api.fetch(responses.Pools, "POST", "/pools", {"parity": parity})
     print_pools(response, make_plain_console())
 
 
 def _check_new_pool_fault_tolerance(
-    before: dict[str, Any], parity: int | None, *, weaker: bool
+    before: responses.Pools, parity: int | None, *, weaker: bool
 ) -> None:
     """Prints the fault tolerance with the new pool. Exits if that is lower than now, unless `weaker` is set."""
-    pools, reported = before.get("pools", []), before.get("tolerance")
+    pools, reported = before.pools, before.tolerance
     holding = [
-        _get_nodes_drives_parity(pool) for pool in pools if pool["state"] not in ("listed", "empty")
+        _get_nodes_drives_parity(pool) for pool in pools if pool.state not in ("listed", "empty")
     ]
-    listed = next((pool for pool in pools if pool["state"] == "listed"), None)
+    listed = next((pool for pool in pools if pool.state == "listed"), None)
     if listed is None or not holding:
         return  # the node reports the error
     try:
-        now = ClusterTolerance(**reported) if reported else combine_tolerances(holding)
+        now = (
+            decode_response(ClusterTolerance, reported) if reported else combine_tolerances(holding)
+        )
         new = asdict(combine_tolerances([_get_nodes_drives_parity(listed, parity)]))
     except ErasureError as error:
         raise typer.BadParameter(str(error)) from error
@@ -83,11 +87,11 @@ def _check_new_pool_fault_tolerance(
 
 
 def _get_nodes_drives_parity(
-    pool: dict[str, Any], parity: int | None = None
+    pool: responses.Pool, parity: int | None = None
 ) -> tuple[int, int, int]:
-    nodes, drives = len(pool["nodes"]), pool["drives_per_node"]
+    nodes, drives = len(pool.nodes), pool.drives_per_node
     if parity is None:
-        parity = pool.get("parity")
+        parity = pool.parity
     return nodes, drives, default_pool_parity(nodes, drives) if parity is None else parity
 
 
@@ -103,7 +107,7 @@ def _drain_pool(
 ) -> None:
     """Move all objects of a pool to the others, so that it can be removed."""
     body = {"force": force}
-    response = api.request("POST", f"/pools/{number}/drain", body)
+    response = api.fetch(responses.Pools, "POST", f"/pools/{number}/drain", body)
     print_pools(response, make_plain_console())
 
 
@@ -113,47 +117,43 @@ def _remove_pool(api: AdminApi, number: Number) -> None:
     print_line(f"removed pool {number}; stop its nodes and remove them from HOLDFAST_VOLUMES")
 
 
-def print_pools(answer: dict[str, Any], console: Console) -> None:
+def print_pools(answer: responses.Pools, console: Console) -> None:
     shown = make_table(
         "pool", "state", "share", "raw free", "raw total", "drives", "parity", "nodes"
     )
-    for pool in answer.get("pools", []):
-        nodes = pool.get("nodes", [])
+    for pool in answer.pools:
+        nodes = pool.nodes
         shown.add_row(
-            str(pool.get("number") or "-"),
-            str(pool.get("state", "?")),
-            f"{100 * pool.get('share', 0):.0f} %",
-            format_size(pool.get("free_bytes")),
-            format_size(pool.get("total_bytes")),
-            str(pool.get("drives") or f"{len(nodes)} x {pool.get('drives_per_node', '?')}"),
-            "" if pool.get("parity") is None else str(pool["parity"]),
+            str(pool.number or "-"),
+            pool.state,
+            f"{100 * pool.share:.0f} %",
+            format_size(pool.free_bytes),
+            format_size(pool.total_bytes),
+            str(pool.drives or f"{len(nodes)} x {pool.drives_per_node}"),
+            "" if pool.parity is None else str(pool.parity),
             " ".join(nodes),
         )
     console.print(shown)
-    if any(pool.get("state") == "listed" for pool in answer.get("pools", [])):
+    if any(pool.state == "listed" for pool in answer.pools):
         console.print(
             "a listed pool is not in use: run `holdfast pool add` or, if it has left, remove it from HOLDFAST_VOLUMES"
         )
-    if answer.get("change"):
+    if answer.change:
         console.print(
-            f"{_STEPS.get(answer['change'], answer['change'])}{_format_rebalance_progress(answer.get('move'))}"
+            f"{_STEPS.get(answer.change, answer.change)}{_format_rebalance_progress(answer.move)}"
         )
-    for reason in answer.get("awaited", []):
+    for reason in answer.awaited:
         console.print(f"  waiting: {reason}")
 
 
-def _format_rebalance_progress(move: dict[str, Any] | None) -> str:
+def _format_rebalance_progress(move: responses.RebalanceProgress | None) -> str:
     if move is None:
         return ""
-    left = move.get("left", 0)
-    eta = (
-        f", about {format_duration(move['eta_s'])}"
-        if left and move.get("eta_s") is not None
-        else ""
-    )
-    problem = f" ({move['problem']})" if move.get("problem") else ""
+    left = move.left
+    eta = f", about {format_duration(move.eta_s)}" if left and move.eta_s is not None else ""
+    problem = f" ({move.problem})" if move.problem else ""
     return (
-        f": {move.get('moved', 0)} moved ({format_size(move.get('bytes'))}), at most {left} keys "
+        f": {move.moved} moved ({format_size(move.bytes)}), at most {left} keys "
         f"left to scan{eta}{problem}"
     )
 

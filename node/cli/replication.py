@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import time
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 
 from node.base.model.quantities import format_duration
+from node.cli import responses
 from node.cli.admin_requests import AdminApi, AsJson, Command, print_json, quote_path_segment
+from node.cli.client import decode_response
 from node.cli.terminal_output import make_plain_console, make_text
 
 RESYNC_POLL_S = 2.0
@@ -33,47 +35,50 @@ def _start_resync(api: AdminApi, bucket: Bucket, as_json: AsJson = False) -> Non
     response = api.request("POST", f"{_replication_url_path(bucket)}/resync")
     terminal = make_plain_console()
     if terminal.is_terminal and not as_json:
+        status = decode_response(responses.ReplicationStatus, response)
         progressed_at = time.monotonic()
         with terminal.status("", spinner="line") as line:
-            while not response["resync"]["finished_s"] or _count_pending_versions(response):
-                line.update(make_text(_format_resync_progress(response)))
+            while not status.resync.finished_s or _count_pending_versions(status):
+                line.update(make_text(_format_resync_progress(status)))
                 time.sleep(RESYNC_POLL_S)
                 response = api.request("GET", _replication_url_path(bucket))
-                if not response.get("problem"):
+                status = decode_response(responses.ReplicationStatus, response)
+                if not status.problem:
                     progressed_at = time.monotonic()
                 elif time.monotonic() - progressed_at > RESYNC_STALL_TIMEOUT_S:
                     break  # the resync continues when the remote target recovers
     _print_status(response, as_json)
 
 
-def _count_pending_versions(response: dict[str, Any]) -> int:
-    return sum(row["waiting"] for row in response["destinations"])
+def _count_pending_versions(status: responses.ReplicationStatus) -> int:
+    return sum(row.waiting for row in status.destinations)
 
 
-def _format_resync_progress(response: dict[str, Any]) -> str:
-    resync, problem = response["resync"], response.get("problem")
+def _format_resync_progress(status: responses.ReplicationStatus) -> str:
+    resync, problem = status.resync, status.problem
     return (
-        f"{resync['seen']:,} versions scanned, {resync['lined_up']:,} queued, "
-        f"{_count_pending_versions(response):,} pending" + (f": {problem}" if problem else "")
+        f"{resync.seen:,} versions scanned, {resync.lined_up:,} queued, "
+        f"{_count_pending_versions(status):,} pending" + (f": {problem}" if problem else "")
     )
 
 
-def _print_status(response: dict[str, Any], as_json: bool) -> None:
+def _print_status(response: object, as_json: bool) -> None:
     if as_json:
         print_json(response)
         return
+    status = decode_response(responses.ReplicationStatus, response)
     terminal = make_plain_console()
-    for row in response["destinations"]:
-        oldest = f", oldest {format_duration(row['oldest_s'])}" if row["waiting"] else ""
-        terminal.print(f"{row['name']}: {row['waiting']:,} versions pending{oldest}")
-    if response.get("problem"):
-        terminal.print(f"blocked: {response['problem']}")
-    resync = response["resync"]
-    if resync["begun_s"]:
-        what = "resync" if resync["everything"] else "daily scan for pending versions"
-        state = "finished" if resync["finished_s"] else "in progress"
+    for row in status.destinations:
+        oldest = f", oldest {format_duration(row.oldest_s)}" if row.waiting else ""
+        terminal.print(f"{row.name}: {row.waiting:,} versions pending{oldest}")
+    if status.problem:
+        terminal.print(f"blocked: {status.problem}")
+    resync = status.resync
+    if resync.begun_s:
+        what = "resync" if resync.everything else "daily scan for pending versions"
+        state = "finished" if resync.finished_s else "in progress"
         terminal.print(
-            f"{what} {state}: {resync['seen']:,} versions scanned, {resync['lined_up']:,} queued"
+            f"{what} {state}: {resync.seen:,} versions scanned, {resync.lined_up:,} queued"
         )
 
 

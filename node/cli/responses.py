@@ -1,10 +1,77 @@
-"""The admin API's responses. Generated from node/api/admin/models by `python -m tests.cli_responses`.
+"""The admin API's responses. Generated from its models by `python -m tests.cli_responses`.
 
-The command line cannot use those models, because importing them and Pydantic adds half to the CPU time of a command.
+The command line does not import those models, because building them would slow down every command.
 Enumerated values are plain strings here, because a newer node may send others.
 """
 
 from msgspec import Struct, field
+
+
+class AccessKeyInfo(Struct, frozen=True, kw_only=True):
+    access_key: str
+    enabled: bool
+    created_s: float
+    used_s: float | None = None
+    name: str = ""
+    expires_s: float | None = None
+    expired: bool = False
+
+
+class AccessKeyList(Struct, frozen=True, kw_only=True):
+    keys: tuple[AccessKeyInfo, ...]
+
+
+class AccessKeyPair(Struct, frozen=True, kw_only=True):
+    access_key: str
+    secret_key: str
+    name: str = ""
+    expires_s: float | None = None
+
+
+class Account(Struct, frozen=True, kw_only=True):
+    id: str
+    account_id: str
+    display_name: str
+    access_keys: tuple[str, ...]
+    created_s: float
+
+
+class Accounts(Struct, frozen=True, kw_only=True):
+    accounts: tuple[Account, ...]
+
+
+class AlertTarget(Struct, frozen=True, kw_only=True):
+    name: str
+    error: str
+
+
+class AlertTestResult(Struct, frozen=True, kw_only=True):
+    targets: tuple[AlertTarget, ...]
+
+
+class AuditedStatement(Struct, frozen=True, kw_only=True):
+    resource: str
+    number: int
+    sid: str
+    fault: str
+    principals: tuple[str, ...]
+
+
+class BackupPage(Struct, frozen=True, kw_only=True):
+    data: str
+
+
+class Bucket(Struct, frozen=True, kw_only=True):
+    name: str
+    created_s: float
+    owner: str
+    objects: int | None = None
+    size_bytes: int | None = None
+    older_versions: int | None = None
+    older_bytes: int | None = None
+    quota_bytes: int = 0
+    quota_objects: int = 0
+    public: bool | None = None
 
 
 class Drive(Struct, frozen=True, kw_only=True):
@@ -223,3 +290,372 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     capacity: Capacity | None = None
     unreadable: int = 0
     actions: tuple[RequiredAction, ...] | None = None
+
+
+class CreatedAccount(Struct, frozen=True, kw_only=True):
+    id: str
+    account_id: str
+    display_name: str
+    access_key: str
+    secret_key: str
+
+
+class DeclarationPage(Struct, frozen=True, kw_only=True):
+    account: str
+    version: int
+    entities: dict[str, dict[str, object]]
+    next_after: str
+
+
+class Group(Struct, frozen=True, kw_only=True):
+    name: str
+    created_s: float
+    members: tuple[str, ...] | None
+    policies: tuple[str, ...] | None
+    inline_policies: tuple[str, ...] | None = None
+
+
+class IdentityExport(Struct, frozen=True, kw_only=True):
+    data: str
+
+
+class ImportResult(Struct, frozen=True, kw_only=True):
+    done: tuple[str, ...]
+    lost: tuple[str, ...]
+    conflicts: tuple[str, ...] = ()
+    differences: tuple[str, ...] = ()
+
+
+class IncompleteUpload(Struct, frozen=True, kw_only=True):
+    bucket: str
+    key: str
+    upload_id: str
+    size_bytes: int
+    active_s: float
+
+
+class JobRun(Struct, frozen=True, kw_only=True):
+    node: str
+    subject: str = ""
+    done: int = 0
+    total: int | None = None
+    size_bytes: int = 0
+    rate_per_s: float = 0.0
+    bytes_per_s: float = 0.0
+    eta_s: float | None = None
+    blocked: str = ""
+
+
+class Job(Struct, frozen=True, kw_only=True):
+    name: str
+    description: str
+    priority: str
+    state: str
+    share: int
+    effective_share: int
+    unit: str
+    adjustable: bool = True
+    runs: tuple[JobRun, ...] = ()
+
+
+class Jobs(Struct, frozen=True, kw_only=True):
+    jobs: tuple[Job, ...]
+    client_load: float
+    unreported: tuple[str, ...] = ()
+
+
+class KeyScanFailure(Struct, frozen=True, kw_only=True):
+    bucket: str
+    is_upload: bool
+    key: str
+    id: str
+    reason: str
+
+
+class KeyScanResult(Struct, frozen=True, kw_only=True):
+    newest_version: int
+    in_use: dict[int, int]
+    older_nodes: bool = False
+    rewrapped: int = 0
+    failures: tuple[KeyScanFailure, ...] = ()
+    next: object = None
+
+
+class Tolerance(Struct, frozen=True, kw_only=True):
+    read_nodes: int
+    read_drives: int
+    write_nodes: int
+    write_drives: int
+    read_sites: int = 0
+    write_sites: int = 0
+    description: str
+
+
+class LayoutSummary(Struct, frozen=True, kw_only=True):
+    codes: tuple[str, ...]
+    capacity_bytes: int
+    tolerance: Tolerance
+    spare_drives: int = 0
+    limits: tuple[str, ...] = ()
+
+
+class LayoutDrive(Struct, frozen=True, kw_only=True):
+    id: str
+    path: str
+    role: str
+    state: str
+    sets: tuple[int, ...] = ()
+    total_bytes: int | None = None
+    free_bytes: int | None = None
+    live_bytes: int | None = None
+    share: float = 0.0
+
+
+class LayoutNode(Struct, frozen=True, kw_only=True):
+    id: str
+    address: str
+    membership: str
+    online: bool
+    console: str = ""
+    drives: tuple[LayoutDrive, ...] = ()
+
+
+class ChangeProgress(Struct, frozen=True, kw_only=True):
+    share_left: float
+    bytes_left: int = 0
+    done: float | None = None
+
+
+class Layout(Struct, frozen=True, kw_only=True):
+    cluster_id: str
+    node: str
+    revision: int
+    summary: LayoutSummary
+    nodes: tuple[LayoutNode, ...]
+    pending: tuple[str, ...] = ()
+    cancellable: bool = False
+    rebuilds: tuple[DriveRebuild, ...] = ()
+    progress: ChangeProgress | None = None
+    move: RebalanceProgress | None = None
+    lost: tuple[str, ...] = ()
+    problems: tuple[str, ...] = ()
+    advice: tuple[str, ...] = ()
+
+
+class LayoutPlan(Struct, frozen=True, kw_only=True):
+    id: str
+    applied: bool = False
+    revision: int
+    steps: tuple[str, ...]
+    before: LayoutSummary
+    after: LayoutSummary
+    bytes_to_move: int = 0
+    share_to_move: float = 0.0
+    weaker: bool = False
+    tolerance_note: str = ""
+    warnings: tuple[str, ...] = ()
+    advice: tuple[str, ...] = ()
+
+
+class Lock(Struct, frozen=True, kw_only=True):
+    resource: str
+    holder: str
+    age_s: float
+    waiters: int = 0
+    mode: str = ""
+
+
+class MasterKey(Struct, frozen=True, kw_only=True):
+    name: str
+    versions: int = 1
+
+
+class MasterKeys(Struct, frozen=True, kw_only=True):
+    master_keys: tuple[MasterKey, ...]
+
+
+class MigrationTotals(Struct, frozen=True, kw_only=True):
+    versions: int = 0
+    versions_bytes: int = 0
+    objects: int = 0
+    objects_bytes: int = 0
+    copied: int = 0
+    copied_bytes: int = 0
+    superseded: int = 0
+    superseded_bytes: int = 0
+
+
+class MigrationReport(Struct, frozen=True, kw_only=True):
+    begun_s: float
+    finished_s: float
+    versions: int = 0
+    size_bytes: int = 0
+    copied: int = 0
+    copied_bytes: int = 0
+    dropped: int = 0
+    etags: int = 0
+    failed: int = 0
+    different: int = 0
+    named: tuple[str, ...] = ()
+    unnamed: int = 0
+    totals: MigrationTotals | None = None
+
+
+class Migration(Struct, frozen=True, kw_only=True):
+    bucket: str
+    source: str
+    begun_s: float
+    state: str
+    task: str
+    wanted: tuple[str, ...] = ()
+    whole: bool = False
+    waits: str = ""
+    unproven: str = ""
+    versions: int = 0
+    size_bytes: int = 0
+    expected_versions: int = 0
+    expected_bytes: int = 0
+    counted: bool = False
+    versions_per_s: float = 0.0
+    bytes_per_s: float = 0.0
+    left_s: float | None = None
+    accepted: tuple[str, ...] = ()
+    recheck: bool = False
+    takeover: bool = False
+    nodes: tuple[str, ...] = ()
+    reports: dict[str, MigrationReport] = field(default_factory=dict)
+
+
+class UnmigratedSetting(Struct, frozen=True, kw_only=True):
+    name: str
+    text: str
+    critical: bool = False
+
+
+class MigrationPlan(Struct, frozen=True, kw_only=True):
+    bucket: str
+    source: str
+    versioned: bool
+    carried: tuple[str, ...] = ()
+    lost: tuple[str, ...] = ()
+    losses: tuple[UnmigratedSetting, ...] = ()
+
+
+class Migrations(Struct, frozen=True, kw_only=True):
+    migrations: tuple[Migration, ...] = ()
+
+
+class NodeInvitation(Struct, frozen=True, kw_only=True):
+    token: str
+    command: str
+    address: str
+    expires_s: int
+    required_settings: tuple[str, ...]
+
+
+class NodeReadiness(Struct, frozen=True, kw_only=True):
+    node: str
+    incarnation: int
+    takes_writes: bool
+    hindrances: tuple[str, ...] = ()
+
+
+class Policy(Struct, frozen=True, kw_only=True):
+    name: str
+    document: dict[str, object] | str | None
+    built_in: bool = False
+
+
+class PolicyAudit(Struct, frozen=True, kw_only=True):
+    policies: int
+    statements: tuple[AuditedStatement, ...]
+    next_after: str | None
+
+
+class TracedRequest(Struct, frozen=True, kw_only=True):
+    finished_s: float
+    request_id: str
+    operation: str
+    bucket: str
+    status: int
+    code: str
+    seconds: float
+    client: str
+
+
+class RecentRequests(Struct, frozen=True, kw_only=True):
+    node: str
+    requests: tuple[TracedRequest, ...]
+    next_after: int
+
+
+class DestinationBacklog(Struct, frozen=True, kw_only=True):
+    name: str
+    waiting: int = 0
+    oldest_s: float | None = None
+
+
+class ResyncProgress(Struct, frozen=True, kw_only=True):
+    begun_s: float | None = None
+    everything: bool = False
+    seen: int = 0
+    lined_up: int = 0
+    finished_s: float | None = None
+
+
+class ReplicationStatus(Struct, frozen=True, kw_only=True):
+    bucket: str
+    destinations: tuple[DestinationBacklog, ...] = ()
+    problem: str = ""
+    resync: ResyncProgress = field(default_factory=ResyncProgress)
+
+
+class DriveScrubProgress(Struct, frozen=True, kw_only=True):
+    drive: str
+    online: bool = True
+    running: bool = False
+    keys: int = 0
+    expected: int = 0
+    size_bytes: int = 0
+    faults: int = 0
+    finished_s: float | None = None
+
+
+class ScrubStatus(Struct, frozen=True, kw_only=True):
+    drives: tuple[DriveScrubProgress, ...]
+
+
+class SourceBuckets(Struct, frozen=True, kw_only=True):
+    buckets: tuple[str, ...] = ()
+
+
+class SupportBundle(Struct, frozen=True, kw_only=True):
+    node: str
+    files: dict[str, str]
+
+
+class UnreadableObject(Struct, frozen=True, kw_only=True):
+    bucket: str
+    key: str
+    version: str
+    reason: str
+    remedy: str = ""
+
+
+class UnreadableObjects(Struct, frozen=True, kw_only=True):
+    objects: tuple[UnreadableObject, ...] = ()
+    next_after: str | None = None
+    gaps: tuple[str, ...] = ()
+    scanned_s: float | None = None
+
+
+class User(Struct, frozen=True, kw_only=True):
+    name: str
+    enabled: bool
+    policies: tuple[str, ...] | None
+    inline_policies: tuple[str, ...] | None = None
+    groups: tuple[str, ...] | None = None
+    keys: tuple[str, ...] | None
+    created_s: float
+    canonical_id: str = ""
+    person: str = ""

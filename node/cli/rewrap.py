@@ -6,10 +6,11 @@ import time
 from collections import Counter
 from dataclasses import dataclass, field
 from http import HTTPStatus
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 
+from node.cli import responses
 from node.cli.admin_requests import AdminApi, AsJson, print_json
 from node.cli.client import RequestFailed
 from node.cli.terminal_output import print_line
@@ -64,24 +65,24 @@ def _scan_all_objects(api: AdminApi, route: str, name: str) -> _KeyUsageTotals:
     total, after = _KeyUsageTotals(), None
     while True:
         step = _request_key_scan_batch(api, route, {"name": name, "after": after})
-        total.newest_version, total.older_nodes = step["newest_version"], step["older_nodes"]
-        total.in_use.update({int(version): count for version, count in step["in_use"].items()})
-        total.rewrapped += step["rewrapped"]
-        total.failed += len(step["failures"])
-        for each in step["failures"]:
-            path = f"{each['bucket']}/{each['key']}"
-            kind = "upload" if each["is_upload"] else "version"
-            print_line(f"{path!r}, {kind} {each['id']}: {each['reason']}", err=True)
-        if (after := step["next"]) is None:
+        total.newest_version, total.older_nodes = step.newest_version, step.older_nodes
+        total.in_use.update(step.in_use)
+        total.rewrapped += step.rewrapped
+        total.failed += len(step.failures)
+        for each in step.failures:
+            path = f"{each.bucket}/{each.key}"
+            kind = "upload" if each.is_upload else "version"
+            print_line(f"{path!r}, {kind} {each.id}: {each.reason}", err=True)
+        if (after := step.next) is None:
             return total
 
 
-def _request_key_scan_batch(api: AdminApi, route: str, body: object) -> Any:
+def _request_key_scan_batch(api: AdminApi, route: str, body: object) -> responses.KeyScanResult:
     """Retries a 503, so that a brief fault does not send a long pass back to its start."""
     pauses = iter(_RETRY_PAUSES_S)
     while True:
         try:
-            return api.request("POST", f"/master-keys/{route}", body)
+            return api.fetch(responses.KeyScanResult, "POST", f"/master-keys/{route}", body)
         except RequestFailed as error:
             pause_s = next(pauses, None)
             if error.status != HTTPStatus.SERVICE_UNAVAILABLE or pause_s is None:

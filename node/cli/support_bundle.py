@@ -8,16 +8,19 @@ import os
 import tarfile
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, TypeVar
 
 import typer
 
 from node.base.config.file_modes import make_private
 from node.base.errors import ConfigError
+from node.cli import responses
 from node.cli.admin_requests import AdminApi, Query
-from node.cli.client import RequestFailed
+from node.cli.client import RequestFailed, decode_response
 from node.cli.terminal_output import print_line
 from node.runtime.system.system_resources import SystemClock
+
+T = TypeVar("T")
 
 # Cluster-wide reports, which the contacted node provides.
 _CLUSTER_REPORTS = {"cluster.json": "/cluster", "repair.json": "/heal", "scrub.json": "/heal/scrub"}
@@ -41,15 +44,15 @@ def write_support_bundle(
     files: dict[str, str] = {}
     problems: dict[str, str] = {}
 
-    def get(what: str, path: str, query: Query = ()) -> Any:
+    def get(model: type[T], what: str, path: str, query: Query = ()) -> T | None:
         try:
-            return api.request("GET", path, query=query)
+            return api.fetch(model, "GET", path, query=query)
         except RequestFailed as error:
             problems[what] = str(error)
             return None
 
     for each, path in _CLUSTER_REPORTS.items():
-        if (response := get(each, path)) is not None:
+        if (response := get(object, each, path)) is not None:
             files[each] = json.dumps(response, indent=2)
         elif each == "cluster.json":  # the other requests would fail too
             raise RequestFailed(problems[each])
@@ -58,10 +61,11 @@ def write_support_bundle(
         files["locks.json"] = json.dumps({"locks": locks}, indent=2)
     except RequestFailed as error:
         problems["locks.json"] = str(error)
-    for node in json.loads(files["cluster.json"])["nodes"]:
-        found = get(node["name"], "/nodes/diagnosis", (("node", node["name"]),))
-        folder = node["name"].replace(":", "-").strip("[]")
-        files |= {f"{folder}/{k}": text for k, text in (found or {"files": {}})["files"].items()}
+    for node in decode_response(responses.ClusterStatus, json.loads(files["cluster.json"])).nodes:
+        found = get(responses.SupportBundle, node.name, "/nodes/diagnosis", (("node", node.name),))
+        folder = node.name.replace(":", "-").strip("[]")
+        if found:
+            files |= {f"{folder}/{k}": text for k, text in found.files.items()}
     if problems:
         files["problems.json"] = json.dumps(problems, indent=2)
     _write_archive(file, {f"{name}/{each}": text for each, text in files.items()}, now_s)

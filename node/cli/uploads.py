@@ -3,28 +3,30 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Iterator
 from typing import Annotated
 from urllib.parse import quote
 
 import typer
 
 from node.base.model.quantities import format_duration, format_size
-from node.cli.admin_requests import AdminApi, AsJson, print_json
-from node.cli.client import RequestFailed
+from node.cli import responses
+from node.cli.admin_requests import AdminApi, AsJson, get_response_list, print_json
+from node.cli.client import RequestFailed, decode_response
 from node.cli.declare.bucket_settings import BucketClient, bucket_path
 from node.cli.terminal_output import print_line
 
 
 def list_uploads(api: AdminApi, as_json: AsJson = False) -> None:
     """List the incomplete multipart uploads of all buckets. They take space until they are completed or aborted."""
-    uploads = [each for page in api.iter_pages("/uploads") for each in page["uploads"]]
+    uploads = list(_iter_uploads(api))
     if as_json:
         print_json({"uploads": uploads})
         return
-    for each in uploads:
-        idle = format_duration(max(time.time() - each["active_s"], 0.0))
-        size, name = format_size(each["size_bytes"]), f"{each['bucket']}/{each['key']}"
-        print_line(f"{each['upload_id']}  {size:>10}  idle for {idle:<7}  {name}")
+    for each in decode_response(list[responses.IncompleteUpload], uploads):
+        idle = format_duration(max(time.time() - each.active_s, 0.0))
+        size, name = format_size(each.size_bytes), f"{each.bucket}/{each.key}"
+        print_line(f"{each.upload_id}  {size:>10}  idle for {idle:<7}  {name}")
     if uploads:
         print_line("to free the space of one, run `holdfast bucket abort-upload ID`", err=True)
     else:
@@ -39,11 +41,16 @@ def abort_upload(
 
     The lifecycle rule AbortIncompleteMultipartUpload does this automatically.
     """
-    uploads = (each for page in api.iter_pages("/uploads") for each in page["uploads"])
-    found = next((each for each in uploads if each["upload_id"] == upload_id), None)
+    uploads = (decode_response(responses.IncompleteUpload, each) for each in _iter_uploads(api))
+    found = next((each for each in uploads if each.upload_id == upload_id), None)
     if found is None:
         raise RequestFailed(f"there is no incomplete upload {upload_id}")
-    path = f"{bucket_path(found['bucket'])}/{quote(found['key'])}"
+    path = f"{bucket_path(found.bucket)}/{quote(found.key)}"
     BucketClient(api.config).request("DELETE", path, (("uploadId", upload_id),))
-    size = format_size(found["size_bytes"])
-    print_line(f"aborted the upload of {found['bucket']}/{found['key']} ({size})")
+    size = format_size(found.size_bytes)
+    print_line(f"aborted the upload of {found.bucket}/{found.key} ({size})")
+
+
+def _iter_uploads(api: AdminApi) -> Iterator[object]:
+    for page in api.iter_pages("/uploads"):
+        yield from get_response_list(page, "uploads")

@@ -16,6 +16,7 @@ import typer
 from iam.document import DIALECT
 from iam.foreign_policies import as_list
 from node.base.errors import ConfigError
+from node.cli import responses
 from node.cli.admin_requests import AdminApi, quote_path_segment
 from node.cli.archive_import import DryRun
 from node.cli.client import RequestFailed
@@ -71,7 +72,8 @@ def plan_changes(api: AdminApi, wanted: DesiredState, file: Path) -> list[Planne
     client = BucketClient(api.config)
     names = set(client.list_buckets())
     has_quotas = any(bucket.limits != DeclaredQuota() for bucket in wanted.buckets.values())
-    quotas = {each["name"]: each for each in api.fetch_all_pages("buckets")} if has_quotas else {}
+    rows = api.fetch_all(responses.Bucket, "buckets") if has_quotas else []
+    quotas = {each.name: (each.quota_bytes, each.quota_objects) for each in rows}
     restrictions, settings = list[PlannedChange](), list[PlannedChange]()
     for name, bucket in wanted.buckets.items():
         new = bucket.settings
@@ -88,7 +90,7 @@ def plan_changes(api: AdminApi, wanted: DesiredState, file: Path) -> list[Planne
         first = _defer_public_policy_block(old, new)
         settings += _plan_settings(client, name, old, first, "set")
         settings += _plan_settings(client, name, first, new, "complete")
-        settings += _plan_quota(api, name, bucket.limits, quotas.get(name, {}))
+        settings += _plan_quota(api, name, bucket.limits, quotas.get(name, (0, 0)))
     return [
         *identities.creations,
         *restrictions,
@@ -161,9 +163,8 @@ def _plan_settings(
 
 
 def _plan_quota(
-    api: AdminApi, bucket: str, wanted: DeclaredQuota, row: Table
+    api: AdminApi, bucket: str, wanted: DeclaredQuota, before: tuple[int, int]
 ) -> Iterator[PlannedChange]:
-    before = (row.get("quota_bytes") or 0, row.get("quota_objects") or 0)
     size, objects = wanted.size_bytes, wanted.max_objects
     after = (before[0] if size is None else size, before[1] if objects is None else objects)
     if after != before:

@@ -14,6 +14,7 @@ import typer
 
 from iam.model import ACCOUNT_ID, BUILT_IN_POLICIES
 from node.base.config.file_modes import make_private
+from node.cli import responses
 from node.cli.admin_requests import AdminApi
 from node.cli.client import RequestFailed
 from node.cli.declare.bucket_settings import SETTINGS, BucketClient, Table
@@ -78,8 +79,9 @@ def _fetch_complete_identities(api: AdminApi, with_secrets: bool) -> CurrentIden
 def _export_buckets(api: AdminApi, account: str) -> dict[str, Table]:
     """Root also lists the buckets of other accounts, which a restore would hand to the users of this one."""
     client = BucketClient(api.config)
-    rows = api.fetch_all_pages("buckets") if account == ACCOUNT_ID else []  # only it manages quotas
-    quotas, found = {each["name"]: each for each in rows}, {}
+    # Only the default account manages quotas.
+    rows = api.fetch_all(responses.Bucket, "buckets") if account == ACCOUNT_ID else []
+    quotas, found = {each.name: each for each in rows}, {}
     for name in client.list_buckets():
         if not client.has_bucket(name, account=account) and client.has_bucket(name):
             print_line(
@@ -87,17 +89,17 @@ def _export_buckets(api: AdminApi, account: str) -> dict[str, Table]:
                 err=True,
             )
         else:
-            found[name] = _export_bucket(client, name, quotas.get(name, {}))
+            found[name] = _export_bucket(client, name, quotas.get(name))
     return found
 
 
-def _export_bucket(client: BucketClient, name: str, row: Table) -> Table:
+def _export_bucket(client: BucketClient, name: str, row: responses.Bucket | None) -> Table:
     found = {setting: client.get_setting(name, setting) for setting in SETTINGS}
     try:
         found["policy"] = drop_deleted_principals(found["policy"])
     except ValueError as error:
         raise RequestFailed(f"nothing was exported: the policy of {name}: {error}") from None
-    limits = {"quota": row.get("quota_bytes"), "max_objects": row.get("quota_objects")}
+    limits = {"quota": row.quota_bytes, "max_objects": row.quota_objects} if row else {}
     return {name: value for name, value in {**limits, **found}.items() if value}
 
 

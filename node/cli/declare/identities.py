@@ -14,6 +14,7 @@ from msgspec.structs import asdict, replace
 from iam.errors import DirectoryError
 from node.base.errors import ConfigError
 from node.base.limits import MIB
+from node.cli import responses
 from node.cli.admin_requests import AdminApi
 from node.cli.client import RequestFailed
 from node.cli.declare.config_file import resolve_secret
@@ -67,18 +68,18 @@ def fetch_identities(
         while after or kind not in tables:
             query = (("kind", kind), ("after", after), ("secrets", str(with_secrets).lower()))
             page = _fetch_page(api, query)
-            tables.setdefault(kind, {}).update(page["entities"])
-            account, after = page["account"], page["next_after"]
-            versions.add(page["version"])
+            tables.setdefault(kind, {}).update(page.entities)
+            account, after = page.account, page.next_after
+            versions.add(page.version)
     try:
         return CurrentIdentities(msgspec.convert(tables, Declarations), account, len(versions) < 2)
     except msgspec.ValidationError as error:
         raise RequestFailed(f"use the command of the node's version: {error}") from None
 
 
-def _fetch_page(api: AdminApi, query: tuple[tuple[str, str], ...]) -> Any:
+def _fetch_page(api: AdminApi, query: tuple[tuple[str, str], ...]) -> responses.DeclarationPage:
     try:
-        return api.request("GET", "/identities/declarations", query=query)
+        return api.fetch(responses.DeclarationPage, "GET", "/identities/declarations", query=query)
     except RequestFailed as error:
         if error.status != 404:
             raise

@@ -6,6 +6,7 @@ from typing import Annotated
 
 import typer
 
+from node.cli import responses
 from node.cli.admin_requests import (
     AdminApi,
     AsJson,
@@ -13,6 +14,7 @@ from node.cli.admin_requests import (
     add_connection_options,
     print_json,
 )
+from node.cli.client import decode_response
 from node.cli.layout.confirmation import ChangeOptions, run_change
 from node.cli.layout.output import print_layout
 from node.cli.layout.progress import LayoutWatcher
@@ -53,8 +55,11 @@ def _show_layout(
     api: AdminApi, context: typer.Context, wait: Wait = False, as_json: AsJson = False
 ) -> None:
     if context.invoked_subcommand is None:
-        layout = LayoutWatcher(api.config).wait() if wait else api.request("GET", "/layout")
-        (print_json if as_json else print_layout)(layout)
+        response = LayoutWatcher(api.config).wait() if wait else api.request("GET", "/layout")
+        if as_json:
+            print_json(response)
+        else:
+            print_layout(decode_response(responses.Layout, response))
     elif api.endpoint or api.console or wait or as_json:
         raise typer.BadParameter(f"put the options after `{context.invoked_subcommand}`")
 

@@ -9,9 +9,10 @@ from typing import NoReturn
 import typer
 
 from node.base.limits import LAYOUT_REQUEST_TIMEOUT_S
+from node.cli import responses
 from node.cli.admin_requests import AdminApi, print_json
-from node.cli.client import TIMEOUT_S, AdminClient, RequestFailed
-from node.cli.layout.output import Json, format_plan, print_summary
+from node.cli.client import TIMEOUT_S, AdminClient, RequestFailed, decode_response
+from node.cli.layout.output import format_plan, print_summary
 from node.cli.layout.progress import LayoutWatcher
 from node.cli.terminal_output import print_line
 
@@ -27,36 +28,41 @@ class ChangeOptions:
     weaker: bool = False
 
 
-def run_change(api: AdminApi, route: str, body: Json, options: ChangeOptions) -> None:
+def run_change(api: AdminApi, route: str, body: dict[str, object], options: ChangeOptions) -> None:
     config = api.config
     client = AdminClient(replace(config, timeout_s=LAYOUT_REQUEST_TIMEOUT_S + TIMEOUT_S))
     watcher = LayoutWatcher(config) if options.wait and not options.dry_run else None
-    plan = _plan_and_apply(client, f"/admin/v1/layout/{route}", body, options)
+    response = _plan_and_apply(client, f"/admin/v1/layout/{route}", body, options)
+    plan = decode_response(responses.LayoutPlan, response)
     if options.as_json:
-        print_json(plan)
-    elif plan["applied"]:
+        print_json(response)
+    elif plan.applied:
         print_line("Applied." if watcher else "Applied. `holdfast layout` shows the progress.")
     if watcher:
-        layout = watcher.wait(plan["revision"])
+        layout = decode_response(responses.Layout, watcher.wait(plan.revision))
         if not options.as_json:
             print_line("The change has ended.")
             print_summary(layout)
-        if body.get("lost") and (lost := ", ".join(layout["lost"])):
+        if body.get("lost") and (lost := ", ".join(layout.lost)):
             print_line(f"Redundancy is not restored: the data of {lost} fits nowhere.", err=True)
             raise typer.Exit(1)
 
 
-def _plan_and_apply(client: AdminClient, path: str, body: Json, options: ChangeOptions) -> Json:
+def _plan_and_apply(
+    client: AdminClient, path: str, body: dict[str, object], options: ChangeOptions
+) -> object:
+    """Returns the last plan as the node sent it."""
     for _ in range(_MAX_PLANS):
-        plan: Json = client.request("POST", path, body=body)
-        for line in format_plan(plan) if plan["steps"] else ["There is nothing to change."]:
+        response = client.request("POST", path, body=body)
+        plan = decode_response(responses.LayoutPlan, response)
+        for line in format_plan(plan) if plan.steps else ["There is nothing to change."]:
             print_line(line, err=options.as_json)
-        if options.dry_run or not plan["steps"]:
-            return plan
+        if options.dry_run or not plan.steps:
+            return response
         _require_confirmation(plan, options)
         try:
-            confirmed = body | {"confirm": plan["id"], "weaker": options.weaker}
-            applied: Json = client.request("POST", path, body=confirmed)
+            confirmed = body | {"confirm": plan.id, "weaker": options.weaker}
+            return client.request("POST", path, body=confirmed)
         except RequestFailed as error:
             if not 400 <= error.status < 500:
                 raise RequestFailed(
@@ -65,13 +71,11 @@ def _plan_and_apply(client: AdminClient, path: str, body: Json, options: ChangeO
             if error.status != 409:
                 raise
             print_line("The layout has changed meanwhile, so that plan was not applied.", err=True)
-        else:
-            return applied
     raise RequestFailed("the layout keeps changing: run `holdfast layout --wait`, and try again")
 
 
-def _require_confirmation(plan: Json, options: ChangeOptions) -> None:
-    if plan["weaker"] and not options.weaker:
+def _require_confirmation(plan: responses.LayoutPlan, options: ChangeOptions) -> None:
+    if plan.weaker and not options.weaker:
         _refuse("This lowers the fault tolerance. To accept that, add --weaker.")
     if options.yes:
         return

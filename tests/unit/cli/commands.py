@@ -18,6 +18,7 @@ from node.cli.app import app
 
 ROOT = {"HOLDFAST_ROOT_USER": "admin", "HOLDFAST_ROOT_PASSWORD": "long-enough"}
 DRIVE = {"index": 0, "drive_id": "d1", "state": "online"}
+USER = {"enabled": True, "policies": [], "keys": [], "created_s": 0.0}  # as in the first release
 CLUSTER = {
     "version": "0.2.0",
     "cluster_id": "ab12",

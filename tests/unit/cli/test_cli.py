@@ -30,9 +30,12 @@ from node.cli.client import RequestFailed, default_console_endpoint, load_client
 from node.cli.help_examples import EXAMPLES
 from node.runtime.system.shutdown import ShutdownSignal
 from tests.fakes.console_server import blocked_rebuild
-from tests.unit.cli.commands import CLUSTER, DRIVE, ROOT, Node, holdfast, node, run
+from tests.unit.cli.commands import CLUSTER, DRIVE, ROOT, USER, Node, holdfast, node, run
 
 assert node  # a fixture
+
+BUCKET = {"name": "photos", "created_s": 0.0, "owner": "root"}
+SCAN = {"objects": 0, "by_shards": {}, "complete": False, "running": True}
 
 
 @pytest.fixture
@@ -326,7 +329,7 @@ def test_command_sends_the_expected_request(
     node: str, command: str, method: str, path: str, body: object
 ) -> None:
     target = f"/admin/v1{path}"
-    Node.answers = {target.partition("?")[0]: (200, {})}
+    Node.answers = {target.partition("?")[0]: (200, BUCKET if "quota" in path else {})}
     done = run(*command.split(), "--console", node, **ROOT)
     assert done.exit_code == 0, done.output
     asked = Node.asked[0]
@@ -363,7 +366,8 @@ def test_jobs_shows_progress_and_what_blocks_a_job(node: str) -> None:
     ],
 )
 def test_jobs_changes_a_setting(node: str, command: str, body: object) -> None:
-    Node.answers = {"/admin/v1/jobs/rebuild": (200, {"jobs": [blocked_rebuild().model_dump()]})}
+    jobs = models.Jobs(jobs=(blocked_rebuild(),), client_load=0.0)
+    Node.answers = {"/admin/v1/jobs/rebuild": (200, jobs.model_dump())}
     done = run("jobs", *command.split(), "--console", node, **ROOT)
     assert [json.loads(asked[3]) for asked in Node.asked] == ([body] if body else [])
     assert done.exit_code == (0 if body else 2)
@@ -390,7 +394,10 @@ class Cluster:
         self, _method: str, path: str, body: Any = None, *, query: Any = (), **_: object
     ) -> object:
         if path == "/cluster":
-            return {"node": "n1:1", "nodes": [{"name": name} for name in self.starts]}
+            return CLUSTER | {
+                "node": "n1:1",
+                "nodes": [{"name": name, "state": "up"} for name in self.starts],
+            }
         if path == "/heal":
             self.queue = max(self.queue - 1, 0)
             return {"queue": self.queue, "oldest_s": 60.0, "paused": False}
@@ -400,13 +407,13 @@ class Cluster:
                 self.away.remove(name)
                 self.starts[name] += 1
                 raise RequestFailed(f"{name} does not answer", 503)
-            return {"incarnation": self.starts[name], "hindrances": []}
+            return {"node": name, "takes_writes": True, "incarnation": self.starts[name]}
         if self.refuse.get(name):
             self.refuse[name] -= 1
             raise RequestFailed("answered 409 NodeNeeded: set 0 misses 1 drives for writes", 409)
         self.asked.append((path, name, body["force"]))
         self.away.add(name)
-        return {"incarnation": self.starts[name]}
+        return {"node": name, "takes_writes": True, "incarnation": self.starts[name]}
 
 
 def test_rolling_restart_waits_for_each_node_and_restarts_coordinator_last(
@@ -476,10 +483,10 @@ def test_node_stop_and_restart_take_a_node_name(monkeypatch: pytest.MonkeyPatch)
 
 
 def test_lists_are_tables(node: str) -> None:
-    users = [{"name": "anna", "enabled": True, "policies": ["readonly", "x"], "keys": None}]
+    users = [{**USER, "name": "anna", "policies": ["readonly", "x"], "keys": None}]
     Node.answers = {
         "/admin/v1/users": (200, {"users": users}),
-        "/admin/v1/locks": (200, {"locks": [{"resource": "b/k", "age_s": 1.5}]}),
+        "/admin/v1/locks": (200, {"locks": [{"resource": "b/k", "holder": "n", "age_s": 1.5}]}),
     }
     done = run("user", "list", "--console", node, **ROOT)
     assert "readonly, x" in done.stdout and done.stdout.rstrip().endswith("?")
@@ -488,10 +495,10 @@ def test_lists_are_tables(node: str) -> None:
 
 def test_bucket_list_shows_usage_and_quota(node: str) -> None:
     photos = {
-        "name": "photos", "objects": 12345, "size_bytes": 3 << 30, "older_versions": 2,
+        **BUCKET, "objects": 12345, "size_bytes": 3 << 30, "older_versions": 2,
         "older_bytes": 1024, "quota_bytes": 10 << 30, "quota_objects": 0,
     }  # fmt: skip
-    unknown = {"name": "new", "objects": None, "quota_objects": 7}
+    unknown = {**BUCKET, "name": "new", "objects": None, "quota_objects": 7}
     Node.answers = {"/admin/v1/buckets": (200, {"buckets": [photos, unknown]})}
     shown = run("bucket", "list", "--console", node, **ROOT)
     assert shown.exit_code == 0, shown.output
@@ -505,7 +512,9 @@ def test_bucket_list_shows_usage_and_quota(node: str) -> None:
 def test_list_fetches_every_page(node: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.cli.admin_requests.ADMIN_PAGE", 2)
     pages = [[("b/1", 1.0), ("b/2", 9.0)], [("b/3", 5.0)]]
-    given = iter([{"locks": [{"resource": r, "age_s": s} for r, s in page]} for page in pages])
+    given = iter(
+        [{"locks": [{"resource": r, "holder": "n", "age_s": s} for r, s in page]} for page in pages]
+    )
     asked: list[object] = []
 
     def ask(_method: str, _path: str, *, query: object, **_: object) -> object:
@@ -522,8 +531,8 @@ def test_bucket_list_continues_after_a_short_page(
     node: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     pages = {
-        (): {"buckets": [{"name": "aaa", "objects": None}], "next_after": "bbb"},
-        (("after", "bbb"),): {"buckets": [{"name": "ccc", "objects": None}], "next_after": None},
+        (): {"buckets": [{**BUCKET, "name": "aaa"}], "next_after": "bbb"},
+        (("after", "bbb"),): {"buckets": [{**BUCKET, "name": "ccc"}], "next_after": None},
     }
     monkeypatch.setattr(AdminApi, "request", staticmethod(lambda *_, query: pages[query]))
     shown = run("bucket", "list", "--console", node, **ROOT)
@@ -541,7 +550,7 @@ def test_logs_and_trace_print_one_line_per_entry(node: str) -> None:
     }  # fmt: skip
     Node.answers = {
         "/admin/v1/logs": (200, {"lines": [line], "next_after": 1}),
-        "/admin/v1/trace": (200, {"requests": [request], "next_after": 1}),
+        "/admin/v1/trace": (200, {"node": "n3:1", "requests": [request], "next_after": 1}),
     }
     shown = run("logs", "--level", "error", "--node", "n3:1", "--console", node, **ROOT)
     assert shown.output == (
@@ -640,8 +649,8 @@ SET = {"index": 0, "n": 4, "k": 2, "objects": 7, "by_shards": {"1": 1, "3": 2, "
 
 
 def census(node: str, *options: str, **answer: object) -> Any:
-    before = {"running": True, "finished_s": 1.0}
-    after = {"running": False, "finished_s": 2.0, "complete": True, "sets": [SET], **answer}
+    before = {**SCAN, "finished_s": 1.0}
+    after = {**SCAN, "running": False, "finished_s": 2.0, "complete": True, "sets": [SET], **answer}
     Node.answers = {
         "/admin/v1/heal/census": (200, before),
         "/admin/v1/heal/census/progress": (200, after),
@@ -671,7 +680,7 @@ def test_healthy_redundancy_scan_exits_0_and_prints_json(node: str) -> None:
 
 def test_blocked_scan_prints_the_cause_without_a_terminal(node: str, monkeypatch) -> None:
     monkeypatch.setattr("node.cli.heal.SCAN_STALL_TIMEOUT_S", 0.0)
-    paused = (200, {"running": True, "problem": "paused"})
+    paused = (200, {**SCAN, "problem": "paused"})
     Node.answers = {"/admin/v1/heal/census": paused, "/admin/v1/heal/census/progress": paused}
     done = run("heal", "--scan", "--console", node, **ROOT)
     assert isinstance(done.exception, RequestFailed) and done.stderr.count("paused") == 1
@@ -696,7 +705,7 @@ def test_heal_shows_repair_and_rebuild_progress(node: str) -> None:
 def test_replication_status_shows_backlog_and_cause(node: str) -> None:
     walk = {"begun_s": 1.0, "everything": True, "seen": 1200, "lined_up": 7, "finished_s": None}
     there = {"name": "backup/photos", "waiting": 4, "oldest_s": 300.0}
-    answer = {"destinations": [there], "problem": "it is down", "resync": walk}
+    answer = {"bucket": "photos", "destinations": [there], "problem": "it is down", "resync": walk}
     Node.answers = {
         "/admin/v1/replication/photos": (200, answer),
         "/admin/v1/replication/photos/resync": (200, answer),
@@ -712,7 +721,7 @@ MIGRATION = {
     "bucket": "photos", "source": "old/photos", "state": "working", "task": "copy", "nodes": ["n1"],
     "whole": False, "waits": "old/photos answered 503 SlowDown", "versions": 1200, "size_bytes": 2048,
     "expected_versions": 5000, "expected_bytes": 1 << 20, "counted": True, "versions_per_s": 80.0,
-    "bytes_per_s": 1024.0, "left_s": 300.0, "reports": {},
+    "bytes_per_s": 1024.0, "left_s": 300.0, "reports": {}, "begun_s": 0.0,
 }  # fmt: skip
 
 

@@ -43,7 +43,7 @@ def test_lines_and_tables_are_escaped_and_other_text_is_kept(capsys):
     terminal_output.print_line(HOSTILE + kept)
     terminal_output.make_plain_console().print(HOSTILE + kept)
     terminal_output.make_plain_console().print(terminal_output.make_text(HOSTILE + kept, "red"))
-    print_rows(None, ("name",), [{"name": HOSTILE + kept}])
+    print_rows(("name",), [(HOSTILE + kept,)])
     lines = [line.strip() for line in capsys.readouterr().out.splitlines()]
     assert lines == [*[ESCAPED + kept] * 3, "name", ESCAPED + kept]
 

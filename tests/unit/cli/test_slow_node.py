@@ -8,6 +8,7 @@ import pytest
 from node.base.config.options import Secret
 from node.cli.client import AdminClient, ClientConfig, RequestFailed
 from node.cli.layout import progress
+from tests.fakes.layout_models import make_layout
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -58,7 +59,7 @@ def test_a_layout_watcher_tries_each_node_once_in_a_round(node, monkeypatch):
     node.live_status, node.unanswered = 200, 10
     monkeypatch.setattr(progress, "TIMEOUT_S", 1.0)
     monkeypatch.setattr(progress, "NODE_RESTART_TIMEOUT_S", 0.0)
-    layout = {"revision": 1, "nodes": []}
+    layout = make_layout(nodes=()).model_dump()
     monkeypatch.setattr(progress.LayoutWatcher, "_fetch_first", lambda _: layout)
     with pytest.raises(RequestFailed, match="timed out"):
         progress.LayoutWatcher(node.config).wait()

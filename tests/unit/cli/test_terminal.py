@@ -12,7 +12,7 @@ import pytest
 
 from chaos import environments
 from node.cli import dev
-from tests.unit.cli.commands import CLUSTER, ROOT, Node, holdfast, node, run
+from tests.unit.cli.commands import CLUSTER, DRIVE, ROOT, USER, Node, holdfast, node, run
 
 assert node  # a fixture
 
@@ -21,7 +21,11 @@ LONG = "/srv/" + "a-directory-of-some-depth/" * 5 + "disk1"
 
 
 def cluster_with(**drive: object) -> dict[str, object]:
-    one = {"name": "node4:9002", "state": "up", "drives": [{"path": LONG, "set": 0, **drive}]}
+    one = {
+        "name": "node4:9002",
+        "state": "up",
+        "drives": [{**DRIVE, "path": LONG, "set": 0, **drive}],
+    }
     return {**CLUSTER, "nodes": [one]}
 
 
@@ -43,14 +47,14 @@ def test_status_names_the_command_for_an_unformatted_drive(node: str) -> None:
 
 def test_names_are_not_interpreted_as_markup_or_emoji(node: str) -> None:
     names = ["[bold]anna[/]", "arn:key:x", "jörg"]
-    rows = [{"name": name, "enabled": True, "policies": [], "keys": []} for name in names]
+    rows = [{"name": name, **USER} for name in names]
     Node.answers = {"/admin/v1/users": (200, {"users": rows})}
     shown = run("user", "list", "--console", node, **ROOT).stdout
     assert [line.split()[0] for line in shown.splitlines()[1:]] == names
 
 
 def test_ascii_terminal_gets_escaped_characters(node: str) -> None:
-    rows = [{"name": "jörg…", "enabled": True, "policies": [], "keys": []}]
+    rows = [{"name": "jörg…", **USER}]
     Node.answers = {"/admin/v1/users": (200, {"users": rows})}
     done = holdfast("user", "list", "--console", node, **ROOT, **ASCII)
     assert (done.returncode, done.stderr) == (0, "")
