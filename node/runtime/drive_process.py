@@ -17,7 +17,6 @@ import sys
 import threading
 
 from node.base.config.drive_reserve import DriveReserve
-from node.base.limits import DRIVE_CACHE_BYTES
 from node.runtime.system.queued_stderr import drain_stderr, queue_stderr
 from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.drive_opening import DriveOptions
@@ -39,7 +38,7 @@ def main(arguments: list[str]) -> None:
             fraction=float(fraction), size_bytes=int(size), max_fraction=float(most)
         ),
         unlink_after_s=float(given["unlink_after_s"]),
-        cache_bytes=int(given.get("cache_bytes", DRIVE_CACHE_BYTES)),  # older nodes omit it
+        cache_bytes=int(given["cache_bytes"]),
     )
     queue_stderr(lambda lines: print(f"drive {path}: {lines} log lines dropped", file=sys.stderr))
     threading.excepthook = _exit_on_thread_crash
@@ -49,7 +48,7 @@ def main(arguments: list[str]) -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     connection = socket.socket(fileno=int(given["socket"]))
     arena = _map_shared_memory(int(given["arena"]), int(given["arena_bytes"]))
-    # 0 maps all of it. An older node passes only one page.
+    # 0 maps all of it.
     ack_record = AckRecord(_map_shared_memory(int(given["witness"]), 0))
     gc.freeze()
     gc.set_threshold(50_000, 20, 100)  # avoids several collections per listing page

@@ -15,9 +15,10 @@ import pytest
 
 from .dev_cluster import ROOT
 
-OLDEST_PEER = "4c66aa2b"  # 0.2.0, the oldest release that runs beside this version
+OLDEST_PEER = "148acab1"  # 0.3.0, the oldest release that runs beside this version
+RELEASE_0_2 = "4c66aa2b"
 BUILDS_OF_0_1 = ("76d3550", "ebd8a24")
-LEVELS = {"76d3550": "2", "ebd8a24": "3", OLDEST_PEER: "6"}  # the feature level of each release
+LEVELS = {"76d3550": "2", "ebd8a24": "3", RELEASE_0_2: "6"}  # the feature levels of those releases
 
 
 def unpack_release(commit: str) -> Path:

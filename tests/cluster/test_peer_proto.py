@@ -8,11 +8,11 @@ from functools import partial
 import grpc
 import pytest
 
-from node.cluster.rpc.auth import ClusterKeys
-from node.cluster.rpc.transport.grpc_transport import BEAT, BYTES, SERVICE, STREAM_KINDS
+from node.cluster.rpc.auth import ClusterKeys, build_hello_proofs
+from node.cluster.rpc.transport.grpc_transport import BEAT, SERVICE, STREAM_KINDS
 from node.cluster.rpc.wire.holdfast import peer_pb2
 from tests.cluster.dev_cluster import CREDENTIALS, ROOT, DevCluster
-from tests.cluster.release import unpack_release
+from tests.cluster.release import OLDEST_PEER, unpack_release
 
 
 @pytest.fixture(scope="module")
@@ -42,10 +42,10 @@ class RawChannel:
 def test_every_served_method_is_declared():
     service = peer_pb2.DESCRIPTOR.services_by_name["Peer"]
     declared = {f"/{service.full_name}/{method.name}" for method in service.methods}
-    assert declared == {BEAT, BYTES, *(SERVICE + kind for kind in STREAM_KINDS)}
+    assert declared == {BEAT, *(SERVICE + kind for kind in STREAM_KINDS)}
 
 
-@pytest.mark.parametrize("release", [None, "4c66aa2b"])
+@pytest.mark.parametrize("release", [None, OLDEST_PEER])
 def test_a_generated_stub_calls_every_method(request, generated, release):
     pb = importlib.import_module("holdfast.peer_pb2")
     cluster = DevCluster(nodes=2, drives=1, HOLDFAST_WORKERS="1")
@@ -53,25 +53,22 @@ def test_a_generated_stub_calls_every_method(request, generated, release):
     if release:
         cluster.programs[1] = unpack_release(release)
     callee, keys = cluster.name(1), ClusterKeys(CREDENTIALS.cluster_secret.encode())
-    data_port = int(callee.rpartition(":")[2]) + 1
-    cluster.start(1, HOLDFAST_DATA_PORTS=str(data_port))
+    cluster.start(1)
     caller = {"node": cluster.name(2), "target": callee, "incarnation": 1}
     with grpc.insecure_channel(callee, [("grpc.enable_http_proxy", 0)]) as channel:
         stub = generated.PeerStub(RawChannel(channel))
-        body = pb.Beat(**caller, sequence=1, versions={"newest_level": 6}).SerializeToString()
+        body = pb.Beat(**caller, sequence=1, proves_first=True).SerializeToString()
         sealed = pb.Sealed(body=body, macs=keys.sign_heartbeat(body))
         response = stub.beat(sealed, timeout=60, wait_for_ready=True)
         assert pb.Beat.FromString(response.body).node == callee
-
-        address = partial(stub.bytes, b"", timeout=60)
-        cluster.until(address, "the data port")
-        assert int.from_bytes(address()[:2]) == data_port
 
         def exchange(method, message):
             return next(method(iter([message.SerializeToString()]), timeout=60))
 
         hello = pb.Hello(**caller, protocol=1, lane="fast", nonce=bytes(16))
-        assert pb.Challenge.FromString(exchange(stub.frames, hello)).node == callee
+        hello.proofs.extend(build_hello_proofs(keys, hello))
+        challenge = pb.Challenge.FromString(exchange(stub.frames, hello))
+        assert challenge.node == callee and challenge.proofs
         for method in (stub.upload, stub.download):
             ending = pb.Ending.FromString(exchange(method, pb.Opening(session=bytes(16))))
             assert "session" in ending.detail

@@ -1,7 +1,7 @@
 """Follows the procedures of docs/operate/upgrade.md with the released commits.
 
 In a rolling upgrade, a client that retries on another node sees no failure, and each version reads what the other
-stored. A node of 0.1.0 is refused.
+stored. Nodes before 0.3.0 are refused.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from tests.servers import process
 from .dev_cluster import CREDENTIALS, ROOT, DevCluster
 from .ledger_client import LedgerClient
 from .mixed_requests import alternate_requests
-from .release import LEVELS, OLDEST_PEER, unpack_release
+from .release import BUILDS_OF_0_1, LEVELS, OLDEST_PEER, RELEASE_0_2, unpack_release
 from .snapshots import (
     Snapshot,
     account_snapshot,
@@ -33,7 +33,7 @@ from .snapshots import (
 pytestmark = pytest.mark.timeout(600)
 LEDGER = "ledger"
 ROOT_KEY = (CREDENTIALS.user, CREDENTIALS.password)
-TOO_OLD = "runs Holdfast 0.1.0, which is too old"
+TOO_OLD = "runs Holdfast 0.2.0 or older, which is too old"
 
 full = partial(pytest.param, marks=pytest.mark.full)
 
@@ -118,24 +118,37 @@ def stop_and_verify(world: DevCluster, ledger: LedgerClient) -> None:
     world.wait_repaired()
 
 
-def test_rolling_upgrade_and_downgrade(tmp_path: Path) -> None:
+def read_version(world: DevCluster, node: int) -> str:
+    """Returns the node's version, once its status shows that it can decode the reports of all its peers."""
+
+    def read_complete_status() -> Any:
+        status = json.loads(world.run("status", "--json", node=node).stdout)
+        drives = [drive for each in status["nodes"] for drive in each["drives"]]
+        return sum(bool(drive["total_bytes"]) for drive in drives) == len(world.numbers) and status
+
+    return str(world.until(read_complete_status, "the reports of all nodes")["version"])
+
+
+@pytest.mark.parametrize("level", [full("2"), "7"])
+def test_rolling_upgrade_and_downgrade(tmp_path: Path, level: str) -> None:
     installed = tmp_path / "installed"
     installed.symlink_to(unpack_release(OLDEST_PEER))
-    with DevCluster(drives=1, program=installed) as world:
+    with DevCluster(drives=1, program=installed, HOLDFAST_FEATURE_LEVEL=level) as world:
         ledger = start_ledger(world)
         replace(world, (1, 2), ROOT)
         exchange(world, 2, 3, "half-way")
         write_new_formats(world, 2, "half-way")
-        assert world.name(3) in world.command("upgrade", "finalize", "--yes")  # changes nothing
+        assert upgrade_status(world)["finalized"] is (level == "7")
+        current = read_version(world, 1)
 
         # The other two get the new files while they run, and restart themselves.
         for node in (3, 4):
-            world.command("iam", "audit", node=node, code=1)  # 0.2.0 lacks it
+            assert read_version(world, node) == "0.3.0" != current
         installed.unlink()
         installed.symlink_to(ROOT)
         world.command("node", "restart", world.name(3), world.name(4), node=4)
         for node in (3, 4):
-            world.command("iam", "audit", node=node)
+            assert read_version(world, node) == current
         grant_access(world, 1, 4, "half-way")
         upgraded = snapshot(world, 1)
 
@@ -146,10 +159,11 @@ def test_rolling_upgrade_and_downgrade(tmp_path: Path) -> None:
 
 
 @pytest.mark.full
-def test_layout_starts_under_load_and_0_2_then_refuses_the_drives() -> None:
-    with DevCluster(drives=1, program=unpack_release(OLDEST_PEER)) as world:
+def test_layout_starts_under_load_beside_0_3_and_0_2_then_refuses_the_drives() -> None:
+    with DevCluster(drives=1, program=unpack_release(RELEASE_0_2)) as world:
         ledger = start_ledger(world)
-        replace(world, world.numbers, ROOT)
+        replace(world, world.numbers, unpack_release(OLDEST_PEER))
+        replace(world, (1, 2), ROOT)
         world.until(lambda: not upgrade_status(world)["layout_blockers"], "all nodes at level 7")
         world.command("upgrade", "finalize", "--yes")
         assert upgrade_status(world)["layout"] == "started"
@@ -158,7 +172,7 @@ def test_layout_starts_under_load_and_0_2_then_refuses_the_drives() -> None:
 
         assert world.stop(4) == 0
         before = read_files(world.drive(4, 1))
-        world.programs[4] = unpack_release(OLDEST_PEER)
+        world.programs[4] = unpack_release(RELEASE_0_2)
         world.start(4)
         world.until(lambda: "version 4" in world.log(4), "the released version to refuse")
         world.wait_ready(1, 2, 3)
@@ -166,12 +180,14 @@ def test_layout_starts_under_load_and_0_2_then_refuses_the_drives() -> None:
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("commit", ["76d3550", "ebd8a24"])
-def test_0_1_upgrades_through_0_2_at_its_feature_level(commit: str) -> None:
+@pytest.mark.parametrize("commit", LEVELS)
+def test_old_release_upgrades_through_0_3_at_its_feature_level(commit: str) -> None:
     with DevCluster(
         drives=1, program=unpack_release(commit), HOLDFAST_FEATURE_LEVEL=LEVELS[commit]
     ) as world:
         ledger = start_ledger(world)
+        if commit in BUILDS_OF_0_1:
+            replace(world, world.numbers, unpack_release(RELEASE_0_2))
         replace(world, world.numbers, unpack_release(OLDEST_PEER))
         replace(world, (1, 2), ROOT)
         exchange(world, 2, 3, "half-way")
@@ -180,7 +196,7 @@ def test_0_1_upgrades_through_0_2_at_its_feature_level(commit: str) -> None:
         stop_and_verify(world, ledger)
         assert TOO_OLD not in logged_problems(world)
 
-        # The held level has kept everything readable for 0.1.0.
+        # The held level has kept everything readable for the old release.
         upgraded = snapshot(world, 1)
         restart_all(world, unpack_release(commit))
         assert diff_snapshots(snapshot(world, 3), upgraded) == []
@@ -220,6 +236,11 @@ def upgrade_status(world: DevCluster) -> Any:
     return json.loads(world.command("upgrade", "status", "--json"))
 
 
+def can_finalize(world: DevCluster) -> bool:
+    status = upgrade_status(world)
+    return not status["blockers"] and not status["layout_blockers"]
+
+
 def read_files(drive: Path) -> dict[Path, bytes]:
     return {file: file.read_bytes() for file in drive.rglob("*") if file.is_file()}
 
@@ -244,14 +265,22 @@ def assert_isolated(world: DevCluster, node: int, bodies: dict[str, bytes]) -> N
 
 
 @pytest.mark.full
-@pytest.mark.parametrize(("commit", "workers"), [("76d3550", "1"), ("ebd8a24", "2")])
-def test_0_1_is_refused_until_it_is_upgraded(commit: str, workers: str) -> None:
+@pytest.mark.parametrize(
+    ("commit", "successor", "workers"),
+    [("76d3550", RELEASE_0_2, "1"), ("ebd8a24", RELEASE_0_2, "2"), (RELEASE_0_2, OLDEST_PEER, "2")],
+)
+def test_old_release_is_refused_until_it_is_upgraded(
+    commit: str, successor: str, workers: str
+) -> None:
     with DevCluster(drives=1, program=unpack_release(commit)) as world:
         world.client(1).create_bucket(Bucket="small")
         bodies = write_small_objects(world, "released")
 
         # The command cannot know which version a node will start, so it warns while it waits.
-        assert TOO_OLD in " ".join(world.command("node", "restart", world.name(4)).split())
+        if commit in BUILDS_OF_0_1:
+            assert "which is too old" in " ".join(
+            world.command("node", "restart", world.name(4)).split()
+        )
 
         # One new node: the old ones continue without it.
         restart(world, (4,), ROOT, HOLDFAST_WORKERS=workers)
@@ -263,8 +292,8 @@ def test_0_1_is_refused_until_it_is_upgraded(commit: str, workers: str) -> None:
         assert_isolated(world, 4, missed)
         assert world.log(4).count(TOO_OLD) == 3
 
-        # With 0.2.0 it rejoins them.
-        world.programs[4] = unpack_release(OLDEST_PEER)
+        # With the next release it rejoins them.
+        world.programs[4] = unpack_release(successor)
         world.start(4)
         world.wait_ready(4)
         assert_readable(world, 4, bodies)
@@ -273,7 +302,8 @@ def test_0_1_is_refused_until_it_is_upgraded(commit: str, workers: str) -> None:
         restart(world, (1, 2, 4), ROOT)
         world.wait_ready(1, 2, 4)
         wait_for_refusal(world, (3,), lambda: " ".join(world.run("status").stdout.split()))
-        assert world.name(3) in world.command("upgrade", "finalize", "--yes", code=1)
+        code = int(commit in BUILDS_OF_0_1)  # 0.2.0 has taken the first step, which is no failure
+        assert world.name(3) in world.command("upgrade", "finalize", "--yes", code=code)
         bodies |= (missed := write_small_objects(world, "new majority"))
         assert_isolated(world, 3, missed)
 
@@ -282,10 +312,10 @@ def test_0_1_is_refused_until_it_is_upgraded(commit: str, workers: str) -> None:
         world.wait_ready(*world.numbers)
         assert_readable(world, 3, bodies)
         world.wait_repaired()
-        assert "0.1.0" not in world.run("status").stdout
+        assert TOO_OLD not in " ".join(world.run("status").stdout.split())
 
 
-@pytest.mark.parametrize("commit", [full("76d3550"), "ebd8a24"])
+@pytest.mark.parametrize("commit", [full("76d3550"), "ebd8a24", full(RELEASE_0_2)])
 def test_stopped_cluster_upgrades_and_downgrades_until_finalized(commit: str) -> None:
     released = unpack_release(commit)
     with DevCluster(drives=1, program=released) as world:
@@ -294,14 +324,14 @@ def test_stopped_cluster_upgrades_and_downgrades_until_finalized(commit: str) ->
 
         # Upgrading every node is not enough to change the format.
         restart_all(world, ROOT)
-        world.until(lambda: not upgrade_status(world)["blockers"], "all nodes to be at level 5")
+        world.until(lambda: can_finalize(world), "all nodes to be at level 7")
         bodies |= write_small_objects(world, "upgraded")
-        assert upgrade_status(world)["finalized"] is False
+        assert upgrade_status(world)["finalized"] is (commit not in BUILDS_OF_0_1)
         restart_all(world, released)
         assert_readable(world, 2, bodies)
 
         restart_all(world, ROOT)
-        world.until(lambda: not upgrade_status(world)["blockers"], "all nodes to be at level 5")
+        world.until(lambda: can_finalize(world), "all nodes to be at level 7")
         world.command("upgrade", "finalize", "--yes")
         bodies |= write_small_objects(world, "converting")
         world.until(lambda: upgrade_status(world)["converted_drives"] == 4, "the conversion")
@@ -332,7 +362,7 @@ def test_stopped_cluster_upgrades_and_downgrades_until_finalized(commit: str) ->
 
 @pytest.mark.full
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize("level", ["3", "6"])
+@pytest.mark.parametrize("level", ["3", "7"])
 def test_mixed_versions_survive_random_restarts_and_kills(
     level: str, request: pytest.FixtureRequest
 ) -> None:

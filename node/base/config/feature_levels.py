@@ -4,7 +4,7 @@ Each node reports its level in heartbeats, and the cluster uses the lowest level
 upgrade can therefore stop halfway and be rolled back. HOLDFAST_FEATURE_LEVEL holds a node at an older level while a
 downgrade must remain possible: the node writes nothing that a version of that level cannot read.
 
-Levels limit what is stored. Every admitted peer (node.cluster.rpc.legacy_peers) understands the messages of level 6.
+Levels limit what is stored. Every admitted peer runs 0.3.0 or newer, and understands the messages of level 7.
 
 SEGMENTS changes every drive, so an existing cluster uses it only after `holdfast upgrade finalize`
 (node.cluster.state.upgrade).
@@ -24,7 +24,7 @@ VAULT = 3  # objects and default encryption with master keys in Vault
 SOURCE_NAMES = 4  # migrated versions that keep the source's version id or an ETag that is no MD5
 MINIO_POLICIES = 4  # MinIO's policy syntax: format 4 of the stored directory, and bucket policies
 SEGMENTS = 5  # small shards in segment files: format.json version 3
-SCALE = 6  # the identity log, read events, lifecycle rules without days; 0.2.0 verifies repairs
+SCALE = 6  # the identity log, read events, lifecycle rules without days
 LAYOUT = 7  # the stored layout: format.json version 4
 SIGN_ON = 7  # OpenID users, tags of providers: format 5 of the stored directory
 NEWEST = 7

@@ -52,7 +52,7 @@ class Read(msgspec.Struct, array_like=True, frozen=True, tag=1):
 class Fence(msgspec.Struct, array_like=True, frozen=True, tag=2):
     """Makes the drive refuse writes to a key based on an older epoch. Synced. Returns KeyState.
 
-    It has no shards, except with `embedded` those that are stored in the key's row. 0.2.0 ignores that field.
+    It has no shards, except with `embedded` those that are stored in the key's row.
     """
 
     key: bytes
@@ -287,7 +287,7 @@ class ListPending(msgspec.Struct, array_like=True, frozen=True, tag=12):
 
     after: bytes = b""
     limit: int = 1000
-    # Constants for a drive process of 0.2.0, which a running node may start during a downgrade.
+    # Unused, but 0.3.0 sends values at these positions.
     writes: bool = True
     repairs: bool = False
 
@@ -790,7 +790,7 @@ class CatalogPage(msgspec.Struct, array_like=True, frozen=True, tag=106):
 class PendingEntry(msgspec.Struct, array_like=True, frozen=True):
     key: bytes
     epoch: bytes
-    decided: bool  # always False; 0.2.0 expects the field
+    decided: bool  # always False; 0.3.0 expects the field
     since_s: float  # wall clock when it was accepted
 
 

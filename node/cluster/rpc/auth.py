@@ -6,7 +6,7 @@ secret that it has (Hello). The callee returns its name, incarnation, nonce, a s
 Replay is impossible because the transcript has both nonces and every batch has an authenticated counter per direction.
 
 A proof lets its holder test guesses of the secret offline, so the callee gives none to a caller that has not shown
-one. The exception is a running legacy peer (0.2.0), whose Hello has no proofs (docs/decisions/0036).
+one (docs/decisions/0036).
 
 The MAC covers the counter, the length and the first SEALED_BYTES of a batch: all of a control message, and the
 start of a large one, whose shards have their own checksums. Use TLS against an attacker who can modify packets.
@@ -32,7 +32,6 @@ MAC_BYTES = 16
 HEAD_BYTES = COUNTER_BYTES + MAC_BYTES
 OPENINGS_KEPT = 4096
 MAX_SECRETS = 2  # the current one and, during a rotation, the previous one
-LEGACY_PEER_S = 15.0  # a legacy peer counts as running for this long after a heartbeat
 
 TO_CALLEE = b"to callee"
 TO_CALLER = b"to caller"
@@ -214,28 +213,10 @@ class StreamHeaderAuthenticator:
 class IncarnationTable:
     """Records each node's latest incarnation (start number), to reject messages from its earlier processes."""
 
-    __slots__ = ("_highest", "_legacy", "_too_old")
+    __slots__ = ("_highest",)
 
     def __init__(self) -> None:
         self._highest: dict[str, int] = {}
-        self._legacy: dict[str, tuple[int, float]] = {}  # incarnation and time of a heartbeat
-        self._too_old: dict[str, int] = {}
-
-    def record_too_old(self, node: str, incarnation: int) -> None:
-        self._too_old[node] = incarnation
-
-    def is_too_old(self, node: str, incarnation: int) -> bool:
-        return self._too_old.get(node) == incarnation
-
-    def record_legacy_heartbeat(self, node: str, incarnation: int, now: float) -> None:
-        """Records a new, authenticated heartbeat of a peer whose Hello has no proofs."""
-        self._legacy[node] = incarnation, now
-
-    def is_running_legacy_peer(self, node: str, incarnation: int, now: float) -> bool:
-        if node not in self._legacy:
-            return False
-        seen, at = self._legacy[node]
-        return incarnation == seen == self.highest_seen(node) and now - at < LEGACY_PEER_S
 
     def highest_seen(self, node: str) -> int:
         """Returns the node's highest known incarnation, or 0."""

@@ -35,6 +35,15 @@ def wrong_address_error(node: str, claimed: str, expected: str) -> PeerRefused:
     )
 
 
+def too_old_error(peer: str) -> PeerRefused:
+    """Refuses a peer outside the upgrade window. Each side counts the other as offline, as in a network partition."""
+    return PeerRefused(
+        TOO_OLD,
+        f"{peer} runs Holdfast 0.2.0 or older, which is too old to work with nodes newer than 0.3.0: "
+        "stop all nodes and start them with the new version, or run 0.3.0 on every node first",
+    )
+
+
 _NEED_ARGUMENTS = (
     errors.DriveFailed,
     errors.CodedError,

@@ -25,7 +25,7 @@ from google.protobuf.message import DecodeError
 
 from node.base import limits
 from node.base.errors import HoldfastError, Shed, TargetFailed
-from node.cluster.rpc import auth, legacy_peers
+from node.cluster.rpc import auth
 from node.cluster.rpc.batches import LARGE_PAYLOAD_BYTES, drain_with_payload
 from node.cluster.rpc.errors import (
     BAD_MESSAGE,
@@ -33,6 +33,7 @@ from node.cluster.rpc.errors import (
     WRONG_TARGET,
     PeerRefused,
     decode_error,
+    too_old_error,
 )
 from node.cluster.rpc.methods import Lane, RpcMethod
 from node.cluster.rpc.wire.holdfast import peer_pb2 as pb
@@ -399,10 +400,8 @@ class PeerLink:
             )
         if not self._incarnations.record_if_current(self.peer, challenge.incarnation):
             raise PeerRefused(STALE_INCARNATION, f"{self.peer} responded with a stale incarnation")
-        if not challenge.proves_first and not await legacy_peers.wait_until_admitted(
-            self._incarnations, self._clock, self.peer, challenge.incarnation
-        ):
-            raise TargetFailed(f"{self.peer} has sent no heartbeat that shows its version")
+        if not challenge.proves_first:
+            raise too_old_error(self.peer)
         await stream.send(pb.Proof(proof=proof).SerializeToString())
         verdict = pb.Verdict.FromString(await self._receive_handshake_message(stream))
         if not verdict.accepted:

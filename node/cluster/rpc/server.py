@@ -25,7 +25,7 @@ from google.protobuf.message import DecodeError
 
 from node.base import limits
 from node.base.errors import Shed, TargetFailed
-from node.cluster.rpc import auth, legacy_peers
+from node.cluster.rpc import auth
 from node.cluster.rpc.batches import LARGE_PAYLOAD_BYTES, drain_with_payload
 from node.cluster.rpc.errors import (
     BAD_MESSAGE,
@@ -36,6 +36,7 @@ from node.cluster.rpc.errors import (
     WRONG_TARGET,
     PeerRefused,
     encode_error,
+    too_old_error,
     wrong_address_error,
 )
 from node.cluster.rpc.link import NodeCredentials
@@ -174,13 +175,12 @@ class PeerServer:
         )
         try:
             self._validate_hello_message(hello)
-            may_receive_proofs = await self._may_receive_proofs(hello)
         except PeerRefused as error:
             challenge.error, challenge.detail = encode_error(error)
             await stream.send(challenge.SerializeToString())
             raise self.record_rejected_caller(error) from None
-        # Without proofs, a caller of any version reports that the secrets differ.
-        if may_receive_proofs:
+        # Without proofs, the caller reports that the secrets differ.
+        if auth.verify_hello(self.me.keys, hello):
             challenge.proofs.extend(auth.build_callee_proofs(self.me.keys, hello, challenge))
         await stream.send(challenge.SerializeToString())
         proof = pb.Proof.FromString(await _receive_handshake_message(stream))
@@ -199,13 +199,6 @@ class PeerServer:
         self.close_stale_sessions(hello.node)
         await stream.send(pb.Verdict(accepted=True).SerializeToString())
         return _InboundSession(self, stream, hello.node, hello.incarnation, challenge.session, key)
-
-    async def _may_receive_proofs(self, hello: pb.Hello) -> bool:
-        if hello.proofs:
-            return auth.verify_hello(self.me.keys, hello)
-        return await legacy_peers.wait_until_admitted(
-            self.incarnations, self.clock, hello.node, hello.incarnation
-        )
 
     def _validate_hello_message(self, hello: pb.Hello) -> None:
         if hello.protocol != auth.PROTOCOL:
@@ -228,6 +221,8 @@ class PeerServer:
         # Only a heartbeat can announce a new address.
         if (claimed := hello.address or hello.node) != self._peers[hello.node]:
             raise wrong_address_error(hello.node, claimed, self._peers[hello.node])
+        if not hello.proofs:
+            raise too_old_error(hello.node)
 
     def _stale_incarnation_error(self, node: str) -> PeerRefused:
         current = self.incarnations.highest_seen(node)

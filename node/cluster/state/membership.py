@@ -25,7 +25,6 @@ import msgspec
 from google.protobuf.message import DecodeError
 
 from node.base.limits import DRIVE_STATE_CHECK_S, QUIET_AFTER_S
-from node.cluster.rpc import legacy_peers
 from node.cluster.rpc.auth import IncarnationTable, wrong_secret_error
 from node.cluster.rpc.client import PeerClient
 from node.cluster.rpc.errors import (
@@ -34,6 +33,7 @@ from node.cluster.rpc.errors import (
     UNKNOWN_NODE,
     WRONG_TARGET,
     PeerRefused,
+    too_old_error,
 )
 from node.cluster.rpc.link import NodeCredentials
 from node.cluster.rpc.wire.holdfast import peer_pb2 as pb
@@ -91,6 +91,7 @@ class _TrackedPeer:
         "name",
         "rtt_s",
         "sequence",
+        "too_old_incarnation",
         "traffic_at",
         "unreported_rtt_s",
         "versions",
@@ -104,6 +105,7 @@ class _TrackedPeer:
         self.answered_at = -math.inf  # last response to its heartbeat; likewise
         self.traffic_at = -math.inf  # last activity other than a heartbeat
         self.incarnation = 0
+        self.too_old_incarnation: int | None = None  # the last one that was refused for its version
         self.sequence = 0
         self.rtt_s = 0.0
         self.unreported_rtt_s = 0.0  # a peer that only responds cannot measure it
@@ -358,10 +360,10 @@ class Membership:
     # ---- heartbeats ------------------------------------------------------------------------------------------
     def make_heartbeat_if_due(self, peer: str) -> bytes:
         """Returns the heartbeat to send to a peer now, or b"" if a recent response already carried one."""
-        if self._incarnations.is_too_old(peer, self._incarnations.highest_seen(peer)):
-            return b""  # it must count this node as offline too
         if (known := self._peers.get(peer)) is None:
             return b""
+        if known.too_old_incarnation == self._incarnations.highest_seen(peer):
+            return b""  # it must count this node as offline too
         silent_s = self._clock.monotonic() - known.answered_at
         if peer < self._me.node and silent_s < ANSWERED_INTERVALS * self._rules.interval_s:
             return b""
@@ -466,9 +468,9 @@ class Membership:
             raise self._record_rejected_heartbeat(
                 PeerRefused(STALE_INCARNATION, f"{beat.node}: heartbeat from a stale incarnation")
             )
-        if legacy_peers.is_too_old(beat):
-            self._incarnations.record_too_old(beat.node, beat.incarnation)
-            raise self._record_rejected_heartbeat(legacy_peers.too_old_error(beat.node))
+        if not beat.proves_first:
+            self._peers[beat.node].too_old_incarnation = beat.incarnation
+            raise self._record_rejected_heartbeat(too_old_error(beat.node))
         return beat
 
     def _record_rejected_heartbeat(self, error: PeerRefused) -> PeerRefused:
@@ -476,8 +478,6 @@ class Membership:
         return error
 
     def _record_heartbeat(self, beat: pb.Beat) -> None:
-        if not legacy_peers.is_supported(beat):
-            return  # the peer is starting, and its version is not known yet
         peer = self._peers[beat.node]
         now = self._clock.monotonic()
         if beat.incarnation != peer.incarnation:
@@ -485,8 +485,6 @@ class Membership:
         elif beat.sequence <= peer.sequence:
             return  # out of order, or replayed
         peer.sequence = beat.sequence
-        if not beat.proves_first:
-            self._incarnations.record_legacy_heartbeat(beat.node, beat.incarnation, now)
         peer.last_seen_at = now
         peer.versions = dict(beat.versions)
         self._links.set_data_ports(peer.name, beat.data_ports, beat.main_data_port)

@@ -61,7 +61,7 @@ class LiveEvent(msgspec.Struct, frozen=True, array_like=True):
 class Subscribe(msgspec.Struct, frozen=True, array_like=True, tag=1):
     listener: str
     wanted: EventFilter
-    share: Share | None = None  # older nodes neither send nor read it
+    share: Share | None = None
 
 
 class Poll(msgspec.Struct, frozen=True, array_like=True, tag=2):

@@ -9,16 +9,14 @@
     a degraded result        Its degraded keys are counted again, or its set is scanned if they are not all known.
 
 All sets are scanned after any of these if the cluster is so small that this takes a moment, which keeps the status
-current, or while a node is pinned below SCALE, which stops nodes of the previous release from verifying their repairs.
-Scans queue the degraded keys that they find, and repeat until they find none. SCAN_INTERVAL_FACTOR limits the share of
-time spent on them.
+current. Scans queue the degraded keys that they find, and repeat until they find none. SCAN_INTERVAL_FACTOR limits the
+share of time spent on them.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from node.base.config.feature_levels import SCALE
 from node.cluster.quorum.cluster import Cluster, SetView
 from node.runtime.observe.log import Log
 from node.runtime.observe.metrics.repair import RepairMetrics
@@ -113,7 +111,7 @@ class RepairCompletionCheck:
         # A node without a slot cannot estimate the number of keys.
         has_slot = any(cluster.me in view.by_node for view in cluster.views)
         keys = self._scanner.estimate_key_count([view.index for view in cluster.views])
-        return (has_slot and keys < SMALL_CLUSTER_KEYS) or not cluster.supports_feature_level(SCALE)
+        return has_slot and keys < SMALL_CLUSTER_KEYS
 
     def _request_full_scan(self, complete: Sequence[SetView]) -> None:
         is_whole = len(complete) == len(self._cluster.views) and not self._rebuilding()

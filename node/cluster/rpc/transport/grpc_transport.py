@@ -34,7 +34,6 @@ from node.runtime.network.tls import CertificateStore
 
 SERVICE = "/holdfast.v1.Peer/"
 BEAT = SERVICE + "beat"
-BYTES = SERVICE + "bytes"  # 0.2.0 asks for the main process's data port while it has no data link
 STREAM_KINDS = ("frames", "upload", "download", "join")
 
 # Typed aliases for untyped grpc functions.
@@ -304,13 +303,7 @@ Accept = Callable[[str, GrpcServerStream | InboundTcpStream], Awaitable[None]]
 
 
 class _GrpcMethodTable(grpc.GenericRpcHandler):
-    def __init__(
-        self,
-        accept: Accept,
-        beat: Callable[[bytes], bytes],
-        place: Callable[[], bytes],
-        relay: GrpcRelay,
-    ) -> None:
+    def __init__(self, accept: Accept, beat: Callable[[bytes], bytes], relay: GrpcRelay) -> None:
         self.streams: set[GrpcServerStream] = set()  # open streams
 
         async def on_beat(request: bytes, context: Any) -> bytes:
@@ -322,10 +315,7 @@ class _GrpcMethodTable(grpc.GenericRpcHandler):
             relay.mark_authenticated(context.peer())
             return response
 
-        async def on_bytes(_request: bytes, _context: Any) -> bytes:
-            return place()
-
-        self._methods = {BEAT: _unary_handler(on_beat), BYTES: _unary_handler(on_bytes)}
+        self._methods = {BEAT: _unary_handler(on_beat)}
         for kind in STREAM_KINDS:
             self._methods[SERVICE + kind] = _streams_handler(
                 _make_stream_handler(kind, accept, self.streams, relay)
@@ -368,9 +358,7 @@ class GrpcServer:
         self._proof = None if certificates is None else ServerCredentials(certificates)
         self.listener = TcpStreamListener(accept, certificates)
         self._relay = GrpcRelay(has_tls=certificates is not None)
-        self._handlers = _GrpcMethodTable(
-            accept, beat, lambda: self.listener.advertised_address, self._relay
-        )
+        self._handlers = _GrpcMethodTable(accept, beat, self._relay)
         self._server: Any = None
         self.data_port = 0
 

@@ -38,7 +38,6 @@ STRANGERS = 64
 ENDING_S = 30.0  # for the caller to read what is still in transit and end the stream
 
 _CALLS = "frames"  # the kind of stream that carries a link
-_PORT_BYTES = 2
 _GREETING_BYTES = 16
 
 
@@ -98,19 +97,16 @@ class TcpStreamListener:
         self._tls: ssl.SSLContext | None = None
         self._greeting = secrets.token_bytes(_GREETING_BYTES)
         self._acceptor = PeerAcceptor(self._serve_connection, STRANGERS)
-        self.advertised_address = b""  # the port and greeting, for peers of 0.2.0
 
     async def start(self, host: str, port: int = 0) -> int:
         """Starts listening and returns the bound port, or 0. Raises OSError if a given `port` is unavailable."""
         await self.reload_certificate()
         try:
-            port = await self._acceptor.start(host, port)
+            return await self._acceptor.start(host, port)
         except OSError:
             if port:
                 raise
             return 0  # peers then use only gRPC
-        self.advertised_address = port.to_bytes(_PORT_BYTES, "big") + self._greeting
-        return port
 
     async def reload_certificate(self) -> None:
         """Switches to renewed certificates, keeping the port and its connections."""
@@ -119,7 +115,6 @@ class TcpStreamListener:
             self._tls, self._shown = bundle.build_peer_tls_context(ssl.PROTOCOL_TLS_SERVER), bundle
 
     async def stop(self) -> None:
-        self.advertised_address = b""
         await self._acceptor.stop()
 
     async def _serve_connection(

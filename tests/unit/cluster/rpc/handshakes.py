@@ -40,9 +40,7 @@ class Callee:
             "me": NodeCredentials(node=ME, incarnation=1, keys=KEYS),
             "peers": (PEER, OTHER),
             "incarnations": auth.IncarnationTable(),
-            "clock": types.SimpleNamespace(
-                monotonic=asyncio.get_running_loop().time, sleep=asyncio.sleep
-            ),
+            "clock": types.SimpleNamespace(monotonic=asyncio.get_running_loop().time),
         }
         rng = types.SimpleNamespace(bytes=bytes)
         self.server = PeerServer(handlers={}, upload=None, download=None, rng=rng, **shared)
@@ -57,7 +55,7 @@ class Callee:
 
 
 def heartbeat(incarnation, keys=KEYS, **fields):
-    fields.setdefault("versions", {"feature_level": 2, "newest_level": 6, "listed": 1})  # of 0.2.0
+    fields.setdefault("proves_first", True)
     beat = pb.Beat(node=PEER, target=ME, incarnation=incarnation, sequence=1, **fields)
     body = beat.SerializeToString()
     return pb.Sealed(body=body, macs=keys.sign_heartbeat(body)).SerializeToString()
