@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from xxhash import xxh3_64_digest
 
 from node.cli.dev import Credentials
 from node.cluster.drives.format_file import upgrade_format
@@ -25,13 +26,16 @@ from .snapshots import diff_snapshots, make_client, result_or_code
 RELEASES = ROOT / "tests" / "golden" / "releases"
 CLUSTERS = sorted(RELEASES.glob("*/*.json"))
 
-# CI opens each release, and each kind of installation.
+# CI opens each release, each stored format and each kind of installation.
 IN_CI = (
     "76d3550-one-node",
     "76d3550-pools-two-pools",
     "ebd8a24-one-node",
     "4c66aa2b-one-drive",
-    "4c66aa2b-four-nodes",
+    "148acab1-one-drive",
+    "148acab1-one-node",
+    "148acab1-four-nodes",
+    "148acab1-grown",
 )
 
 pytestmark = [pytest.mark.ci_cases(*IN_CI), pytest.mark.timeout(300)]
@@ -56,7 +60,7 @@ def world(
 
 def open_cluster(manifest: dict[str, Any]) -> DevCluster:
     user, password = manifest["keys"]["root"]
-    return (SingleDrive if manifest.get("serve") else DevCluster)(
+    return (SingleNode if manifest.get("serve") else DevCluster)(
         nodes=manifest["nodes"],
         pools=manifest["pools"],
         drives=manifest["drives"],
@@ -67,16 +71,17 @@ def open_cluster(manifest: dict[str, Any]) -> DevCluster:
     )
 
 
-class SingleDrive(DevCluster):
-    """`holdfast serve DIR`, which must find its secrets on the drive."""
+class SingleNode(DevCluster):
+    """`holdfast serve DIR...`, which must find its secrets on the drives."""
 
     def start(self, node: int) -> None:
         member = self.members[node - 1]
         ports = {
             k: member.environment[k] for k in ("HOLDFAST_S3_LISTEN", "HOLDFAST_CONSOLE_LISTEN")
         }
+        drives = sorted(member.directory.glob("disk*"))
         self.processes[node] = self.servers.start_node(
-            member.name, self.drive(node, 1), PYTHONPATH=self.programs[node], **ports
+            member.name, *drives, PYTHONPATH=self.programs[node], **ports
         )
 
 
@@ -94,7 +99,7 @@ def unpack(path: Path, folder: Path, world: DevCluster) -> None:
     """Replaces the new cluster's drives with the archived ones."""
     with tarfile.open(path.with_name("drives.tar.gz")) as archive:
         archive.extraction_filter = getattr(tarfile, "data_filter", None)  # new in Python 3.11.4
-        archive.extractall(folder)
+        archive.extractall(folder, (m for m in archive if m.name.startswith(f"{path.stem}/")))
     for node in world.numbers:
         new = world.members[node - 1].directory
         shutil.rmtree(new)
@@ -106,11 +111,20 @@ def update_node_names(world: DevCluster) -> None:
     formats = sorted(world.dir.glob("node*/disk*/format.json"))
     pools = json.loads(formats[0].read_text())["pools"]
     names = [name for pool in pools for name in pool["nodes"]]
+
+    def rename(data: bytes) -> bytes:
+        for name, node in zip(names, world.numbers, strict=True):
+            data = data.replace(f'"{name}"'.encode(), f'"{world.name(node)}"'.encode())
+        return data
+
     for file in formats:
-        text = file.read_text()
-        for name, member in zip(names, world.members, strict=True):
-            text = text.replace(f'"{name}"', f'"{member.environment["HOLDFAST_NODE"]}"')
-        file.write_text(text)
+        file.write_bytes(rename(file.read_bytes()))
+        # Since 0.3.0, these have the layout too, after a checksum. The names keep their length.
+        for copy in (*file.parent.glob("votes"), *file.parent.glob("*/format.copy")):
+            stored = copy.read_bytes()
+            assert stored[:8] == xxh3_64_digest(stored[8:])
+            renamed = rename(stored[8:])
+            copy.write_bytes(xxh3_64_digest(renamed) + renamed)
 
 
 def test_responses_match_those_of_the_release(world: DevCluster, manifest: dict[str, Any]) -> None:
@@ -163,6 +177,8 @@ def test_old_keys_locks_uploads_and_versions_keep_working(
     assert older["Body"].read() == before["Body"].read()
 
 
+# The stores of 0.3.0 already have a layout.
+@pytest.mark.ci_cases(*(case for case in IN_CI if not case.startswith("148acab1")))
 def test_finalizing_starts_the_layout_and_moves_no_shard(
     world: DevCluster, manifest: dict[str, Any]
 ) -> None:
@@ -184,7 +200,7 @@ def test_finalizing_starts_the_layout_and_moves_no_shard(
         ]
 
     def list_shard_files() -> set[tuple[Path, int]]:
-        return {(file, file.stat().st_ino) for file in world.dir.glob("node*/disk*/shards/*/*")}
+        return {(file, file.stat().st_ino) for file in world.dir.glob("node*/disk*/**/shards/*/*")}
 
     world.wait_repaired(90)
     placement, shards = read_placement(), list_shard_files()
@@ -207,7 +223,7 @@ def test_one_added_drive_gets_data(world: DevCluster, manifest: dict[str, Any]) 
     new.mkdir()
     node = "" if len(world.members) == 1 else world.name(1)
     world.command("drive", "add", f"{node}{new}", "--yes", "--wait")
-    if manifest.get("serve"):
+    if manifest["nodes"] == manifest["drives"] == 1:
         world.command("layout", "set", "1+1", "--yes", "--wait")
     else:  # on one file system, a further drive need not add capacity
         world.command("drive", "remove", f"{node}{world.drive(1, 1)}", "--yes", "--wait")
