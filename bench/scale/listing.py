@@ -10,6 +10,7 @@ from bench.scale.cluster import start_cluster
 from bench.scale.filler import generate_keys
 from bench.scale.frame import Case, Figure, Sizes
 from chaos.http_client import S3Client
+from node.base.model.listings import ListRequest
 from tests.fakes.catalog_rows import count_work, write_keys
 from tests.fakes.in_process_cluster import InProcessCluster, simulate
 
@@ -75,7 +76,10 @@ def measure_page_over_sets(sets: int, keys: int = LISTED_KEYS) -> dict[str, floa
         after = ""
         for _ in range(pages):
             page = await world.on(
-                1, lambda store, by, at=after: store.list_objects("bucket", after=at, deadline=by)
+                1,
+                lambda store, by, at=after: store.list_objects(
+                    "bucket", ListRequest(after=at), deadline=by
+                ),
             )
             after = page.objects[999].key
 

@@ -29,6 +29,7 @@ from node.base.errors import (
 )
 from node.base.limits import MAX_BUCKETS_LISTED, MIB
 from node.base.model.buckets import MIGRATION
+from node.base.model.listings import ListRequest
 from node.base.model.names import check_bucket_name
 from node.base.model.versions import VERSIONING
 from node.migration import job as jobs
@@ -487,7 +488,7 @@ def _check_accept_loss_values(names: tuple[str, ...]) -> None:
 async def _check_source_access(source: SourceBucket) -> None:
     """Checks that the source's credentials can list the bucket and read its first object."""
     try:
-        page = await source.lister.list_page(limit=2)
+        page = await source.lister.list_page(ListRequest(limit=2))
     except HoldfastError as error:
         right = "s3:ListBucketVersions" if source.versioned else "s3:ListBucket"
         raise CodedError(

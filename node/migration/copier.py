@@ -16,7 +16,7 @@ from node.base.errors import ClientError, CodedError, HoldfastError, NoSuchUploa
 from node.base.model import cold_storage
 from node.base.model.checksums import COMPOSITE, FULL_OBJECT, combine_part_checksums
 from node.base.model.encryption import KEY_ID, METHOD, VAULT_PREFIX
-from node.base.model.listings import CompletedPart
+from node.base.model.listings import CompletedPart, ListRequest
 from node.base.model.objects import BodyDigests, NewObjectMetadata
 from node.base.model.replication import ReplicaOrigin, replica_origin_of, replica_origin_to_metadata
 from node.base.model.versions import ORIGIN, version_id_or_null
@@ -303,7 +303,9 @@ class VersionCopier:
     async def _abort_duplicate_uploads(self, bucket: str, version: SourceVersion) -> None:
         """Aborts the other uploads of a version that is complete: concurrent ones, and those cut off by a crash."""
         key, replica = version.key, _to_replica_origin(version)
-        page = await self._importer.list_uploads(bucket, prefix=key, deadline=self._new_deadline())
+        page = await self._importer.list_uploads(
+            bucket, ListRequest(prefix=key), deadline=self._new_deadline()
+        )
         for upload in page.uploads:
             if upload.key != key:
                 continue

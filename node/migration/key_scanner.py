@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from itertools import groupby
 
 from node.base.limits import MIGRATION_BATCH, MIGRATION_DEADLINE_S
-from node.base.model.listings import ListedVersion
+from node.base.model.listings import ListedVersion, ListRequest
 from node.migration.importer import read_copy_origin
 from node.migration.job import MigrationJob
 from node.migration.job_store import JobStore
@@ -85,7 +85,7 @@ class KeyScanner:
         # A range with an end was cut from a page of this size.
         limit = MIGRATION_BATCH if until else _PAGE
         while cursor is not None and (not until or cursor.encode() < until.encode()):
-            page = await source.lister.list_page(cursor, limit=limit)
+            page = await source.lister.list_page(ListRequest(after=cursor, limit=limit))
             found |= {k: v for k, v in page.keys.items() if _is_in_range(k, after, until)}
             cursor = page.after
         return found
@@ -98,7 +98,9 @@ class KeyScanner:
         key, version = after, ""
         while True:
             page = await self._objects.list_versions(
-                bucket, after=key, after_version=version, limit=_PAGE, deadline=self._new_deadline()
+                bucket,
+                ListRequest(after=key, after_id=version, limit=_PAGE),
+                deadline=self._new_deadline(),
             )
             versions += page.versions
             found = {k: tuple(each) for k, each in groupby(versions, key=lambda one: one.key)}
@@ -118,7 +120,9 @@ async def list_local_versions(
     after, version = "", ""
     while True:
         page = await objects.list_versions(
-            bucket, prefix=key, after=after, after_version=version, limit=_PAGE, deadline=deadline
+            bucket,
+            ListRequest(prefix=key, after=after, after_id=version, limit=_PAGE),
+            deadline=deadline,
         )
         found += [one for one in page.versions if one.key == key]
         if page.next_key != key:

@@ -20,7 +20,7 @@ import msgspec
 from node.api.s3.imported_settings import parse_xml
 from node.base.errors import ClientError, TargetFailed
 from node.base.limits import MAX_MIGRATION_REPORT_LINES, MIB, MIGRATION_DEADLINE_S
-from node.base.model.listings import ListedVersion
+from node.base.model.listings import ListedVersion, ListRequest
 from node.base.model.versions import NULL
 from node.migration.importer import read_copy_origin
 from node.migration.job import ListingCheckResult, ListingTotals, MigrationJob
@@ -162,9 +162,7 @@ class ListingChecker:
         while True:
             page = await self._objects.list_versions(
                 bucket,
-                prefix=prefix,
-                after=after,
-                after_version=version,
+                ListRequest(prefix=prefix, after=after, after_id=version),
                 deadline=self._new_deadline(),
             )
             for one in page.versions:

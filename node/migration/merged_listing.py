@@ -8,7 +8,13 @@ from functools import partial
 from typing import TypeVar
 
 from node.base.limits import MAX_LIST_KEYS
-from node.base.model.listings import ListedObject, ListedVersion, ObjectListing, VersionListing
+from node.base.model.listings import (
+    ListedObject,
+    ListedVersion,
+    ListRequest,
+    ObjectListing,
+    VersionListing,
+)
 from node.base.model.versions import NULL, NULL_SORT_KEY, NULL_SUFFIX, sort_key_of
 from node.base.protocol import epoch as ep
 from node.base.protocol.record import CLASS_HEADER, Record, RecordKind, storage_class_of
@@ -27,16 +33,6 @@ from node.services.objects.store import ObjectStore
 
 T = TypeVar("T")
 Row = str | tuple[ListedVersion, ...]  # a common prefix, or a key's merged versions
-
-
-@dataclass(frozen=True, slots=True)
-class ListRequest:
-    """The parameters of a client's listing request."""
-
-    prefix: str
-    delimiter: str
-    limit: int
-    deadline: float
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,9 +59,9 @@ class MergedListing:
         self._fetcher = fetcher
 
     async def list_objects(
-        self, job: MigrationJob, request: ListRequest, after: str
+        self, job: MigrationJob, request: ListRequest, deadline: float
     ) -> ObjectListing:
-        info = await self._objects.get_cached_bucket(job.bucket, deadline=request.deadline)
+        info = await self._objects.get_cached_bucket(job.bucket, deadline=deadline)
         rows: list[str | ListedObject] = []
 
         def select_shown(row: Row) -> Sequence[str | ListedObject]:
@@ -73,7 +69,7 @@ class MergedListing:
                 return (row,)
             return () if row[0].is_delete_marker else (_to_listed_object(row[0], info.owner),)
 
-        last = await self._fill_page(job, request, after, rows, select_shown)
+        last = await self._fill_page(job, request, deadline, rows, select_shown)
         shown = rows[: request.limit]
         end = shown[-1] if len(rows) > request.limit else last
         return ObjectListing(
@@ -83,11 +79,11 @@ class MergedListing:
         )
 
     async def list_versions(
-        self, job: MigrationJob, request: ListRequest, after: str, after_version: str
+        self, job: MigrationJob, request: ListRequest, deadline: float
     ) -> VersionListing:
         rows: list[str | ListedVersion] = []
-        if after_version:
-            rows += await self._list_key_versions_after(job, request, after, after_version)
+        if request.after_id:
+            rows += await self._list_key_versions_after(job, request, deadline)
 
         def select_shown(row: Row) -> Sequence[str | ListedVersion]:
             if isinstance(row, str):
@@ -95,65 +91,67 @@ class MergedListing:
             # Without versioning, a delete marker only hides the source's object.
             return [version for version in row if job.versioned or not version.is_delete_marker]
 
-        last = await self._fill_page(job, request, after, rows, select_shown)
+        last = await self._fill_page(job, request, deadline, rows, select_shown)
         return _to_version_listing(rows, request.limit, last)
 
     async def _fill_page(
         self,
         job: MigrationJob,
         request: ListRequest,
-        after: str,
+        deadline: float,
         rows: list[T],
         select_shown: Callable[[Row], Sequence[T]],
     ) -> str | None:
         """Adds to `rows` until they exceed the limit or time runs out. Returns the key reached, or None at the end."""
-        timer = self._objects.lister.start_page_timer(request.deadline)
-        last: str | None = after
+        timer = self._objects.lister.start_page_timer(deadline)
+        last: str | None = request.after
         while last is not None and len(rows) <= request.limit:
-            if last == after:
-                page = await self._merge_page(job, request, last)
+            if last == request.after:
+                limit = request.limit
             elif timer.is_over():
                 break
             else:  # deleted keys took up the first page, and more may follow
-                page = await self._merge_page(job, replace(request, limit=MAX_LIST_KEYS), last)
+                limit = MAX_LIST_KEYS
+            following = replace(request, after=last, after_id="", limit=limit)
+            page = await self._merge_page(job, following, deadline)
             for row in page.rows:
                 rows += select_shown(row)
             last = page.after
         return last
 
     async def _list_key_versions_after(
-        self, job: MigrationJob, request: ListRequest, key: str, after_version: str
+        self, job: MigrationJob, request: ListRequest, deadline: float
     ) -> tuple[ListedVersion, ...]:
-        prefix, deadline = request.prefix, request.deadline
+        prefix, key = request.prefix, request.after
         if common_prefix(key, prefix, request.delimiter) or not key.startswith(prefix):
             return ()
         source = await self._fetcher.source_bucket_for(job).lister.list_key_versions(key)
         local = await list_local_versions(self._objects, job.bucket, key, deadline)
         deleted = await self._job_store.list_deletions_of_key(job.bucket, key, deadline=deadline)
         diff = KeyDiff(key=key, source=source, local=local, deleted=frozenset(deleted))
-        return tuple(versions_after_marker(self._merge_versions(diff), after_version))
+        return tuple(versions_after_marker(self._merge_versions(diff), request.after_id))
 
-    async def _merge_page(self, job: MigrationJob, request: ListRequest, after: str) -> _MergedPage:
+    async def _merge_page(
+        self, job: MigrationJob, request: ListRequest, deadline: float
+    ) -> _MergedPage:
         """Merges one page of each side, up to the last key that both cover."""
         source: Source = self._fetcher.source_bucket_for(job)
-        source_page = await source.lister.list_page(
-            after, prefix=request.prefix, delimiter=request.delimiter, limit=request.limit
-        )
-        local_page = await self._list_local_page(job, request, after)
+        source_page = await source.lister.list_page(request)
+        local_page = await self._list_local_page(job, request, deadline)
         ends = [end for end in (source_page.after, local_page.next_key or None) if end is not None]
         until = min(ends, key=str.encode, default=None)
         local: dict[str, list[ListedVersion]] = {}
         for version in local_page.versions:
             local.setdefault(version.key, []).append(version)
         if local_page.next_version and until == local_page.next_key:  # it ends within this key
-            every = await list_local_versions(self._objects, job.bucket, until, request.deadline)
+            every = await list_local_versions(self._objects, job.bucket, until, deadline)
             local[until] = list(every)
         deleted = await self._job_store.list_client_deletions(
-            job.bucket, after, until or "", deadline=request.deadline
+            job.bucket, request.after, until or "", deadline=deadline
         )
         rows: dict[str, Row] = {}
         for name in (*source_page.prefixes, *local_page.common_prefixes):
-            if _is_at_or_before(name, until) and name != after:
+            if _is_at_or_before(name, until) and name != request.after:
                 rows[name] = name
         for key in {*source_page.keys, *local}:
             if _is_at_or_before(key, until):
@@ -171,22 +169,15 @@ class MergedListing:
         return _MergedPage(tuple(rows[name] for name in sorted(rows, key=str.encode)), until)
 
     async def _list_local_page(
-        self, job: MigrationJob, request: ListRequest, after: str
+        self, job: MigrationJob, request: ListRequest, deadline: float
     ) -> VersionListing:
-        list_versions = partial(
-            self._objects.list_versions,
-            job.bucket,
-            prefix=request.prefix,
-            delimiter=request.delimiter,
-            after=after,
-            limit=MAX_LIST_KEYS,
-            deadline=request.deadline,
-        )
-        page = await list_versions(may_truncate=True)
+        list_versions = partial(self._objects.list_versions, job.bucket, deadline=deadline)
+        request = replace(request, limit=MAX_LIST_KEYS, may_truncate=True)
+        page = await list_versions(request)
         group = common_prefix(page.next_key, request.prefix, request.delimiter)
         if page.next_version and group == page.next_key:
             # As a marker without its version, this deleted key would skip the common prefix that it equals.
-            return await list_versions()
+            return await list_versions(replace(request, may_truncate=False))
         return page
 
     def _merge_versions(self, diff: KeyDiff) -> tuple[ListedVersion, ...]:

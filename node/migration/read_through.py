@@ -29,7 +29,7 @@ from node.base.errors import (
 from node.base.limits import MIB, MIGRATION_CONCURRENCY, MIGRATION_DEADLINE_S
 from node.base.model.buckets import MIGRATION, NO_SETTINGS
 from node.base.model.conditions import check_read_preconditions
-from node.base.model.listings import ObjectListing, VersionListing
+from node.base.model.listings import FIRST_PAGE, ListRequest, ObjectListing, VersionListing
 from node.base.model.object_lock_rules import ObjectLockState
 from node.base.model.objects import (
     NO_CONDITIONS,
@@ -48,7 +48,7 @@ from node.migration.importer import VersionImporter, mark_client_modified
 from node.migration.job import MigrationJob
 from node.migration.job_store import JobStore
 from node.migration.key_diff import local_and_source_id_suffixes
-from node.migration.merged_listing import ListRequest, MergedListing
+from node.migration.merged_listing import MergedListing
 from node.migration.minio_drives.drive_source import UnreadableOriginal
 from node.migration.on_demand_copy import OnDemandCopier, OnDemandCopyPlan
 from node.migration.source import SourceChanged
@@ -238,56 +238,20 @@ class ReadThroughStore(ObjectStore):
         return self._run_with_source_fallback(bucket, key, version, attempt, deadline, stream)
 
     async def list_objects(
-        self,
-        bucket: str,
-        *,
-        prefix: str = "",
-        delimiter: str = "",
-        after: str = "",
-        limit: int = 1000,
-        with_records: bool = False,
-        deadline: float,
+        self, bucket: str, request: ListRequest = FIRST_PAGE, *, deadline: float
     ) -> ObjectListing:
         job = await self._get_job_unless_fully_copied(bucket, deadline)
-        if job is not None and limit > 0:
-            request = ListRequest(prefix, delimiter, limit, deadline)
-            return await self._listing.list_objects(job, request, after)
-        return await self._local.list_objects(
-            bucket,
-            prefix=prefix,
-            delimiter=delimiter,
-            after=after,
-            limit=limit,
-            with_records=with_records,
-            deadline=deadline,
-        )
+        if job is not None and request.limit > 0:
+            return await self._listing.list_objects(job, request, deadline)
+        return await self._local.list_objects(bucket, request, deadline=deadline)
 
     async def list_versions(
-        self,
-        bucket: str,
-        *,
-        prefix: str = "",
-        delimiter: str = "",
-        after: str = "",
-        after_version: str = "",
-        limit: int = 1000,
-        may_truncate: bool = False,
-        deadline: float,
+        self, bucket: str, request: ListRequest = FIRST_PAGE, *, deadline: float
     ) -> VersionListing:
         job = await self._get_job_unless_fully_copied(bucket, deadline)
-        if job is not None and limit > 0:
-            request = ListRequest(prefix, delimiter, limit, deadline)
-            return await self._listing.list_versions(job, request, after, after_version)
-        return await self._local.list_versions(
-            bucket,
-            prefix=prefix,
-            delimiter=delimiter,
-            after=after,
-            after_version=after_version,
-            limit=limit,
-            may_truncate=may_truncate,
-            deadline=deadline,
-        )
+        if job is not None and request.limit > 0:
+            return await self._listing.list_versions(job, request, deadline)
+        return await self._local.list_versions(bucket, request, deadline=deadline)
 
     async def _get_job_unless_fully_copied(
         self, bucket: str, deadline: float

@@ -10,6 +10,7 @@ from typing import Protocol
 
 from node.base.errors import ClientError, PreconditionFailed
 from node.base.limits import MIB
+from node.base.model.listings import FIRST_PAGE, ListRequest
 from node.base.model.objects import MemoryCredit
 from node.base.protocol.record import Part, Record
 from node.migration.source_versions import SourceVersion
@@ -39,10 +40,8 @@ class SourceChanged(PreconditionFailed):
 class Lister(Protocol):
     """Lists a source bucket in byte order."""
 
-    async def list_page(
-        self, after: str = "", *, prefix: str = "", delimiter: str = "", limit: int = ...
-    ) -> SourcePage:
-        """Returns about `limit` versions of the keys after `after`."""
+    async def list_page(self, request: ListRequest = FIRST_PAGE) -> SourcePage:
+        """Returns about `request.limit` versions of the keys after `request.after`."""
 
     async def list_key_versions(self, key: str) -> Versions:
         """Returns all versions of one key, the newest first."""

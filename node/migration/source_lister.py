@@ -19,6 +19,7 @@ from itertools import pairwise
 
 from node.base.errors import TargetFailed
 from node.base.limits import MIB
+from node.base.model.listings import FIRST_PAGE, ListRequest
 from node.migration.listing_parser import ListingResponse, Markers, parse_page
 from node.migration.source import SourcePage, Versions
 from node.migration.source_versions import SourceVersion, assign_sort_keys
@@ -70,10 +71,9 @@ class SourceLister:
         self._versioned = versioned
         self._walks_directories = False
 
-    async def list_page(
-        self, after: str = "", *, prefix: str = "", delimiter: str = "", limit: int = _PAGE
-    ) -> SourcePage:
-        found = await self._list_prefix(prefix, after, delimiter, limit)
+    async def list_page(self, request: ListRequest = FIRST_PAGE) -> SourcePage:
+        prefix, after, delimiter = request.prefix, request.after, request.delimiter
+        found = await self._list_prefix(prefix, after, delimiter, request.limit)
         keys: dict[str, Versions] = {}
         prefixes: set[str] = set()
         for name in sorted(filter(found.covers, {*found.keys, *found.prefixes})):

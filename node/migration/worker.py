@@ -31,6 +31,7 @@ from node.base.limits import (
     SLOW_FAILURE_S,
 )
 from node.base.model.buckets import MIGRATION
+from node.base.model.listings import ListRequest
 from node.base.model.versions import VERSIONING
 from node.cluster.quorum.cluster import Cluster
 from node.migration import job as jobs
@@ -253,7 +254,7 @@ class MigrationWorker:
         stored = await self._job_store.update(job.bucket, inherit, deadline=self._new_deadline())
         while not found and stored is not None and stored.cursor is not None and is_current(stored):
             after = stored.cursor
-            page = await source.lister.list_page(after, limit=MIGRATION_BATCH)
+            page = await source.lister.list_page(ListRequest(after=after, limit=MIGRATION_BATCH))
             if not after and not page.keys and page.after is None:
                 _raise_if_source_became_empty(stored)
 
@@ -350,7 +351,7 @@ class MigrationWorker:
         for _page in range(MIGRATION_AHEAD_PAGES):
             if ahead.after is None:
                 break
-            page = await source.lister.list_page(ahead.after)
+            page = await source.lister.list_page(ListRequest(after=ahead.after))
             every = [one for versions in page.keys.values() for one in versions]
             size_bytes = ahead.size_bytes + sum(one.size for one in every)
             ahead = SourceSize(ahead.versions + len(every), size_bytes, page.after)

@@ -9,6 +9,7 @@ from typing import Any
 
 from node.base.errors import NoSuchKey
 from node.base.limits import KIB
+from node.base.model.listings import ListRequest
 from tests.crash.cluster import OTHER, CrashCluster, retry_unavailable
 from tests.fakes.in_process_cluster import make_data
 
@@ -77,7 +78,9 @@ async def get_and_list(world: CrashCluster, at: int, key: str) -> tuple[bytes | 
 
     data: bytes | None = await retry_unavailable(get)
     page = await retry_unavailable(
-        lambda: world.on(at, lambda o, d: o.list_objects("bucket", prefix=key, deadline=d))
+        lambda: world.on(
+            at, lambda o, d: o.list_objects("bucket", ListRequest(prefix=key), deadline=d)
+        )
     )
     return data, {o.key: o.size for o in page.objects}.get(key)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Hashable
 
 from node.base.errors import NoSuchVersion
+from node.base.model.listings import ListRequest
 from node.base.model.objects import NewObjectMetadata
 from node.cluster.shards.upload_bodies import BytesBody
 from tests.crash.cluster import COORDINATOR, CrashCluster, retry_unavailable
@@ -71,7 +72,9 @@ async def _read(world: CrashCluster, at: int, version: str) -> bytes:
 async def observe_versions(world: CrashCluster, at: int) -> Hashable:
     """Returns the result of a plain GET, then each version's data, newest first (None for a delete marker)."""
     page = await retry_unavailable(
-        lambda: world.on(at, lambda o, d: o.list_versions("bucket", prefix=KEY, deadline=d))
+        lambda: world.on(
+            at, lambda o, d: o.list_versions("bucket", ListRequest(prefix=KEY), deadline=d)
+        )
     )
     sizes = [None if each.is_delete_marker else each.size for each in page.versions]
     reads = [lambda state: [size_of(data) for data in state[1:]] == sizes]

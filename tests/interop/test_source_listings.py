@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from node.base.config.options import RemoteTargetConfig, Secret
+from node.base.model.listings import ListRequest
 from node.migration.source_lister import SourceLister
 from node.runtime.network.http_client import HttpClient
 from node.runtime.system.system_resources import SystemClock
@@ -74,7 +75,9 @@ async def test_pages_of_any_size_hold_everything(
         found, after = [], ""
         while after is not None:
             # Each page may be requested by another node, which knows nothing of the earlier ones.
-            page = await SourceLister(source, there, versioned).list_page(after, **options)
+            page = await SourceLister(source, there, versioned).list_page(
+                ListRequest(after=after, **options)
+            )
             rows = [(key, [one.version for one in each]) for key, each in page.keys.items()]
             found += sorted([*rows, *((name, []) for name in page.prefixes)])
             assert page.after is None or page.after > after

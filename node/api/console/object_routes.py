@@ -31,6 +31,7 @@ from node.api.console.zip_download import ZipDownload, assign_archive_paths, che
 from node.api.s3.pipeline import transfer_timeout_s
 from node.base import limits
 from node.base.errors import CodedError
+from node.base.model.listings import ListRequest
 from node.base.model.objects import MetadataEdit, ObjectReader
 from node.services.identity.revocation import Check, while_authorized
 
@@ -103,10 +104,7 @@ async def list_objects_page(
         request.scope,
         requester.caller,
         bucket,
-        prefix=prefix,
-        delimiter=delimiter,
-        after=after,
-        limit=limits.CONSOLE_PAGE,
+        ListRequest(prefix=prefix, delimiter=delimiter, after=after, limit=limits.CONSOLE_PAGE),
         deadline=get_request_deadline(request),
     )
     return models.ObjectListing(

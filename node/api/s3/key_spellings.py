@@ -14,6 +14,7 @@ from node.base.config.feature_levels import LAYOUT
 from node.base.errors import CodedError, NoSuchBucket, NoSuchUpload
 from node.base.model import names
 from node.base.model.buckets import MIGRATION
+from node.base.model.listings import ListRequest
 from node.base.model.replication import REPLICA_HEADER
 
 COPY_SOURCE = "x-amz-copy-source"
@@ -81,7 +82,9 @@ async def _is_stored(request: Request, bucket: str, key: str) -> bool:
         return is_here
     # A listing has the source's true spelling, and copies nothing for a caller who is not authorized yet.
     try:
-        page = await store.list_versions(bucket, prefix=key, limit=1, deadline=deadline)
+        page = await store.list_versions(
+            bucket, ListRequest(prefix=key, limit=1), deadline=deadline
+        )
     except CodedError as error:
         if not error.code.startswith("XMinioInvalid"):  # MinIO can store no such key
             raise

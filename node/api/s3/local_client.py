@@ -33,7 +33,7 @@ from node.base.errors import CodedError, HoldfastError, NoSuchBucket
 from node.base.limits import CONSOLE_PAGE
 from node.base.model.buckets import BucketInfo, BucketPage
 from node.base.model.encryption import master_key_name
-from node.base.model.listings import ObjectListing
+from node.base.model.listings import ListRequest, ObjectListing
 from node.base.model.names import check_bucket_name, check_object_key
 from node.base.model.objects import MetadataEdit, ObjectReader
 from node.runtime.guard.shares import Share
@@ -208,19 +208,19 @@ class LocalS3Client:
         scope: Scope,
         caller: Caller,
         bucket: str,
+        page: ListRequest,
         *,
-        prefix: str,
-        delimiter: str,
-        after: str,
-        limit: int,
         deadline: float,
     ) -> ObjectListing:
         request = self._build_request("ListObjects", scope, caller, bucket, deadline=deadline)
-        request.query = {"prefix": prefix, "delimiter": delimiter, "max-keys": str(limit)}
-        fetch = partial(
-            request.store.list_objects, prefix=prefix, delimiter=delimiter, after=after, limit=limit
+        request.query = {
+            "prefix": page.prefix,
+            "delimiter": page.delimiter,
+            "max-keys": str(page.limit),
+        }
+        return await self._authorize_and_run(
+            request, lambda _: request.store.list_objects(bucket, page, deadline=deadline)
         )
-        return await self._authorize_and_run(request, lambda _: fetch(bucket, deadline=deadline))
 
     async def get_object(
         self,

@@ -1,4 +1,4 @@
-"""Result types for listing objects, versions, multipart uploads and parts."""
+"""Request and result types for listing objects, versions, multipart uploads and parts."""
 
 from __future__ import annotations
 
@@ -7,7 +7,24 @@ from dataclasses import dataclass, field
 
 import msgspec
 
+from node.base.limits import MAX_LIST_KEYS
 from node.base.protocol.record import Record, RecordKind
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ListRequest:
+    """Selects one page of a bucket's objects, versions or multipart uploads."""
+
+    prefix: str = ""
+    delimiter: str = ""
+    after: str = ""  # a key or a common prefix
+    after_id: str = ""  # a version or upload of `after`; without it, all of them are skipped
+    limit: int = MAX_LIST_KEYS
+    with_records: bool = False  # for objects; versions always have theirs
+    may_truncate: bool = False  # for versions; the other listings can always end a page early
+
+
+FIRST_PAGE = ListRequest()
 
 
 class ListedObject(msgspec.Struct, frozen=True, kw_only=True, gc=False):

@@ -12,6 +12,7 @@ from urllib.parse import parse_qsl
 from node.base.errors import CodedError
 from node.base.limits import KIB
 from node.base.model.checksums import ALGORITHMS, COMPOSITE, FULL_OBJECT
+from node.base.model.listings import FIRST_PAGE, ListRequest
 from node.base.model.versions import NULL
 from node.base.protocol import record as records
 from node.base.protocol.record import CLASS_HEADER, Part, Record
@@ -66,22 +67,18 @@ class DriveLister:
         self._bucket = bucket
         self._versioned = versioned
         # A range is listed to claim it, and at once again to copy it.
-        self._last: tuple[tuple[str, str, str, int], SourcePage] | None = None
+        self._last: tuple[ListRequest, SourcePage] | None = None
 
-    async def list_page(
-        self, after: str = "", *, prefix: str = "", delimiter: str = "", limit: int = 1000
-    ) -> SourcePage:
-        request = after, prefix, delimiter, limit
+    async def list_page(self, request: ListRequest = FIRST_PAGE) -> SourcePage:
         if self._last is None or self._last[0] != request:
-            self._last = request, await self._drives.run(partial(self._read_page, *request))
+            self._last = request, await self._drives.run(partial(self._read_page, request))
         return self._last[1]
 
     async def list_key_versions(self, key: str) -> Versions:
         return await self._drives.run(partial(self._read_key, key))
 
-    def _read_page(
-        self, after: str, prefix: str, delimiter: str, limit: int, installation: Installation
-    ) -> SourcePage:
+    def _read_page(self, request: ListRequest, installation: Installation) -> SourcePage:
+        prefix, after, delimiter = request.prefix, request.after, request.delimiter
         keys: dict[str, Versions] = {}
         prefixes: list[str] = []
         count, clock = 0, self._drives.clock
@@ -98,7 +95,7 @@ class DriveLister:
             else:
                 keys[key] = versions
             count += 1 if group else len(versions)
-            if count >= limit or clock.monotonic() > until:
+            if count >= request.limit or clock.monotonic() > until:
                 return SourcePage(keys, tuple(prefixes), group or key)
         return SourcePage(keys, tuple(prefixes), None)
 

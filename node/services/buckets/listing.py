@@ -16,7 +16,7 @@ from operator import itemgetter
 import msgspec
 
 from node.base.errors import PlacementChanged
-from node.base.model.listings import ListedObject, ObjectListing
+from node.base.model.listings import FIRST_PAGE, ListedObject, ListRequest, ObjectListing
 from node.base.protocol import drive_ops
 from node.base.protocol import epoch as ep
 from node.base.protocol import record as records
@@ -62,27 +62,20 @@ class KeyLister:
         self._lookup = lookup
 
     async def list_page(
-        self,
-        bucket: str,
-        *,
-        prefix: str = "",
-        delimiter: str = "",
-        after: str = "",
-        limit: int = 1000,
-        with_records: bool = False,
-        deadline: float,
+        self, bucket: str, request: ListRequest = FIRST_PAGE, *, deadline: float
     ) -> ObjectListing:
-        """Returns up to `limit` keys and common prefixes after `after`, in UTF-8 byte order.
+        """Returns a page of keys and common prefixes, in UTF-8 byte order.
 
         If time runs out among deleted keys, the page is truncated and may be empty.
         """
+        after, limit, with_records = request.after, request.limit, request.with_records
         if limit <= 0:
             return ObjectListing(objects=(), common_prefixes=(), next_after=None)
         scan = self.open_scan(
             bucket,
             self.start_page_timer(deadline),
-            prefix=prefix.encode(),
-            delimiter=delimiter.encode(),
+            prefix=request.prefix.encode(),
+            delimiter=request.delimiter.encode(),
             after=after.encode(),
             with_records=with_records,
         )

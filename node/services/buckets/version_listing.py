@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Sequence
 
 from node.base.limits import MAX_LIST_KEYS
-from node.base.model.listings import ListedVersion, VersionListing
+from node.base.model.listings import ListedVersion, ListRequest, VersionListing
 from node.base.model.versions import (
     NULL,
     NULL_SUFFIX,
@@ -136,23 +136,15 @@ class VersionLister:
         self._lister = lister
 
     async def list_page(
-        self,
-        bucket: str,
-        *,
-        prefix: str,
-        delimiter: str,
-        after: str,
-        after_version: str,
-        limit: int,
-        last_key: str = "",
-        may_truncate: bool = False,
-        deadline: float,
+        self, bucket: str, request: ListRequest, *, last_key: str = "", deadline: float
     ) -> VersionListing:
-        """Returns up to `limit` versions and common prefixes after `after`, or after `after_version` of that key.
+        """Returns a page of versions and common prefixes.
 
         With `may_truncate`, a page that runs out of time among deleted versions is shorter, or even empty. With
         `last_key`, the listing ends after that key.
         """
+        prefix, delimiter, limit = request.prefix, request.delimiter, request.limit
+        after, after_version, may_truncate = request.after, request.after_id, request.may_truncate
         if limit <= 0:
             return VersionListing()
         timer = self._lister.start_page_timer(deadline)

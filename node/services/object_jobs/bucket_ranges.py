@@ -8,7 +8,7 @@ from collections.abc import Sequence
 import msgspec
 
 from node.base.errors import QuorumLost
-from node.base.model.listings import ListedVersion
+from node.base.model.listings import ListedVersion, ListRequest
 from node.base.protocol import drive_ops
 from node.base.protocol.bucket_labels import make_setting_label
 from node.cluster.quorum.cluster import Cluster, SetView
@@ -101,13 +101,14 @@ async def list_range_page(
     if noncurrent:
         page = await objects.version_lister.list_page(
             keys.bucket,
-            prefix=keys.prefix,
-            delimiter="",
-            after=keys.after,
-            after_version=keys.after_version,
-            limit=PAGE_KEYS,
+            ListRequest(
+                prefix=keys.prefix,
+                after=keys.after,
+                after_id=keys.after_version,
+                limit=PAGE_KEYS,
+                may_truncate=True,
+            ),
             last_key=keys.until,
-            may_truncate=True,
             deadline=deadline,
         )
         rest = msgspec.structs.replace(keys, after=page.next_key, after_version=page.next_version)

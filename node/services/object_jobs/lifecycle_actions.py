@@ -27,7 +27,7 @@ from node.base.model.lifecycle_rules import (
     merge_prefixes,
     parse_stored_rules,
 )
-from node.base.model.listings import ListedVersion, UploadInfo
+from node.base.model.listings import ListedVersion, ListRequest, UploadInfo
 from node.base.model.object_lock_rules import ObjectLocked
 from node.base.model.replication_changes import has_unreplicated_data
 from node.base.model.versions import VERSIONING
@@ -248,11 +248,7 @@ class LifecycleActions:
     async def _is_only_version(self, bucket: str, version: ListedVersion) -> bool:
         page = await self._objects.version_lister.list_page(
             bucket,
-            prefix=version.key,
-            delimiter="",
-            after="",
-            after_version="",
-            limit=2,
+            ListRequest(prefix=version.key, limit=2),
             last_key=version.key,
             deadline=self._new_deadline(),
         )
@@ -402,10 +398,12 @@ class LifecycleActions:
         async with self._job.step():
             page = await self._objects.list_uploads(
                 info.name,
-                prefix=prefixes[0],
-                after_key=keys.after,
-                after_upload_id=keys.after_version,
-                limit=PAGE_KEYS,
+                ListRequest(
+                    prefix=prefixes[0],
+                    after=keys.after,
+                    after_id=keys.after_version,
+                    limit=PAGE_KEYS,
+                ),
                 deadline=self._new_deadline(),
             )
         due = [upload for upload in page.uploads if is_due(upload)]

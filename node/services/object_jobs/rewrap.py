@@ -22,9 +22,9 @@ from node.base.errors import (
     NoSuchVersion,
     PreconditionFailed,
 )
-from node.base.limits import MAX_LIST_KEYS
 from node.base.model.conditions import ConcurrentWrite
 from node.base.model.encryption import KEY_ID, WRAPPED
+from node.base.model.listings import ListRequest
 from node.base.protocol import record as records
 from node.base.protocol.record import Record
 from node.cluster.quorum.cluster import SYSTEM_BUCKET
@@ -152,13 +152,7 @@ class DataKeyRewrapper:
         entries: list[_Entry]
         if after.is_upload:
             uploads = await self._uploads.list_uploads(
-                bucket,
-                prefix="",
-                delimiter="",
-                after_key=after.key,
-                after_upload_id=after.id,
-                limit=MAX_LIST_KEYS,
-                deadline=deadline,
+                bucket, ListRequest(after=after.key, after_id=after.id), deadline=deadline
             )
             entries = [
                 (RewrapCursor(bucket, True, each.key, each.upload_id), each.encryption)
@@ -169,13 +163,7 @@ class DataKeyRewrapper:
                 return entries, RewrapCursor(bucket, True, uploads.next_key, upload_id)
             return entries, RewrapCursor(bucket, False)
         page = await self._objects.version_lister.list_page(
-            bucket,
-            prefix="",
-            delimiter="",
-            after=after.key,
-            after_version=after.id,
-            limit=MAX_LIST_KEYS,
-            deadline=deadline,
+            bucket, ListRequest(after=after.key, after_id=after.id), deadline=deadline
         )
         entries = [
             (RewrapCursor(bucket, False, each.key, each.version_id), each.record.system)

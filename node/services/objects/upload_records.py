@@ -16,7 +16,13 @@ from node.base.errors import HoldfastError, NoSuchUpload
 from node.base.limits import MAX_PARTS
 from node.base.model.checksums import client_chosen_checksum
 from node.base.model.conditions import build_unchanged_condition
-from node.base.model.listings import PartInfo, PartListing, UploadInfo, UploadListing
+from node.base.model.listings import (
+    ListRequest,
+    PartInfo,
+    PartListing,
+    UploadInfo,
+    UploadListing,
+)
 from node.base.protocol import record as records
 from node.base.protocol.record import Record, RecordKind
 from node.cluster.quorum.cluster import SYSTEM_BUCKET, Cluster, SetView
@@ -254,17 +260,10 @@ class UploadRecords:
         )
 
     async def list_uploads(
-        self,
-        bucket: str,
-        *,
-        prefix: str,
-        delimiter: str,
-        after_key: str,
-        after_upload_id: str,
-        limit: int,
-        deadline: float,
+        self, bucket: str, request: ListRequest, *, deadline: float
     ) -> UploadListing:
         """Returns a page of uploads. If time runs out among finished ones, it is truncated and may be empty."""
+        prefix, delimiter, limit = request.prefix, request.delimiter, request.limit
         root = f"multipart/{bucket}/"
 
         def to_cursor(key: str, upload_id: str | None) -> bytes:
@@ -278,7 +277,7 @@ class UploadRecords:
             SYSTEM_BUCKET,
             self._lister.start_page_timer(deadline),
             prefix=(root + prefix).encode(),
-            after=to_cursor(after_key, after_upload_id) if after_key else b"",
+            after=to_cursor(request.after, request.after_id) if request.after else b"",
             with_records=True,
         )
         uploads: list[UploadInfo] = []

@@ -23,6 +23,7 @@ from node.base.errors import CodedError, HoldfastError, TargetDown, TargetFailed
 from node.base.limits import REPLICATION_OPEN_S
 from node.base.model.encryption import describe_original_encryption
 from node.base.model.grants import ACL
+from node.base.model.listings import ListRequest
 from node.base.model.notifications import NotificationEvent
 from node.base.model.object_lock_rules import ObjectLockState
 from node.base.model.objects import ObjectReader, Subresource
@@ -319,9 +320,7 @@ class Replicator:
         while True:
             page = await self._objects.list_versions(
                 event.bucket,
-                prefix=event.key,
-                after=after,
-                after_version=after_version,
+                ListRequest(prefix=event.key, after=after, after_id=after_version),
                 deadline=self._new_deadline(),
             )
             for one in page.versions:  # the newest first

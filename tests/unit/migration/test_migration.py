@@ -11,7 +11,7 @@ import pytest
 
 from node.base import limits
 from node.base.errors import PreconditionFailed, Unavailable
-from node.base.model.listings import CompletedPart
+from node.base.model.listings import CompletedPart, ListRequest
 from node.base.model.objects import Conditions, NewObjectMetadata
 from node.base.protocol.record import RecordKind
 from node.cluster.shards.upload_bodies import BytesBody
@@ -88,7 +88,7 @@ def test_merged_listing_continues_after_empty_pages(
         while after is not None:
             page = await world.client(
                 lambda store, d, at=after: store.list_objects(
-                    HERE, delimiter=delimiter, after=at, deadline=d
+                    HERE, ListRequest(delimiter=delimiter, after=at), deadline=d
                 )
             )
             pages.append([*page.common_prefixes, *(one.key for one in page.objects)])

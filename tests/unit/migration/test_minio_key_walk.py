@@ -6,6 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from node.base.model.listings import ListRequest
 from node.migration.minio_drives import key_walk
 from node.migration.minio_drives.drive_source import DriveLister
 from node.migration.minio_drives.installation import key_to_path
@@ -37,7 +38,7 @@ async def list_all(folders, after, **options):
     drives = SimpleNamespace(run=run, clock=SimpleNamespace(monotonic=float))
     lister, found = DriveLister(drives, key_walk.KeyWalker(), "b", False), []
     while after is not None:
-        page = await lister.list_page(after, **options)
+        page = await lister.list_page(ListRequest(after=after, **options))
         found += sorted([*page.keys, *page.prefixes])
         after = page.after
     return found

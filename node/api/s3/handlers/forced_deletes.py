@@ -16,7 +16,7 @@ from node.api.s3.messages.header_support import FORCE_DELETE
 from node.api.s3.types import Reply, Request
 from node.base import limits
 from node.base.errors import BucketNotEmpty, CodedError, HoldfastError
-from node.base.model.listings import ListedVersion
+from node.base.model.listings import ListedVersion, ListRequest
 from node.base.model.notifications import removal_event_name
 from node.base.model.object_lock_rules import OBJECT_LOCK
 from node.base.model.objects import DeleteRequest
@@ -78,9 +78,11 @@ async def _delete_all_versions(
     while True:
         page = await request.store.list_versions(
             request.bucket,
-            prefix=prefix,
-            after=after,
-            limit=_VERSIONS_PER_PAGE if whole_key else limits.MAX_LIST_KEYS,
+            ListRequest(
+                prefix=prefix,
+                after=after,
+                limit=_VERSIONS_PER_PAGE if whole_key else limits.MAX_LIST_KEYS,
+            ),
             deadline=request.deadline,
         )
         found = [one for one in page.versions if not whole_key or one.key == prefix]

@@ -19,7 +19,12 @@ from node.api.s3.types import Reply, Request, xml_reply
 from node.base import limits
 from node.base.errors import CodedError
 from node.base.model.cold_storage import storage_class
-from node.base.model.listings import ListedObject, ListedVersion, ObjectListing
+from node.base.model.listings import (
+    ListedObject,
+    ListedVersion,
+    ListRequest,
+    ObjectListing,
+)
 from node.base.model.versions import client_visible_id
 from node.base.xml_writer import Xml, elements, render_rows
 
@@ -37,6 +42,17 @@ class ListQuery(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     encoding_type: str | None
     encode: Callable[[str], str]  # applies the encoding type to a key
     with_metadata: bool = False
+
+    def page_after(self, key: str, version_or_upload_id: str = "") -> ListRequest:
+        return ListRequest(
+            prefix=self.prefix,
+            delimiter=self.delimiter,
+            after=key,
+            after_id=version_or_upload_id,
+            limit=self.limit,
+            with_records=self.with_metadata,
+            may_truncate=True,
+        )
 
     def render_prefixes(self, prefixes: tuple[str, ...]) -> list[Xml]:
         template = "<CommonPrefixes><Prefix>%s</Prefix></CommonPrefixes>"
@@ -77,13 +93,7 @@ async def _fetch_page(request: Request, params: ListQuery, after: str) -> Object
         await request.store.head_bucket(request.bucket, deadline=request.deadline)
         return ObjectListing(objects=(), common_prefixes=(), next_after=None)
     return await request.store.list_objects(
-        request.bucket,
-        prefix=params.prefix,
-        delimiter=params.delimiter,
-        after=after,
-        limit=params.limit,
-        with_records=params.with_metadata,
-        deadline=request.deadline,
+        request.bucket, params.page_after(after), deadline=request.deadline
     )
 
 
@@ -172,12 +182,7 @@ async def list_versions(request: Request) -> Reply:
         )
     page = await request.store.list_versions(
         request.bucket,
-        prefix=params.prefix,
-        delimiter=params.delimiter,
-        after=marker,
-        after_version=parse_version_id(version_marker or None),
-        limit=params.limit,
-        may_truncate=True,
+        params.page_after(marker, parse_version_id(version_marker or None)),
         deadline=request.deadline,
     )
     info = await request.load_bucket_info()

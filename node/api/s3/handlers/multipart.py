@@ -194,13 +194,7 @@ async def list_uploads(request: Request) -> Reply:
         page = UploadListing(uploads=(), common_prefixes=(), next_key=None, next_upload_id=None)
     else:
         page = await request.store.list_uploads(
-            request.bucket,
-            prefix=params.prefix,
-            delimiter=params.delimiter,
-            after_key=key_marker,
-            after_upload_id=upload_marker,
-            limit=params.limit,
-            deadline=request.deadline,
+            request.bucket, params.page_after(key_marker, upload_marker), deadline=request.deadline
         )
     more = page.next_key is not None
     summary = elements(

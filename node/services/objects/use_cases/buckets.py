@@ -11,7 +11,7 @@ from functools import partial
 from node.base.limits import LIST_PAGE_S
 from node.base.model.buckets import NO_SETTINGS, BucketInfo, BucketPage, BucketUsage
 from node.base.model.encryption import DEFAULT_ENCRYPTION
-from node.base.model.listings import ObjectListing, VersionListing
+from node.base.model.listings import FIRST_PAGE, ListRequest, ObjectListing, VersionListing
 from node.cluster.quorum.cluster import Cluster
 from node.services.buckets.emptiness import EmptinessChecker
 from node.services.buckets.listing import KeyLister
@@ -110,47 +110,13 @@ class BucketOperations(StoreOperations):
             await self.uploads.abort_bucket_uploads(bucket, generation)
 
     async def list_objects(
-        self,
-        bucket: str,
-        *,
-        prefix: str = "",
-        delimiter: str = "",
-        after: str = "",
-        limit: int = 1000,
-        with_records: bool = False,
-        deadline: float,
+        self, bucket: str, request: ListRequest = FIRST_PAGE, *, deadline: float
     ) -> ObjectListing:
         await self.buckets.get(bucket, deadline=deadline)
-        return await self.lister.list_page(
-            bucket,
-            prefix=prefix,
-            delimiter=delimiter,
-            after=after,
-            limit=limit,
-            with_records=with_records,
-            deadline=deadline,
-        )
+        return await self.lister.list_page(bucket, request, deadline=deadline)
 
     async def list_versions(
-        self,
-        bucket: str,
-        *,
-        prefix: str = "",
-        delimiter: str = "",
-        after: str = "",
-        after_version: str = "",
-        limit: int = 1000,
-        may_truncate: bool = False,
-        deadline: float,
+        self, bucket: str, request: ListRequest = FIRST_PAGE, *, deadline: float
     ) -> VersionListing:
         await self.buckets.get(bucket, deadline=deadline)
-        return await self.version_lister.list_page(
-            bucket,
-            prefix=prefix,
-            delimiter=delimiter,
-            after=after,
-            after_version=after_version,
-            limit=limit,
-            may_truncate=may_truncate,
-            deadline=deadline,
-        )
+        return await self.version_lister.list_page(bucket, request, deadline=deadline)

@@ -8,7 +8,15 @@ from functools import partial
 
 from node.base.errors import CodedError, NoSuchUpload, PreconditionFailed
 from node.base.model.conditions import build_write_condition, check_copy_preconditions
-from node.base.model.listings import CompletedPart, PartInfo, PartListing, UploadInfo, UploadListing
+from node.base.model.listings import (
+    FIRST_PAGE,
+    CompletedPart,
+    ListRequest,
+    PartInfo,
+    PartListing,
+    UploadInfo,
+    UploadListing,
+)
 from node.base.model.objects import NO_CONDITIONS, Body, ByteRange, Conditions, NewObjectMetadata
 from node.base.model.versions import VERSIONING, client_visible_id
 from node.base.protocol import epoch as ep
@@ -174,23 +182,7 @@ class MultipartOperations(StoreOperations):
         )
 
     async def list_uploads(
-        self,
-        bucket: str,
-        *,
-        prefix: str = "",
-        delimiter: str = "",
-        after_key: str = "",
-        after_upload_id: str = "",
-        limit: int = 1000,
-        deadline: float,
+        self, bucket: str, request: ListRequest = FIRST_PAGE, *, deadline: float
     ) -> UploadListing:
         await self.buckets.get(bucket, deadline=deadline)
-        return await self.uploads.list_uploads(
-            bucket,
-            prefix=prefix,
-            delimiter=delimiter,
-            after_key=after_key,
-            after_upload_id=after_upload_id,
-            limit=limit,
-            deadline=deadline,
-        )
+        return await self.uploads.list_uploads(bucket, request, deadline=deadline)

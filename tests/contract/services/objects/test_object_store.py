@@ -18,7 +18,7 @@ from node.base.errors import (
     PreconditionFailed,
 )
 from node.base.limits import MIN_PART_BYTES
-from node.base.model.listings import CompletedPart
+from node.base.model.listings import CompletedPart, ListRequest
 from node.base.model.objects import (
     BodyDigests,
     ByteRange,
@@ -147,7 +147,7 @@ def test_object_listing() -> None:
         await store.delete("b", "a/gone")
 
         async def page(**options: Any) -> tuple[list[str], list[str], str | None]:
-            found = await store.list_objects("b", **options)
+            found = await store.list_objects("b", ListRequest(**options))
             return [o.key for o in found.objects], list(found.common_prefixes), found.next_after
 
         assert await page() == (KEYS, [], None)
@@ -172,7 +172,7 @@ def test_object_listing() -> None:
             ["a/2", "b/2"],
             None,
         )
-        listed = (await store.list_objects("b", prefix="a/2/x")).objects[0]
+        listed = (await store.list_objects("b", ListRequest(prefix="a/2/x"))).objects[0]
         record = await store.head("b", "a/2/x")
         assert (listed.size, listed.etag, listed.mtime_ns) == (
             record.size,
@@ -232,7 +232,7 @@ def test_upload_listing() -> None:
         everything = [(key, one) for key in sorted(ids) for one in sorted(ids[key])]
 
         async def page(**options: Any) -> tuple[list[tuple[str, str]], list[str], Any]:
-            found = await store.list_uploads("b", **options)
+            found = await store.list_uploads("b", ListRequest(**options))
             return (
                 [(u.key, u.upload_id) for u in found.uploads],
                 list(found.common_prefixes),
@@ -242,22 +242,24 @@ def test_upload_listing() -> None:
         assert await page() == (everything, [], None)
         assert await page(prefix="a/") == (everything[:2], [], None)
         assert await page(delimiter="/") == (everything[2:], ["a/"], None)
-        assert await page(after_key="b") == (everything[4:], [], None)
-        assert (await page(after_key="b", after_upload_id=everything[2][1]))[0] == everything[3:]
+        assert await page(after="b") == (everything[4:], [], None)
+        assert (await page(after="b", after_id=everything[2][1]))[0] == everything[3:]
         for delimiter in ("", "/"):
             for limit in (1, 2, 3):
                 seen: list[tuple[str, str]] = []
                 groups: list[str] = []
                 after: dict[str, str] = {}
                 for _ in range(10):
-                    found = await store.list_uploads("b", limit=limit, delimiter=delimiter, **after)
+                    found = await store.list_uploads(
+                        "b", ListRequest(limit=limit, delimiter=delimiter, **after)
+                    )
                     seen += [(u.key, u.upload_id) for u in found.uploads]
                     groups += found.common_prefixes
                     if found.next_key is None:
                         break
                     after = {
-                        "after_key": found.next_key,
-                        "after_upload_id": found.next_upload_id or "",
+                        "after": found.next_key,
+                        "after_id": found.next_upload_id or "",
                     }
                 assert seen == (everything[2:] if delimiter else everything), (limit, delimiter)
                 assert groups == (["a/"] if delimiter else [])

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from node.api.s3.response_fields import parse_version_id
-from node.base.model.listings import VersionListing
+from node.base.model.listings import ListRequest, VersionListing
 from node.base.model.objects import DeleteRequest
 from tests.fakes.in_process_cluster import InProcessCluster
 from tests.fakes.memory_drive import MemoryCursor, MemoryEngine
@@ -56,11 +56,10 @@ async def list_page(world: InProcessCluster, markers: Row, **options: object) ->
         2,
         lambda o, d: o.list_versions(
             "bucket",
-            after=key,
-            after_version=parse_version_id(version or None),
-            may_truncate=True,
+            ListRequest(
+                after=key, after_id=parse_version_id(version or None), may_truncate=True, **options
+            ),
             deadline=d,
-            **options,
         ),
     )
 

@@ -8,6 +8,7 @@ import random
 import pytest
 
 from node.base.errors import OutcomeUnknown
+from node.base.model.listings import ListRequest
 from node.base.model.objects import Conditions, NewObjectMetadata
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
@@ -44,7 +45,9 @@ async def listed(
         page = await world.on(
             nodes[(at + page_number) % len(nodes)],
             lambda o, d, a=after: o.list_objects(
-                "bucket", prefix=prefix, delimiter=delimiter, after=a, limit=limit, deadline=d
+                "bucket",
+                ListRequest(prefix=prefix, delimiter=delimiter, after=a, limit=limit),
+                deadline=d,
             ),
         )
         assert len(page.objects) + len(page.common_prefixes) <= limit

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 import pytest
 
 from node.base.limits import MAX_LIST_KEYS, SCAN_PAGE_BYTES
-from node.base.model.listings import ObjectListing
+from node.base.model.listings import ListRequest, ObjectListing
 from node.base.protocol import drive_ops
 from node.base.protocol import epoch as ep
 from node.base.protocol import record as rec
@@ -77,7 +77,10 @@ def fill(
 
 async def page(world: InProcessCluster, *, delimiter: str = "", after: str = "") -> ObjectListing:
     return await world.on(
-        1, lambda o, d: o.list_objects("bucket", delimiter=delimiter, after=after, deadline=d)
+        1,
+        lambda o, d: o.list_objects(
+            "bucket", ListRequest(delimiter=delimiter, after=after), deadline=d
+        ),
     )
 
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from node.base.errors import QuorumLost
-from node.base.model.listings import ObjectListing
+from node.base.model.listings import ListRequest, ObjectListing
 from node.base.model.objects import NewObjectMetadata
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
@@ -22,7 +22,9 @@ READ_QUORUM = 8
 
 
 async def fetch_page(world: InProcessCluster, at: int = 1, **options: Any) -> ObjectListing:
-    return await world.on(at, lambda o, d: o.list_objects("bucket", deadline=d, **options))
+    return await world.on(
+        at, lambda o, d: o.list_objects("bucket", ListRequest(**options), deadline=d)
+    )
 
 
 async def fetch_all_pages(world: InProcessCluster, **options: Any) -> list[ObjectListing]:
@@ -173,11 +175,13 @@ def test_upload_listing_continues_after_empty_pages(
         await world.repair()
         monkeypatch.setattr(listing, "MAX_SKIPPED_ROWS", 1)
         monkeypatch.setattr(paged_scan, "LIST_PAGE_S", 0.0)
-        options = {"after_key": "", "after_upload_id": "", "delimiter": delimiter}
+        options = {"after": "", "after_id": "", "delimiter": delimiter}
         pages = []
-        while options["after_key"] or not pages:
-            page = await world.on(1, lambda o, d: o.list_uploads("bucket", deadline=d, **options))
-            options.update(after_key=page.next_key or "", after_upload_id=page.next_upload_id or "")
+        while options["after"] or not pages:
+            page = await world.on(
+                1, lambda o, d: o.list_uploads("bucket", ListRequest(**options), deadline=d)
+            )
+            options.update(after=page.next_key or "", after_id=page.next_upload_id or "")
             pages.append(page)
         assert not pages[0].uploads and not pages[0].common_prefixes
         uploads = [(one.key, one.upload_id) for page in pages for one in page.uploads]

@@ -8,6 +8,7 @@ from unittest import mock
 
 import pytest
 
+from node.base.model.listings import ListRequest
 from node.base.protocol.drive_ops import DriveFault
 from node.base.protocol.record import RecordKind
 from node.storage_engine.catalog import row_format
@@ -27,7 +28,7 @@ async def list_folder(world: MixedPools, limit: int = 1000) -> list[str]:
         page = await world.on(
             2,
             lambda o, by, at=after: o.list_objects(
-                "bucket", delimiter="/", after=at, limit=limit, deadline=by
+                "bucket", ListRequest(delimiter="/", after=at, limit=limit), deadline=by
             ),
         )
         names += [one.key for one in page.objects] + [f"group {p}" for p in page.common_prefixes]
@@ -157,7 +158,7 @@ def test_pages_have_the_writes_that_their_reference_drive_missed(has_tombstones:
                 page = await world.on(
                     1,
                     lambda o, by, at=after: o.list_objects(
-                        "bucket", after=at, limit=120, deadline=by
+                        "bucket", ListRequest(after=at, limit=120), deadline=by
                     ),
                 )
                 listed, after = listed + [each.key for each in page.objects], page.next_after

@@ -10,6 +10,7 @@ from structlog.testing import capture_logs
 
 from node.base.errors import DataCorrupt, DeadlineExceeded, HoldfastError, NoSuchKey, Unavailable
 from node.base.limits import DRIVE_UNLINK_AFTER_S, LATE_DRIVE_S, MIB, QUIET_AFTER_S
+from node.base.model.listings import ListRequest
 from node.base.model.objects import NewObjectMetadata
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
@@ -329,7 +330,7 @@ def test_writes_and_listings_retry_late_drives(size: int) -> None:
                 disk.delay_s = 2 * LATE_DRIVE_S
         await world.put("new", make_data(size), at=1)
         await world.put("old", make_data(size, 2), at=2)
-        assert await world.keys(at=3, limit=10) == ["new", "old"]
+        assert await world.keys(at=3, request=ListRequest(limit=10)) == ["new", "old"]
         await world.delete("new", at=3)
         assert await world.get("old", at=1) == make_data(size, 2)
 

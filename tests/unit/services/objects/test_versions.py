@@ -17,6 +17,7 @@ from node.base.errors import (
     PreconditionFailed,
 )
 from node.base.limits import MIB
+from node.base.model.listings import ListRequest
 from node.base.model.objects import Conditions, NewObjectMetadata
 from node.base.protocol import record as records
 from node.cluster.shards.upload_bodies import BytesBody
@@ -210,7 +211,10 @@ def test_version_listing_pages_with_prefixes_and_delimiters() -> None:
         for limit in (1, 2, 5):
             assert await versions(world, limit=limit) == whole
         page = await world.on(
-            1, lambda o, d: o.list_versions("bucket", delimiter="/", limit=100, deadline=d)
+            1,
+            lambda o, d: o.list_versions(
+                "bucket", ListRequest(delimiter="/", limit=100), deadline=d
+            ),
         )
         assert page.common_prefixes == ("a/", "b/")
         assert [v.key for v in page.versions] == ["a", "a", "a0", "a0", "c", "c"]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from node.base.model.listings import ListedVersion
+from node.base.model.listings import ListedVersion, ListRequest
 from node.base.model.object_lock_rules import OBJECT_LOCK, ObjectLockState
 from node.base.model.objects import NewObjectMetadata, Subresource
 from node.cluster.shards.upload_bodies import BytesBody
@@ -45,12 +45,15 @@ async def versions(world: InProcessCluster, **options: object) -> list[ListedVer
     after = {}
     while True:
         page = await world.on(
-            4, lambda o, d, a=after: o.list_versions("bucket", deadline=d, **options, **a)
+            4,
+            lambda o, d, a=after: o.list_versions(
+                "bucket", ListRequest(**options, **a), deadline=d
+            ),
         )
         found += page.versions
         if not page.next_key:
             return found
-        after = {"after": page.next_key, "after_version": page.next_version}
+        after = {"after": page.next_key, "after_id": page.next_version}
 
 
 LOCKED = {"versioning": "Enabled", OBJECT_LOCK: ""}

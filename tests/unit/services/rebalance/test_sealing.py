@@ -11,7 +11,7 @@ import pytest
 
 from node.base.errors import BucketNotEmpty, NoSuchBucket, PlacementChanged, Unavailable
 from node.base.limits import COLLECT_GRACE_S, DRIVE_UNLINK_AFTER_S, MIB, SHARD_KEEP_INTERVAL_S
-from node.base.model.listings import CompletedPart
+from node.base.model.listings import CompletedPart, ListRequest
 from node.base.model.objects import DeleteRequest, NewObjectMetadata
 from node.base.protocol import drive_ops
 from node.base.protocol import record as records
@@ -234,7 +234,10 @@ def test_a_listing_misses_no_key_that_moves_between_its_scans(delimiter: str) ->
             delay_source(*a, deadline)
         )
         listing = asyncio.ensure_future(
-            world.on(5, lambda o, d: o.list_objects("bucket", delimiter=delimiter, deadline=d))
+            world.on(
+                5,
+                lambda o, d: o.list_objects("bucket", ListRequest(delimiter=delimiter), deadline=d),
+            )
         )
         await asyncio.sleep(0.1)
         for _ in range(2):
@@ -308,7 +311,7 @@ def test_requests_succeed_and_agree_with_a_dict_while_layouts_arrive_late(seed: 
         if seed % 2:
             listed = await versioning.versions(world, prefix=prefix)
             assert [each.key for each in listed] == sorted(written)
-        assert await world.keys(at=at(), prefix=prefix) == sorted(expected)
+        assert await world.keys(at=at(), request=ListRequest(prefix=prefix)) == sorted(expected)
         assert key not in expected or await world.get(key, at=at()) == expected[key]
 
     async def scenario(world: InProcessCluster) -> None:

@@ -10,6 +10,7 @@ import pytest
 
 from node.base.errors import ClientError, DataCorrupt, NoSuchBucket, Unavailable
 from node.base.limits import COLLECT_AFTER_S, COLLECT_GRACE_S, DRIVE_UNLINK_AFTER_S, MIB
+from node.base.model.listings import ListRequest
 from node.base.model.objects import NewObjectMetadata
 from node.base.protocol import drive_ops
 from node.base.protocol import record as records
@@ -69,7 +70,9 @@ def test_keys_agree_with_a_dict_over_consecutive_steps(seed: int) -> None:
         if rng.random() < 0.3:
             await collect_tombstones(world)
         assert {key: await world.get(key) for key in await world.keys()} == expected
-        page = await world.on(2, lambda o, d: o.list_objects("bucket", delimiter="/", deadline=d))
+        page = await world.on(
+            2, lambda o, d: o.list_objects("bucket", ListRequest(delimiter="/"), deadline=d)
+        )
         assert set(page.common_prefixes) == {key[:2] for key in expected if "/" in key}
 
     async def scenario(world: MixedPools) -> None:
