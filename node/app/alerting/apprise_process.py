@@ -19,6 +19,7 @@ from typing import Any
 
 import apprise
 
+from node.app.alerting.redirects import RedirectRefused, restrict_redirects
 from node.runtime.network.http_client import add_system_authorities
 
 _X509_NAME_MISMATCH = (62, 64)  # OpenSSL's codes for a host name and for an IP address
@@ -40,6 +41,8 @@ def _describe_error(error: BaseException) -> str:
     while cause := error.__cause__ or error.__context__:
         error = cause
     match error:
+        case RedirectRefused():
+            return str(error)
         case smtplib.SMTPAuthenticationError():
             return "the mail server refused the user or password (percent-encode both in the URL)"
         case smtplib.SMTPRecipientsRefused():
@@ -84,6 +87,8 @@ def _send(url: str, message: dict[str, Any] | None) -> str:
         return ""
     if service.overflow_mode == apprise.OverflowMode.UPSTREAM:
         service.overflow_mode = apprise.OverflowMode.SPLIT  # chat services refuse long messages
+    if not re.search(r"[?&]redirect=", url):  # with this option of Apprise, the owner has decided
+        restrict_redirects()
     recorder = _FailureRecorder(logging.WARNING)
     logging.getLogger("apprise").addHandler(recorder)
     sent = apprise.Apprise(service).notify(
