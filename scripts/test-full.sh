@@ -6,6 +6,8 @@ set -uo pipefail
 cd "$(dirname "$0")/.." || exit
 export AREA=${AREA:-} CASES=${CASES:-all} RESUME=${RESUME:-same} RESULTS=${RESULTS:-test-results/full}
 
+source scripts/stages.sh
+check_stages "core ${system_stages[*]}" "$@"
 .venv/bin/python -m tests.runner.areas "$AREA" >/dev/null || exit
 if ! [[ $RESUME =~ ^(same|any|no)$ && $CASES =~ ^(all|full)$ ]]; then
   echo "test-full: RESUME must be same, any or no, and CASES must be all or full" >&2

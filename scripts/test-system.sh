@@ -10,19 +10,17 @@ cd "$(dirname "$0")/.." || exit
 export PATH="$PWD/.venv/bin:$PWD/var/tools/bin:$PATH"
 unset PYTHONDONTWRITEBYTECODE # otherwise every worker compiles every test module
 
-stages=(faults containers operations clusters interop simulation)
-selected=("${@:-${stages[@]}}")
+source scripts/stages.sh
+selected=("${@:-${system_stages[@]}}")
 if [ $# = 2 ] && [ "$1" = --except ]; then
-  mapfile -t selected < <(printf '%s\n' "${stages[@]}" | grep -vxF -- "$2")
+  mapfile -t selected < <(printf '%s\n' "${system_stages[@]}" | grep -vxF -- "$2")
 fi
 
 usage() {
   echo "test-system: $1" >&2
   exit 2
 }
-for name in "${selected[@]}"; do
-  [[ " ${stages[*]} " == *" $name "* ]] || usage "unknown stage '$name'; the stages are: ${stages[*]}"
-done
+check_stages "${system_stages[*]}" "${selected[@]}"
 case "${CASES:=ci}" in
   ci) cases="system and not full" ;;
   full) cases="full and not soak" ;;
