@@ -1,4 +1,4 @@
-# Runs the long tests on a tag, builds the release, pushes the images and creates a draft release. See CONTRIBUTING.md.
+# Runs the full tests on a tag, builds the release, pushes the images and creates a draft release. See CONTRIBUTING.md.
 name: release
 
 on:
@@ -19,40 +19,18 @@ jobs:
     permissions:
       contents: read
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: scripts/release.sh check "$GITHUB_REF_NAME"
 
-  full-tests:
+  tests:
     needs: versions
-    strategy:
-      fail-fast: false
-      matrix:
-        stage: [faults, containers, operations, clusters, interop, simulation]
-    runs-on: ubuntu-24.04
-    container:
-      image: debian:12
-      # The laboratory creates namespaces and loop devices. The tests' Docker engine cannot store layers on an overlay.
-      options: --privileged --init --volume /dev:/dev --volume /tmp
-    timeout-minutes: 360
     permissions:
       contents: read
-    steps:
-      - name: Install what the actions need
-        run: |
-          apt-get update
-          apt-get install --yes --no-install-recommends ca-certificates git
-          git config --system --add safe.directory "$GITHUB_WORKSPACE"
-      - uses: actions/checkout@v4
-        with:
-          fetch-depth: 0 # the upgrade tests run earlier releases
-          persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v2
-        with:
-          micromamba-binary-path: /usr/local/bin/micromamba
-          init-shell: none
-      - run: CASES=full .ci/run ${{ matrix.stage }}
+    uses: ./.github/workflows/test.yml
+    with:
+      cases: all
 
   python-and-chart:
     needs: versions
@@ -61,16 +39,16 @@ jobs:
     permissions:
       contents: read
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v7
         with:
           python-version: "3.11"
-      - uses: azure/setup-helm@v4
+      - uses: azure/setup-helm@v5
       - run: scripts/release.sh python dist
       - run: scripts/release.sh chart dist "$IMAGE"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: dist-python-and-chart
           path: dist/
@@ -93,11 +71,11 @@ jobs:
           apt-get update
           apt-get install --yes --no-install-recommends \
             ca-certificates gcc git libc6-dev make python3 python3-dev python3-venv rpm
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: make packages
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: dist-packages-${{ matrix.runner }}
           path: dist/
@@ -105,20 +83,20 @@ jobs:
 
   images:
     # A push is immediately visible, so it waits until everything else is tested and built.
-    needs: [full-tests, python-and-chart, packages]
+    needs: [tests, python-and-chart, packages]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     permissions:
       contents: read
       packages: write
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # the other tags decide whether this version is the latest
           persist-credentials: false
-      - uses: docker/setup-qemu-action@v3
-      - uses: docker/setup-buildx-action@v3
-      - uses: docker/login-action@v3
+      - uses: docker/setup-qemu-action@v4
+      - uses: docker/setup-buildx-action@v4
+      - uses: docker/login-action@v4
         with:
           registry: ghcr.io
           username: ${{ github.actor }}
@@ -132,10 +110,10 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           pattern: dist-*
           merge-multiple: true

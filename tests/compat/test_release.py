@@ -1,4 +1,4 @@
-"""Checks the release workflow with actionlint, and runs its steps in a copy of the source tree."""
+"""Checks the workflows with actionlint, and runs the release's steps in a copy of the source tree."""
 
 from __future__ import annotations
 
@@ -10,13 +10,14 @@ import tomllib
 import zipfile
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 import yaml
 
 from tests.servers.process import ROOT, Servers, find_program
 
-WORKFLOW = ROOT / ".github/workflows/release.yml"
+WORKFLOWS = {path.stem: path for path in ROOT.glob(".github/workflows/*")}
 VERSION = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
 CHART = "deploy/helm/holdfast"
 CHANGELOG = (
@@ -41,29 +42,49 @@ def release(tree: Servers, *words: str, code: int = 0, tools: Path | None = None
     return done.stdout + done.stderr
 
 
-def test_workflow_passes_actionlint(tree: Servers) -> None:
+def test_workflows_pass_actionlint(tree: Servers) -> None:
     actionlint = [find_program("actionlint"), "-shellcheck", find_program("shellcheck")]
-    tree.run([*actionlint, WORKFLOW])
+    tree.run([*actionlint, *WORKFLOWS.values()])
     # This control proves that actionlint passes the steps to shellcheck.
-    unquoted = WORKFLOW.read_text().replace('"$IMAGE"', "$IMAGE")
+    unquoted = WORKFLOWS["release"].read_text().replace('"$IMAGE"', "$IMAGE")
     assert "SC2086" in tree.run([*actionlint, "-"], stdin=unquoted, code=1).stdout
 
 
 def test_scripts_pass_shellcheck(tree: Servers) -> None:
     scripts = [*ROOT.glob("scripts/*.sh"), *ROOT.glob("deploy/packages/*.sh"), ROOT / ".ci/run"]
-    tree.run([find_program("shellcheck"), *scripts])
+    tree.run([find_program("shellcheck"), f"--source-path={ROOT}", *scripts])
 
 
-def test_only_the_last_two_jobs_can_write() -> None:
-    workflow = yaml.safe_load(WORKFLOW.read_text())
+def read_workflow(name: str) -> Any:
+    """Keeps scalars as text, because YAML 1.1 reads the key `on` as true."""
+    return yaml.load(WORKFLOWS[name].read_text(), yaml.BaseLoader)
+
+
+@pytest.mark.parametrize("file", sorted(WORKFLOWS))
+def test_jobs_have_a_timeout_and_only_the_access_that_they_need(file: str) -> None:
+    workflow = read_workflow(file)
     writable = {
         (name, scope)
         for name, job in workflow["jobs"].items()
         for scope, access in job["permissions"].items()
         if access == "write"
     }
+    publishing = {("images", "packages"), ("draft", "contents")}
     assert workflow["permissions"] == {}
-    assert writable == {("images", "packages"), ("draft", "contents")}
+    assert writable == (publishing if file == "release" else set())
+    assert "secrets" not in str(workflow)
+    assert all("timeout-minutes" in job or "uses" in job for job in workflow["jobs"].values())
+
+
+def test_pull_requests_and_releases_run_every_stage(tree: Servers) -> None:
+    refused = tree.run([tree.dir / "scripts/test-full.sh", "core", "typo"], code=2)
+    stages = refused.stderr.rpartition(":")[2].split()
+    assert "'typo'" in refused.stderr and "core" in stages
+    tests, jobs = read_workflow("test"), read_workflow("release")["jobs"]
+    assert set(tests["on"]) == {"push", "pull_request", "workflow_call"}
+    assert tests["jobs"]["stage"]["strategy"]["matrix"]["stage"] == stages
+    assert ROOT / jobs["tests"]["uses"] == WORKFLOWS["test"]
+    assert "tests" in jobs["images"]["needs"]
 
 
 def test_package_and_chart_have_the_same_version(tree: Servers) -> None:
