@@ -1,5 +1,6 @@
 # Prometheus alert rules for Holdfast. Each node also evaluates this file on its own metrics for the console, so
-# expressions must stay within the PromQL subset of node/runtime/observe/promql.py (except AllNodesDown).
+# expressions must stay within the PromQL subset of node/runtime/observe/promql.py (except AllNodesDown and
+# ActionRequired). A firing rule is on the list of problems in `holdfast status`, with the remediation given here.
 #
 # The comment above each rule names a fault that triggers it. Each rule has a runbook in docs/ALERTS.md, and a firing
 # and a non-firing case in monitoring/alerts_test.yml.
@@ -190,7 +191,7 @@ groups:
         annotations:
           summary: "Repair on {{ $labels.instance }} is behind"
           description: "The oldest entry of the repair queue has waited for {{ $value | humanizeDuration }}."
-          remediation: Restore the nodes and drives that the entries are for. If drives are saturated, reduce the load.
+          remediation: Run `holdfast jobs` to see what delays repair. Restore what is offline, or reduce the load.
           runbook: docs/ALERTS.md#repairbacklogold
 
       # Fault: bits are flipped in shard files, and the objects are then read. The second clause covers a drive's first
@@ -243,7 +244,7 @@ groups:
         annotations:
           summary: The stored users and master keys cannot be read
           description: They are damaged, or were encrypted with another cluster secret.
-          remediation: Run `holdfast status` as root for the reason. If the cluster secret was changed, restore it.
+          remediation: If the cluster secret was changed, restore it. The root user's `holdfast status` has the reason.
           runbook: docs/ALERTS.md#identitiesunreadable
 
       # Fault: one drive of a mirror is filled to its reserve.
@@ -265,7 +266,7 @@ groups:
         annotations:
           summary: "Scrub of {{ $labels.drive }} on {{ $labels.instance }} is overdue"
           description: "The last full scrub ended {{ $value | humanizeDuration }} ago (threshold 35 days)."
-          remediation: Check that the scrub is running and that the drive is fast enough to finish it.
+          remediation: Run `holdfast heal scrub`, and check that the drive is fast enough to finish it.
           runbook: docs/ALERTS.md#scruboverdue
 
       # Fault: two nodes lose power during writes and stay offline.
@@ -333,7 +334,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot use Vault"
           description: Vault is sealed or unreachable, or it rejects the node's token. Writes under Vault keys fail, and reads may.
-          remediation: Run holdfast status against this node for the reason; unseal Vault or replace the token.
+          remediation: Unseal Vault, restore the connection to it, or replace the token.
           runbook: docs/ALERTS.md#vaultunavailable
 
       # Fault: the node is given a token that cannot be renewed and expires in five minutes.
@@ -369,7 +370,9 @@ groups:
             {{- with printf "holdfast_drive_reclaimable_bytes{instance=%q,drive=%q} > 0" $labels.instance $labels.drive
             | query }}; {{ . | first | value | humanize1024 }}B will be freed{{ end }}
           description: "The drive is {{ $value | humanizePercentage }} full (threshold 85 %)."
-          remediation: Delete unneeded data or add a drive. holdfast layout shows where one helps.
+          remediation: >-
+            Delete objects, old versions or incomplete uploads (`holdfast bucket uploads`), or add space
+            (`holdfast drive add`; `holdfast layout` shows where).
           runbook: docs/ALERTS.md#drivefull
 
       # Fault: a drive is filled to 97 %.
@@ -391,7 +394,7 @@ groups:
           description: >-
             The drive is {{ $value | humanizePercentage }} full (threshold 95 %, or only its reserve is left). At its
             reserve a drive rejects new shards, and with too many such drives writes fail with 507.
-          remediation: Free space now; deletes still work on full drives.
+          remediation: Delete data now, which works on full drives too, or add space (`holdfast drive add`).
           runbook: docs/ALERTS.md#drivefull
 
   - name: holdfast-nodes
@@ -558,3 +561,14 @@ groups:
           description: "The oldest unreplicated version has been pending for {{ $value | humanizeDuration }}."
           remediation: Run `holdfast replication status BUCKET` to find the target and the error.
           runbook: docs/ALERTS.md#replicationbehind
+
+      # Fault: a webhook or the audit receiver refuses connections. The node sets `notify` once a problem that no other
+      # rule detects has needed action for a minute (an informational one, for an hour).
+      - alert: ActionRequired
+        expr: max by (job, code, subject, severity) (holdfast_problem{notify="true"})
+        labels: {severity: "{{ $labels.severity }}", component: node}
+        annotations:
+          summary: "Action is required: {{ $labels.code }} {{ $labels.subject }}"
+          description: "The cluster cannot fix this automatically. The runbook {{ $labels.code }} explains it."
+          remediation: Run `holdfast status --check`, which prints the problem and its remedy.
+          runbook: docs/ALERTS.md#actionrequired

@@ -1378,3 +1378,24 @@ tests:
       - expr: 'count(ALERTS{alertname="StorageFull",alertstate="firing"})'
         eval_time: 3m
         exp_samples: []
+
+  - name: "ActionRequired fires: for a blocked job"
+    interval: 15s
+    input_series:
+      - series: 'holdfast_problem{instance="node1:9000",job="holdfast",code="JobBlocked",subject="events",severity="warning",needs_action="true",notify="true"}'
+        values: '1x20'
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="ActionRequired",alertstate="firing",severity="warning"})'
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{}', value: 1}
+
+  - name: "ActionRequired does not fire: for a problem that has just begun"
+    interval: 15s
+    input_series:
+      - series: 'holdfast_problem{instance="node1:9000",job="holdfast",code="JobBlocked",subject="events",severity="warning",needs_action="true",notify="false"}'
+        values: '1x20'
+    promql_expr_test:
+      - expr: 'count(ALERTS{alertname="ActionRequired",alertstate="firing",severity="warning"})'
+        eval_time: 3m
+        exp_samples: []

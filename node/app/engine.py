@@ -96,6 +96,7 @@ class NodeEngine:
         )
         self.usages = objects.usage_reader
 
+        self._list_failing_jobs_of_workers = siblings.list_failing_jobs
         self.runner = JobRunner(core.guard, core.clock, core.rng, get_logger("holdfast.jobs"))
         self.pause = RepairPauseFlag(path.documents)
         self.scheduler = scheduler = build_scheduler(core, siblings, path, self.pause)
@@ -193,6 +194,10 @@ class NodeEngine:
             if peer in servers
         )
         return serving
+
+    def list_failing_jobs(self) -> dict[str, str]:
+        """Returns the error of each job that keeps failing in this process or its workers."""
+        return self._list_failing_jobs_of_workers() | self.runner.failures.list_lasting()
 
     async def stop(self) -> None:
         await self.runner.stop()

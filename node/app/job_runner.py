@@ -11,6 +11,7 @@ from node.base.errors import HoldfastError, Unavailable
 from node.runtime.guard.guard import Guard
 from node.runtime.guard.policy import RetryPolicy
 from node.runtime.interfaces import Clock, Rng
+from node.runtime.observe.failure_streaks import FailureStreaks
 from node.runtime.observe.log import Log
 from node.runtime.system.scheduling import align_delay_to_tick
 from node.services.jobs.catalog import SCHEDULES
@@ -18,6 +19,8 @@ from node.services.jobs.catalog import SCHEDULES
 # A starting cluster, or a peer whose death is not detected yet, makes jobs fail for a few seconds.
 REPORT_UNAVAILABLE_AFTER_S = 20.0
 RECOVERED_AFTER_S = 10.0  # without a failure; a run with nothing to do succeeds in between
+# A job that meets a bug may do nothing for minutes, and then meet it again.
+BUG_FORGOTTEN_AFTER_S = 900.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +49,7 @@ class JobRunner:
         self._log = log
         self._tasks: list[asyncio.Task[None]] = []
         self._streaks: dict[str, _FailureStreak] = {}
+        self.failures = FailureStreaks(clock)
         self.jobs: list[PeriodicJob] = []
 
     def start(self, job: PeriodicJob) -> None:
@@ -77,6 +81,7 @@ class JobRunner:
         except Exception as error:
             self._record_failure(job, error, began)
         else:
+            self.failures.record_success(job.name)
             streak = self._streaks.get(job.name)
             if streak is not None and began - streak.latest_at >= RECOVERED_AFTER_S:
                 del self._streaks[job.name]
@@ -85,6 +90,11 @@ class JobRunner:
 
     def _record_failure(self, job: PeriodicJob, error: Exception, began: float) -> None:
         """Logs each kind of error once until the job recovers."""
+        if isinstance(error, HoldfastError):
+            self.failures.record_failure(job.name, str(error), quiet_s=RECOVERED_AFTER_S)
+        else:  # its text may hold anything, so only the log has it
+            reason = f"unexpected {type(error).__name__}"
+            self.failures.record_failure(job.name, reason, quiet_s=BUG_FORGOTTEN_AFTER_S)
         streak = self._streaks.setdefault(job.name, _FailureStreak(began))
         streak.latest_at = now = self._clock.monotonic()
         kind = Unavailable if isinstance(error, Unavailable) else type(error)
@@ -108,6 +118,8 @@ class JobRunner:
         while True:
             if self._is_due(job):
                 await self.run_once(job)
+            else:
+                self.failures.record_success(job.name)
             # Jitter keeps the nodes from doing the same thing at the same moment.
             interval_s = SCHEDULES[job.name].interval_s * self._rng.uniform(0.8, 1.2)
             await self._guard.pacer.sleep(align_delay_to_tick(self._clock.monotonic(), interval_s))

@@ -192,7 +192,7 @@ def _build_per_process_jobs(engine: NodeEngine) -> tuple[PeriodicJob, ...]:
     reads = engine.data_path.sources.active_reads
     return (
         PeriodicJob("shard-pins", reads.renew_shard_pins, reads.needs_pin_renewal),
-        make_periodic_job("access-log", engine.objects.access_log.flush),
+        make_periodic_job("access-log", engine.objects.access_log.run_once),
         PeriodicJob(
             "key-usage",
             lambda deadline: engine.identity.flush_key_usage(deadline=deadline),

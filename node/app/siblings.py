@@ -32,6 +32,7 @@ class Siblings:
     count_requests: Callable[[], RequestCounts] = RequestCounts
     highest_utilization: Callable[[], float] = lambda: 0.0
     oldest_topology_revisions: Callable[[], tuple[int, int, int]] = lambda: (NO_REVISION,) * 3
+    list_failing_jobs: Callable[[], dict[str, str]] = dict
     # A worker sets these.
     identity_copies: type[LocalDirectoryCopies] = LocalDirectoryCopies
     announced_identity_version: Callable[[], int] = lambda: 0

@@ -33,6 +33,7 @@ from node.app.maintenance import Maintenance
 from node.app.no_workers import NoWorkers
 from node.app.own_entry import OwnEntry
 from node.app.peer_discovery import PeerDiscovery
+from node.app.problem_monitor import monitor_problems
 from node.app.state_log import (
     log_drive_fullness_change,
     log_drive_state_change,
@@ -61,7 +62,7 @@ from node.cluster.state.heartbeat_fields import LEVEL, LISTED, NEWEST_LEVEL
 from node.cluster.state.peer_directory import PeerDirectory, PeerTable
 from node.cluster.state.topology import build_topology
 from node.runtime.interfaces import InboundPeerStream
-from node.runtime.observe.alerts import AlertMonitor
+from node.runtime.observe.alert_monitor import AlertMonitor
 from node.runtime.observe.health import ClusterSnapshot, HealthChecks
 from node.runtime.observe.metrics_history import MetricsHistory
 from node.runtime.system.shutdown import ShutdownSignal
@@ -176,13 +177,17 @@ class Node:
             core.spawn(self._own_entry.run_as_former_member())
         else:
             self._join_peers()
-        core.spawn(self.apps.preload_after_delay())
+        core.spawn(self._preload_and_monitor())
         if self.certificate_monitor is not None:
             core.spawn(self.certificate_monitor.run())
         if self.audit is not None:
             core.spawn(self.audit.run())
         if settings.alert_urls:
             core.spawn(self.notifier.run())
+
+    async def _preload_and_monitor(self) -> None:
+        await self.apps.preload_after_delay()  # this imports the status code, off the event loop
+        await monitor_problems(self, self.status_exchange)
 
     def _join_peers(self) -> None:
         core = self.core

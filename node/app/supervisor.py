@@ -96,6 +96,7 @@ class WorkerSupervisor:
             count_requests=self.count_requests,
             highest_utilization=self.highest_utilization,
             oldest_topology_revisions=self.oldest_topology_revisions,
+            list_failing_jobs=self._list_failing_jobs,
         )
         self._drive_load: DriveLoad | None = None
         self._environment = environment
@@ -509,6 +510,10 @@ class WorkerSupervisor:
 
     def highest_utilization(self) -> float:
         return max((each.utilization for each in self._reports_of_running_workers()), default=0.0)
+
+    def _list_failing_jobs(self) -> dict[str, str]:
+        reports = self._reports_of_running_workers()
+        return {job: reason for each in reports for job, reason in each.failing_jobs.items()}
 
     def _reports_of_running_workers(self) -> list[ipc.WorkerReport]:
         return [slot.report for slot in self._slots if slot.process is not None and slot.report]

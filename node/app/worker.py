@@ -434,6 +434,7 @@ class Worker:
             loop_cpu_s=core.machine.loop_cpu_s(),
             connections=self._retirement.count_connections() if self._retirement else 0,
             is_retired=self._is_retired,
+            failing_jobs=engine.list_failing_jobs() if engine else {},
         )
         return messages.encode(report)
 

@@ -43,7 +43,7 @@ from node.cli.logs import show_logs, show_recent_requests
 from node.cli.nodes import ForceDataLoss
 from node.cli.rewrap import rewrap_objects, show_key_usage
 from node.cli.salvage import salvage_drive
-from node.cli.status_output import format_action, print_drives, print_status
+from node.cli.status_output import describe_passed_check, list_actions, print_drives, print_status
 from node.cli.support_bundle import write_support_bundle
 from node.cli.terminal_output import make_plain_console, print_line
 
@@ -128,7 +128,7 @@ def show_status(
             "the response has no list of actions; check that the node runs the same version"
         )
     if check and not as_json:
-        for line in [*map(format_action, status.actions or ())] or ["no action is needed"]:
+        for line in list_actions(status) or [describe_passed_check(status)]:
             print_line(line)
     elif not as_json:
         print_status(status, make_plain_console())

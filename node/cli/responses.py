@@ -93,6 +93,7 @@ class Drive(Struct, frozen=True, kw_only=True):
     scrub_faults: int = 0
     full: bool = False
     problem: str = ""
+    fault: str = ""
     remedy: str = ""
     command: str = ""
 
@@ -264,6 +265,16 @@ class Capacity(Struct, frozen=True, kw_only=True):
     full: bool = False
 
 
+class Problem(Struct, frozen=True, kw_only=True):
+    code: str
+    subject: str
+    severity: str
+    summary: str
+    remedy: str
+    runbook: str
+    needs_action: bool
+
+
 class RequiredAction(Struct, frozen=True, kw_only=True):
     kind: str
     problem: str
@@ -289,6 +300,7 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     holds: ClusterUsage | None = None
     capacity: Capacity | None = None
     unreadable: int = 0
+    problems: tuple[Problem, ...] = ()
     actions: tuple[RequiredAction, ...] | None = None
 
 

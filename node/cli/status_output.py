@@ -42,8 +42,8 @@ def print_status(status: responses.ClusterStatus, console: Console) -> None:
         + (f", blocked: {repair.problem}" if repair.problem else "")
     )
     if layout := status.layout:
-        # The problems of lost members are printed above, as their remedy.
-        problems = () if layout.lost else layout.problems
+        # They are printed above, except by a node of 0.3.0 that has lost nothing.
+        problems = () if layout.lost or status.problems else layout.problems
         for line in (*layout.pending, *problems, *layout.notes, *layout.advice):
             console.print(f"layout: {line}")
     _print_lifecycle_progress(status.lifecycle, console)
@@ -52,8 +52,21 @@ def print_status(status: responses.ClusterStatus, console: Console) -> None:
             console.print(line)
 
 
-def format_action(action: responses.RequiredAction) -> str:
-    return ": ".join(filter(None, (action.problem, action.remedy)))
+def list_actions(status: responses.ClusterStatus) -> list[str]:
+    """Returns a line for each problem that needs action. Older nodes send only `actions`, or only `notices`."""
+    if status.problems:
+        return [
+            f"{p.summary}. Remedy: {p.remedy} [{p.code}]" for p in status.problems if p.needs_action
+        ]
+    if status.actions is None:
+        return list(status.notices)
+    return [": ".join(filter(None, (each.problem, each.remedy))) for each in status.actions]
+
+
+def describe_passed_check(status: responses.ClusterStatus) -> str:
+    """Returns the result of `status --check` if no problem needs action."""
+    codes = ", ".join(dict.fromkeys(each.code for each in status.problems))
+    return "no action is needed" + (f", but `holdfast status` lists {codes}" if codes else "")
 
 
 def _format_usage(usage: responses.ClusterUsage) -> str:
@@ -125,9 +138,15 @@ def _print_summary(status: responses.ClusterStatus, console: Console) -> None:
         f"cluster {status.cluster_id} as seen by {status.node}: {state}"
         f" (parity {status.parity}, durability {status.durability})"
     )
-    actions = status.actions  # None from an older node
-    for notice in status.notices if actions is None else map(format_action, actions):
-        console.print(f"  ! {notice}")
+    for line in list_actions(status):
+        console.print(f"  ! {line}")
+    for each in status.problems:
+        if not each.needs_action:
+            console.print(f"  - {each.summary} [{each.code}]")
+    if status.problems:
+        console.print(
+            "  Lines with ! need action. Each [code] has a runbook at /manual/ALERTS in the console."
+        )
 
 
 def _print_nodes(nodes: Sequence[responses.Node], console: Console) -> None:

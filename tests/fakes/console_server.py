@@ -15,6 +15,7 @@ from node.api.admin.interfaces import ClusterAdmin
 from node.api.console.app import create_console
 from node.api.iam.local_client import LocalIamClient
 from node.api.s3.app import create_app
+from node.app.status.problems import merge
 from node.base import limits
 from node.base.errors import CodedError
 from node.runtime.guard.guard import Guard
@@ -117,6 +118,11 @@ def degraded_status() -> models.ClusterStatus:
     )
 
 
+def with_problems(status, local=(), reports=None):
+    """Returns the status with the list of problems that a node would add."""
+    return merge.add_problems(status, merge.list_problems(status, local, reports or {}))
+
+
 def blocked_rebuild() -> models.Job:
     runs = (
         models.JobRun(
@@ -159,7 +165,7 @@ class FakeClusterView:
     def cluster_status(self) -> models.ClusterStatus:
         if self.failure is not None:
             raise self.failure
-        return self.facts
+        return with_problems(self.facts)
 
     async def refresh_usage(self) -> None:
         pass

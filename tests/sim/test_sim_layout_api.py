@@ -10,7 +10,6 @@ from typing import Any
 import pytest
 
 from node.api.admin.models import ClusterStatus
-from node.api.console.health_summary import summarize_health
 from node.services.objects.capacity import FREE_DATA, summarize_drives
 from tests.sim.drive_changes import swap
 from tests.sim.world import SimulatedCluster, simulate
@@ -66,7 +65,7 @@ class Operator:
 
     async def check_health(self) -> ClusterStatus:
         status = ClusterStatus.model_validate(await self.call("cluster"))
-        assert status.actions == summarize_health(status).problems == ()
+        assert status.actions == status.problems == ()
         assert all(each.read_tolerance == each.n - each.k for each in status.sets)
         return status
 

@@ -9,7 +9,6 @@ from typing import Any
 import pytest
 
 from node.api.admin import models
-from node.api.console.health_summary import summarize_health
 from tests.sim.saturation import freeze_file_systems, hang_drive, list_drives
 from tests.sim.world import SimulatedCluster, simulate
 
@@ -70,7 +69,7 @@ def test_drives_that_stall_together_are_saturated_and_a_sole_one_is_failing() ->
             await asyncio.sleep(1)
             drives = [drive for node in status.nodes for drive in node.drives]
             assert {(drive.state, drive.saturated) for drive in drives} == {("online", True)}
-            assert summarize_health(status).problems == () and ready
+            assert status.problems == () and ready
             assert 'holdfast_drive_saturated{drive="/node1/disk1"} 1.0' in metrics
         assert "DrivesSaturated" in alerts
         assert not alerts & {"DriveOffline", "ConditionDegraded", "FailurePredicted"}
@@ -81,6 +80,6 @@ def test_drives_that_stall_together_are_saturated_and_a_sole_one_is_failing() ->
             status = await fetch_status(world)
             assert "DriveOffline" in await fetch_pending_alerts(world)
         assert not any(drive.saturated for node in status.nodes for drive in node.drives)
-        assert summarize_health(status).problems[-1] == "node2:9002/node2/disk1 is hung"
+        assert any(p.summary.startswith("node2:9002/node2/disk1 is hung") for p in status.problems)
 
     assert simulate(scenario, seed=1, drives=2, console=True).anomalies == []

@@ -1,4 +1,4 @@
-"""Summarizes the cluster status for the Health page: overall state, fault tolerance and a list of problems.
+"""Summarizes the cluster status for the Health page: overall state, fault tolerance and notes.
 
 The summary is a pure function of the status, so that it is independent of the page layout.
 """
@@ -8,10 +8,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 
-from node.api.admin.models import ClusterStatus, ErasureSet, Node
-from node.api.admin.required_actions import list_other_notices
+from node.api.admin.models import ClusterStatus, ErasureSet
 from node.base.config.sizes import format_size
-from node.base.limits import RESOLVE_AFTER_S
+from node.base.model.quantities import format_count
 
 STALE_S = 10.0  # older status reports are shown with their age
 
@@ -33,28 +32,11 @@ class HealthSummary:
     level: Severity
     headline: str
     tolerance: str
-    problems: tuple[str, ...]
     notes: tuple[str, ...]
     scan_outdated: bool
 
 
 def summarize_health(status: ClusterStatus) -> HealthSummary:
-    problems = [
-        *(
-            f"{each.problem}: {each.remedy}".replace("`", "")
-            for each in status.actions
-            if each.kind in ("unreadable", "space", "job", "alert")
-        ),
-        *list_other_notices(status),
-        *_list_node_problems(status),
-        *_list_drive_problems(status),
-        *_list_layout_problems(status),
-        *_list_repair_problems(status),
-    ]
-    if status.durability == "relaxed":
-        problems.append(
-            "durability is relaxed: a power failure on several nodes can lose acknowledged writes"
-        )
     if not status.ready:
         level, headline = Severity.BAD, "Not ready: this node cannot serve reads"
     elif status.capacity and status.capacity.full:
@@ -63,7 +45,7 @@ def summarize_health(status: ClusterStatus) -> HealthSummary:
         level, headline = Severity.BAD, "Read-only: writes are rejected"
     elif status.unreadable:
         level, headline = Severity.BAD, "Damaged: some objects cannot be read"
-    elif problems:
+    elif any(each.needs_action or each.severity != "info" for each in status.problems):
         level, headline = Severity.DEGRADED, "Degraded: reads and writes are available"
     elif _list_evicted(status):
         level, headline = Severity.GOOD, "Healthy: redundancy is restored"
@@ -73,7 +55,6 @@ def summarize_health(status: ClusterStatus) -> HealthSummary:
         level=level,
         headline=headline,
         tolerance=_describe_cluster_fault_tolerance(status.sets),
-        problems=tuple(problems),
         notes=(
             *_list_layout_notes(status),
             *_list_disk_notes(status),
@@ -82,13 +63,6 @@ def summarize_health(status: ClusterStatus) -> HealthSummary:
         ),
         scan_outdated=_is_redundancy_scan_outdated(status),
     )
-
-
-def _list_layout_problems(status: ClusterStatus) -> list[str]:
-    if (layout := status.layout) is None:
-        return []
-    nodes = [f"{name} is lost" for name in layout.lost if name not in _find_failed_drives(status)]
-    return [*nodes, *(problem.replace("`", "") for problem in layout.problems)]
 
 
 def _list_layout_notes(status: ClusterStatus) -> list[str]:
@@ -165,89 +139,3 @@ def _format_tolerated_failures(sets: list[tuple[int, int]]) -> str:
     if nodes in (0, drives):
         return f"tolerate {format_count(drives, 'drive failure')}"
     return f"tolerate {format_count(nodes, 'node failure')} ({format_count(drives, 'drive')})"
-
-
-def _list_node_problems(status: ClusterStatus) -> list[str]:
-    lines = []
-    for node in (each for each in status.nodes if each.name not in _list_evicted(status)):
-        if node.state == "dead":
-            lines.append(_describe_node_state(node, "offline"))
-        elif node.state == "suspect":
-            lines.append(_describe_node_state(node, "unresponsive"))
-        elif node.state == "unknown":
-            lines.append(f"{node.name} has not sent a heartbeat yet")
-        else:
-            opened = sorted(name for name, state in node.breakers.items() if state != "closed")
-            if opened:
-                lines.append(f"circuit breakers to {node.name} are not closed: {', '.join(opened)}")
-    return lines
-
-
-def _describe_node_state(node: Node, what: str) -> str:
-    if node.since_s is None:
-        return f"{node.name} is {what}"
-    return f"{node.name} has been {what} for {format_duration(node.since_s)}"
-
-
-def _list_drive_problems(status: ClusterStatus) -> list[str]:
-    return [f"{drive} is {state}" for drive, state in _find_failed_drives(status).items()]
-
-
-def _find_failed_drives(status: ClusterStatus) -> dict[str, str]:
-    """Returns the state of each failed drive by name. The drives of offline nodes are not listed separately."""
-    return {
-        f"{node.name}{drive.path}": drive.state
-        for node in status.nodes
-        if node.state in ("up", "suspect")
-        for drive in node.drives
-        if drive.state not in ("online", "unknown")
-        and (drive.state != "starting" or drive.role != "spare")
-        and f"{node.name}{drive.path}" not in _list_evicted(status)
-    }
-
-
-def _list_repair_problems(status: ClusterStatus) -> list[str]:
-    repair = status.repair
-    lines = []
-    if repair.queue:
-        queued = format_count(repair.queue, "write")
-        line = f"{queued} queued for repair"
-        if repair.paused:
-            line = f"repair is paused with {queued} queued"
-        elif repair.problem:
-            line = f"repair is blocked with {queued} queued: {repair.problem}"
-        elif repair.eta_s is not None:
-            line += f", about {format_duration(repair.eta_s)} left"
-        lines.append(line)
-    elif repair.paused:
-        lines.append("repair is paused")
-    for rebuild in repair.fills:
-        line = f"{rebuild.node}{rebuild.path} is being rebuilt"
-        if rebuild.problem:
-            line = f"the rebuild of {rebuild.node}{rebuild.path} is blocked: {rebuild.problem}"
-        elif rebuild.eta_s is not None:
-            line += f", about {format_duration(rebuild.eta_s)} left"
-        lines.append(line)
-    # Heartbeats report a replaced drive before its node reports the progress.
-    if not repair.fills and (rebuilding := sum(each.rebuilding for each in status.sets)):
-        if status.layout and status.layout.rebuilding:  # a drive may be in several sets
-            rebuilding = len(status.layout.rebuilding)
-        lines.append(f"{format_count(rebuilding, 'drive')} being rebuilt")
-    scan = repair.census
-    if scan is not None and scan.finished_s and not scan.whole and not repair.queue:
-        lines.append("the last redundancy scan found objects with missing shards")
-    # Every write is briefly in doubt, so only old ones are reported.
-    if repair.undecided and repair.undecided_oldest_s >= RESOLVE_AFTER_S:
-        lines.append(f"{format_count(repair.undecided, 'write')} in doubt")
-    return lines
-
-
-def format_count(number: int, what: str) -> str:
-    return f"{number:,} {what}{'' if number == 1 else 's'}"
-
-
-def format_duration(seconds: float) -> str:
-    for unit, length in (("d", 86400), ("h", 3600), ("min", 60)):
-        if seconds >= 2 * length:
-            return f"{seconds / length:.0f} {unit}"
-    return f"{seconds:.0f} s"

@@ -78,7 +78,7 @@ class LocalAdmin:
             await maintenance.engine.scheduler.controls.refresh(deadline=context.deadline)
         else:
             maintenance.scrubber.request_scrub()
-        return _encode(self._reporter.build_report())
+        return _encode(self._reporter.build_report_for_peer())
 
     async def put_drive_into_service(
         self, path: str, *, rebuild: bool, force: bool = False

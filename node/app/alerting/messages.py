@@ -10,7 +10,7 @@ import msgspec
 
 from node.app.alerting.ledger import Incident
 from node.base.escaping import escape_line
-from node.runtime.observe.alerts import NODE_NOT_SERVING, load_alert_rules
+from node.runtime.observe.alerts import NODE_NOT_SERVING
 
 MAX_INCIDENTS = 20  # in one message; the others follow in the next
 _KINDS = {"critical": "failure", "warning": "warning", "info": "info"}
@@ -69,12 +69,11 @@ def _describe(incident: Incident) -> str:
         # This may be the only message that a target gets, and some alerts end while their damage remains.
         state, remedy = "RESOLVED", "Remedy, if still needed"
         period = f"From {_format_time(alert.since_s)} to {_format_time(incident.changed_ms / 1000)}"
-    rules = (r for r in load_alert_rules() if (r.name, r.severity) == (alert.name, alert.severity))
     lines = [
         f"{state} {alert.name} ({alert.severity}): {alert.summary}",
         f"{period}, reported by {', '.join(incident.nodes)}",
         *([f"Cause: {alert.cause}"] if alert.cause else []),
-        *(f"{remedy}: {rule.remedy}" for rule in rules),
+        f"{remedy}: {alert.find_remedy()}",
         f"Runbook: /manual/ALERTS#{alert.name.lower()} in the console",
     ]
     return "\n".join(map(escape_line, lines))

@@ -27,7 +27,8 @@ from node.base.limits import DRAIN_S
 from node.cluster.drives.monitored_drive import DriveState
 from node.cluster.quorum.fan_out import FanOut
 from node.cluster.rpc.methods import RpcMethod
-from node.runtime.observe.alerts import NODE_NOT_SERVING, Alert, AlertMonitor
+from node.runtime.observe.alert_monitor import AlertMonitor
+from node.runtime.observe.alerts import NODE_NOT_SERVING, Alert
 
 INTERVAL_S = 10.0
 START_DELAY_S = 30.0  # for drives and peers to come online with their copies of the ledger

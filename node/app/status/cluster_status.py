@@ -14,19 +14,21 @@ from node.app.status import alerts as alert_status
 from node.app.status import job_progress as repair_status
 from node.app.status import nodes as member_status
 from node.app.status import pools as pool_status
-from node.app.status import replication as replication_status
 from node.app.status import unreadable
 from node.app.status import upgrade as upgrade_status
 from node.app.status.exchange import StatusExchange
 from node.app.status.interfaces import NodeStatusSource, require_maintenance
 from node.app.status.layout.overview import LayoutOverview
-from node.app.status.notices import collect_operator_notices
+from node.app.status.problems import local, merge
 from node.app.status.reports import NodeReport
 from node.app.status.sets import assess_sets, measure_free_after_reclaim, sum_free_bytes
 from node.app.status.uploads import IncompleteUploads
 from node.base.config.feature_levels import OLDEST
 from node.base.model.buckets import BucketUsage
 from node.cluster.state.heartbeat_fields import LEVEL
+from node.runtime.observe.problems import Problem
+
+_VERSION = version("holdfast")  # read once, because the disk may rest or hang later
 
 
 class ClusterStatusReporter:
@@ -57,11 +59,22 @@ class ClusterStatusReporter:
         return await self._require_uploads().list_page(cursor, deadline=deadline)
 
     def cluster_status(self) -> models.ClusterStatus:
-        node = self._node
         self._exchange.record_status_viewed()
+        status = self._build_status(with_advice=True)
+        return merge.add_problems(status, self._find_problems(status))
+
+    def list_problems(self) -> list[Problem]:
+        """Returns the problems in `cluster_status`, without the polling and planning that a viewer causes."""
+        return self._find_problems(self._build_status(with_advice=False))
+
+    def _find_problems(self, status: models.ClusterStatus) -> list[Problem]:
+        found = *local.list_observed_problems(self._node), *local.list_own_problems(self._node)
+        return merge.list_problems(status, found, self._exchange.reports_of_online_nodes())
+
+    def _build_status(self, *, with_advice: bool) -> models.ClusterStatus:
+        node = self._node
         engine = node.engine
         topology = engine.topology if engine is not None else None
-        ready, details = self._node.health.check_read_ready()
         now = node.core.clock.monotonic()
         reports = {name: (now - at, report) for name, (at, report) in self._exchange.cached.items()}
         reports[node.core.settings.node] = (0.0, self._exchange.local.build_report())
@@ -86,25 +99,19 @@ class ClusterStatusReporter:
         return models.ClusterStatus(
             cluster_id=topology.cluster_id.hex() if topology else "",
             node=node.core.settings.node,
-            version=version("holdfast"),
+            version=_VERSION,
             parity=parity,
             durability=durability,
-            ready=ready,
+            ready=node.health.check_read_ready()[0],
             write_ready=self._node.health.check_write_ready()[0] and not is_full,
-            notices=collect_operator_notices(
-                node,
-                details.get("reasons", ()),
-                replication=replication_status.find_blocked_reason(by_node),
-                inventory=max(report.inventory_problem for report in online),
-            ),
             nodes=member_status.describe_nodes(node, reports),
             sets=tuple(map(member_status.describe_erasure_set, sets)),
             capacity=capacity if sets else None,
             unreadable=node.maintenance.unreadable.count if node.maintenance else 0,
             placement=self.list_pools(),
-            layout=self.layout.describe_notes(),
-            upgrade=self.upgrade_status(),
-            repair=self.repair_status(),
+            layout=self.layout.describe_notes(with_advice=with_advice),
+            upgrade=upgrade_status.describe_upgrade(node, {n: r for n, (_, r) in reports.items()}),
+            repair=self._describe_repair(by_node),
             lifecycle=repair_status.describe_lifecycle(online),
             holds=_summarize_usage(engine.usages.total, uploads) if engine is not None else None,
         )
@@ -112,7 +119,9 @@ class ClusterStatusReporter:
     def repair_status(self) -> models.RepairStatus:
         """Returns the repair status: the longest queue of any online node, and the sum of their repairs."""
         self._exchange.record_status_viewed()
-        reports = self._exchange.reports_of_online_nodes()
+        return self._describe_repair(self._exchange.reports_of_online_nodes())
+
+    def _describe_repair(self, reports: Mapping[str, NodeReport]) -> models.RepairStatus:
         every = list(reports.values())
         queue = max(f.queue for f in every)
         repaired = sum(f.repaired for f in every)

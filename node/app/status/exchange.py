@@ -86,7 +86,7 @@ class StatusExchange:
         )
 
     def handle_report_request(self, _context: CallContext, _payload: bytes) -> bytes:
-        return _encode(self.local.build_report())
+        return _encode(self.local.build_report_for_peer())
 
     # ---- the reports of all nodes ----
     def is_any_drive_rebuilding(self) -> bool:

@@ -14,7 +14,8 @@ from node.app.maintenance import Maintenance
 from node.app.takeover_start import TakeoverStart
 from node.base.errors import ClientError, Unavailable
 from node.cluster.drives.format_file import ClusterLayout
-from node.runtime.observe.alerts import AlertMonitor
+from node.runtime.observe.alert_monitor import AlertMonitor
+from node.runtime.observe.audit_log import AuditLog
 from node.runtime.observe.health import HealthChecks
 from node.runtime.observe.metrics_history import MetricsHistory
 from node.runtime.system.shutdown import ShutdownSignal
@@ -33,6 +34,7 @@ class NodeStatusSource(Protocol):
     health: HealthChecks
     history: MetricsHistory
     alerts: AlertMonitor
+    audit: AuditLog | None
     notifier: AlertNotifier
     certificate_monitor: CertificateMonitor | None
 

@@ -2,7 +2,13 @@
 
 from __future__ import annotations
 
+import errno
+import os
+
+from msgspec.structs import replace
+
 from node.app.status.interfaces import NodeStatusSource
+from node.app.status.problems.local import list_own_problems
 from node.app.status.reports import (
     DriveReport,
     ErasureSetScanReport,
@@ -11,6 +17,7 @@ from node.app.status.reports import (
     RedundancyScanReport,
     SlotReport,
 )
+from node.base.protocol.drive_ops import DriveFault
 from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.drives.monitored_drive import DriveState, LocalDriveStatus
 from node.cluster.drives.startup_classification import DriveStartupState
@@ -48,8 +55,10 @@ class LocalReporter:
         ):
             state = DriveState.STARTING  # it is being formatted
         known = drive.number, drive.path, drive.drive_id.hex(), state.name.lower()
+        # RocksDB has no error code for a full file system.
+        fault = DriveFault.NO_SPACE if os.strerror(errno.ENOSPC) in drive.detail else drive.fault
         if usage is None:
-            return DriveReport(*known, problem=problem)
+            return DriveReport(*known, problem=problem, fault=fault)
         # The scrubber's own state is newer than the last drive check.
         newer = maintenance.scrubber.get_drive_state(drive.drive_id) if maintenance else None
         scrub = newer or usage.scrub
@@ -66,6 +75,7 @@ class LocalReporter:
             scrub.size_bytes,
             usage.keys_estimate,
             problem,
+            fault=fault,
             uses_segments=usage.uses_segments,
             unconverted_bytes=usage.unconverted_bytes,
             live_bytes=usage.live_bytes if usage.formatted else None,
@@ -80,6 +90,9 @@ class LocalReporter:
                 if each.formatted
             ),
         )
+
+    def build_report_for_peer(self) -> NodeReport:
+        return replace(self.build_report(), problems=tuple(list_own_problems(self._node)))
 
     def build_report(self) -> NodeReport:
         node = self._node

@@ -203,6 +203,7 @@ def _describe_drive(
         scrub_faults=report.scrub_faults,
         full=report.total_bytes > 0 and not report.is_unmounted and not measure_room(report),
         problem=report.problem if alive else "",
+        fault=report.fault if alive else "",
         remedy=remedy,
         command=f"holdfast drive {remedy} {drive.node}:{drive.path}" if remedy else "",
     )

@@ -9,6 +9,7 @@ from __future__ import annotations
 import msgspec
 
 from node.runtime.observe.alerts import Alert
+from node.runtime.observe.problems import Problem
 from node.runtime.system.drive_locations import DriveLocation
 from node.services.jobs.progress import ProgressReport
 from node.services.object_jobs.lifecycle import LifecycleStatus
@@ -49,6 +50,7 @@ class DriveReport(msgspec.Struct, array_like=True, frozen=True):
     reserve_bytes: int | None = None  # None if unknown
     location: DriveLocation = DriveLocation()
     slots: tuple[SlotReport, ...] = ()
+    fault: str = ""  # the DriveFault of its last check
 
     @property
     def is_unmounted(self) -> bool:
@@ -119,6 +121,7 @@ class NodeReport(msgspec.Struct, array_like=True, frozen=True):
     oldest_repairable_s: float | None = None  # None while the node starts
     console_port: int = 0
     closing_paths: tuple[str, ...] = ()  # of removed drives that cannot be unmounted yet
+    problems: tuple[Problem, ...] = ()  # those that only this node can see; set only for peers
 
     def list_runs(self, job: str) -> list[ProgressReport]:
         return [run for run in self.jobs or () if run.job == job]

@@ -102,6 +102,7 @@ class WorkerReport(msgspec.Struct, array_like=True, frozen=True):
     loop_cpu_s: float = 0.0
     connections: int = 0  # and the peers' transfers; counted only by a worker on demand
     is_retired: bool = False  # its exit is expected
+    failing_jobs: dict[str, str] = {}  # with their errors
 
 
 class RelayedRequest(msgspec.Struct, array_like=True, frozen=True):

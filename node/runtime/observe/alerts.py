@@ -6,7 +6,6 @@ Where a rule aggregates over all nodes, each node sees only its own part.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
 from functools import cache
 from pathlib import Path
 from typing import NamedTuple
@@ -14,14 +13,12 @@ from typing import NamedTuple
 import msgspec
 import msgspec.yaml
 
-from node.runtime.interfaces import Clock
-from node.runtime.observe.metrics import Metrics
 from node.runtime.observe.promql import PromQuery, parse_duration
-from node.runtime.observe.samples import FINE_S, Labels, SampleWindow, collect_samples
+from node.runtime.observe.samples import FINE_S, Labels, SampleWindow
 
-EVALUATION_INTERVAL_S = 15.0
 NODE_NOT_SERVING = "NodeNotServing"
-_PROMETHEUS_ONLY = "AllNodesDown"  # a node cannot report that no node is running
+# A node cannot report that no node is running, and it names each problem by its own code.
+_PROMETHEUS_ONLY = ("AllNodesDown", "ActionRequired")
 # The one template block that summaries may use. It adds the positive value of a gauge with the alert's labels.
 _GAUGE_BLOCK = re.compile(
     r' ?{{- with printf "(?P<metric>\w+){.*?\| query }}(?P<before>.*?)'
@@ -54,7 +51,7 @@ def load_alert_rules() -> tuple[AlertRule, ...]:
         )
         for group in document["groups"]
         for rule in group["rules"]
-        if rule["alert"] != _PROMETHEUS_ONLY
+        if rule["alert"] not in _PROMETHEUS_ONLY
     )
 
 
@@ -71,6 +68,15 @@ class Alert(msgspec.Struct, array_like=True, frozen=True):
     drive: str = ""
     cause: str = ""  # only in notifications
     losses: int = 0  # the number of objects, for ObjectsUnreadable
+    subject: str = ""  # as in node.runtime.observe.problems
+    remedy: str = ""
+
+    def find_remedy(self) -> str:
+        """Returns its remedy, or that of its rule if it comes from a node of 0.3.0."""
+        rules = (
+            r for r in load_alert_rules() if (r.name, r.severity) == (self.name, self.severity)
+        )
+        return self.remedy or next((rule.remedy for rule in rules), "see the runbook")
 
 
 def build_not_serving_alert(node: str, since_s: float, cause: str) -> Alert:
@@ -84,6 +90,18 @@ def build_not_serving_alert(node: str, since_s: float, cause: str) -> Alert:
 def _build_key(rule: AlertRule, fields: dict[str, str]) -> str:
     subject = _fill_template(_GAUGE_BLOCK.sub("", rule.summary), fields)
     return f"{rule.name} {rule.severity} {subject}"
+
+
+def _name_subject(rule: AlertRule, fields: dict[str, str]) -> str:
+    """Returns what the rule's summary is about, under the name that the status uses."""
+    if fields.get("kind") == "drive":
+        return fields["instance"] + fields["name"]
+    if "drive" in fields:  # a node also counts the corrupt blocks of its peers' drives
+        return fields["instance"] * fields["drive"].startswith("/") + fields["drive"]
+    if "set" in fields:
+        return f"set {fields['set']}"
+    labels = re.findall(r"\$labels\.(\w+)", rule.summary)
+    return " ".join(fields.get(label, "") for label in labels if label != "kind")
 
 
 def _fill_template(text: str, fields: dict[str, str]) -> str:
@@ -126,7 +144,9 @@ class RuleEvaluator:
             key, drive = _build_key(rule, fields), fields.get("drive", "")
             since_s = self.window.time_s - age_s
             losses = int(value) if rule.name == "ObjectsUnreadable" else 0
-            alert = Alert(rule.name, rule.severity, summary, since_s, key, drive, losses=losses)
+            known = rule.name, rule.severity, summary, since_s, key, drive
+            subject = _name_subject(rule, fields)
+            alert = Alert(*known, losses=losses, subject=subject, remedy=rule.remedy)
             (firing if age_s >= rule.hold_s else pending).append(alert)
         return EvaluationResult(tuple(firing), tuple(pending))
 
@@ -149,28 +169,3 @@ def _format_with_binary_prefix(value: float) -> str:
         if value >= 1024:
             value, prefix = value / 1024, larger
     return f"{value:.4g}{prefix}"
-
-
-class AlertMonitor:
-    """The alerts of one node. `active` and `pending` hold the result of the latest evaluation."""
-
-    def __init__(self, instance: str, metrics: Metrics, clock: Clock) -> None:
-        self.active: tuple[Alert, ...] = ()
-        self.pending: tuple[Alert, ...] = ()
-        self._metrics = metrics
-        self._clock = clock
-        self._evaluator = RuleEvaluator(instance)
-        self._evaluated_at = float("-inf")
-
-    def evaluate_if_due(self, time: Callable[[], float]) -> None:
-        """Evaluates the rules if that is due. `time` returns the wall clock time according to the other nodes."""
-        now, evaluator = self._clock.monotonic(), self._evaluator
-        if now - self._evaluated_at < EVALUATION_INTERVAL_S:
-            return
-        is_first, self._evaluated_at = self._evaluated_at == float("-inf"), now
-        evaluator.window.add(
-            now, time(), collect_samples(self._metrics.registry, evaluator.metric_names)
-        )
-        self.active, self.pending = evaluator.evaluate(now)
-        if is_first:  # the node has just started, and its drives and peers are still coming online
-            self.pending = ()

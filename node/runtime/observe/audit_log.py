@@ -21,6 +21,7 @@ from node.base.errors import Unavailable
 from node.base.limits import AUDIT_BATCH_BYTES, AUDIT_WAITING_BYTES, MIB
 from node.runtime.interfaces import Clock
 from node.runtime.observe.audit import truncate_line
+from node.runtime.observe.failure_streaks import LASTING_S
 from node.runtime.observe.log import Log
 from node.runtime.observe.metrics.process import AuditMetrics
 
@@ -182,7 +183,8 @@ class AuditLog:
         self._log = log
         self._lines: list[bytes] = []
         self._size_bytes = 0
-        self._problem = ""
+        self._problems: dict[str, tuple[float, str]] = {}  # since when and why a step fails
+        self._storing_since = 0.0
         self._storing: asyncio.Future[None] | None = None
         # A dedicated thread, so that a hung disk blocks nothing else.
         self._thread = ThreadPoolExecutor(1, "audit")
@@ -190,6 +192,20 @@ class AuditLog:
     @property
     def is_full(self) -> bool:
         return self._size_bytes >= AUDIT_WAITING_BYTES
+
+    def describe_problem(self) -> str:
+        """Returns what has kept failing, such as "cannot deliver lines: timed out", or ""."""
+        problems, now = dict(self._problems), self._clock.monotonic()
+        if self._storing is not None and not self._storing.done():
+            problems.setdefault(
+                "store", (self._storing_since, "cannot store lines: its disk does not respond")
+            )
+        found = [text for since, text in problems.values() if now - since >= LASTING_S]
+        if self.is_full:
+            found.append(
+                f"is full, so {'requests are rejected' if self.refuses else 'lines are dropped'}"
+            )
+        return ", and ".join(found)
 
     def append(self, line: bytes) -> None:
         if self.is_full:
@@ -219,6 +235,7 @@ class AuditLog:
     async def _flush(self) -> None:
         """Writes the buffered lines. The write is shielded from cancellation, so that no line is stored twice."""
         if self._storing is None or self._storing.done():
+            self._storing_since = self._clock.monotonic()
             self._storing = asyncio.ensure_future(self._write_buffered_lines())
         await asyncio.shield(self._storing)
 
@@ -232,11 +249,10 @@ class AuditLog:
             await self._run_in_thread(lambda: self._storage.append(data))
         except OSError as error:
             self._lines = lines + self._lines
-            self._log_problem_change(f"cannot store lines: {error}")
+            self._record_failure("store", str(error))
             return
         self._size_bytes -= len(data)
-        if self._send is None:
-            self._log_problem_change("")
+        self._record_success("store")
 
     async def _deliver_loop(self) -> None:
         storage, send = self._storage, self._send
@@ -252,10 +268,10 @@ class AuditLog:
                         await send(data)
                     await self._run_in_thread(storage.delete_oldest_segment)
             except (Unavailable, TimeoutError, OSError) as error:
-                self._log_problem_change(f"cannot deliver lines: {str(error) or 'timed out'}")
+                self._record_failure("deliver", str(error) or "timed out")
                 backoff_s = min(2 * backoff_s, MAX_AUDIT_BACKOFF_S)
             else:
-                self._log_problem_change("")
+                self._record_success("deliver")
                 backoff_s = AUDIT_BACKOFF_S
                 if data:
                     continue
@@ -264,9 +280,13 @@ class AuditLog:
     async def _run_in_thread(self, work: Callable[[], T]) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._thread, work)
 
-    def _log_problem_change(self, problem: str) -> None:
-        if problem and not self._problem:
+    def _record_failure(self, step: str, reason: str) -> None:
+        problem = f"cannot {step} lines: {reason}"
+        if not self._problems:
             self._log.warning("audit log blocked", reason=problem)
-        elif self._problem and not problem:
+        since, _ = self._problems.get(step, (self._clock.monotonic(), ""))
+        self._problems[step] = since, problem
+
+    def _record_success(self, step: str) -> None:
+        if self._problems.pop(step, None) and not self._problems:
             self._log.info("audit log resumed")
-        self._problem = problem

@@ -133,14 +133,14 @@ class FailurePredictor:
         member.warned = warned
         _update_avoidance_and_prediction(member)
 
-    def list_warnings(self) -> list[str]:
-        """Returns warnings about failing and avoided members, except those that are out of service."""
-        notices = []
+    def list_warnings(self) -> dict[str, str]:
+        """Returns a warning for each failing or avoided member, except those that are out of service."""
+        notices = {}
         for name, member in self.members.items():
             if member.failing:
-                notices.append(f"{name} is likely to fail soon: {member.reason}")
+                notices[name] = f"{name} is likely to fail soon: {member.reason}"
             elif AvoidanceLevel.PREFERRED < member.step < AvoidanceLevel.OUT:
-                notices.append(f"{name} is being avoided: {member.reason}")
+                notices[name] = f"{name} is being avoided: {member.reason}"
         return notices
 
     def end_sampling_window(self) -> None:

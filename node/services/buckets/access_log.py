@@ -15,7 +15,7 @@ from enum import StrEnum
 
 import msgspec
 
-from node.base.errors import HoldfastError, NoSuchBucket
+from node.base.errors import HoldfastError, NoSuchBucket, Unavailable
 from node.base.limits import ACCESS_LOG_AGE_S, ACCESS_LOG_OBJECT_BYTES, ACCESS_LOG_WAITING_BYTES
 from node.base.model.buckets import BucketInfo
 from node.runtime.guard.shares import Share, SharedLimit
@@ -84,6 +84,7 @@ class AccessLog:
         self._observer = observer
         self._log = log
         self._buffers: dict[_Destination, _LineBuffer] = {}
+        self._failure = ""  # of the last flush
         self._memory = SharedLimit("access log buffers", ACCESS_LOG_WAITING_BYTES)
 
     def record_request(self, info: BucketInfo, format_line: Callable[[BucketInfo], str]) -> None:
@@ -107,8 +108,15 @@ class AccessLog:
         buffer.lines.append(data)
         buffer.size_bytes += len(data)
 
+    async def run_once(self) -> None:
+        """Flushes as a job, which fails while a buffer cannot be written."""
+        await self.flush()
+        if self._failure:
+            raise Unavailable(self._failure)
+
     async def flush(self, *, everything: bool = False) -> None:
         """Writes the buffers that are due. Those that cannot be written are kept."""
+        self._failure = ""
         now = self._clock.monotonic()
         due = [
             (destination, buffer)
@@ -132,6 +140,7 @@ class AccessLog:
             self._observer.count_dropped_log_lines(len(lines))
         except HoldfastError as error:
             self._log.warning("access log delivery failed", bucket=target.bucket, error=str(error))
+            self._failure = f"cannot write to the bucket {target.bucket}: {error}"
             return
         del buffer.lines[: len(lines)]
         size_bytes = sum(map(len, lines))

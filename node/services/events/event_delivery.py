@@ -169,7 +169,7 @@ class DeliveryJob:
         if problem and problem != self.status.problem:
             self._log.warning("event delivery failing", reason=problem)
         self.status.problem = problem
-        if self.status.waiting:
+        if problem or self.status.waiting:
             self._job.track(_SUBJECT).blocked = problem
 
     def _report_failing_targets(self) -> None:

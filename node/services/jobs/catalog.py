@@ -14,6 +14,7 @@ from dataclasses import KW_ONLY, dataclass
 
 from node.base import limits
 from node.runtime.guard.policy import DAY_S, HOUR_S
+from node.runtime.observe.failure_streaks import LASTING_S
 
 MIN_SHARE = 1  # percent; a job that should not run at all is paused instead
 MAX_SHARE = 100
@@ -36,6 +37,9 @@ class Schedule:
     timeout_s: float  # of a run
     _: KW_ONLY
     label: str = ""  # in the metrics of calls, where the released one differs from `name`
+    waits_for_drives: bool = (
+        False  # it is expected to stop while a drive is offline, full or being rebuilt
+    )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -47,19 +51,21 @@ class JobSpec(Schedule):
     share: int = MAX_SHARE
     unit: str = "keys"  # what its progress counts
     adjustable: bool = True  # False if clients wait for it, so that nothing may slow or pause it
+    max_wait_s: float = LASTING_S  # being blocked for longer is a problem
 
 
 _JOBS = (
     JobSpec("rebuild", 0.5, DAY_S, priority=Priority.HIGH, share=35, label="fill",
-            description="Fills replacement drives."),
+            description="Fills replacement drives.", waits_for_drives=True),
     JobSpec("repair", limits.REPAIR_INTERVAL_S, DAY_S, priority=Priority.HIGH, share=35, label="heal",
-            description="Restores writes that drives missed."),
+            description="Restores writes that drives missed.", waits_for_drives=True),
     JobSpec("in-doubt", limits.RESOLVE_INTERVAL_S, 60.0, priority=Priority.HIGH, adjustable=False, label="settle",
-            description="Completes or discards interrupted writes."),
+            description="Completes or discards interrupted writes.", waits_for_drives=True),
     JobSpec("events", limits.EVENTS_INTERVAL_S, 60.0, priority=Priority.HIGH, adjustable=False, unit="events",
             description="Sends notifications to webhooks."),
-    JobSpec("tombstones", limits.COLLECT_INTERVAL_S, 60.0, share=30, label="collect",
-            description="Removes the records of deleted keys."),
+    # It waits by design: for a grace period, and for up to an hour while the repair queue is drained.
+    JobSpec("tombstones", limits.COLLECT_INTERVAL_S, 60.0, share=30, label="collect", max_wait_s=2 * HOUR_S,
+            description="Removes the records of deleted keys.", waits_for_drives=True),
     # Clients' writes create this work, so with a lower share it falls behind while they are busy.
     JobSpec("replication", limits.EVENTS_INTERVAL_S, 60.0, share=100, unit="objects",
             description="Copies objects to remote targets."),
@@ -68,39 +74,47 @@ _JOBS = (
     JobSpec("migration", 1.0, DAY_S, share=25, label="migrate",
             description="Copies buckets from other servers."),
     JobSpec("rebalance", 0.5, DAY_S, share=20, label="move",
-            description="Moves objects between sets."),
+            description="Moves objects between sets.", waits_for_drives=True),
     JobSpec("lifecycle", 3.0, DAY_S, share=20,
             description="Applies lifecycle rules."),
     JobSpec("cold-storage", 3.0, DAY_S, share=10, unit="objects", label="cold",
             description="Restores and cleans up cold data."),
     JobSpec("scan", 1.0, 120.0, share=10, label="census",
-            description="Counts the shards of objects."),
+            description="Counts the shards of objects.", waits_for_drives=True),
     JobSpec("inventory", 3.0, DAY_S, priority=Priority.LOW, share=10,
             description="Writes inventory reports."),
     JobSpec("scrub", 5.0, 60.0, priority=Priority.LOW, share=10,
-            description="Verifies the checksums of stored data."),
+            description="Verifies the checksums of stored data.", waits_for_drives=True),
     JobSpec("recount", 10.0, 60.0, priority=Priority.LOW, share=5, label="usage",
-            description="Verifies the usage counters."),
+            description="Verifies the usage counters.", waits_for_drives=True),
     JobSpec("upload-cleanup", 30.0, 60.0, priority=Priority.LOW, share=5, unit="uploads", label="upload_sweep",
-            description="Removes the parts of ended uploads."),
+            description="Removes the parts of ended uploads.", waits_for_drives=True),
 )  # fmt: skip
 
-# These are short and have no progress to show, so operators see them only in the log, when they fail.
+# These are short and have no progress to show, so operators see them only when they fail.
 _HOUSEKEEPING = (
     Schedule("gauges", limits.GAUGES_INTERVAL_S, 1.0),
     Schedule("status-reports", limits.STATUS_REPORT_INTERVAL_S, 2.0, label="peer_facts"),
-    Schedule("drive-review", limits.BOOTSTRAP_REPORT_S, 10.0, label="drive_review"),
-    Schedule("pools", limits.POOLS_STEP_S, 5.0),
-    Schedule("drive-locations", limits.GAUGES_INTERVAL_S, 10.0),
-    Schedule("layout", limits.POOLS_STEP_S, 60.0),
-    Schedule("voters", 0.5, 10.0),
-    Schedule("smart", HOUR_S, 60.0),
+    Schedule(
+        "drive-review", limits.BOOTSTRAP_REPORT_S, 10.0, label="drive_review", waits_for_drives=True
+    ),
+    Schedule("pools", limits.POOLS_STEP_S, 5.0, waits_for_drives=True),
+    Schedule("drive-locations", limits.GAUGES_INTERVAL_S, 10.0, waits_for_drives=True),
+    Schedule("layout", limits.POOLS_STEP_S, 60.0, waits_for_drives=True),
+    Schedule("voters", 0.5, 10.0, waits_for_drives=True),
+    Schedule("smart", HOUR_S, 60.0, waits_for_drives=True),
     Schedule("vault-token", 1.0, 30.0, label="vault_token"),
     Schedule("job-settings", 30.0, 10.0, label="pause"),
-    Schedule("rollback-check", limits.WATERMARK_STARTUP_INTERVAL_S, 10.0, label="vouch"),
-    Schedule("rollback-recovery", 3.0, 120.0, label="rollback"),
+    Schedule(
+        "rollback-check",
+        limits.WATERMARK_STARTUP_INTERVAL_S,
+        10.0,
+        label="vouch",
+        waits_for_drives=True,
+    ),
+    Schedule("rollback-recovery", 3.0, 120.0, label="rollback", waits_for_drives=True),
     Schedule("usage", 10.0, 60.0),
-    Schedule("unreadable", 2.0, 20.0),
+    Schedule("unreadable", 2.0, 20.0, waits_for_drives=True),
     Schedule("principal-ids", 1.0, 10.0, label="identity_refresh"),
     Schedule("outbox-overflow", limits.RESYNC_POLL_INTERVAL_S, DAY_S, label="resync"),
     Schedule("shard-pins", limits.SHARD_KEEP_INTERVAL_S, 10.0, label="readings"),

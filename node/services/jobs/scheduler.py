@@ -11,6 +11,7 @@ from node.runtime.interfaces import Rng
 from node.runtime.observe.log import Log
 from node.runtime.observe.metrics.jobs import JobMetrics
 from node.services.jobs.admission import StepAdmission
+from node.services.jobs.blocked_jobs import BlockedJobs
 from node.services.jobs.catalog import JOB_SPECS, Priority, compute_repair_share
 from node.services.jobs.client_load import ClientLoad
 from node.services.jobs.controls import JobControls
@@ -37,6 +38,7 @@ class JobScheduler:
         self._cluster = cluster
         self.controls = controls
         self.clients = clients
+        self.blocked = BlockedJobs(cluster.clock)
         self.executor = RangeExecutor(log)
         self.dispatcher = RangeDispatcher(cluster, self.executor, rng)
         self.main_process_state: SchedulerState | None = None  # set in workers
@@ -90,12 +92,14 @@ class JobScheduler:
         )
 
     def update_metrics(self, metrics: JobMetrics) -> None:
+        """Samples the state of each job for the metrics, and for `blocked`. Call it periodically."""
         metrics.set_client_load(self.get_load())
         for name, job in self._jobs.items():
-            runs = job.build_reports()
+            runs, is_paused = job.build_reports(), job.paused
+            self.blocked.record(job.spec, () if is_paused else runs)
             metrics.set_job_state(
                 name,
-                paused=job.paused,
+                paused=is_paused,
                 blocked=any(run.blocked for run in runs),
                 remaining=sum(run.remaining for run in runs),
             )

@@ -6,6 +6,7 @@ import re
 
 import pytest
 
+from node.runtime.observe.problems import ADVISORY_RULES, CODES
 from tests.unit.project.alert_rules import (
     ROOT,
     Rule,
@@ -31,6 +32,7 @@ SPECIFIED = {
     "LockRetryRateHigh": ("info", "5m", "> 1"),
 }
 ADDITIONAL = {
+    "ActionRequired": {"{{ $labels.severity }}"},
     "AllNodesDown": {"critical"},
     "NodeNotServing": {"critical"},
     "CertificateExpiring": {"warning"},
@@ -123,10 +125,24 @@ def test_each_rule_uses_exported_metrics_and_labels(rule: Rule) -> None:
 
 def test_runbook_sections_match_the_rules() -> None:
     found = headings()
-    assert found.keys() == {rule.name for rule in RULES}
+    rules = {rule.name for rule in RULES}
+    assert (
+        found.keys() == rules | CODES.keys() and rules.isdisjoint(CODES) and rules >= ADVISORY_RULES
+    )
     for name, text in found.items():
         for part in ("**Check**", "**Remedy.**"):
             assert part in text, f"{name}: {part}"
+
+
+def test_the_code_raises_every_problem_and_no_unknown_one() -> None:
+    files = [
+        *(ROOT / "node/app/status/problems").glob("*.py"),
+        *ROOT.glob("node/services/identity/kms/*token*.py"),
+    ]
+    used = {
+        code for file in files for code in re.findall(r'"((?:[A-Z][a-z]+){2,})"', file.read_text())
+    }
+    assert used - {rule.name for rule in RULES} == CODES.keys()
 
 
 def test_runbooks_name_metrics_that_exist() -> None:

@@ -39,6 +39,7 @@ from node.api.admin.models.cluster import (
     Pool,
     Pools,
     PoolState,
+    Problem,
     RebalanceProgress,
     ReleaseLockRequest,
     ReplaceNodeRequest,

@@ -7,6 +7,7 @@ from typing import Literal
 from pydantic import Field
 
 from node.api.admin.models.base import ApiModel
+from node.api.admin.models.monitoring import Severity
 from node.api.admin.models.repair import ClusterUsage, LifecycleStatus, RepairStatus
 
 BreakerName = Literal["closed", "half-open", "open"]
@@ -21,7 +22,7 @@ class Drive(ApiModel):
     """The status of a drive. `state` is a `DriveState` in lower case, "lost", or "unknown" if its node is offline.
 
     `scrub_age_s` is the time since the last complete scrub, or since the drive was added. `full` means that it
-    has no space left for uploads. `problem` explains why it is not in service, `remedy`
+    has no space left for uploads. `problem` explains why it is not in service, `fault` is its error code, `remedy`
     names the action that fixes this, and `command` runs that action.
 
     `live_bytes` is the space of current data, and `reclaimable_bytes` that of deleted data which the drive will free.
@@ -50,6 +51,7 @@ class Drive(ApiModel):
     scrub_faults: int = 0
     full: bool = False
     problem: str = ""
+    fault: str = ""
     remedy: Literal["", "accept", "rebuild"] = ""
     command: str = ""
 
@@ -111,8 +113,23 @@ class Capacity(ApiModel):
     full: bool = False
 
 
+class Problem(ApiModel):
+    """Something that is wrong. `subject` is a node, drive, erasure set or job, or empty for the whole cluster.
+
+    `runbook` is a path in the console. Without `needs_action`, it ends automatically or with its cause.
+    """
+
+    code: str
+    subject: str
+    severity: Severity
+    summary: str
+    remedy: str
+    runbook: str
+    needs_action: bool
+
+
 class RequiredAction(ApiModel):
-    """A problem that the cluster cannot fix automatically. A notice has its remedy, if any, in `problem`."""
+    """A problem that needs action, in an older and shorter form."""
 
     kind: Literal[
         "unreadable", "space", "node", "drive", "notice", "repair", "job", "alert", "writes"
@@ -245,7 +262,7 @@ class ClusterStatus(ApiModel):
     """The status of the cluster as one node sees it. `holds` is the total usage, or None while that is unknown.
 
     `write_ready` requires a write quorum and free space. `unreadable` counts up to 1,000 object versions.
-    `layout` is None until the upgrade is finalized.
+    `layout` is None until the upgrade is finalized. `actions` and `notices` repeat parts of `problems`.
     """
 
     cluster_id: str
@@ -266,6 +283,7 @@ class ClusterStatus(ApiModel):
     holds: ClusterUsage | None = None
     capacity: Capacity | None = None
     unreadable: int = 0
+    problems: tuple[Problem, ...] = ()
     actions: tuple[RequiredAction, ...] = ()
 
 

@@ -15,7 +15,6 @@ from iam.model import MasterKey as StoredMasterKey
 from iam.model import canonical_id
 from node.api.admin import models
 from node.api.admin.access_control import AccessControl
-from node.api.admin.required_actions import list_required_actions
 from node.api.admin.routes.backup import add_backup_routes
 from node.api.admin.routes.buckets import add_bucket_routes
 from node.api.admin.routes.groups import add_group_routes, add_role_routes
@@ -30,7 +29,6 @@ from node.api.admin.runbooks import find_runbook
 from node.api.admin.services import RouteServices, get_request_deadline
 from node.base import limits
 from node.base.errors import CodedError
-from node.runtime.observe.health import IDENTITIES_NOT_LOADED
 
 PREFIX = "/admin/v1"
 
@@ -70,19 +68,7 @@ def build_admin_router(services: RouteServices, access: AccessControl) -> APIRou
 
 async def get_cluster_status(services: RouteServices) -> models.ClusterStatus:
     await services.view.refresh_usage()
-    cluster = services.view.cluster_status()
-    notices = list(cluster.notices)
-    if cluster.cluster_id:  # the identity service has started
-        if problem := services.identity.directory_error_message:  # waiting does not help
-            notices = [problem, *(each for each in notices if each != IDENTITIES_NOT_LOADED)]
-        lag_s = services.identity.directory_lag_s
-        if cluster.ready and lag_s > limits.IDENTITY_CATCH_UP_TIMEOUT_S:
-            notices.append(
-                f"identities are {lag_s:.0f} s out of date: only the root user can authenticate"
-            )
-    cluster = cluster.model_copy(update={"notices": tuple(notices)})
-    actions = list_required_actions(cluster, services.view.list_alerts())
-    return cluster.model_copy(update={"actions": actions})
+    return services.view.cluster_status()
 
 
 # ---- the cluster ------------------------------------------------------------------------------------
@@ -120,7 +106,7 @@ def _add_monitoring_routes(
 
     @router.get("/alerts", dependencies=requires("GetCluster"))
     async def list_alerts() -> models.Alerts:
-        """Returns the alerts of alerts.yml, which each node evaluates against its own metrics."""
+        """Returns the alerts of all nodes: those of alerts.yml, and the other problems that need action."""
         return list_active_alerts(services)
 
     @router.post("/alerts/test", dependencies=requires("TestAlerts"))

@@ -25,11 +25,11 @@ from iam.own_keys import may_manage_own_keys
 from node.api.admin.access_control import AccessControl, Requester
 from node.api.admin.errors import HttpErrorDetails
 from node.api.admin.services import RouteServices
-from node.api.console import health_summary
 from node.api.console.middleware import REQUEST_ID, build_csp_header
 from node.base import limits
 from node.base.config.sizes import format_size
 from node.base.errors import CodedError
+from node.base.model.quantities import format_duration
 
 _CONSOLE = Path(__file__).parents[1]
 _TYPES = {
@@ -91,7 +91,7 @@ def _compile_templates(base: str) -> jinja2.Environment:
         lstrip_blocks=True,
     )
     templates.filters |= {
-        "duration": health_summary.format_duration,
+        "duration": format_duration,
         "size": format_size,
         "time": format_utc_time,
         "iso": lambda seconds: format_utc_time(seconds).replace(" ", "T") + "Z",

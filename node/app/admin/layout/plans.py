@@ -16,7 +16,6 @@ from msgspec.structs import replace
 
 from erasure.planning.transfers import measure_movement
 from node.api.admin import models
-from node.api.console.health_summary import format_count
 from node.app.status.drive_facts import derive_facts
 from node.app.status.layout import lost_targets
 from node.app.status.layout.summary import (
@@ -30,6 +29,7 @@ from node.app.status.layout.summary import (
 )
 from node.app.status.reports import DriveReport
 from node.base.errors import ClientError, CodedError
+from node.base.model.quantities import format_count
 from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.drives.members import MemberState
 from node.cluster.layout.advice import list_missing_room

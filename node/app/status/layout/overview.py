@@ -12,7 +12,7 @@ from node.app.status.drive_facts import list_online_drives
 from node.app.status.exchange import StatusExchange
 from node.app.status.interfaces import NodeStatusSource, require_layout
 from node.app.status.job_progress import describe_rebuild
-from node.app.status.layout.advisor import LayoutAdvisor
+from node.app.status.layout.advisor import LayoutAdvisor, Outlook
 from node.app.status.layout.progress import describe_progress, list_space_problems, measure_progress
 from node.app.status.layout.summary import summarize
 from node.app.status.nodes import describe_drives
@@ -20,6 +20,7 @@ from node.app.status.pools import describe_rebalance_progress
 from node.app.status.reports import NodeReport
 from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.drives.members import LayoutNode, MemberState
+from node.cluster.layout.recovery import list_lost_drives
 
 # Advice that takes longer appears in a later response.
 _STATUS_WAIT_S = 0.5
@@ -30,14 +31,15 @@ class LayoutOverview:
         self._node, self._core, self._exchange = node, node.core, exchange
         self._advisor = LayoutAdvisor(node.core.cpu, node.core.clock)
 
-    def describe_notes(self) -> models.LayoutNotes | None:
+    def describe_notes(self, *, with_advice: bool = True) -> models.LayoutNotes | None:
+        """Returns the notes. Without advice, nothing is planned while all drives work."""
         layout, maintenance = self._node.formation.bootstrap.cluster, self._node.maintenance
         if layout is None or not layout.has_layout or maintenance is None:
             return None
         reports = self._exchange.reports_of_online_nodes()
-        outlook = self._advisor.get_outlook(
-            layout, list_online_drives(reports), maintenance.layout.watch
-        )
+        outlook, watch = Outlook(), maintenance.layout.watch
+        if with_advice or watch.failed or list_lost_drives(layout):
+            outlook = self._advisor.get_outlook(layout, list_online_drives(reports), watch)
         return describe_progress(layout, maintenance, reports, outlook)
 
     async def refresh_notes(self, timeout_s: float = _STATUS_WAIT_S) -> None:

@@ -8,13 +8,13 @@ from collections.abc import Iterator, Mapping
 from erasure.key_ranges import POINTS, measure_moves, measure_shares
 from erasure.planning.transfers import measure_cost, measure_movement
 from node.api.admin import models
-from node.api.console.health_summary import format_duration
 from node.app.maintenance import Maintenance
 from node.app.status.layout import lost_targets
 from node.app.status.layout.advisor import Outlook
 from node.app.status.layout.summary import name_drives
 from node.app.status.reports import NodeReport
 from node.base.limits import MIB
+from node.base.model.quantities import format_duration
 from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.drives.members import MemberState
 from node.cluster.layout.assessment import (

@@ -23,6 +23,7 @@ from node.runtime.observe.metrics.identity import IdentityMetrics, VaultMetrics
 from node.runtime.observe.metrics.integrity import IntegrityMetrics
 from node.runtime.observe.metrics.jobs import JobMetrics
 from node.runtime.observe.metrics.locks import LockMetrics
+from node.runtime.observe.metrics.problems import ProblemMetrics
 from node.runtime.observe.metrics.process import AuditMetrics, ProcessMetrics
 from node.runtime.observe.metrics.quorum import QuorumMetrics
 from node.runtime.observe.metrics.repair import RepairMetrics
@@ -52,6 +53,7 @@ class Metrics:
         self.webhooks = DeliveryMetrics(r, "events", "Bucket notifications")
         self.replication = DeliveryMetrics(r, "replication", "Replicated versions")
         self.audit = AuditMetrics(r)
+        self.problems = ProblemMetrics(r)
         self.process = ProcessMetrics(r, clock)
 
     def render(self) -> bytes:
@@ -60,14 +62,3 @@ class Metrics:
     def list_families(self) -> list[MetricFamily[Any]]:
         members = (each for subsystem in vars(self).values() for each in vars(subsystem).values())
         return [each for each in members if isinstance(each, MetricFamily)]
-
-    def list_warnings(self) -> list[str]:
-        cascades = (
-            f"cascading failure: {name.replace('_', ' ')}"
-            for name in self.cascades.active_patterns()
-        )
-        return [
-            *self.condition.drives.list_warnings(),
-            *self.condition.peers.list_warnings(),
-            *cascades,
-        ]

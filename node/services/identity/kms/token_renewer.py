@@ -34,6 +34,7 @@ class TokenRenewer:
         self, client: VaultTransitClient, clock: Clock, observer: VaultMetrics, log: Log
     ) -> None:
         self.notice = ""
+        self.problem_code = ""  # of the notice
         self._client = client
         self._clock = clock
         self._observer = observer
@@ -107,6 +108,8 @@ class TokenRenewer:
             else:
                 self._log.info("vault available")
         self._event, self.notice = event, notice
+        other = "VaultTokenExpiring" if expiring else "VaultTokenUnchecked"
+        self.problem_code = "VaultUnavailable" if unavailable else other
         self._observer.set_vault_state(
             unavailable=unavailable, expiring=expiring, expiry_s=self._expiry_s
         )

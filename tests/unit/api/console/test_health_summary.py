@@ -2,30 +2,34 @@
 
 from __future__ import annotations
 
-import pytest
-
 from node.api.admin import models
-from node.api.console.health_summary import Severity, format_duration, summarize_health
+from node.api.console.health_summary import Severity, summarize_health
 from node.base.config.sizes import format_size
-from tests.fakes.console_server import degraded_status, healthy_status, make_drive, make_node
+from node.base.model.quantities import format_duration
+from tests.fakes.console_server import (
+    degraded_status,
+    healthy_status,
+    make_drive,
+    make_node,
+    with_problems,
+)
+
+
+def summarize(status):
+    return summarize_health(with_problems(status))
 
 
 def test_healthy_cluster_shows_its_fault_tolerance() -> None:
-    summary = summarize_health(healthy_status())
-    assert (summary.level, summary.problems) == (Severity.GOOD, ())
+    summary = summarize(healthy_status())
+    assert summary.level is Severity.GOOD
     assert summary.tolerance == (
         "reads tolerate 2 node failures (8 drives); writes tolerate 1 node failure (7 drives)"
     )
 
 
-def test_offline_node_hung_drive_and_repair_are_listed() -> None:
-    summary = summarize_health(degraded_status())
+def test_offline_node_hung_drive_and_repair_degrade() -> None:
+    summary = summarize(degraded_status())
     assert summary.level is Severity.DEGRADED
-    assert summary.problems == (
-        "node4:9002 has been offline for 3 min",
-        "node2:9002/data/disk2 is hung",
-        "1,234 writes queued for repair, about 31 s left",
-    )
     assert summary.tolerance == "reads tolerate 3 drive failures; writes tolerate 2 drive failures"
 
 
@@ -36,60 +40,18 @@ def test_read_only_or_unready_cluster_is_bad() -> None:
         .model_copy(update={"online": 8, "read_tolerance": 0, "write_tolerance": -1})
     )
     facts = healthy_status().model_copy(update={"write_ready": False, "sets": (lost,)})
-    summary = summarize_health(facts)
+    summary = summarize(facts)
     assert (summary.level, summary.headline) == (Severity.BAD, "Read-only: writes are rejected")
     assert summary.tolerance == "reads tolerate no further failure; writes need 1 more drive"
-    waiting = healthy_status().model_copy(
-        update={"ready": False, "write_ready": False, "sets": (), "notices": ("waits for node2",)}
-    )
-    summary = summarize_health(waiting)
-    assert summary.headline.startswith("Not ready") and summary.problems == ("waits for node2",)
+    waiting = healthy_status().model_copy(update={"ready": False, "write_ready": False, "sets": ()})
+    summary = summarize(waiting)
+    assert summary.headline.startswith("Not ready")
     assert "not available yet" in summary.tolerance
 
 
 def test_relaxed_durability_is_never_healthy() -> None:
-    summary = summarize_health(healthy_status().model_copy(update={"durability": "relaxed"}))
-    assert summary.level is Severity.DEGRADED and "relaxed" in summary.problems[0]
-
-
-@pytest.mark.parametrize(
-    ("nodes", "problem"),
-    [
-        ((make_node(2, state="suspect", since_s=2.2),), "node2:9002 has been unresponsive for 2 s"),
-        ((make_node(2, state="unknown", since_s=None),), "node2:9002 has not sent a heartbeat yet"),
-        (
-            (make_node(2, breakers={"fast": "open", "bulk": "half-open", "lock": "closed"}),),
-            "circuit breakers to node2:9002 are not closed: bulk, fast",
-        ),
-        (
-            (make_node(1, drives=(make_drive(0, state="corrupt"),)),),
-            "node1:9002/data/disk1 is corrupt",
-        ),
-    ],
-)
-def test_each_node_problem_is_listed(nodes: tuple[models.Node, ...], problem: str) -> None:
-    assert (
-        problem in summarize_health(healthy_status().model_copy(update={"nodes": nodes})).problems
-    )
-
-
-@pytest.mark.parametrize(
-    ("repair", "problem"),
-    [
-        (models.RepairStatus(queue=1), "1 write queued for repair"),
-        (
-            models.RepairStatus(queue=2, problem="full"),
-            "repair is blocked with 2 writes queued: full",
-        ),
-        (models.RepairStatus(queue=2, paused=True), "repair is paused with 2 writes queued"),
-        (models.RepairStatus(paused=True), "repair is paused"),
-        (models.RepairStatus(undecided=3, undecided_oldest_s=60), "3 writes in doubt"),
-    ],
-)
-def test_repair_state_is_listed(repair: models.RepairStatus, problem: str) -> None:
-    assert summarize_health(healthy_status().model_copy(update={"repair": repair})).problems == (
-        problem,
-    )
+    summary = summarize(healthy_status().model_copy(update={"durability": "relaxed"}))
+    assert summary.level is Severity.DEGRADED
 
 
 def test_durations_and_sizes_are_human_readable() -> None:
@@ -103,19 +65,7 @@ def test_durations_and_sizes_are_human_readable() -> None:
 
 def test_recent_in_doubt_writes_are_not_a_problem() -> None:
     repair = models.RepairStatus(undecided=3, undecided_oldest_s=0.2)
-    assert (
-        summarize_health(healthy_status().model_copy(update={"repair": repair})).level
-        is Severity.GOOD
-    )
-
-
-def test_hung_drive_is_listed_once() -> None:
-    problem = "node2:9002/data/disk2: does not respond (drive /data/disk2 is hung)"
-    other = "node3:9002/data/disk1: does not respond (deadline)"
-    facts = degraded_status().model_copy(update={"notices": (problem, other)})
-    problems = summarize_health(facts).problems
-    assert problem not in problems and other in problems
-    assert "node2:9002/data/disk2 is hung" in problems
+    assert summarize(healthy_status().model_copy(update={"repair": repair})).level is Severity.GOOD
 
 
 def test_saturated_drives_and_an_open_upgrade_are_noted_but_do_not_degrade() -> None:
@@ -126,8 +76,8 @@ def test_saturated_drives_and_an_open_upgrade_are_noted_but_do_not_degrade() -> 
             "upgrade": models.Upgrade(finalized=False),
         }
     )
-    summary = summarize_health(status)
-    assert (summary.level, summary.problems) == (Severity.GOOD, ())
+    summary = summarize(status)
+    assert summary.level is Severity.GOOD
     load, upgrade = summary.notes
     assert "1 of 2 drives" in load and "2.5 s" in load and "upgrade finalize" in upgrade
-    assert summarize_health(healthy_status()).notes == ()
+    assert summarize(healthy_status()).notes == ()

@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from node.api.admin import models
-from node.api.admin.required_actions import list_required_actions
 from node.app.status.job_progress import describe_redundancy_scan
 from node.app.status.reports import (
     DriveReport,
@@ -16,7 +15,7 @@ from node.app.status.reports import (
 from node.cli.heal import print_redundancy_scan
 from node.cli.status_output import format_upgrade_status
 from node.cli.terminal_output import make_plain_console
-from tests.fakes.console_server import healthy_status
+from tests.fakes.console_server import healthy_status, with_problems
 
 FULL = "catalog open: No space left on device"
 
@@ -37,9 +36,9 @@ def test_a_scan_names_each_unread_drive_once_with_its_problem(
 
 def test_a_full_file_system_is_not_blamed_on_the_hardware() -> None:
     status = healthy_status()
-    drive = status.nodes[0].drives[0].model_copy(update={"state": "offline", "problem": FULL})
+    drive = status.nodes[0].drives[0].model_copy(update={"state": "offline", "fault": "no_space"})
     nodes = (status.nodes[0].model_copy(update={"drives": (drive,)}),)
-    (action,) = list_required_actions(status.model_copy(update={"nodes": nodes}), models.Alerts())
+    (action,) = with_problems(status.model_copy(update={"nodes": nodes})).actions
     assert "enlarge" in action.remedy
 
 

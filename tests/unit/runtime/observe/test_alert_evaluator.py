@@ -8,14 +8,15 @@ from typing import Any
 
 import pytest
 
-from node.runtime.observe.alerts import AlertMonitor, RuleEvaluator, load_alert_rules
+from node.runtime.observe.alert_monitor import AlertMonitor
+from node.runtime.observe.alerts import RuleEvaluator, load_alert_rules
 from node.runtime.observe.metrics import Metrics
 from node.runtime.observe.promql import PromQuery
 from node.runtime.observe.samples import SampleWindow, histogram_quantile
 from tests.fakes.retained_items import count_retained
 from tests.unit.project.alert_rules import metric_names, read_cases, read_rules
 
-ONLY_PROMETHEUS = "AllNodesDown"
+ONLY_PROMETHEUS = ("AllNodesDown", "ActionRequired")
 CASES = [case for case in read_cases() if not case["name"].startswith(ONLY_PROMETHEUS)]
 SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 
@@ -28,7 +29,7 @@ def test_a_node_loads_every_rule_of_the_file() -> None:
     expected = [
         (rule.name, rule.labels["severity"], seconds(rule.hold), metric_names(rule.expr))
         for rule in read_rules()
-        if rule.name != ONLY_PROMETHEUS
+        if rule.name not in ONLY_PROMETHEUS
     ]
     loaded = [(r.name, r.severity, r.hold_s, set(r.query.lookback_s)) for r in load_alert_rules()]
     assert loaded == expected

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import json
 import os
+import threading
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -253,3 +254,40 @@ def test_long_line_is_truncated_and_names_the_truncated_fields(
             assert record["shortened"][name] == len(text) and record[name].endswith("...")
         else:
             assert json.dumps(record.get(name, "")) == json.dumps(text)
+
+
+@pytest.mark.parametrize("fault", ["receiver", "full disk", "hung disk"])
+async def test_a_lasting_failure_is_a_problem_until_it_ends(tmp_path, monkeypatch, fault):
+    outbox, is_repaired, attempts = AuditOutbox(tmp_path), threading.Event(), []
+    store = outbox.append
+
+    def append(data):
+        attempts.append(data)
+        if fault == "hung disk":
+            is_repaired.wait(30)
+        elif fault == "full disk" and not is_repaired.is_set():
+            raise OSError("no space")
+        store(data)
+
+    async def send(lines):
+        if not is_repaired.is_set():
+            await unreachable(lines)
+
+    for name in ("AUDIT_SYNC_S", "AUDIT_BACKOFF_S", "MAX_AUDIT_BACKOFF_S"):
+        monkeypatch.setattr(f"node.runtime.observe.audit_log.{name}", 0.01)
+    outbox.append = append
+    log, recorder = audit(outbox, send)
+    running = asyncio.ensure_future(log.run())
+    log.append(b"1\n")
+    await until(lambda: recorder.events or (attempts and fault == "hung disk"))
+    assert not log.describe_problem()
+    monkeypatch.setattr("node.runtime.observe.audit_log.LASTING_S", 0.1)
+    await until(
+        lambda: (
+            ("cannot deliver" if fault == "receiver" else "cannot store") in log.describe_problem()
+        )
+    )
+    is_repaired.set()
+    await until(lambda: not log.describe_problem())
+    running.cancel()
+    await log.stop()

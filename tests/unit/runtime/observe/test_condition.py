@@ -38,14 +38,14 @@ def test_uniform_load_penalizes_no_drive() -> None:
     group = settled()
     play(group, 2 * HOUR, load=50)
     assert {m.step for m in group.members.values()} == {AvoidanceLevel.PREFERRED}
-    assert min(m.score for m in group.members.values()) > 0.9 and group.list_warnings() == []
+    assert min(m.score for m in group.members.values()) > 0.9 and group.list_warnings() == {}
 
 
 def test_a_slow_drive_is_avoided_step_by_step_and_preferred_again() -> None:
     group = settled()
     play(group, 6, c=6)
     assert group.members["c"].step is AvoidanceLevel.AVOIDED_FOR_READS
-    assert group.list_warnings() == ["c is being avoided: 5 times as slow as usual"]
+    assert group.list_warnings() == {"c": "c is being avoided: 5 times as slow as usual"}
     play(group, 6, c=20)
     assert group.members["c"].step is AvoidanceLevel.AVOIDED_FOR_WRITES
     assert {group.members[name].step for name in "abd"} == {AvoidanceLevel.PREFERRED}
@@ -60,7 +60,7 @@ def test_only_sustained_slowness_predicts_failure() -> None:
     assert not group.members["b"].failing
     play(group, 5 * HOUR, b=2)
     assert group.members["b"].failing
-    assert "b is likely to fail soon" in group.list_warnings()[0]
+    assert "b is likely to fail soon" in group.list_warnings()["b"]
     play(group, 6 * HOUR)
     assert not group.members["b"].failing
 
@@ -69,7 +69,7 @@ def test_errors_accumulate_and_decay() -> None:
     group = settled()
     for _ in range(7):
         group.record_error("d")
-    assert group.members["d"].failing and "7 recent errors" in group.list_warnings()[0]
+    assert group.members["d"].failing and "7 recent errors" in group.list_warnings()["d"]
     play(group, 3 * HOUR)
     assert not group.members["d"].failing and group.members["d"].step is AvoidanceLevel.PREFERRED
 
@@ -103,7 +103,10 @@ def test_drive_and_peer_condition_is_exported_and_reported() -> None:
     page = metrics.render().decode()
     assert 'holdfast_condition_step{kind="drive",name="/d2"} 2.0' in page
     assert 'holdfast_condition_step{kind="peer",name="node2:9002"} 0.0' in page
-    assert any(notice.startswith("/d2 is being avoided") for notice in metrics.list_warnings())
+    assert any(
+        notice.startswith("/d2 is being avoided")
+        for notice in metrics.condition.drives.list_warnings().values()
+    )
     metrics.guard.set_peer_state("node2:9002", False, 9.0, 1)
     assert metrics.condition.peers_with_avoidance_at_least(AvoidanceLevel.OUT) == ["node2:9002"]
 
@@ -126,7 +129,7 @@ def test_drives_whose_checks_still_finish_are_not_blamed_for_saturation() -> Non
         for name in "ab":  # the checks of the others time out
             group.record_latency(name, 2.9, 0.0)
         group.end_sampling_window()
-    assert group.list_warnings() == []
+    assert group.list_warnings() == {}
 
 
 def test_drive_much_slower_than_its_saturated_peers_is_still_found() -> None:

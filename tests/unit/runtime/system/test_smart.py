@@ -67,7 +67,7 @@ def test_smart_warning_is_reported_and_can_be_cleared() -> None:
     group = FailurePredictor()
     group.set_out_of_service("d", False)
     group.set_smart_warning("d", True)
-    assert group.list_warnings() == ["d is likely to fail soon: SMART predicts a failure"]
+    assert group.list_warnings() == {"d": "d is likely to fail soon: SMART predicts a failure"}
     assert group.get_or_create_stats("d").score == 0.0
     group.set_smart_warning("d", False)
-    assert group.list_warnings() == [] and group.get_or_create_stats("d").score == 1.0
+    assert group.list_warnings() == {} and group.get_or_create_stats("d").score == 1.0

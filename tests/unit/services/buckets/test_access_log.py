@@ -5,8 +5,10 @@ from __future__ import annotations
 import asyncio
 import re
 
+import pytest
+
 from node.base import limits
-from node.base.errors import NoSuchBucket, QuorumLost
+from node.base.errors import NoSuchBucket, QuorumLost, Unavailable
 from node.base.model.buckets import BucketInfo
 from node.runtime.guard.shares import Share
 from node.services.buckets.access_log import (
@@ -106,10 +108,11 @@ def test_lines_are_retried_and_dropped_beyond_the_buffer_limit() -> None:
         line = "x" * (limits.MIB - 1)
         for _ in range(limits.ACCESS_LOG_WAITING_BYTES // limits.MIB + 3):
             there.note(line)
-        await there.log.flush()
+        with pytest.raises(Unavailable, match="too few drives"):
+            await there.log.run_once()
         assert there.dropped == 3 and not there.objects
         there.failure = None
-        await there.log.flush()
+        await there.log.run_once()
         assert sum(map(len, there.objects.values())) == limits.ACCESS_LOG_WAITING_BYTES
         there.note("again")  # fits again
         there.failure = NoSuchBucket()

@@ -1,0 +1,94 @@
+"""Merges what the checks and the alert rules have found into the list of problems. It is a pure function."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from typing import Any
+
+from msgspec.structs import replace
+
+from node.api.admin import models
+from node.app.status.problems.data import list_data_problems
+from node.app.status.problems.hardware import has_failed, list_hardware_problems
+from node.app.status.problems.jobs import JOB_CODES, list_job_problems
+from node.app.status.reports import NodeReport
+from node.runtime.observe.problems import CODES, SEVERITIES, Problem, convert_alert, make_problem
+
+
+def list_problems(
+    status: models.ClusterStatus, local: Iterable[Problem], reports: Mapping[str, NodeReport]
+) -> list[Problem]:
+    """Returns the problems: first those that need action, then by severity. `reports` are those of the online nodes."""
+    of_peers = (replace(p, is_from_peer=True) for r in reports.values() for p in r.problems)
+    reported = [*local, *of_peers]
+    hardware = list(list_hardware_problems(status))
+    has_fault = any(each.needs_action for each in hardware)
+    of_jobs = [each for each in reported if each.code in JOB_CODES]
+    failed = [f"{n.name}{d.path}: " for n in status.nodes for d in n.drives if has_failed(d)]
+    found = [
+        *list_data_problems(status, has_hardware_fault=has_fault),
+        *hardware,
+        # Several components report a failed drive, but only its own entry has the full remedy.
+        *(
+            p
+            for p in reported
+            if p not in of_jobs and not any(name in p.summary for name in failed)
+        ),
+        *list_job_problems(status, reports.values(), of_jobs, has_hardware_fault=has_fault),
+    ]
+    if not status.write_ready and status.ready and not has_fault:
+        found.append(make_problem("WritesRejected", "", "writes are rejected", kind="writes"))
+    found += _list_problems_of_rules(status, reports.values(), found)
+    return sorted({(each.subject, each.summary): each for each in found}.values(), key=_rank)
+
+
+def _rank(problem: Problem) -> tuple[bool, int]:
+    return not problem.needs_action, SEVERITIES.index(problem.severity)
+
+
+def _list_problems_of_rules(
+    status: models.ClusterStatus, reports: Iterable[NodeReport], known: Collection[Problem]
+) -> list[Problem]:
+    """Returns the firing alerts, except those that a check describes better. Nodes of 0.3.0 name no subject."""
+    found: dict[tuple[str, str], Problem] = {}
+    alerts = (alert for report in reports for alert in report.alerts if alert.name not in CODES)
+    for each in sorted(map(convert_alert, alerts), key=_rank):
+        subjects = {other.subject for other in known if other.code == each.code}
+        if subjects and (not each.subject or subjects & {"", each.subject}):
+            continue
+        if status.layout and each.subject in status.layout.evicted:
+            remedy = "no object depends on it; `holdfast layout` says how to replace or remove it"
+            each = replace(each, severity="info", remedy=remedy)
+        found.setdefault((each.code, each.subject or each.summary), each)
+    return list(found.values())
+
+
+def add_problems(
+    status: models.ClusterStatus, problems: Collection[Problem]
+) -> models.ClusterStatus:
+    """Returns the status with `problems`, and with the older fields `actions` and `notices`, which are parts of it."""
+    due = [each for each in problems if each.needs_action]
+    update = {
+        "problems": tuple(map(_describe_problem, problems)),
+        "actions": tuple(map(_describe_action, due)),
+        "notices": tuple(f"{each.summary}: {each.remedy}" for each in due if each.kind == "notice"),
+    }
+    return status.model_copy(update=update)
+
+
+def _describe_problem(problem: Problem) -> models.Problem:
+    severity: Any = problem.severity
+    return models.Problem(
+        code=problem.code,
+        subject=problem.subject,
+        severity=severity,
+        summary=problem.summary,
+        remedy=problem.remedy,
+        runbook=f"/manual/ALERTS#{problem.code.lower()}",
+        needs_action=problem.needs_action,
+    )
+
+
+def _describe_action(problem: Problem) -> models.RequiredAction:
+    kind: Any = problem.kind
+    return models.RequiredAction(kind=kind, problem=problem.summary, remedy=problem.remedy)

@@ -1,0 +1,121 @@
+"""A job that cannot work appears in the status of every node, in the metric and in one notification."""
+
+import asyncio
+import json
+from dataclasses import replace
+
+import pytest
+
+from node.app.status.cluster_status import ClusterStatusReporter
+from node.base.config.options import Secret
+from node.base.errors import Unavailable
+from node.runtime.network.http_client import HttpClient
+from node.services.buckets.access_log import AccessLog
+from tests.sim.alert_targets import MAIL, ONCE, install_targets
+from tests.sim.world import SimulatedCluster, simulate
+
+pytestmark = pytest.mark.system
+RULE = (
+    b"<NotificationConfiguration><QueueConfiguration><Queue>arn:aws:sqs:us-east-1:000000000000:hook</Queue>"
+    b"<Event>s3:ObjectCreated:*</Event></QueueConfiguration></NotificationConfiguration>"
+)
+
+
+@pytest.fixture
+def targets(monkeypatch, tmp_path):
+    return install_targets(monkeypatch, tmp_path)
+
+
+async def list_actions(world, node):
+    status = json.loads(
+        (await world.client.request(node, "GET", "/admin/v1/cluster", port=9001)).body
+    )
+    return [(each["code"], each["subject"]) for each in status["problems"] if each["needs_action"]]
+
+
+def is_exported(world, node, code):
+    return f'code="{code}"'.encode() in world.boxes[node].node.core.metrics.render()
+
+
+def test_a_dead_webhook_is_reported_until_its_events_arrive(targets, monkeypatch):
+    settings, hooks, received = (
+        SimulatedCluster.settings,
+        {"hook": Secret("http://hook.invalid/")},
+        [],
+    )
+    is_up = False
+
+    async def post_json(_client, _url, data, _authorization=""):
+        if not is_up:
+            raise Unavailable("connection refused")
+        received.append(data)
+        return 200
+
+    monkeypatch.setattr(HttpClient, "post_json", post_json)
+    monkeypatch.setattr(
+        SimulatedCluster, "settings", lambda *given: replace(settings(*given), webhooks=hooks)
+    )
+
+    async def scenario(world):
+        nonlocal is_up
+        await world.start()
+        for path, query in (
+            ("/photos", []),
+            ("/photos", [("notification", "")]),
+            ("/photos/cat", []),
+        ):
+            response = await world.client.request(
+                1, "PUT", path, query=query, body=RULE * len(query)
+            )
+            assert response.status == 200
+        await asyncio.sleep(40)
+        assert await list_actions(world, 1) == []
+        await targets.wait_for(world, "FIRING JobBlocked")
+        for node in world.boxes:
+            assert await list_actions(world, node) == [("JobBlocked", "events")]
+            assert is_exported(world, node, "JobBlocked")
+        is_up = True
+        await targets.wait_for(world, "RESOLVED JobBlocked")
+        assert received and await list_actions(world, 2) == []
+        assert not is_exported(world, 2, "JobBlocked")
+
+    simulate(scenario, seed=1, nodes=2, drives=1, console=True)
+    assert targets.history() == {"JobBlocked": ONCE} and "hook" in targets.text[MAIL]
+
+
+@pytest.mark.parametrize("workers", [1, 2])
+def test_housekeeping_that_keeps_failing_in_any_process_is_reported(targets, monkeypatch, workers):
+    async def run_once(log):
+        if is_failing(log):
+            raise Unavailable("no luck")
+
+    def is_failing(_log):
+        return False
+
+    monkeypatch.setattr(AccessLog, "run_once", run_once)
+
+    async def scenario(world):
+        nonlocal is_failing
+        await world.start()
+        main, works = world.engine(1).objects.access_log, is_failing
+
+        def is_failing(log):
+            return workers == 1 or log is not main
+
+        await targets.wait_for(world, "FIRING JobFailing")
+        assert await list_actions(world, 1) == [("JobFailing", "access-log")]
+        is_failing = works
+        await world.until(lambda: not is_exported(world, 1, "JobFailing"), 60)
+
+    simulate(scenario, seed=1, nodes=1, drives=1, workers=workers, console=True)
+
+
+def test_a_list_that_cannot_be_built_does_not_look_like_health(targets, monkeypatch):
+    monkeypatch.setattr(ClusterStatusReporter, "list_problems", lambda _self: 1 / 0)
+
+    async def scenario(world):
+        await world.start()
+        await targets.wait_for(world, "cannot list its problems")
+        assert "ZeroDivisionError" in world.anomalies.pop()
+
+    simulate(scenario, seed=1, nodes=1, drives=1)
