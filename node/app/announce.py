@@ -19,7 +19,7 @@ from node.app.storage_node import Node
 from node.base.config.options import build_local_url
 from node.base.errors import BucketAlreadyExists, HoldfastError
 from node.runtime.observe.log import is_text_format
-from node.runtime.system.file_systems import group_by_disk
+from node.runtime.system.file_systems import group_by_disk, list_folders_in_memory
 
 _FIRST_POLL_S, _LONGEST_POLL_S = 0.01, 1.0
 _CREATE_BUCKET_S = 20.0
@@ -59,14 +59,15 @@ async def _announce_single_node(launch: Launch, node: Node, s3_url: str, console
     codes = {view.geometry for view in views}
     paths = sorted({slot.path for view in views for slot in view.slots})  # spares add no tolerance
     disks = await node.core.machine.files.run(group_by_disk, tuple(paths))
+    in_memory = await node.core.machine.files.run(list_folders_in_memory, tuple(paths))
     if is_text_format(settings.log_format, sys.stderr):
-        _print(format_banner(launch, version("holdfast"), codes, disks))
+        _print(format_banner(launch, version("holdfast"), codes, disks, in_memory))
         return
     node.core.log.info(
         "node ready",
         s3=s3_url,
         console=console_url,
-        tolerates=describe_tolerance(codes, disks),
+        tolerates=describe_tolerance(codes, disks, in_memory),
         compatibility="minio" if settings.minio_compatible else "aws",
     )
     if launch.is_first_start and launch.credentials_file:

@@ -12,7 +12,11 @@ from node.base.config.options import LOOPBACK_BY_WILDCARD, Address, build_local_
 
 
 def format_banner(
-    launch: Launch, version: str, codes: Collection[Geometry], disks: Sequence[Sequence[str]]
+    launch: Launch,
+    version: str,
+    codes: Collection[Geometry],
+    disks: Sequence[Sequence[str]],
+    in_memory: Sequence[str] = (),
 ) -> str:
     settings = launch.settings
     s3 = build_local_url(settings.s3_listen, tls=settings.tls is not None)
@@ -20,7 +24,7 @@ def format_banner(
     rows = [
         ("S3", s3 + _describe_reach(settings.s3_listen)),
         ("Console", console + _describe_reach(settings.console_listen)),
-        ("Tolerates", describe_tolerance(codes, disks)),
+        ("Tolerates", describe_tolerance(codes, disks, in_memory)),
         *_describe_credentials(launch),
     ]
     if settings.minio_compatible:
@@ -40,8 +44,12 @@ def format_banner(
     return "\n" + "\n".join(lines) + "\n\n"
 
 
-def describe_tolerance(codes: Collection[Geometry], disks: Sequence[Sequence[str]]) -> str:
+def describe_tolerance(
+    codes: Collection[Geometry], disks: Sequence[Sequence[str]], in_memory: Sequence[str]
+) -> str:
     """`disks` has the folders on each disk. The disks with the most are assumed to fail first."""
+    if in_memory:
+        return f"no power loss or reboot, which erases the drives in memory: {', '.join(in_memory)}"
     lost = list(accumulate(sorted(map(len, disks), reverse=True)))
     drives = lost[-1]
     if drives == 1:

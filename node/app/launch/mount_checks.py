@@ -15,7 +15,7 @@ from urllib.parse import quote, unquote
 
 from node.app.launch.folders import Folder, read_drive_format, run_on_each_folder
 from node.base.config.sources import get_os_environ
-from node.runtime.system.file_systems import read_table
+from node.runtime.system.file_systems import describe_power_loss_risk, read_table
 
 FSTAB = "/etc/fstab"
 
@@ -86,9 +86,5 @@ def _record_path(point: str, kind: str = "mounts") -> Path:
 
 
 def list_file_system_warnings(folders: Sequence[Folder]) -> list[str]:
-    mounts = (each.mount for each in folders if each.mount and each.mount.may_ignore_syncs)
-    return [
-        f"{mount.point} is a FUSE or network file system ({mount.kind}), which may ignore syncs. A power loss can "
-        "then lose acknowledged writes or leave the drive unreadable: use a local file system, such as ext4 or XFS"
-        for mount in dict.fromkeys(mounts)
-    ]
+    risks = (describe_power_loss_risk(each.mount) for each in folders if each.mount)
+    return list(dict.fromkeys(filter(None, risks)))

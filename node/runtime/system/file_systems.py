@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 MOUNT_TABLE = "/proc/self/mountinfo"
 SYSFS = "/sys"
+MEMORY_KINDS = frozenset({"tmpfs", "ramfs", "devtmpfs"})
 _NETWORK_KINDS = frozenset(
     {"nfs", "nfs4", "cifs", "smb3", "ceph", "afs", "lustre", "9p", "virtiofs", "vboxsf", "drvfs"}
 )
@@ -23,6 +24,10 @@ class Mount(NamedTuple):
     point: str
     kind: str
     source: str
+
+    @property
+    def is_in_memory(self) -> bool:
+        return self.kind in MEMORY_KINDS or bool(re.match(r"/dev/z?ram\d", self.source))
 
     @property
     def may_ignore_syncs(self) -> bool:
@@ -50,6 +55,25 @@ def find_mount(path: str) -> Mount | None:
         mounts[row[4]] = Mount(row[2], row[3], row[4], kind, source)
     real = Path(os.path.realpath(path))
     return next((mounts[each] for each in map(str, (real, *real.parents)) if each in mounts), None)
+
+
+def list_folders_in_memory(paths: Sequence[str]) -> list[str]:
+    return [path for path in paths if (mount := find_mount(path)) and mount.is_in_memory]
+
+
+def describe_power_loss_risk(mount: Mount) -> str:
+    """Returns a warning if a drive on this mount may not survive a power loss, or ""."""
+    if mount.is_in_memory:
+        return (
+            f"{mount.point} is in memory ({mount.kind}), so a power loss or a reboot erases the drives there: "
+            "use a disk for data that you want to keep"
+        )
+    if mount.may_ignore_syncs:
+        return (
+            f"{mount.point} is a FUSE or network file system ({mount.kind}), which may ignore syncs. A power loss can "
+            "then lose acknowledged writes or leave the drive unreadable: use a local file system, such as ext4 or XFS"
+        )
+    return ""
 
 
 def identify_file_system(path: str) -> str:

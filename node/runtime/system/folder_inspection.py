@@ -9,7 +9,7 @@ from pathlib import Path
 
 from node.base.errors import ClientError
 from node.runtime.system.drive_locations import DriveLocation, locate_drives
-from node.runtime.system.file_systems import find_mount, group_by_disk
+from node.runtime.system.file_systems import describe_power_loss_risk, find_mount, group_by_disk
 from node.storage_engine import folder_files
 from node.storage_engine.errors import DriveError
 
@@ -77,6 +77,6 @@ def _list_warnings(path: str, drives: Sequence[str]) -> tuple[str, ...]:
     mount = find_mount(path)
     if mount is not None and mount.point != os.path.realpath(path):
         found.append(f"{path} is not a mount point: it uses the file system at {mount.point}")
-    if mount is not None and mount.may_ignore_syncs:
-        found.append(f"{path} is on a FUSE or network file system, which may ignore syncs")
+    if mount is not None and (risk := describe_power_loss_risk(mount)):
+        found.append(risk)
     return tuple(found)

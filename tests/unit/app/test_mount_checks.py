@@ -8,7 +8,10 @@ from pathlib import Path
 import pytest
 
 from node.app.launch import mount_checks
+from node.app.launch.banner import describe_tolerance
 from node.runtime.system import file_systems
+from node.runtime.system.file_systems import MEMORY_KINDS
+from node.runtime.system.folder_inspection import inspect_folder
 from tests.unit.app.launching import OWN, mark_formatted, serve, server
 
 
@@ -63,6 +66,20 @@ def test_a_node_waits_for_a_mount_that_it_has_used_until_the_record_is_deleted(s
 def test_file_systems_that_may_ignore_syncs_get_one_warning(set_mounts, kind, warnings):
     set_mounts(pool=f"0:50 {kind} source")
     assert len(serve("pool/disk{1...2}").settings.warnings) == warnings
+
+
+@pytest.mark.parametrize("mounted", ["tmpfs shm", "ramfs none", "ext4 /dev/zram0", "xfs /dev/ram1"])
+def test_a_drive_in_memory_gets_a_warning_and_no_promise(
+    tmp_path, set_mounts, monkeypatch, mounted
+):
+    monkeypatch.setattr(file_systems, "MEMORY_KINDS", MEMORY_KINDS)
+    set_mounts(pool=f"0:50 {mounted}")
+    (warning,) = serve("pool/a").settings.warnings
+    Path("pool/b").mkdir()
+    assert "in memory" in warning and warning in inspect_folder(f"{tmp_path}/pool/b", []).warnings
+    in_memory = file_systems.list_folders_in_memory(["pool/a", "disk"])
+    assert in_memory == ["pool/a"]
+    assert describe_tolerance([], [["pool/a"]], in_memory).startswith("no power loss")
 
 
 def test_subvolumes_datasets_partitions_and_logical_volumes_share_their_disk(tmp_path, set_mounts):
