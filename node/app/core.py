@@ -19,7 +19,7 @@ from node.cluster.rpc.client import PeerClient
 from node.cluster.rpc.link import NodeCredentials
 from node.cluster.rpc.server import PeerServer
 from node.cluster.state.membership import Membership, PeerStatus
-from node.cluster.state.peer_directory import PeerDirectory, PeerTable
+from node.cluster.state.peer_directory import PeerTable
 from node.runtime.drive_client import DriveProcessOptions
 from node.runtime.guard.guard import Guard
 from node.runtime.guard.memory_budget import split_memory_limit
@@ -58,7 +58,8 @@ class ProcessCore:
         self.arena = machine.arena(self.memory.arena_bytes)
         self.drive_clients, self.dispatcher = self._build_drives()
         self.peers, self.membership, self.inbound = self._build_peer_network(index, get_storage)
-        self.set_peers(PeerDirectory(settings).table)
+        # The main process knows the peers. They are its first message to a worker.
+        self.set_peers(PeerTable((settings.node,), {}, settings.node, ""))
         self.tasks: list[asyncio.Task[None]] = []
         self.failure: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._servers: list[AsgiServer] = []

@@ -27,6 +27,8 @@ class ClusterFormation:
         core: ProcessCore,
         get_check: Callable[[], RollbackCheck | None],
         prepare_drive: Callable[[str], Awaitable[str]],
+        *,
+        has_seed: bool,
     ) -> None:
         self._peers = core.peers
         settings, machine = core.settings, core.machine
@@ -42,6 +44,7 @@ class ClusterFormation:
             prepare_drive=prepare_drive,
             change_layout=lambda edit, deadline: self.agreement.change(edit, deadline=deadline),
             set_path_open=core.set_drive_path_open,
+            has_seed=has_seed,
         )
         self.agreement = LayoutAgreement(
             me=settings.node,

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from node.app.core import ProcessCore
 from node.app.formation import ClusterFormation
+from node.app.launch.prepare import Launch
 from node.base.config.settings import Settings
 from node.base.errors import HoldfastError
 from node.base.limits import BOOTSTRAP_TIMEOUT_S
@@ -28,22 +29,27 @@ _STORE_TIMEOUT_S = 10.0
 
 
 class IdentityChanged(HoldfastError):
-    """The node must start again with `settings`."""
+    """The node must start again with `settings`, whose id comes from `layout`."""
 
-    def __init__(self, reason: str, settings: Settings) -> None:
+    def __init__(self, reason: str, settings: Settings, layout: ClusterLayout) -> None:
         super().__init__(reason)
-        self.settings = settings
+        self.settings, self.layout = settings, layout
 
 
 class OwnEntry:
     """Also passes layouts between the cluster bootstrap and the peer directory."""
 
     def __init__(
-        self, core: ProcessCore, directory: PeerDirectory, formation: ClusterFormation
+        self,
+        core: ProcessCore,
+        directory: PeerDirectory,
+        formation: ClusterFormation,
+        launch: Launch,
     ) -> None:
         self._core, self._directory, self._formation = core, directory, formation
+        self._launch = launch
         # Otherwise the id is only the listed name, which a removed node may have had before.
-        self._is_identified = bool(core.settings.launch_format or core.settings.seed_format)
+        self._is_identified = bool(launch.layout or launch.seed)
         self._store_error = ""
 
     @property
@@ -56,8 +62,8 @@ class OwnEntry:
         directory.on_layout = self._on_layout
         bootstrap.add_format_listener(lambda cluster, _drives: directory.apply_format(cluster))
         self._formation.handshake.on_peer_format = self._on_peer_format
-        settings, layout = self._core.settings, directory.layout
-        if layout and (settings.seed_format or encode_format(layout) != settings.launch_format):
+        launch, layout = self._launch, directory.layout
+        if layout and (launch.seed or layout != launch.layout):
             self._on_layout(layout)
         self._core.spawn(self._run())
 
@@ -80,7 +86,7 @@ class OwnEntry:
 
     def _restart_as(self, node: str, layout: ClusterLayout, reason: str) -> None:
         settings = node_identity.assume_identity(self._core.settings, node, layout)
-        self._core.fail(IdentityChanged(reason, settings))
+        self._core.fail(IdentityChanged(reason, settings, layout))
 
     async def _run(self) -> None:
         bootstrap = self._formation.bootstrap
@@ -92,9 +98,10 @@ class OwnEntry:
                 await self._store_entry()
 
     async def _identify_by_late_drives(self) -> None:
-        settings = node_identity.identify_node(self._core.settings, await self._read_formats())
-        if settings.node != self._core.settings.node:
-            raise IdentityChanged(f"the drives belong to node {settings.node}", settings)
+        formats = await self._read_formats()
+        settings, layout = node_identity.identify_node(self._core.settings, formats)
+        if layout and settings.node != self._core.settings.node:
+            raise IdentityChanged(f"the drives belong to node {settings.node}", settings, layout)
 
     def _update_entry(self, layout: ClusterLayout) -> ClusterLayout:
         settings = self._core.settings

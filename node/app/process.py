@@ -7,6 +7,7 @@ import signal
 import sys
 import traceback
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
 from functools import partial
 
 from node.app import worker_process
@@ -51,7 +52,7 @@ async def run_until_shutdown(
         log.warning(warning)
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, shutdown.request)
-    above = 0
+    above, launch = 0, launch or Launch(settings=settings)
     environment = None if fork_server is None else partial(_build_worker_launcher, fork_server)
     while True:
         try:
@@ -66,6 +67,7 @@ async def run_until_shutdown(
         except IdentityChanged as error:
             log.warning("restarting with a newer layout", reason=str(error))
             settings = error.settings
+            launch = replace(launch, settings=settings, layout=error.layout)
             configure(settings.log_level, node=settings.node, log_format=settings.log_format)
         except (ConfigError, FormatError) as error:
             log.error("node cannot run", reason=str(error))

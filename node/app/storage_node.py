@@ -101,21 +101,24 @@ class Node:
         incarnation = max(int(machine.clock.now() * 1000), above + 1)
         core = ProcessCore(settings, machine, incarnation, lambda: self.require_engine().storage)
         self.core: ProcessCore = core
+        launch = launch or Launch(settings=settings)
+        directory = PeerDirectory(settings, launch.layout, launch.seed)
+        core.set_peers(directory.table)
         self.shutdown = ending or ShutdownSignal()
         self.engine: NodeEngine | None = None
         self.maintenance: Maintenance | None = None
-        self._keeper = DriveKeeper(launch or Launch(settings=settings), core)
-        self.takeover = TakeoverStart(core, launch.takeover if launch else None)
+        self._keeper = DriveKeeper(launch, core)
+        self.takeover = TakeoverStart(core, launch.takeover)
         self.formation = ClusterFormation(
             core,
             lambda: self.maintenance.rollback_check if self.maintenance else None,
             self._keeper.prepare_empty_drive,
+            has_seed=launch.seed is not None,
         )
-        directory = PeerDirectory(settings)
         self._discovery = PeerDiscovery(core, directory)
-        self._own_entry = OwnEntry(core, directory, self.formation)
+        self._own_entry = OwnEntry(core, directory, self.formation, launch)
         self.peer_server = machine.peer_server(self._accept_stream, self._on_heartbeat)
-        values = launch.values if launch else {}
+        values = launch.values
         self.inviter = Inviter(core, self.formation, values, self.peer_server)
         self._applicant = Applicant(core, self.formation.bootstrap, directory, values)
         self.certificate_monitor: CertificateMonitor | None = None

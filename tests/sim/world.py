@@ -31,6 +31,7 @@ import structlog
 
 from node.api.s3.pipeline import S3Pipeline
 from node.app.http_apps import HttpApps
+from node.app.launch.prepare import Launch
 from node.app.machine import Machine
 from node.app.own_entry import IdentityChanged
 from node.app.storage_node import Node, StaleIncarnationError
@@ -44,7 +45,6 @@ from node.cluster.drives.format_file import (
     FormatError,
     LayoutEdit,
     decode_format,
-    encode_format,
 )
 from node.cluster.drives.layout_edits import put_node
 from node.cluster.drives.members import LayoutNode
@@ -165,7 +165,7 @@ class SimMachine:
     starts: int = 0
     cuts: int = 0
     volumes: tuple[Volume, ...] = ()  # its volume list, if that differs from the world's
-    seed_format: bytes = b""  # until its drives are formatted
+    seed_layout: ClusterLayout | None = None  # until its drives are formatted
 
     @property
     def address(self) -> str:
@@ -305,7 +305,7 @@ class SimulatedCluster:
         box = self.boxes[number]
         entry = LayoutNode(id=box.address, address=box.address, site=box.volumes[0].site)
         layout = await self.change_layout(lambda before: put_node(before, entry), via)
-        box.seed_format = encode_format(layout)
+        box.seed_layout = layout
         self.power_on(number)
         await self.until(lambda: box.serving, timeout_s)
 
@@ -422,13 +422,14 @@ class SimulatedCluster:
     async def _serve(self, box: SimMachine, proc: SimProcess) -> None:
         above, formats = 0, [_read_format(drive) for drive in box.drives]
         if any(formats):
-            box.seed_format = b""
-        settings = identify_node(self.settings(box), formats)
+            box.seed_layout = None
+        settings, layout = identify_node(self.settings(box), formats)
         while True:
             made = box.node = Node(
                 settings,
                 self.machine(box, proc),
                 above=above,
+                launch=Launch(settings=settings, layout=layout, seed=box.seed_layout),
                 ending=self._ending(box, proc),
                 environment=partial(SimWorkerEnvironment, self, box, proc)
                 if self.workers > 1
@@ -442,7 +443,7 @@ class SimulatedCluster:
                 self.note(box.name, "starts again under a later incarnation")
                 await made.stop()
             except IdentityChanged as error:
-                settings = error.settings
+                settings, layout = error.settings, error.layout
                 self.note(box.name, f"starts again: {error}")
                 await made.stop()
             except Exception as error:
@@ -464,7 +465,6 @@ class SimulatedCluster:
         return Settings(
             volumes=box.volumes or self.volumes,
             node=box.address,
-            seed_format=box.seed_format,
             root_user=ROOT,
             root_password=Secret(ROOT_SECRET),
             cluster_secret=Secret("a secret of the simulated cluster"),

@@ -10,6 +10,7 @@ import json
 import os
 import platform
 from collections.abc import Iterator
+from dataclasses import fields
 from importlib.metadata import distributions, version
 from pathlib import Path
 from typing import Any
@@ -81,7 +82,7 @@ def _redact_secrets(secrets: list[str], text: str) -> str:
 def _secrets_in_all_encodings(settings: Settings) -> set[str]:
     """Returns every configured secret in plain, JSON-escaped and URL-encoded form."""
     found = set()
-    for secret in _find_secrets([getattr(settings, name) for name in settings.__slots__]):
+    for secret in _find_secrets([getattr(settings, each.name) for each in fields(settings)]):
         found |= {secret, quote(secret, safe="")}
         found |= {json.dumps(secret, ensure_ascii=ascii)[1:-1] for ascii in (True, False)}
     return found

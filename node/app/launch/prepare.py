@@ -30,7 +30,7 @@ from node.base.config.settings import Settings, build_settings, parse_setting_va
 from node.base.config.sources import ResolvedSettings, SettingValue
 from node.base.config.volumes import node_names
 from node.base.errors import ConfigError
-from node.cluster.drives.format_file import encode_format
+from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.state.node_identity import assume_identity, identify_node
 from node.migration.minio_drives.state import has_minio_data
 from node.storage_engine.folder_files import SECRETS_NAME
@@ -47,6 +47,8 @@ class Launch:
     """
 
     settings: Settings
+    layout: ClusterLayout | None = field(default=None, repr=False)  # that gave the node its id
+    seed: ClusterLayout | None = field(default=None, repr=False)  # that a joining node received
     is_first_start: bool = False
     is_minio_start: bool = False
     remembers_drives: bool = False  # on empty folders, these settings would create a new store
@@ -122,12 +124,13 @@ def prepare_launch(resolved: ResolvedSettings) -> Launch:
             [f.path for f in start.listed], [f.path for f in start.added]
         )
     if seed is not None:
-        settings = replace(
-            assume_identity(settings, seed.node, seed), seed_format=encode_format(seed)
-        )
+        settings = assume_identity(settings, seed.node, seed)
+    settings, layout = identify_node(settings, (folder.format for folder in folders))
     return Launch(
         values=stored_secrets.apply_secrets(resolved, stored).values,
-        settings=identify_node(replace(settings, warnings=warnings), (f.format for f in folders)),
+        settings=replace(settings, warnings=warnings),
+        layout=layout or seed,
+        seed=seed,
         is_first_start=kind.is_first,
         remembers_drives=start.is_single,
         is_minio_start=resolved.is_minio_start,

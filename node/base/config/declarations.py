@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import ClassVar, Literal
+from typing import Literal
 
 from node.base.config import parsers
 from node.base.config.console_url import parse_console_url
@@ -36,11 +36,9 @@ from node.base.limits import MIB, MIN_PASSWORD_CHARACTERS
 Durability = Literal["strict", "relaxed"]
 
 
-@dataclass(frozen=True, kw_only=True)
+@dataclass(frozen=True, slots=True, kw_only=True)
 class DeclaredSettings:
     """The value of each setting. `Settings` adds what is derived from them."""
-
-    __slots__: ClassVar[tuple[str, ...]]  # of `Settings`; support bundles search them for secrets
 
     volumes: tuple[Volume, ...] = setting(
         parse_volumes,

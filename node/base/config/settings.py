@@ -76,8 +76,6 @@ class Settings(DeclaredSettings):
 
     address: str = ""  # HOLDFAST_NODE, if that may differ from the id
     listed_volumes: tuple[Volume, ...] = ()  # as configured, if this node is renamed in `volumes`
-    launch_format: bytes = field(default=b"", repr=False)  # the layout that gave the node its id
-    seed_format: bytes = field(default=b"", repr=False)  # the layout that a joining node received
     admitting_nodes: tuple[str, ...] = ()  # the addresses of the pool in HOLDFAST_JOIN_POOL
     retired_keks: tuple[bytes, ...] = field(default=(), repr=False)  # from the stored secrets
     any_region: bool = True  # no region is configured, so signatures for any region are accepted

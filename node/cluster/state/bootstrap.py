@@ -89,14 +89,16 @@ class ClusterBootstrap:
         prepare_drive: Callable[[str], Awaitable[str]] | None = None,
         change_layout: Callable[[LayoutEdit, float], Awaitable[object]] | None = None,
         set_path_open: SetPathOpen = lambda _path, _is_open: None,
+        has_seed: bool = False,
     ) -> None:
         """`may_be_taken(path)` returns whether an empty drive needs no acceptance (node.runtime.system.mounts).
 
         `peer_feature_level(node)` returns 0 until that node has sent a heartbeat. `prepare_drive(path)` writes the
         other files that a replacement drive needs, and returns the error or "". `change_layout(edit, deadline)`
-        runs the agreement.
+        runs the agreement. `has_seed` means that the node has joined with a token, and starts on empty drives.
         """
         self._settings = settings
+        self._has_seed = has_seed
         self._formats = MultiDriveFormatClient(access, clock)
         self._clock = clock
         self._rng = rng
@@ -161,9 +163,7 @@ class ClusterBootstrap:
                 if cluster is not None:
                     if cluster.has_layout:
                         cluster = await self.finder.probe(cluster, is_listed_known=True)
-                        has_joined = bool(
-                            self._settings.seed_format or self._settings.admitting_nodes
-                        )
+                        has_joined = bool(self._has_seed or self._settings.admitting_nodes)
                         self.enrollment.add_first_drives(cluster, has_just_joined=has_joined)
                     await self._enroll_and_update_local_drives(cluster)
                     assert self.cluster is not None

@@ -10,19 +10,21 @@ from ipaddress import ip_address
 from node.base.config.options import Address
 from node.base.config.settings import SINGLE_NODE_PEER_LISTEN, Settings
 from node.base.config.volumes import LOCAL_HOST, Volume, sites_by_node
-from node.cluster.drives.format_file import BootstrapState, ClusterLayout, encode_format
+from node.cluster.drives.format_file import BootstrapState, ClusterLayout
 from node.runtime.network.name_resolver import is_ip_address, split_host_port
 
 UNNAMED_SITE = "unnamed"  # of the nodes without a site, if others have one
 
 
-def identify_node(settings: Settings, formats: Iterable[ClusterLayout | None]) -> Settings:
-    """Returns the settings under the id that most of the node's drives have, if they store a layout."""
+def identify_node(
+    settings: Settings, formats: Iterable[ClusterLayout | None]
+) -> tuple[Settings, ClusterLayout | None]:
+    """Returns the settings under the id that most of the node's drives have, and their layout, if they store one."""
     formed = [each for each in formats if each and each.state is BootstrapState.FORMED]
     clusters = Counter(each.cluster_id for each in formed)
     own = [each for each in formed if clusters[each.cluster_id] == max(clusters.values())]
     if len({each.cluster_id for each in own}) != 1 or not any(each.has_layout for each in own):
-        return settings
+        return settings, None
     layout = max(own, key=lambda each: (each.has_layout, each.revision))
     counts = Counter(each.node for each in own)
     resident = find_member_at(layout, settings.configured_address)
@@ -30,7 +32,7 @@ def identify_node(settings: Settings, formats: Iterable[ClusterLayout | None]) -
     # A stray drive among empty ones does not turn one member into another.
     if resident and 2 * counts[node] < len(settings.local_drive_paths):
         node = resident
-    return assume_identity(settings, node, layout)
+    return assume_identity(settings, node, layout), layout
 
 
 def assume_identity(settings: Settings, node: str, layout: ClusterLayout) -> Settings:
@@ -38,7 +40,6 @@ def assume_identity(settings: Settings, node: str, layout: ClusterLayout) -> Set
     entry = layout.nodes_by_id.get(node)
     return replace(
         rename_node(settings, node),
-        launch_format=encode_format(layout),
         peer_listen=choose_peer_listen(settings, entry.address if entry else node),
     )
 

@@ -12,7 +12,7 @@ from collections.abc import Callable
 import msgspec
 
 from node.base.config.settings import Settings, group_into_pools
-from node.cluster.drives.format_file import BootstrapState, ClusterLayout, decode_format
+from node.cluster.drives.format_file import BootstrapState, ClusterLayout
 from node.cluster.drives.members import LayoutNode, MemberState
 
 
@@ -28,8 +28,15 @@ class PeerTable(msgspec.Struct, array_like=True, frozen=True):
 class PeerDirectory:
     """Maintains `table`, and passes each new one to the `listeners`."""
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(
+        self,
+        settings: Settings,
+        launch_layout: ClusterLayout | None = None,
+        seed: ClusterLayout | None = None,
+    ) -> None:
+        """`launch_layout` gave the node its id. `seed` is the layout that a joining node received."""
         self._settings = settings
+        self._has_launch_layout = launch_layout is not None
         self._listed_pools = [pool.nodes for pool in group_into_pools(settings.volume_list)]
         self.listed = tuple(name for pool in self._listed_pools for name in pool)
         self._announced: dict[str, str] = {}
@@ -39,8 +46,8 @@ class PeerDirectory:
         self.on_layout: Callable[[ClusterLayout], None] = lambda _layout: None
         self.listeners: list[Callable[[PeerTable], None]] = []
         self.table = self._build_table()
-        for encoded in filter(None, (settings.launch_format, settings.seed_format)):
-            self.apply_format(decode_format(encoded))
+        for layout in filter(None, (launch_layout, seed)):
+            self.apply_format(layout)
 
     @property
     def own_entry(self) -> LayoutNode | None:
@@ -91,7 +98,7 @@ class PeerDirectory:
             nodes[me] = address
             nodes |= {name: name for name in self._list_waiting_nodes(layout, nodes)}
         # Only its drives entitle a node to take an id to another address.
-        is_proven = self._settings.launch_format or (own and own.address == address)
+        is_proven = self._has_launch_layout or (own and own.address == address)
         return PeerTable(
             nodes=tuple(nodes),
             peers={node: at for node, at in nodes.items() if node != me},

@@ -45,7 +45,7 @@ async def first(in_own_folder):
 def check_launch(first, *folders, **env):
     launch = serve(*folders, **env)
     assert launch.settings.node == first.cluster.nodes[-1] != "local:9002"
-    assert launch.settings.seed_format and not launch.is_first_start
+    assert launch.seed and not launch.is_first_start
     for name in (
         "root_user",
         "root_password",

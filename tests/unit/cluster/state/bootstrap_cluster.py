@@ -132,7 +132,7 @@ class BootstrapCluster:
         )
 
     def node(
-        self, node: str, access: Any = None, **changes: Any
+        self, node: str, access: Any = None, *, has_seed: bool = False, **changes: Any
     ) -> tuple[ClusterBootstrap, SteppedClock, RecordingLog]:
         self.seed += 1
         clock, log = SteppedClock(), RecordingLog()
@@ -157,6 +157,7 @@ class BootstrapCluster:
             peer_feature_level=lambda peer: self.levels[peer],
             log=log,
             change_layout=change_layout,
+            has_seed=has_seed,
         )
         return bootstrap, clock, log
 

@@ -9,7 +9,6 @@ import pytest
 from msgspec.structs import replace
 
 from node.cluster.drives.drive_matching import build_bindings
-from node.cluster.drives.format_file import encode_format
 from node.cluster.drives.layout_edits import drop_drives, put_node
 from node.cluster.drives.members import LayoutNode
 from node.cluster.drives.startup_classification import DriveStartupState
@@ -152,7 +151,7 @@ async def test_removed_spare_is_closed_and_not_enrolled_again() -> None:
     seed = put_node((await form()).format(ME, 0), LayoutNode(id=joining, address=joining))
     world = BootstrapCluster(f"{joining}/disk1")
     world.seed = 50
-    bootstrap = world.node(joining, seed_format=encode_format(seed))[0]
+    bootstrap = world.node(joining, has_seed=True)[0]
     bootstrap.merge_peer_format(seed)
     await bootstrap.run()
     bootstrap = await start(world, joining)  # its candidate resumes without the seed
@@ -161,6 +160,6 @@ async def test_removed_spare_is_closed_and_not_enrolled_again() -> None:
     assert layout.spares[0].is_new
     bootstrap.merge_peer_format(replace(drop_drives(layout, [layout.drive_id]), revision=9))
     await bootstrap.recheck_drives()
-    for each in (bootstrap, await start(world, joining, seed_format=encode_format(seed))):
+    for each in (bootstrap, await start(world, joining, has_seed=True)):
         assert not list_serving(each) and not each.waiting_for
         assert each.local[0].kind is DriveStartupState.CLOSED

@@ -32,7 +32,7 @@ def drives(node: str, count: int = 4, layout: ClusterLayout = LAYOUT) -> list[Cl
 
 
 def build_directory(volumes: str, layout: ClusterLayout = LAYOUT) -> PeerDirectory:
-    return PeerDirectory(identify_node(configure(volumes, "n1:1"), drives("n1:1", 4, layout)))
+    return PeerDirectory(*identify_node(configure(volumes, "n1:1"), drives("n1:1", 4, layout)))
 
 
 @pytest.mark.parametrize(
@@ -48,7 +48,7 @@ def build_directory(volumes: str, layout: ClusterLayout = LAYOUT) -> PeerDirecto
 )
 def test_id_comes_from_most_drives(formats: list[ClusterLayout], expected: str) -> None:
     listed = configure("a=n1:1/a{1...4} b=n2:1/b{1...4}", "n1:1")
-    settings = identify_node(listed, formats)
+    settings, _ = identify_node(listed, formats)
     assert (settings.node, settings.configured_address) == (expected, "n1:1")
     assert settings.local_drive_paths == listed.local_drive_paths
     sites = find_sites(settings, LAYOUT)
@@ -57,8 +57,8 @@ def test_id_comes_from_most_drives(formats: list[ClusterLayout], expected: str) 
 
 @pytest.mark.parametrize(("node", "address", "port"), [(None, "n2:1", 1), ("new:7", "new:7", 7)])
 def test_plain_paths_listen_at_the_nodes_address(node: str | None, address: str, port: int) -> None:
-    settings = identify_node(configure("/d{1...4}", node), drives("n2:1"))
-    table = PeerDirectory(settings).table
+    settings, layout = identify_node(configure("/d{1...4}", node), drives("n2:1"))
+    table = PeerDirectory(settings, layout).table
     assert (settings.node, settings.peer_listen) == ("n2:1", ("0.0.0.0", port))
     assert (table.address, table.peers) == (address, {"n1:1": "n1:1"})
 
