@@ -9,8 +9,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from node.api.admin.models import ClusterStatus, ErasureSet
-from node.base.config.sizes import format_size
-from node.base.model.quantities import format_count
+from node.base.model.quantities import format_count, format_size
 
 STALE_S = 10.0  # older status reports are shown with their age
 

@@ -16,6 +16,7 @@ from node.api.s3.errors import to_error_response
 from node.base import limits
 from node.base.errors import HoldfastError, NoSuchBucket
 from node.base.model.archives import pack_archive
+from node.base.model.setting_kinds import POLICY, SettingKind
 from node.services.buckets.quota import get_quota
 
 
@@ -71,7 +72,7 @@ async def _read_bucket_files(call: MinioAdminRequest, bucket: str) -> dict[str, 
     files, marker = {QUOTA_FILE: json.dumps(quota)}, {}
     for name, setting, _ in SETTING_FILES if info.settings else ():
         document = await _read_setting(call, bucket, setting)
-        if document and setting is imported_settings.POLICY:
+        if document and setting is POLICY:
             files[name] = strip_dialect_marker(document)
             marker[AWS_POLICY] = files[name] == document
         elif document:
@@ -79,9 +80,7 @@ async def _read_bucket_files(call: MinioAdminRequest, bucket: str) -> dict[str, 
     return {**files, HOLDFAST_MARKER: json.dumps(marker)}
 
 
-async def _read_setting(
-    call: MinioAdminRequest, bucket: str, setting: imported_settings.SettingKind
-) -> str:
+async def _read_setting(call: MinioAdminRequest, bucket: str, setting: SettingKind) -> str:
     """Returns the setting's document, or "" if it is not set."""
     operation = setting.operation.replace("Put", "Get", 1)
     try:
@@ -92,7 +91,7 @@ async def _read_setting(
         if isinstance(error, NoSuchBucket) or to_error_response(error).status != 404:
             raise
         return ""
-    is_set = setting is imported_settings.POLICY or imported_settings.document_has_settings(
+    is_set = setting is POLICY or imported_settings.document_has_settings(
         setting, imported_settings.parse_xml(reply.body)
     )
     return reply.body.decode() if is_set else ""

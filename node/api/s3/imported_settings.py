@@ -30,14 +30,14 @@ from node.base.model.setting_kinds import (
     OBJECT_LOCK,
     OWNERSHIP,
     PAYMENT,
+    POLICY,
     PUBLIC_ACCESS_BLOCK,
     REPLICATION,
     TAGS,
     VERSIONING,
     WEBSITE,
+    SettingKind,
 )
-from node.base.model.setting_kinds import POLICY as POLICY
-from node.base.model.setting_kinds import SettingKind as SettingKind
 
 # Performs an S3 operation, such as PutBucketCors, with a document on the bucket being configured.
 Put = Callable[[str, bytes], Awaitable[object]]

@@ -1,4 +1,4 @@
-"""Parses and formats human-readable sizes such as 4GiB."""
+"""Parses human-readable sizes such as 4GiB."""
 
 from __future__ import annotations
 
@@ -25,14 +25,3 @@ def parse_decimal_or_binary_size(text: str) -> int:
         raise ValueError(f"{text!r} is not a size; use bytes or a unit, such as 4TB or 512GiB")
     base = 1000 if (match[3] or "").upper() == "B" else 1024
     return int(Decimal(match[1]) * base ** list(_UNITS).index(match[2].upper()))
-
-
-def format_size(count_bytes: float) -> str:
-    value = float(count_bytes)
-    if value < 1024:
-        return f"{value:.0f} B"
-    for unit in ("KiB", "MiB", "GiB", "TiB"):
-        value /= 1024
-        if value < 1024:
-            return f"{value:.3g} {unit}" if value < 999.5 else f"{value:.0f} {unit}"
-    return f"{value / 1024:,.3g} PiB"

@@ -9,8 +9,8 @@ from contextlib import suppress
 from erasure.geometry import MAX_SET_DRIVES, Geometry
 from erasure.key_ranges import POINTS
 from erasure.planning.spread import Spread
-from node.base.config.sizes import format_size
 from node.base.errors import ClientError
+from node.base.model.quantities import format_size
 from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.drives.layout_edits import set_drive_states
 from node.cluster.drives.layout_sets import LayoutSet

@@ -12,8 +12,8 @@ from msgspec.structs import replace
 
 from erasure.errors import GeometryError
 from erasure.geometry import MAX_SET_DRIVES, Geometry
-from node.base.config.sizes import format_size
 from node.base.errors import ClientError
+from node.base.model.quantities import format_size
 from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.drives.layout_edits import drop_departed_members, put_node, set_drive_states
 from node.cluster.drives.members import MemberState

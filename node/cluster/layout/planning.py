@@ -11,8 +11,8 @@ from erasure.planning.capacity import measure_loads
 from erasure.planning.model import Drive, Plan
 from erasure.planning.planner import plan_sets
 from erasure.planning.spread import Option, choose_option, list_options
-from node.base.config.sizes import format_size
 from node.base.errors import ClientError
+from node.base.model.quantities import format_size
 from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.drives.members import MemberState
 from node.cluster.drives.set_edits import set_plan

@@ -11,9 +11,9 @@ from msgspec.structs import replace
 
 from erasure.key_ranges import POINTS
 from erasure.planning.model import Plan, PlannedSet
-from node.base.config.sizes import format_size
 from node.base.config.volumes import Volume
 from node.base.errors import ClientError
+from node.base.model.quantities import format_size
 from node.cluster.drives.format_file import ClusterLayout, Pool
 from node.cluster.drives.layout_edits import put_drive, put_node, set_drive_states
 from node.cluster.drives.members import LayoutDrive, LayoutNode, MemberState

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from erasure.planning.capacity import measure_loads
 from erasure.planning.spread import Spread
-from node.base.config.sizes import format_size
 from node.base.errors import ClientError
+from node.base.model.quantities import format_size
 from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.drives.layout_edits import put_drive
 from node.cluster.drives.layout_sets import LayoutSet, Slot

@@ -19,7 +19,6 @@ from types import MappingProxyType
 
 from erasure.frame import ShardHeader
 from erasure.stripe import StripeLayout
-from node.base.config.sizes import format_size
 from node.base.errors import DeadlineExceeded, HoldfastError, QuorumLost, TargetFailed
 from node.base.limits import (
     BUFFER_WAIT_S,
@@ -28,6 +27,7 @@ from node.base.limits import (
     STRAGGLER_TIMEOUT_S,
     STRIPES_IN_FLIGHT,
 )
+from node.base.model.quantities import format_size
 from node.base.protocol import drive_ops
 from node.cluster.drives.dispatcher import DriveDispatcher
 from node.cluster.quorum import messages

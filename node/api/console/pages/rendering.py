@@ -27,9 +27,8 @@ from node.api.admin.errors import HttpErrorDetails
 from node.api.admin.services import RouteServices
 from node.api.console.middleware import REQUEST_ID, build_csp_header
 from node.base import limits
-from node.base.config.sizes import format_size
 from node.base.errors import CodedError
-from node.base.model.quantities import format_duration
+from node.base.model.quantities import format_duration, format_size
 
 _CONSOLE = Path(__file__).parents[1]
 _TYPES = {

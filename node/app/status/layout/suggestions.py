@@ -13,8 +13,8 @@ from erasure.planning.spread import list_options
 from node.app.status.drive_facts import derive_facts
 from node.app.status.layout.summary import describe_tolerance, is_weaker, join_names, summarize
 from node.app.status.reports import DriveReport
-from node.base.config.sizes import format_size
 from node.base.errors import ClientError
+from node.base.model.quantities import format_size
 from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.layout import changes, planning
 from node.cluster.layout.advice import suggest_code

@@ -10,8 +10,7 @@ from erasure.planning.capacity import measure_loads
 from node.api.admin import models
 from node.app.status.drive_facts import derive_facts
 from node.app.status.reports import DriveReport
-from node.base.config.sizes import format_size
-from node.base.model.quantities import format_count
+from node.base.model.quantities import format_count, format_size
 from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.drives.layout_edits import set_drive_states
 from node.cluster.drives.members import MemberState

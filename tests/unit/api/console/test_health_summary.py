@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from node.api.admin import models
 from node.api.console.health_summary import Severity, summarize_health
-from node.base.config.sizes import format_size
-from node.base.model.quantities import format_duration
+from node.base.model.quantities import format_duration, format_size
 from tests.fakes.console_server import (
     degraded_status,
     healthy_status,
