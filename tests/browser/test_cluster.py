@@ -76,7 +76,7 @@ def test_pages_load_and_name_an_offline_node(console: Page, world: DevCluster) -
         node = console.get_by_role("region", name=f"Node {name}")
         expect(node).to_contain_text("offline")
         expect(console.get_by_role("region", name="Health")).to_contain_text(
-            f"{name} has been offline"
+            f"{name} is offline"
         )
         for path in PAGES:
             console.goto(path)

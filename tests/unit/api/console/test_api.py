@@ -674,7 +674,8 @@ async def test_cluster_page_names_offline_nodes_and_drives(console: Console) -> 
     text = (await client.get("/cluster/part")).text
     assert "<html" not in text
     for expected in (
-        "node4:9002 has been offline for 3 min",
+        "node4:9002 is offline (for 3 min)",
+        "/manual/ALERTS#nodeunreachableextended",
         "node2:9002/data/disk2 is hung",
         "1,234",
         "all open",
