@@ -75,9 +75,7 @@ def test_pages_load_and_name_an_offline_node(console: Page, world: DevCluster) -
     with offline(world, 4):
         node = console.get_by_role("region", name=f"Node {name}")
         expect(node).to_contain_text("offline")
-        expect(console.get_by_role("region", name="Health")).to_contain_text(
-            f"{name} is offline"
-        )
+        expect(console.get_by_role("region", name="Health")).to_contain_text(f"{name} is offline")
         for path in PAGES:
             console.goto(path)
             expect(console.get_by_role("heading", level=1)).to_be_visible()
