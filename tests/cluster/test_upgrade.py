@@ -302,8 +302,7 @@ def test_old_release_is_refused_until_it_is_upgraded(
         restart(world, (1, 2, 4), ROOT)
         world.wait_ready(1, 2, 4)
         wait_for_refusal(world, (3,), lambda: " ".join(world.run("status").stdout.split()))
-        code = int(commit in BUILDS_OF_0_1)  # 0.2.0 has taken the first step, which is no failure
-        assert world.name(3) in world.command("upgrade", "finalize", "--yes", code=code)
+        assert world.name(3) in world.command("upgrade", "finalize", "--yes", code=1)
         bodies |= (missed := write_small_objects(world, "new majority"))
         assert_isolated(world, 3, missed)
 
