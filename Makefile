@@ -102,8 +102,9 @@ site: setup ## Build the manual into a searchable site in var/site, and check it
 	@$(BIN)/python -m scripts.docs.build_site
 
 .PHONY: surface
-surface: setup ## For a release: add new public names to tests/golden/surface.txt
+surface: setup ## For a release: record new public names and peer messages in tests/golden
 	@$(BIN)/python -m tests.surface --write
+	@$(BIN)/python -m tests.wire_messages > tests/golden/wire.json
 
 .PHONY: bench
 bench: setup test-setup ## Compare with MinIO, Garage and SeaweedFS (needs root); options in BENCH_ARGS

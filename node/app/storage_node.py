@@ -46,7 +46,6 @@ from node.app.supervisor import WorkerSupervisor
 from node.app.takeover_start import TakeoverStart
 from node.app.topology_sync import run_topology_sync_loop
 from node.app.workers.launcher import WorkerLauncher
-from node.base.config import feature_levels
 from node.base.config.settings import Settings
 from node.base.config.volumes import volume_list_hash
 from node.base.errors import CannotListen, HoldfastError
@@ -58,7 +57,7 @@ from node.cluster.rpc.client import LinkFailure
 from node.cluster.rpc.methods import RpcMethod
 from node.cluster.rpc.probes import is_probe
 from node.cluster.rpc.server import CallContext
-from node.cluster.state.heartbeat_fields import LEVEL, LISTED, NEWEST_LEVEL
+from node.cluster.state.heartbeat_fields import LEVEL, LISTED
 from node.cluster.state.peer_directory import PeerDirectory, PeerTable
 from node.cluster.state.topology import build_topology
 from node.runtime.interfaces import InboundPeerStream
@@ -170,7 +169,6 @@ class Node:
         if settings.workers_on_demand:
             membership.main_data_port = self.peer_server.data_port
         membership.set_heartbeat_value(LEVEL, settings.feature_level)
-        membership.set_heartbeat_value(NEWEST_LEVEL, feature_levels.NEWEST)
         membership.set_heartbeat_value(LISTED, volume_list_hash(settings.volume_list))
         await self._discovery.check_before_start()
         self._workers.start()

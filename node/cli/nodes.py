@@ -187,11 +187,12 @@ class NodeController:
         print_line(f"{name}: accepts writes again after {time.monotonic() - began:.1f} s")
 
     def _describe_old_cluster(self) -> str:
-        """Names a cause that a 0.1.0 node cannot report, because it sees a newer peer only as offline."""
+        """Names a cause that a node before 0.3.0 cannot report, because it sees a newer peer only as offline."""
         with suppress(RequestFailed):
-            if self._api.fetch(responses.ClusterStatus, "GET", "/cluster").version == "0.1.0":
+            version = self._api.fetch(responses.ClusterStatus, "GET", "/cluster").version
+            if version in ("0.1.0", "0.2.0"):
                 return (
-                    ". The cluster runs Holdfast 0.1.0, which is too old for a node newer than 0.2.0; "
+                    f". The cluster runs Holdfast {version}, which is too old for a node newer than 0.3.0; "
                     'if you installed one, see "A peer is too old" in docs/operate/upgrade.md'
                 )
         return ""

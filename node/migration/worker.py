@@ -7,7 +7,7 @@ others.
 
 It does not use JobHandle.run_ranges, which stores only a cursor and repeats the ranges after it. A task's counters
 decide whether the migration may finish, so each range must count exactly once, and a claim is completed in the same
-write that adds its counters. Nodes of 4c66aa2b claim ranges of the same document, so a coordinator would have to
+write that adds its counters. Nodes of 0.3.0 claim ranges of the same document, so a coordinator would have to
 claim for its peers, on top of this protocol.
 """
 

@@ -277,10 +277,9 @@ def test_old_release_is_refused_until_it_is_upgraded(
         bodies = write_small_objects(world, "released")
 
         # The command cannot know which version a node will start, so it warns while it waits.
-        if commit in BUILDS_OF_0_1:
-            assert "which is too old" in " ".join(
-                world.command("node", "restart", world.name(4)).split()
-            )
+        assert "which is too old" in " ".join(
+            world.command("node", "restart", world.name(4)).split()
+        )
 
         # One new node: the old ones continue without it.
         restart(world, (4,), ROOT, HOLDFAST_WORKERS=workers)

@@ -70,7 +70,7 @@ def _parse_duration_s(text: str) -> float:
 
 
 def _render_request(node: str, request: TracedRequest) -> dict[str, Any]:
-    # A node has no details if it runs an older version or has not yet learned of this trace.
+    # A node has no details if it has not yet learned of this trace.
     bucket = request.bucket if request.bucket.isprintable() else ""
     details = request.details or RequestDetails("", f"/{bucket}", "", (), (), 0, 0, 0.0)
     began, duration_ns = _to_datetime(request.finished_s - request.seconds), _to_ns(request.seconds)

@@ -37,7 +37,7 @@ class ReadLogRequest(msgspec.Struct, array_like=True, frozen=True, tag=3):
 class ReadTraceRequest(msgspec.Struct, array_like=True, frozen=True, tag=4):
     """Requests recent S3 requests, optionally only failed or slow ones. Returns `TracePage`.
 
-    `details` also makes the node record the details of the requests that follow. Older nodes ignore it.
+    `details` also makes the node record the details of the requests that follow.
     """
 
     after: int | None = None

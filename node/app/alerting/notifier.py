@@ -212,7 +212,7 @@ class AlertNotifier:
                 self._start_delivery_if_due(target)
 
     async def _exchange(self) -> dict[str, NodeAlerts]:
-        """Returns the reports of the peers that respond. Older releases refuse the request."""
+        """Returns the reports of the peers that respond."""
         core = self._core
         request = AlertSyncRequest(tuple(self._ledger.incidents.values()), self.list_notices())
         payload, deadline = msgspec.msgpack.encode(request), core.clock.monotonic() + _CALL_S

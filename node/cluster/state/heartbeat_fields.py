@@ -8,7 +8,6 @@ from node.base.config.feature_levels import OLDEST
 from node.cluster.state.membership import Membership
 
 LEVEL = "feature_level"
-NEWEST_LEVEL = "newest_level"  # 0.2.0 treats a peer without it as 0.1.0
 REVISION = "revision"  # of the cluster format on the node's drives
 LISTED = "listed"  # a digest of the node's volume list
 CAPACITY = "capacity_gib"  # total of its drives
