@@ -18,6 +18,7 @@ from node.base.errors import CodedError
 from node.base.model.lifecycle_rules import parse_stored_rules
 from node.cli import client
 from node.cli.app import app
+from tests.fakes.console_server import healthy_status
 
 ROOT = {"HOLDFAST_ROOT_USER": "admin", "HOLDFAST_ROOT_PASSWORD": "long-enough"}
 Respond = Callable[[str], tuple[int, bytes]]  # for a path, the Content-Length and the body
@@ -76,12 +77,15 @@ def test_cli_rejects_oversized_or_truncated_response(
 def test_the_support_archive_has_every_page_of_locks(
     serve: Callable[[Respond], str], tmp_path: Path
 ) -> None:
-    locks = [{"resource": f"{number:05}"} for number in range(limits.ADMIN_PAGE + 1)]
+    locks = [
+        {"resource": f"{number:05}", "holder": "a", "age_s": 1}
+        for number in range(limits.ADMIN_PAGE + 1)
+    ]
 
     def respond(path: str) -> tuple[int, bytes]:
         after = parse_qs(urlsplit(path).query).get("after", [""])[0]
         page = [lock for lock in locks if lock["resource"] > after][: limits.ADMIN_PAGE]
-        body = json.dumps({"nodes": [], "locks": page}).encode()
+        body = json.dumps(healthy_status().model_dump() | {"nodes": [], "locks": page}).encode()
         return len(body), body
 
     url, file = serve(respond), tmp_path / "support.tar.gz"

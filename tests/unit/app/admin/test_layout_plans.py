@@ -102,7 +102,7 @@ def test_a_weaker_plan_does_not_call_the_tolerance_unchanged() -> None:
         (make_plan(partial(changes.remove_drive, drive_id=B, lost=True)), "(lower until"),
         (make_plan(partial(changes.set_code, k=1, m=0), lost), "1 failed drive or 1 node"),
     ):
-        (line,) = (each for each in format_plan(plan.model_dump()) if "tolerance:" in each)
+        (line,) = (each for each in format_plan(plan) if "tolerance:" in each)
         assert plan.weaker and reason in line and "unchanged" not in line
 
 

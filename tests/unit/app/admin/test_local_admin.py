@@ -31,7 +31,11 @@ async def test_empty_drive_can_be_accepted_before_the_engine_exists() -> None:
         checked_at=0.0,
     )
     node = SimpleNamespace(
-        maintenance=None, health=None, settings=SimpleNamespace(node="a:1", volumes=())
+        maintenance=None,
+        engine=None,
+        audit=None,
+        health=None,
+        settings=SimpleNamespace(node="a:1", volumes=()),
     )
     node.core = node.formation = node
     node.clock = SimpleNamespace(monotonic=lambda: 0.0)

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from erasure.key_ranges import POINTS
 from erasure.planning.model import PlannedSet
+from node.api.admin import models
 from node.app.admin.layout import plans
 from node.app.status.drive_facts import derive_facts
 from node.app.status.layout import suggestions
@@ -171,15 +172,16 @@ def test_a_removal_is_pending_until_the_drive_is_closed() -> None:
 
 
 def test_objects_whose_shards_stay_in_place_are_not_reported_as_no_work() -> None:
-    progress = {"done": 0.6, "bytes_left": 0, "share_left": 0.4}
-    (line,) = format_progress({"pending": [], "progress": progress, "move": None, "rebuilds": []})
+    progress = models.ChangeProgress(done=0.6, bytes_left=0, share_left=0.4)
+    (line,) = format_progress(
+        models.Layout.model_construct(pending=(), progress=progress, move=None, rebuilds=())
+    )
     assert "40%" in line and "0 B" not in line
 
 
 def test_a_pool_of_unequal_nodes_lists_its_real_number_of_drives(capsys) -> None:
     for layout, count in ((LAYOUT, "6"), (Hardware(4, 2, 2).layout, "4 x 2")):
-        pools = [pool.model_dump() for pool in describe_pools(layout, (), {})]
-        print_pools({"pools": pools}, make_plain_console())
+        print_pools(models.Pools(pools=describe_pools(layout, (), {})), make_plain_console())
         assert f" 0 B {count} " in " ".join(capsys.readouterr().out.split())
 
 

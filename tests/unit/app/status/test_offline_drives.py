@@ -28,7 +28,7 @@ def test_a_scan_names_each_unread_drive_once_with_its_problem(
         "a": NodeReport((), census=RedundancyScanReport(1.0, sets)),
         "b": NodeReport((DriveReport(0, "/d", "", "offline", problem=FULL),)),
     }
-    print_redundancy_scan(describe_redundancy_scan("a", reports).model_dump(), make_plain_console())
+    print_redundancy_scan(describe_redundancy_scan("a", reports), make_plain_console())
     assert capsys.readouterr().out.endswith(
         f"read\n  out of service: b/d ({FULL})\n  unreachable: c/d\n"
     )
