@@ -121,7 +121,8 @@ class NodeReport(msgspec.Struct, array_like=True, frozen=True):
     oldest_repairable_s: float | None = None  # None while the node starts
     console_port: int = 0
     closing_paths: tuple[str, ...] = ()  # of removed drives that cannot be unmounted yet
-    problems: tuple[Problem, ...] = ()  # those that only this node can see; set only for peers
+    # Those that only this node can see. It fills them in for its peers; None from 0.3.0.
+    problems: tuple[Problem, ...] | None = None
 
     def list_runs(self, job: str) -> list[ProgressReport]:
         return [run for run in self.jobs or () if run.job == job]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 
 from msgspec.structs import replace
 
@@ -19,7 +19,7 @@ _REPAIR_JOBS = ("rebuild", "repair", "in-doubt")
 
 def list_job_problems(
     status: ClusterStatus,
-    reports: Collection[NodeReport],
+    reports: Mapping[str, NodeReport],
     reported: Collection[Problem],
     *,
     has_hardware_fault: bool,
@@ -30,7 +30,8 @@ def list_job_problems(
             "JobPaused", "repair", "repair is paused", "run `holdfast heal resume`", kind="repair"
         )
     by_job: dict[str, Problem] = {}
-    for each in (*_list_problems_in_status(status, reports), *reported):
+    in_status = _list_problems_in_status(status, reports.values())
+    for each in (*in_status, *reported, *_list_problems_of_old_nodes(status, reports)):
         by_job.setdefault(each.subject, each)
     for job, each in by_job.items():
         is_explained = _is_explained(status, job, has_hardware_fault=has_hardware_fault)
@@ -69,6 +70,18 @@ def _list_problems_in_status(
             yield make_problem(
                 "JobBlocked", "inventory", f"an inventory report is blocked: {reason}"
             )
+
+
+def _list_problems_of_old_nodes(
+    status: ClusterStatus, reports: Mapping[str, NodeReport]
+) -> Iterator[Problem]:
+    """Yields the blocked jobs of 0.3.0. It does not report since when, so those that often wait are omitted."""
+    for node, report in reports.items():
+        if node != status.node and report.problems is None:
+            for run in report.jobs or ():
+                if run.blocked and not SCHEDULES[run.job].waits_for_drives:
+                    summary = f"the job {run.job} is blocked on {node} ({run.blocked})"
+                    yield make_problem("JobBlocked", run.job, summary, kind="job")
 
 
 def _is_move_advancing(status: ClusterStatus) -> bool:

@@ -19,7 +19,7 @@ def list_problems(
     status: models.ClusterStatus, local: Iterable[Problem], reports: Mapping[str, NodeReport]
 ) -> list[Problem]:
     """Returns the problems: first those that need action, then by severity. `reports` are those of the online nodes."""
-    of_peers = (replace(p, is_from_peer=True) for r in reports.values() for p in r.problems)
+    of_peers = (replace(p, is_from_peer=True) for r in reports.values() for p in r.problems or ())
     reported = [*local, *of_peers]
     hardware = list(list_hardware_problems(status))
     has_fault = any(each.needs_action for each in hardware)
@@ -34,7 +34,7 @@ def list_problems(
             for p in reported
             if p not in of_jobs and not any(name in p.summary for name in failed)
         ),
-        *list_job_problems(status, reports.values(), of_jobs, has_hardware_fault=has_fault),
+        *list_job_problems(status, reports, of_jobs, has_hardware_fault=has_fault),
     ]
     if not status.write_ready and status.ready and not has_fault:
         found.append(make_problem("WritesRejected", "", "writes are rejected", kind="writes"))

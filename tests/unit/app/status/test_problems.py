@@ -20,6 +20,7 @@ from node.runtime.observe.alerts import Alert, load_alert_rules
 from node.runtime.observe.metrics import Metrics
 from node.runtime.observe.problems import CODES, make_problem
 from node.services.jobs.catalog import SCHEDULES
+from node.services.jobs.progress import ProgressReport
 from tests.fakes.console_server import (
     degraded_status,
     healthy_status,
@@ -100,6 +101,12 @@ def test_a_missing_drive_explains_a_waiting_scan_but_not_a_dead_webhook(fault):
         "scan": False,
         "events": True,
     }
+
+
+def test_a_blocked_job_on_a_node_of_0_3_0_is_listed():
+    jobs = tuple(ProgressReport(job, blocked="why") for job in ("events", "tombstones"))
+    assert [(each.code, each.subject) for each in find({}, jobs=jobs)] == [("JobBlocked", "events")]
+    assert find({}, jobs=jobs, problems=()) == ()
 
 
 def test_problems_that_need_action_come_first():
