@@ -145,16 +145,19 @@ class DeclaredSettings:
         help="ports for commits, reads and shards from peers: auto, off or a range such as 9003-9035",
     )
     tls_certificate: str | None = setting(
-        str,
+        parsers.parse_pem_path,
         Scope.LOCAL,
         on_every_node=True,
         help="PEM file with this node's certificate; enables TLS for S3 and the console",
     )
     tls_key: str | None = setting(
-        str, Scope.LOCAL, on_every_node=True, help="PEM file with the certificate's private key"
+        parsers.parse_pem_path,
+        Scope.LOCAL,
+        on_every_node=True,
+        help="PEM file with the certificate's private key",
     )
     tls_ca: str | None = setting(
-        str,
+        parsers.parse_pem_path,
         Scope.LOCAL,
         on_every_node=True,
         help="PEM file with the CA that signed all node certificates; enables mutual TLS between nodes",

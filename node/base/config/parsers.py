@@ -12,7 +12,7 @@ from urllib.parse import unquote, urlsplit
 
 from node.base.config.feature_levels import NEWEST, OLDEST
 from node.base.config.options import OpenIdProviderConfig, RemoteTargetConfig, Secret
-from node.base.config.redaction import strip_url_credentials
+from node.base.config.redaction import PEM_START, strip_url_credentials
 from node.base.config.sizes import parse_binary_size
 from node.base.limits import MIB, MIN_MEMORY_BYTES, MIN_PASSWORD_CHARACTERS
 
@@ -256,9 +256,16 @@ def parse_audit_destination(text: str) -> Secret:
     return Secret(text)
 
 
+def parse_pem_path(text: str) -> str:
+    if PEM_START in text:
+        raise ValueError("its value is the content of a PEM file: give the file's path instead")
+    return text
+
+
 def parse_path(text: str) -> str:
     if not text.startswith("/"):
-        raise ValueError(f"{text!r} is not an absolute path")
+        # The text is not quoted, because it may be a token or key in place of its file.
+        raise ValueError("its value is not an absolute path")
     return text
 
 

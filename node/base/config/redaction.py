@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 import re
 
+PEM_START = "-----BEGIN "
+
 
 def strip_url_credentials(url: str) -> str:
     """Removes all between the scheme and the last @, because a password in a malformed URL may contain anything."""

@@ -27,7 +27,8 @@ from node.base.config.minio_variables import (
     translate_minio_variables,
 )
 from node.base.config.options import PREFIX, Option, parse_http_listen_address
-from node.base.config.redaction import describe_secret_file
+from node.base.config.parsers import parse_path
+from node.base.config.redaction import PEM_START, describe_secret_file, strip_url_credentials
 from node.base.config.volumes import format_host_port, make_entry_absolute
 
 # The equivalent variables of MinIO and RustFS, which often remain in the environment after a migration.
@@ -65,7 +66,11 @@ class SettingValue:
     def display_value(self) -> str:
         if self.text is None:
             return ""
-        return "********" if self.option.secret else self.text
+        # A value that is no path may be the token or key in place of its file.
+        is_no_path = self.option.parse is parse_path and not self.text.startswith("/")
+        if self.option.secret or is_no_path or PEM_START in self.text:
+            return "********"
+        return strip_url_credentials(self.text) if self.text.startswith("http") else self.text
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

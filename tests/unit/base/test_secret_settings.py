@@ -133,3 +133,17 @@ def test_refused_url_is_quoted_without_its_credentials(name: str) -> None:
     with pytest.raises(InvalidConfig, match="https://host/path") as refused:
         load_settings(VALID | {name: f"https://user:{MARK}/@{MARK}@host/path"}, {})
     assert MARK not in str(refused.value)
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("vault_token_file", f"hvs.{MARK}"),
+        ("tls_key", f"-----BEGIN PRIVATE KEY-----{MARK}"),
+        ("vault", f"https://user:{MARK}@host/v1/transit"),
+        ("endpoint", f"https://user:{MARK}@host"),
+    ],
+)
+def test_a_secret_in_an_ordinary_setting_is_not_shown(name, value):
+    resolved = resolve_settings(VALID | {name: value}, {})
+    assert MARK not in resolved.values[name].display_value + collect_messages(resolved)
