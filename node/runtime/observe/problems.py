@@ -61,7 +61,7 @@ ADVISORY_RULES = frozenset({
     "Overloaded", "ConditionDegraded",
     "DataCorrupt", "RecurringCascadingFailures", "RottenBlocksFound", "VaultKeyRefused",
     "CascadingFailureDetected", "ConfigReadTimeoutHigh", "DiskStateCheckTimeoutHigh", "DriveOffline",
-    "IAMLockTimeoutHigh", "IdentitiesUnreadable", "LockHealthDegraded", "LockHealthUnhealthy",
+    "IAMLockTimeoutHigh", "LockHealthDegraded", "LockHealthUnhealthy",
     "MultipleNodesUnreachable", "NodeNotServing", "NodeUnreachableExtended", "ObjectsUnreadable", "ReadQuorumLost",
     "StorageFull", "StripeMarginSpent", "UndecidedWritesOld", "WriteQuorumLost",
 })  # fmt: skip

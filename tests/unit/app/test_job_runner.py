@@ -6,6 +6,7 @@ import asyncio
 from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -15,6 +16,7 @@ from node.runtime.guard.guard import Guard
 from node.runtime.system.scheduling import align_delay_to_tick
 from node.runtime.system.system_resources import SystemClock, SystemRng
 from node.services.jobs.catalog import SCHEDULES
+from tests.unit.runtime.observe.manual_clock import ManualClock
 
 
 class Clock(SystemClock):
@@ -112,3 +114,31 @@ def test_delays_end_on_common_ticks(now: float) -> None:
         ticks = (now + taken_s) / tick_s
         assert abs(ticks - round(ticks)) < 1e-6
         assert abs(taken_s - interval_s) <= tick_s / 2 + 1e-6
+
+
+@pytest.mark.parametrize(
+    ("runs", "is_listed"),
+    [
+        ("uuu", False),
+        ("uuuu", True),
+        ("uuuu.", False),
+        ("uu.uu", False),
+        ("b....", False),
+        ("b...b.", True),
+        ("bbbb" + "." * 46, False),
+    ],
+)
+async def test_only_a_job_that_keeps_failing_is_listed(runs, is_listed):
+    """A run every 20 s finds the cluster unavailable (u), has a bug (b) or succeeds."""
+    clock, rng, results = ManualClock(), SystemRng(), iter(runs)
+
+    async def work(_deadline):
+        if (result := next(results)) != ".":
+            raise QuorumLost() if result == "u" else KeyError("a client's secret")
+
+    runner = JobRunner(Guard(clock, rng), clock, rng, Mock())
+    for _ in runs:
+        clock.at += 20
+        await runner.run_once(PeriodicJob("usage", work))
+    listed = runner.failures.list_lasting()
+    assert ("usage" in listed) == is_listed and "secret" not in str(listed)
