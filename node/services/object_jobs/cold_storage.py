@@ -88,6 +88,8 @@ class _SweepProgress(msgspec.Struct, frozen=True):
     size_bytes: int = 0
     last_objects: int = msgspec.field(default=0, name="told_objects")  # last full sweep
     last_bytes: int = msgspec.field(default=0, name="told_bytes")
+    targets: tuple[str, ...] = ()  # those that hold objects
+    last_targets: tuple[str, ...] = ()
 
 
 @dataclass(slots=True)
@@ -141,6 +143,8 @@ class ColdStorageJob:
         self._hung_targets: dict[str, str] = {}  # their errors in the current sweep
         self._sweep_began = 0.0
         self._is_sweeping = False
+        self._used_targets: set[str] = set()  # by the last full sweep
+        self._seen_targets: set[str] = set()  # in the current page of a sweep
         self._has_moved = False  # since the last sweep began, so its counts are out of date
         self._recounts_at = self._retries_at = 0.0
         self.target_recovered_s = 0.0  # wall clock
@@ -243,11 +247,14 @@ class ColdStorageJob:
         if now < self._next_run_at or self._job.paused:
             return
         self._next_run_at = now + min(COLD_INTERVAL_S, self._day_s / 20)
-        problem = await self._probe_remote_targets()
+        problem = await self._probe_remote_targets(set(self._classes.values()))
         try:
             await self._sweep_unreferenced_objects(self._clock.monotonic() + COLD_RUN_S)
         except HoldfastError as error:
             problem = problem or str(error)
+        # Objects stay at their target when its storage class is removed from the settings.
+        former = self._used_targets.difference(self._classes.values())
+        problem = problem or await self._probe_remote_targets(former)
         if problem:
             self._next_run_at = min(self._next_run_at, now + JOB_RETRY_INTERVAL_S)
         problem = problem or self._sweep_problem
@@ -259,10 +266,10 @@ class ColdStorageJob:
         elif not self._is_sweeping:
             self._job.untrack_all()
 
-    async def _probe_remote_targets(self) -> str:
+    async def _probe_remote_targets(self, targets: set[str]) -> str:
         """Returns the errors of unusable targets, whose objects cannot be read even if no transition is due."""
         problems = []
-        for target in sorted(set(self._classes.values())):
+        for target in sorted(targets):
             try:
                 await self._transfer.get_remote_bucket(target).check_connection()
             except HoldfastError as error:
@@ -281,6 +288,7 @@ class ColdStorageJob:
         if document is not None:
             sweep = msgspec.json.decode(document.data, type=_SweepProgress)
         self.status.objects, self.status.size_bytes = sweep.last_objects, sweep.last_bytes
+        self._used_targets = set(sweep.last_targets)
         today, now = int(self._clock.now() / self._day_s), self._clock.monotonic()
         self._is_sweeping = bool(sweep.after)
         if not sweep.after:
@@ -298,6 +306,7 @@ class ColdStorageJob:
         progress.blocked = ""
         while self._clock.monotonic() < until:
             names, after = await self._list_cold_object_documents(sweep.after)
+            self._seen_targets = set()
             kept = await self._job.run_all(
                 names, self._maintain_or_delete_remote_object, concurrency=LIFECYCLE_CONCURRENCY
             )
@@ -310,9 +319,12 @@ class ColdStorageJob:
                 after=after,
                 objects=sweep.objects + sum(size > 0 for size in kept),
                 size_bytes=sweep.size_bytes + sum(kept),
+                targets=tuple(sorted(self._seen_targets.union(sweep.targets))),
             )
             if not after:
-                finished = _SweepProgress(today, "", 0, 0, sweep.objects, sweep.size_bytes)
+                finished = _SweepProgress(
+                    today, "", 0, 0, sweep.objects, sweep.size_bytes, last_targets=sweep.targets
+                )
                 await self._record_sweep_completion(finished)
                 return
             await self._write_json_document(_SWEEP, sweep)
@@ -320,7 +332,7 @@ class ColdStorageJob:
 
     async def _record_sweep_completion(self, sweep: _SweepProgress) -> None:
         await self._write_json_document(_SWEEP, sweep)
-        self._is_sweeping = False
+        self._is_sweeping, self._used_targets = False, set(sweep.last_targets)
         self._job.untrack_all()
         self.status.objects, self.status.size_bytes = sweep.last_objects, sweep.last_bytes
         now = self._clock.monotonic()
@@ -341,6 +353,7 @@ class ColdStorageJob:
             location = None if record is None else cold_storage.cold_location_of(record)
             if record is not None and location is not None and location.name == remote_name:
                 size = link.size
+                self._seen_targets.add(link.target)
                 await self._expire_or_complete_restore(link, location, record)
             elif self._clock.now() >= link.begun_s + COLD_GRACE_S:  # else still uploading
                 await self._invalidate_stale_references(link, remote_name)

@@ -296,6 +296,23 @@ def test_failed_transition_is_reported_and_retried_the_same_day() -> None:
     run(scenario)
 
 
+def test_a_target_is_checked_while_it_holds_objects_even_without_a_class(monkeypatch) -> None:
+    monkeypatch.setattr(ColdCluster, "storage_classes", dict(ColdCluster.storage_classes))
+
+    async def scenario(world: ColdCluster) -> None:
+        await world.begin()
+        await world.write("k", LARGE)
+        await world.midnight()
+        await world.work()
+        world.storage_classes.clear()
+        for response in (HttpResponse(503, {}, b""), None):
+            world.fault = lambda method, url, response=response: response
+            await world.work(1)
+            assert (ARCHIVE in world.node(1).engine.cold.status.problem) == (response is not None)
+
+    run(scenario)
+
+
 def test_a_version_does_not_expire_before_it_is_replicated() -> None:
     expiration = (
         "<LifecycleConfiguration><Rule><ID>r</ID><Filter/><Status>Enabled</Status>"
