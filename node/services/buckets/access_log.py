@@ -85,6 +85,7 @@ class AccessLog:
         self._log = log
         self._buffers: dict[_Destination, _LineBuffer] = {}
         self._failure = ""  # of the last flush
+        self._missing_bucket, self._dropped_at = "", 0.0
         self._memory = SharedLimit("access log buffers", ACCESS_LOG_WAITING_BYTES)
 
     def record_request(self, info: BucketInfo, format_line: Callable[[BucketInfo], str]) -> None:
@@ -113,6 +114,14 @@ class AccessLog:
         await self.flush()
         if self._failure:
             raise Unavailable(self._failure)
+        # Nothing is retried for a missing bucket, so its failure lasts until the next write is overdue.
+        if (
+            self._missing_bucket
+            and self._clock.monotonic() - self._dropped_at < 2 * ACCESS_LOG_AGE_S
+        ):
+            raise Unavailable(
+                f"lines are dropped, because the bucket {self._missing_bucket} does not exist"
+            )
 
     async def flush(self, *, everything: bool = False) -> None:
         """Writes the buffers that are due. Those that cannot be written are kept."""
@@ -138,6 +147,7 @@ class AccessLog:
             await self._put(owner, target.bucket, key, b"".join(lines), deadline)
         except NoSuchBucket:
             self._observer.count_dropped_log_lines(len(lines))
+            self._missing_bucket, self._dropped_at = target.bucket, self._clock.monotonic()
         except HoldfastError as error:
             self._log.warning("access log delivery failed", bucket=target.bucket, error=str(error))
             self._failure = f"cannot write to the bucket {target.bucket}: {error}"

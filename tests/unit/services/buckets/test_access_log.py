@@ -118,6 +118,10 @@ def test_lines_are_retried_and_dropped_beyond_the_buffer_limit() -> None:
         there.failure = NoSuchBucket()
         await there.log.flush(everything=True)
         assert there.dropped == 4  # the target bucket is gone
+        with pytest.raises(Unavailable, match="logs does not exist"):
+            await there.log.run_once()
+        await asyncio.sleep(2 * limits.ACCESS_LOG_AGE_S + 1)
+        await there.log.run_once()
         there.failure = None
         await there.log.flush(everything=True)
         assert len(there.objects) == 1
