@@ -74,6 +74,9 @@ def test_a_dead_webhook_is_reported_until_its_events_arrive(targets, monkeypatch
         for node in world.boxes:
             assert await list_actions(world, node) == [("JobBlocked", "events")]
             assert is_exported(world, node, "JobBlocked")
+        world.kill(1)
+        await asyncio.sleep(40)
+        assert await list_actions(world, 1) == [("JobBlocked", "events")]
         is_up = True
         await targets.wait_for(world, "RESOLVED JobBlocked")
         assert received and await list_actions(world, 2) == []

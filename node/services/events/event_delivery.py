@@ -200,7 +200,7 @@ class DeliveryJob:
         age_s = 0.0 if oldest_s is None else self._clock.now() - oldest_s
         self._observer.set_oldest_pending_age(age_s)
         progress = self._job.track(_SUBJECT)
-        progress.total = progress.done + waiting
+        progress.total, progress.oldest_s = progress.done + waiting, age_s
         if not waiting:
             progress.finish()
 

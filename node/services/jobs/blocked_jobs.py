@@ -25,7 +25,9 @@ class BlockedJobs:
             reason = ": ".join(filter(None, (blocked[0].subject, blocked[0].blocked)))
             reason += f"; and {len(blocked) - 1} more" if blocked[1:] else ""
             self._done[name] = done
-            self._streaks.record_failure(name, reason, lasting_s=spec.max_wait_s, quiet_s=RETRY_S)
+            # Otherwise a restart would seem to have fixed an old fault.
+            left_s = spec.max_wait_s - max(run.oldest_s for run in blocked)
+            self._streaks.record_failure(name, reason, lasting_s=left_s, quiet_s=RETRY_S)
         elif not runs or done > self._done.get(name, 0):
             self._streaks.forget(name)
         else:

@@ -24,6 +24,7 @@ class ProgressReport(msgspec.Struct, frozen=True):
     rate_per_s: float = 0.0
     bytes_per_s: float = 0.0
     blocked: str = ""
+    oldest_s: float = 0.0  # the age of its oldest waiting item, if the job knows it
 
     @property
     def remaining(self) -> int:
@@ -50,6 +51,7 @@ class Progress:
         self.total = 0
         self.size_bytes = 0
         self.blocked = ""
+        self.oldest_s = 0.0
         # The rate counts only what `add` was told, because a resumed run starts with `done`.
         self._added = 0
         self._samples = deque([(clock.monotonic(), 0, 0)])
@@ -81,6 +83,7 @@ class Progress:
             rate_per_s=(self._added - added) / seconds,
             bytes_per_s=(self.size_bytes - size_bytes) / seconds,
             blocked=self.blocked,
+            oldest_s=self.oldest_s,
         )
 
     def _drop_old_samples(self, now: float) -> None:
