@@ -33,6 +33,7 @@ from node.runtime.network.http_client import HttpClient
 from node.runtime.network.tls import CertificateStore
 from node.runtime.system.arena import Arena
 from node.runtime.system.drive_locations import DriveLocation, locate_drives
+from node.runtime.system.file_systems import list_folders_in_memory
 from node.runtime.system.file_threads import FileThreads
 from node.runtime.system.folder_inspection import DriveInspection, inspect_folder
 from node.runtime.system.memory_usage import process_tree_memory_bytes
@@ -125,6 +126,7 @@ class Machine:
     shared_web_server: Callable[[App, Sequence[socket.socket], Callable[[], bool]], SharedServer]
     arena: Callable[[int], Arena] = Arena  # takes the size in bytes
     may_be_taken: Callable[[str], bool]  # whether an empty drive may be adopted automatically
+    list_folders_in_memory: Callable[[tuple[str, ...]], list[str]] = lambda _paths: []
     locate_drives: Callable[[tuple[str, ...]], dict[str, DriveLocation]] = lambda _paths: {}
     inspect_folder: Callable[[str, tuple[str, ...]], DriveInspection] = inspect_folder
     http: HttpClient = field(default_factory=HttpClient)
@@ -178,6 +180,7 @@ def build_real_machine(
         may_be_taken=may_auto_format_drive,
         certificates=certificates,
         locate_drives=locate_drives,
+        list_folders_in_memory=list_folders_in_memory,
         smart=smart_predicts_failure,
         memory=process_tree_memory_bytes,
         utilization=UtilizationMeter().measure,

@@ -34,7 +34,7 @@ async def list_actions(world, node):
 
 
 def is_exported(world, node, code):
-    return f'code="{code}"'.encode() in world.boxes[node].node.core.metrics.render()
+    return any(code in labels for labels in world.boxes[node].node.core.metrics.problems.series)
 
 
 def test_a_dead_webhook_is_reported_until_its_events_arrive(targets, monkeypatch):
@@ -122,3 +122,32 @@ def test_a_list_that_cannot_be_built_does_not_look_like_health(targets, monkeypa
         assert "ZeroDivisionError" in world.anomalies.pop()
 
     simulate(scenario, seed=1, nodes=1, drives=1)
+
+
+def test_settings_that_must_be_equal_are_compared(monkeypatch):
+    settings, changed = (
+        SimulatedCluster.settings,
+        {"region": "elsewhere", "root_password": Secret("another one")},
+    )
+    secret = Secret("the secret of this simulated cluster")
+
+    def build_settings(world, box):
+        return replace(
+            settings(world, box), cluster_secret=secret, **(changed if box.number == 2 else {})
+        )
+
+    monkeypatch.setattr(SimulatedCluster, "settings", build_settings)
+
+    async def scenario(world):
+        await world.start()
+        await world.until(lambda: all(is_exported(world, n, "SettingsDiffer") for n in (1, 2)), 60)
+        (alert,) = (
+            each for each in world.boxes[1].node.alerts.pending if each.name == "SettingsDiffer"
+        )
+        assert alert.summary.endswith("in HOLDFAST_ROOT_PASSWORD, HOLDFAST_REGION")
+        changed.clear()
+        world.kill(2)
+        await asyncio.sleep(30)
+        assert await list_actions(world, 1) == []
+
+    simulate(scenario, seed=1, nodes=2, drives=1, console=True)

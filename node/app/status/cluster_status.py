@@ -20,6 +20,7 @@ from node.app.status.exchange import StatusExchange
 from node.app.status.interfaces import NodeStatusSource, require_maintenance
 from node.app.status.layout.overview import LayoutOverview
 from node.app.status.problems import local, merge
+from node.app.status.problems.settings import list_setting_problems
 from node.app.status.reports import NodeReport
 from node.app.status.sets import assess_sets, measure_free_after_reclaim, sum_free_bytes
 from node.app.status.uploads import IncompleteUploads
@@ -68,8 +69,13 @@ class ClusterStatusReporter:
         return self._find_problems(self._build_status(with_advice=False))
 
     def _find_problems(self, status: models.ClusterStatus) -> list[Problem]:
-        found = *local.list_observed_problems(self._node), *local.list_own_problems(self._node)
-        return merge.list_problems(status, found, self._exchange.reports_of_online_nodes())
+        reports = self._exchange.reports_of_online_nodes()
+        found = (
+            *local.list_observed_problems(self._node),
+            *local.list_own_problems(self._node),
+            *list_setting_problems(status.node, self._exchange.local.setting_digests, reports),
+        )
+        return merge.list_problems(status, found, reports)
 
     def _build_status(self, *, with_advice: bool) -> models.ClusterStatus:
         node = self._node

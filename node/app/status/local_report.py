@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import errno
 import os
+from functools import cached_property
 
 from msgspec.structs import replace
 
 from node.app.status.interfaces import NodeStatusSource
 from node.app.status.problems.local import list_own_problems
+from node.app.status.problems.settings import digest_equal_settings
 from node.app.status.reports import (
     DriveReport,
     ErasureSetScanReport,
@@ -29,6 +31,7 @@ class LocalReporter:
     def __init__(self, node: NodeStatusSource) -> None:
         self._node, self._core = node, node.core
         self._locations: dict[str, DriveLocation] = {}
+        self._in_memory: list[str] = []
         self._located_drives: int | None = None  # the mask of the drives that were online then
         self._moved, self._progress_at = 0, node.core.clock.monotonic()
 
@@ -40,7 +43,9 @@ class LocalReporter:
         online = drives.online_drives_bitmask()
         in_use = DriveState.STARTING, DriveState.UNFORMATTED, DriveState.ONLINE  # others may hang
         paths = tuple(each.path for each in drives.local_drives() if each.state in in_use)
-        self._locations = await machine.files.run(machine.locate_drives, paths)
+        self._locations, self._in_memory = await machine.files.run(
+            lambda: (machine.locate_drives(paths), machine.list_folders_in_memory(paths))
+        )
         self._located_drives = online
 
     def _build_drive_report(self, drive: LocalDriveStatus) -> DriveReport:
@@ -76,6 +81,7 @@ class LocalReporter:
             usage.keys_estimate,
             problem,
             fault=fault,
+            is_in_memory=drive.path in self._in_memory,
             uses_segments=usage.uses_segments,
             unconverted_bytes=usage.unconverted_bytes,
             live_bytes=usage.live_bytes if usage.formatted else None,
@@ -91,8 +97,13 @@ class LocalReporter:
             ),
         )
 
+    @cached_property
+    def setting_digests(self) -> dict[str, bytes]:
+        return digest_equal_settings(self._core.settings, self._core.inbound.me.keys.links[0])
+
     def build_report_for_peer(self) -> NodeReport:
-        return replace(self.build_report(), problems=tuple(list_own_problems(self._node)))
+        problems = tuple(list_own_problems(self._node))
+        return replace(self.build_report(), problems=problems, settings=self.setting_digests)
 
     def build_report(self) -> NodeReport:
         node = self._node

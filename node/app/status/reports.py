@@ -51,6 +51,7 @@ class DriveReport(msgspec.Struct, array_like=True, frozen=True):
     location: DriveLocation = DriveLocation()
     slots: tuple[SlotReport, ...] = ()
     fault: str = ""  # the DriveFault of its last check
+    is_in_memory: bool = False
 
     @property
     def is_unmounted(self) -> bool:
@@ -123,6 +124,7 @@ class NodeReport(msgspec.Struct, array_like=True, frozen=True):
     closing_paths: tuple[str, ...] = ()  # of removed drives that cannot be unmounted yet
     # Those that only this node can see. It fills them in for its peers; None from 0.3.0.
     problems: tuple[Problem, ...] | None = None
+    settings: dict[str, bytes] = {}  # digests of those that must be equal; also only for peers
 
     def list_runs(self, job: str) -> list[ProgressReport]:
         return [run for run in self.jobs or () if run.job == job]

@@ -38,6 +38,7 @@ CODES = {
     "PeerConnectionFailing": Definition(
         "warning", "compare the versions, secrets, certificates and clocks of both nodes"
     ),
+    "SettingsDiffer": Definition("warning", "set the same values on every node, and restart those that change"),
     "VolumeListsDiffer": Definition("warning", "set the same value on every node, and restart them one at a time"),
     "UpgradeIncomplete": Definition("warning", "run every node with this version, and without HOLDFAST_FEATURE_LEVEL"),
     "SecretRotationIncomplete": Definition("warning", "keep the previous secret and every holdfast.env until then"),
@@ -52,6 +53,7 @@ CODES = {
     "RedundancyReduced": Definition(
         "warning", "repair is automatic; `holdfast heal` shows its progress", needs_action=False
     ),
+    "DriveInMemory": Definition("info", "use a disk for data that you want to keep", needs_action=False),
     "DurabilityRelaxed": Definition("warning", "keep only data here that you can restore", needs_action=False),
 }  # fmt: skip
 
@@ -101,6 +103,7 @@ def make_problem(
     """Returns a problem. `remedy` replaces the code's general one where the cause is known better."""
     found = find_definition(code)
     needs_action &= found.needs_action
+    summary = summary.removesuffix(".")  # it may end with the message of an S3 error
     return Problem(
         code, subject, found.severity, summary, remedy or found.remedy, needs_action, kind
     )

@@ -27,7 +27,7 @@ def list_problems(
     failed = [f"{n.name}{d.path}: " for n in status.nodes for d in n.drives if has_failed(d)]
     found = [
         *list_data_problems(status, has_hardware_fault=has_fault),
-        *hardware,
+        *(_blame_connection(each, reported) for each in hardware),
         # Several components report a failed drive, but only its own entry has the full remedy.
         *(
             p
@@ -38,8 +38,21 @@ def list_problems(
     ]
     if not status.write_ready and status.ready and not has_fault:
         found.append(make_problem("WritesRejected", "", "writes are rejected", kind="writes"))
+    for node, report in reports.items():
+        if paths := ", ".join(drive.path for drive in report.drives if drive.is_in_memory):
+            summary = f"a power loss or reboot of {node} erases its drives in memory ({paths})"
+            found.append(make_problem("DriveInMemory", node, summary))
     found += _list_problems_of_rules(status, reports.values(), found)
     return sorted({(each.subject, each.summary): each for each in found}.values(), key=_rank)
+
+
+def _blame_connection(problem: Problem, reported: Iterable[Problem]) -> Problem:
+    """Corrects the remedy for a node that counts as offline only because its connection is refused."""
+    if any(
+        (each.code, each.subject) == ("PeerConnectionFailing", problem.subject) for each in reported
+    ):
+        return replace(problem, remedy="correct the cause that PeerConnectionFailing names")
+    return problem
 
 
 def _rank(problem: Problem) -> tuple[bool, int]:

@@ -42,7 +42,9 @@ async def test_empty_drive_can_be_accepted_before_the_engine_exists() -> None:
     node.dispatcher = SimpleNamespace(local_drives=lambda: (drive,))
     node.drive_paths = ("/a",)
     node.bootstrap = SimpleNamespace(cluster=None, left_empty={0}, accept_empty_drive=accept)
-    admin = LocalAdmin(node, LocalReporter(node))  # type: ignore[arg-type]
+    reporter = LocalReporter(node)
+    reporter.setting_digests = {}
+    admin = LocalAdmin(node, reporter)  # type: ignore[arg-type]
     request = msgspec.msgpack.encode(ActivateDriveRequest("/a", force=True))
     with pytest.raises(Unavailable):
         await admin.handle_admin_request(None, request)

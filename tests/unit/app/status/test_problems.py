@@ -13,7 +13,7 @@ from node.api.admin import models
 from node.api.admin.runbooks import find_runbook
 from node.api.console.health_summary import Severity, summarize_health
 from node.app.status.problems.merge import list_problems
-from node.app.status.reports import NodeReport
+from node.app.status.reports import DriveReport, NodeReport
 from node.cli.status_output import print_status
 from node.runtime.observe.alert_monitor import AlertMonitor
 from node.runtime.observe.alerts import Alert, load_alert_rules
@@ -109,6 +109,18 @@ def test_a_blocked_job_on_a_node_of_0_3_0_is_listed():
     assert find({}, jobs=jobs, problems=()) == ()
 
 
+def test_a_drive_in_memory_is_listed():
+    report = NodeReport((DriveReport(0, "/dev/shm/a", "", "online", is_in_memory=True),))
+    (found,) = with_problems(healthy_status(), reports={"a": report}).problems
+    assert (found.code, found.needs_action) == ("DriveInMemory", False)
+
+
+def test_a_refused_peer_is_not_to_be_replaced():
+    refused = make_problem("PeerConnectionFailing", "node2:9002", "it is too old")
+    offline, _ = find({"nodes": (make_node(2, state="unknown"),)}, [refused])
+    assert "replace" not in offline.remedy and refused.code in offline.remedy
+
+
 def test_problems_that_need_action_come_first():
     notices = "node2:9002/data/disk2: does not respond", "node3:9002/data/disk1: does not respond"
     status = with_problems(
@@ -172,7 +184,9 @@ def test_all_displays_agree_on_generated_combinations():
         assert [(a.problem, a.remedy) for a in status.actions] == [
             (p.summary, p.remedy) for p in due
         ]
-        assert (summarize_health(status).level is Severity.GOOD) == (not change and not local)
+        assert (summarize_health(status).level is Severity.GOOD) == (
+            not change and all(p.code == "DriveInMemory" for p in local)
+        )
         assert due or (status.write_ready and not any(each.needs_action for each in local))
         alerts = {(a.name, a.subject) for a in monitor.active}
         assert alerts == {(p.code, p.subject) for p in due if p.code in CODES}
