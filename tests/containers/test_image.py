@@ -110,15 +110,17 @@ def test_a_node_fits_into_256_mib_and_refuses_to_start_in_much_less(images):
     with Container.start(*options, images["default"]) as node:
         node.wait_until_passes(*WRITE_READY)
         retries = {"total_max_attempts": 20}  # a small node may respond with SlowDown
-        s3 = aws_client("s3", f"http://{node.address()}", ("admin", "long-enough"), retries=retries)
-        s3.create_bucket(Bucket="photos")
+        url, keys = f"http://{node.address()}", ("admin", "long-enough")
+        # The threads of one client would share its quota of 100 retries, and so get about three each.
+        users = [aws_client("s3", url, keys, retries=retries) for _ in range(32)]
+        users[0].create_bucket(Bucket="photos")
         body = os.urandom(16 << 20)
 
-        def round_trip(key):
+        def round_trip(s3, key):
             s3.put_object(Bucket="photos", Key=key, Body=body)
             return s3.get_object(Bucket="photos", Key=key)["Body"].read() == body
 
         with ThreadPoolExecutor(32) as clients:
-            assert all(clients.map(round_trip, map(str, range(32))))
+            assert all(clients.map(round_trip, users, map(str, range(32))))
         assert "HOLDFAST_MEMORY_LIMIT=256MiB" in node.log()
         assert node.stop() == 0 and not node.inspect()["State"]["OOMKilled"]
