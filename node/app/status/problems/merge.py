@@ -39,8 +39,9 @@ def list_problems(
     if not status.write_ready and status.ready and not has_fault:
         found.append(make_problem("WritesRejected", "", "writes are rejected", kind="writes"))
     for node, report in reports.items():
-        if paths := ", ".join(drive.path for drive in report.drives if drive.is_in_memory):
-            summary = f"a power loss or reboot of {node} erases its drives in memory ({paths})"
+        if paths := [drive.path for drive in report.drives if drive.is_in_memory]:
+            which = "all of them" if len(paths) == len(report.drives) else ", ".join(paths)
+            summary = f"a power loss or reboot of {node} erases its drives in memory ({which})"
             found.append(make_problem("DriveInMemory", node, summary))
     found += _list_problems_of_rules(status, reports.values(), found)
     return sorted({(each.subject, each.summary): each for each in found}.values(), key=_rank)
