@@ -155,6 +155,7 @@ def test_every_runbook_command_runs(cluster: ClusterHarness, tmp_path, monkeypat
         "\n".join([documents.read_document("docs/ALERTS.md"), *tasks])
     ):
         command = " ".join(words).replace("BUCKET", "photos")
+        command = command.replace("jobs resume NAME", "jobs resume scrub")
         command = re.sub(r"NODE:PATH|node2:9002/data/disk3", drive, command)
         command = re.sub(r"--to \d\S+", f"--to {datetime.now(UTC).isoformat()}", command)
         if command in ran or command.startswith("node "):  # see test_node_commands.py
@@ -175,8 +176,11 @@ def test_every_runbook_command_runs(cluster: ClusterHarness, tmp_path, monkeypat
                 "pool drain",
                 "pool remove",
                 "encryption usage",
+                "alerts test",
             )
         )
+        if command == "status --check":  # the faults of earlier tests stay listed for a while
+            refused = "Remedy:" in text
         assert done.returncode == int(refused), f"holdfast {command}: {text}"
         # These may have nothing to print.
         assert text.strip() or command.startswith(("logs", "trace")), command
