@@ -215,8 +215,8 @@ async def test_a_deep_check_finds_one_flipped_bit_anywhere(tmp_path: Path, size:
     layout = StripeLayout(size_bytes=size, k=2, stripe_data_bytes=4096)
     header = frame.ShardHeader.from_layout(layout, data_id=data_id, shard=1, n=4)
     content = bytearray(header.encode())
-    for block in range(folder_files.stripes):
-        one = bytearray(folder_files.frame_bytes(block))
+    for block in range(layout.stripes):
+        one = bytearray(layout.frame_bytes(block))
         frame.write_checksum(memoryview(one), data_id=data_id, shard=1, block=block)
         content += one
     async with running_drive(tmp_path) as world:
