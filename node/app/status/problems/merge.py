@@ -12,7 +12,11 @@ from node.app.status.problems.data import list_data_problems
 from node.app.status.problems.hardware import has_failed, list_hardware_problems
 from node.app.status.problems.jobs import JOB_CODES, list_job_problems
 from node.app.status.reports import NodeReport
+from node.base.model.quantities import format_count
 from node.runtime.observe.problems import CODES, SEVERITIES, Problem, convert_alert, make_problem
+
+# This node checks these for itself, and its alerts would stay until the next evaluation of the rules.
+_CHECKED_DIRECTLY = ("VaultTokenExpiring", "VaultUnavailable")
 
 
 def list_problems(
@@ -39,9 +43,8 @@ def list_problems(
     if not status.write_ready and status.ready and not has_fault:
         found.append(make_problem("WritesRejected", "", "writes are rejected", kind="writes"))
     for node, report in reports.items():
-        if paths := [drive.path for drive in report.drives if drive.is_in_memory]:
-            which = "all of them" if len(paths) == len(report.drives) else ", ".join(paths)
-            summary = f"a power loss or reboot of {node} erases its drives in memory ({which})"
+        if count := sum(drive.is_in_memory for drive in report.drives):
+            summary = f"{node} has {format_count(count, 'drive')} in memory, which a power loss or reboot erases"
             found.append(make_problem("DriveInMemory", node, summary))
     found += _list_problems_of_rules(status, reports.values(), found)
     return sorted({(each.subject, each.summary): each for each in found}.values(), key=_rank)
@@ -67,6 +70,8 @@ def _list_problems_of_rules(
     found: dict[tuple[str, str], Problem] = {}
     alerts = (alert for report in reports for alert in report.alerts if alert.name not in CODES)
     for each in sorted(map(convert_alert, alerts), key=_rank):
+        if each.code in _CHECKED_DIRECTLY and each.subject == status.node:
+            continue
         subjects = {other.subject for other in known if other.code == each.code}
         if subjects and (not each.subject or subjects & {"", each.subject}):
             continue
