@@ -13,7 +13,8 @@ import pytest
 
 from node.app.alerting.delivery import send_message
 from node.app.alerting.messages import Message
-from node.base.config.options import BY_NAME, Secret
+from node.base.config.declarations import BY_NAME
+from node.base.config.options import Secret
 from node.base.errors import TargetFailed, Unavailable
 from node.runtime.guard.guard import Guard
 from node.runtime.network.http_client import HttpClient
