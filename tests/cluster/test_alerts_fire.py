@@ -186,4 +186,6 @@ def test_every_runbook_command_runs(cluster: ClusterHarness, tmp_path, monkeypat
         assert text.strip() or command.startswith(("logs", "trace")), command
         assert "Traceback" not in text and "Usage:" not in text, text
     assert {"status", "heal --pause", "heal --resume", f"drive rebuild {drive}"} <= ran
+    with world.client_network():  # later tests share the cluster
+        assert "JobPaused" not in run_cli(settings, "status").stdout
     REPORT.details["runbook commands"] = sorted(ran)
