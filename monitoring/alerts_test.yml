@@ -836,13 +836,13 @@ tests:
             exp_annotations:
               summary: /data/disk1 on node1:9000 is low on space; 1.5MiB will be freed
               description: The drive is 90% full (threshold 85 %).
-              remediation: Delete unneeded data or add a drive. holdfast layout shows where one helps.
+              remediation: Delete objects, old versions or incomplete uploads (`holdfast bucket uploads`), or add space (`holdfast drive add`; `holdfast layout` shows where).
               runbook: docs/ALERTS.md#drivefull
           - exp_labels: {severity: warning, component: drives, instance: "node1:9000", drive: /data/disk2}
             exp_annotations:
               summary: /data/disk2 on node1:9000 is low on space
               description: The drive is 90% full (threshold 85 %).
-              remediation: Delete unneeded data or add a drive. holdfast layout shows where one helps.
+              remediation: Delete objects, old versions or incomplete uploads (`holdfast bucket uploads`), or add space (`holdfast drive add`; `holdfast layout` shows where).
               runbook: docs/ALERTS.md#drivefull
 
   - name: "DriveFull fires: 90 % is a warning"
