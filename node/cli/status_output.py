@@ -144,9 +144,7 @@ def _print_summary(status: responses.ClusterStatus, console: Console) -> None:
         if not each.needs_action:
             console.print(f"  - {each.summary} [{each.code}]")
     if status.problems:
-        console.print(
-            "  Lines with ! need action. Each [code] has a runbook at /manual/ALERTS in the console."
-        )
+        console.print("  Each [code] has a runbook at /manual/ALERTS in the console.")
 
 
 def _print_nodes(nodes: Sequence[responses.Node], console: Console) -> None:
