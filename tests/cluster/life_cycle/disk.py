@@ -30,6 +30,8 @@ class Disk:
         self.mount()
 
     def mount(self):
+        written = list(self.path.rglob("*"))
+        assert not written, f"the node wrote to the system disk: {written}"
         run_command("mount", "-o", "loop,noatime", str(self.image), str(self.path))
         self.mounted = True
 

@@ -148,19 +148,15 @@ class Owner(contextlib.ExitStack):
             name, process = f"node{node}", self.site.processes[node]
             self.site.wait(name, process, lambda: "mount" in self.site.log(name)[known:])
         for disk in disks:
-            self._mount_again(disk)
+            disk.mount()
         self.site.wait_for("ready")
-
-    def _mount_again(self, disk):
-        assert not list(disk.path.iterdir()), "the node wrote to the system disk"
-        disk.mount()
 
     def repair(self):
         for disk in self.missing:
             if disk.failed:
                 disk.replace()
             else:
-                self._mount_again(disk)
+                disk.mount()
         self._wait_until_healthy()
 
     def replace_every_drive(self):
@@ -209,6 +205,14 @@ class Owner(contextlib.ExitStack):
         old = min(self.working, key=lambda disk: disk.mib)
         return old, self._add_beside(old, 20)
 
+    def _needs_added_drive(self):
+        """Returns whether a drive beside the smallest one adds enough capacity not to stay a spare."""
+        if self.layout.nodes == 1:
+            return bool(self.layout.m)
+        # Each node stores one shard of every object, so the next smallest node becomes the limit.
+        smallest, second, *_ = sorted(disk.mib for disk in self.site.disks)
+        return smallest < 0.9 * second
+
     def _remove(self, old, successor, *options):
         self._change("drive", "remove", self.site.name_of(old), *options)
         self._take_out(old, successor)
@@ -222,7 +226,7 @@ class Owner(contextlib.ExitStack):
         """The power fails while the old drive is being emptied."""
         old, new = self._add_one_drive()
         self.site.command("layout", "--wait")
-        assert (str(new.path) in self._list_used_paths()) == bool(self.layout.m)
+        assert (str(new.path) in self._list_used_paths()) == self._needs_added_drive()
         self.check_everything()
         self.site.command("drive", "remove", self.site.name_of(old), "--yes")
         self.write()
