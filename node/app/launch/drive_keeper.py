@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from node.app.core import ProcessCore
 from node.app.launch.folders import inspect_folders, read_drive_format
-from node.app.launch.mount_checks import remember_added_drives
+from node.app.launch.mount_checks import remember_added_drives, remember_mounts
 from node.app.launch.prepare import Launch
 from node.base.limits import BOOTSTRAP_TIMEOUT_S
 from node.cluster.state.bootstrap import ClusterBootstrap
@@ -22,6 +22,7 @@ class DriveKeeper:
         self._files = launch.drive_files
         self._core = core
         self._inspecting: set[str] = set()
+        self._remembered: set[str] = set()
         self._errors: dict[str, str] = {}  # the last one of each drive
 
     async def wait_for_drives(self, bootstrap: ClusterBootstrap) -> bool:
@@ -45,8 +46,7 @@ class DriveKeeper:
     async def prepare_empty_drive(self, path: str) -> str:
         """Gives a new drive its files before it joins. Returns the error, or ""."""
         if self._launch.remembers_drives:
-            listed = self._core.settings.local_drive_paths
-            await self._core.machine.files.run(remember_added_drives, listed, (path,))
+            await self._core.machine.files.run(self._remember_drive, path)
         if not (self._files.secrets or self._files.record):
             return ""
         try:
@@ -55,6 +55,14 @@ class DriveKeeper:
         except OSError as error:
             return self._files.describe_error(path, error)
         return ""
+
+    def _remember_drive(self, path: str) -> None:
+        """Keeps the next start from creating a new store if this drive is not mounted."""
+        listed = self._core.settings.local_drive_paths
+        if path not in listed:
+            remember_added_drives(listed, (path,))
+        remember_mounts(inspect_folders((path,), self._inspecting), other_drives=listed)
+        self._remembered.add(path)
 
     async def run(self, cluster_id: str, is_secret_wrong: Callable[[], bool]) -> None:
         """Repairs the files from memory. A wrong secret is not spread: the operator may be restoring the right one."""
@@ -81,4 +89,8 @@ class DriveKeeper:
     def _repair(self, path: str, cluster_id: str) -> list[str]:
         """Leaves a bare mount point and another cluster's drive alone."""
         found = read_drive_format(path)
-        return self._files.restore(path) if found and found.cluster_id == cluster_id else []
+        if not found or found.cluster_id != cluster_id:
+            return []
+        if self._launch.remembers_drives and path not in self._remembered:
+            self._remember_drive(path)  # it may have moved, or been mounted after the start
+        return self._files.restore(path)

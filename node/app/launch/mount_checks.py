@@ -36,10 +36,10 @@ def describe_missing_mount(folder: Folder) -> str:
     return ""
 
 
-def remember_mounts(drives: Sequence[Folder]) -> None:
+def remember_mounts(drives: Sequence[Folder], other_drives: Sequence[str] = ()) -> None:
     """Records the drives' mount points, if this user has a writable state directory elsewhere."""
     points = sorted({drive.mount.point for drive in drives if drive.mount} - {"/"})
-    excluded = [*points, *(drive.path for drive in drives)]
+    excluded = [*points, *(drive.path for drive in drives), *other_drives]
 
     def remember(point: str) -> None:
         record = Path(os.path.realpath(_record_path(point)))

@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
 import shutil
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
-from node.app.launch import mount_checks
+from node.app.launch import drive_keeper, mount_checks
 from node.app.launch.banner import describe_tolerance
+from node.app.launch.drive_keeper import DriveKeeper
 from node.runtime.system import file_systems
 from node.runtime.system.file_systems import MEMORY_KINDS
 from node.runtime.system.folder_inspection import inspect_folder
+from tests.fakes.virtual_time import run_virtual
 from tests.unit.app.launching import OWN, mark_formatted, serve, server
 
 
@@ -57,6 +61,38 @@ def test_a_node_waits_for_a_mount_that_it_has_used_until_the_record_is_deleted(s
     (reason,) = serve("disk/data", **OWN).awaited_drives
     Path(reason.partition("or delete ")[2].split()[0]).unlink()
     assert serve("disk/data", **OWN).is_first_start
+
+
+@pytest.mark.parametrize("event", ["added", "moved"])
+def test_a_node_waits_for_a_mount_that_it_began_to_use_after_its_start(
+    tmp_path, set_mounts, monkeypatch, event
+):
+    launch, new = serve("old", **OWN), tmp_path / "new"
+    mark_formatted(launch)
+    new.mkdir()
+    set_mounts(new="8:1 xfs /dev/sda1")
+
+    async def run(work, *arguments):
+        return work(*arguments)
+
+    core = Mock(settings=launch.settings, clock=asyncio)
+    core.machine.files.run = run
+    core.dispatcher.local_drives.return_value = [Mock(path=str(new), resting=False)]
+
+    async def use_drive():
+        keeper = DriveKeeper(launch, core)
+        if event == "added":
+            assert await keeper.prepare_empty_drive(str(new)) == ""
+        else:
+            monkeypatch.setattr(drive_keeper, "read_drive_format", lambda _: Mock(cluster_id="own"))
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(keeper.run("own", bool), 20)
+
+    run_virtual(use_drive())
+    shutil.rmtree(new)
+    set_mounts()
+    (reason,) = serve("new", **OWN).awaited_drives
+    assert "no longer mounted" in reason
 
 
 @pytest.mark.parametrize(
