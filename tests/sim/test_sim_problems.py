@@ -3,6 +3,7 @@
 import asyncio
 import json
 from dataclasses import replace
+from functools import partial
 
 import pytest
 
@@ -15,6 +16,7 @@ from tests.sim.alert_targets import MAIL, ONCE, install_targets
 from tests.sim.world import SimulatedCluster, simulate
 
 pytestmark = pytest.mark.system
+SINK = "http://sink.invalid/"
 RULE = (
     b"<NotificationConfiguration><QueueConfiguration><Queue>arn:aws:sqs:us-east-1:000000000000:hook</Queue>"
     b"<Event>s3:ObjectCreated:*</Event></QueueConfiguration></NotificationConfiguration>"
@@ -37,7 +39,9 @@ def is_exported(world, node, code):
     return any(code in labels for labels in world.boxes[node].node.core.metrics.problems.series)
 
 
-def test_a_dead_webhook_is_reported_until_its_events_arrive(targets, monkeypatch):
+@pytest.mark.ci_cases("False")
+@pytest.mark.parametrize("is_retired", [False, True])
+def test_a_dead_webhook_is_reported_until_its_events_arrive(targets, monkeypatch, is_retired):
     settings, hooks, received = (
         SimulatedCluster.settings,
         {"hook": Secret("http://hook.invalid/")},
@@ -45,15 +49,15 @@ def test_a_dead_webhook_is_reported_until_its_events_arrive(targets, monkeypatch
     )
     is_up = False
 
-    async def post_json(_client, _url, data, _authorization=""):
-        if not is_up:
+    async def post_json(_client, url, data, _authorization=""):
+        if not is_up and url != SINK:
             raise Unavailable("connection refused")
         received.append(data)
         return 200
 
     monkeypatch.setattr(HttpClient, "post_json", post_json)
     monkeypatch.setattr(
-        SimulatedCluster, "settings", lambda *given: replace(settings(*given), webhooks=hooks)
+        SimulatedCluster, "settings", lambda *given: replace(settings(*given), webhooks=dict(hooks))
     )
 
     async def scenario(world):
@@ -77,7 +81,13 @@ def test_a_dead_webhook_is_reported_until_its_events_arrive(targets, monkeypatch
         world.kill(1)
         await asyncio.sleep(40)
         assert await list_actions(world, 1) == [("JobBlocked", "events")]
-        is_up = True
+        if is_retired:  # as the runbook describes
+            hooks["hook"] = Secret(SINK)
+            for node in world.boxes:
+                world.kill(node)
+                await world.until(world.all_serving, 60)
+        else:
+            is_up = True
         await targets.wait_for(world, "RESOLVED JobBlocked")
         assert received and await list_actions(world, 2) == []
         assert not is_exported(world, 2, "JobBlocked")
@@ -149,5 +159,51 @@ def test_settings_that_must_be_equal_are_compared(monkeypatch):
         world.kill(2)
         await asyncio.sleep(30)
         assert await list_actions(world, 1) == []
+
+    simulate(scenario, seed=1, nodes=2, drives=1, console=True)
+
+
+async def watch_actions(world, seconds):
+    """Returns what needs action, except at moments when a node still sees the hardware fault."""
+    seen, end = set(), world.now + seconds
+    while world.now < end:
+        for node in (number for number, box in world.boxes.items() if box.serving):
+            actions = dict(await list_actions(world, node))
+            if not actions.keys() & {"NodeUnreachableExtended", "DriveOffline", "DriveNotInUse"}:
+                seen.update(actions.items())
+        await asyncio.sleep(0.5)
+    return seen
+
+
+@pytest.mark.ci_cases("node")
+@pytest.mark.parametrize("part", ["node", "drive"])
+def test_jobs_that_waited_for_hardware_need_no_action_when_it_returns(part):
+    async def scenario(world):
+        await world.start()
+        device = world.drive(3, 1).disk.device
+        fail, restore = {
+            "node": (partial(world.power_off, 3), partial(world.power_on, 3)),
+            "drive": (device.hang, device.thaw),
+        }[part]
+        fail()
+        for path in ("/photos", "/photos/cat", "/photos/dog"):
+            assert (await world.client.request(1, "PUT", path)).status == 200
+        await world.until(lambda: is_exported(world, 1, "JobBlocked"), 120)
+        await asyncio.sleep(30)
+        restore()
+        assert await watch_actions(world, 40) == set()
+
+    simulate(scenario, seed=1, nodes=3, drives=1, console=True)
+
+
+def test_a_job_that_stays_blocked_after_a_node_returns_needs_action():
+    async def scenario(world):
+        await world.start()
+        blocked = world.engine(1).scheduler.blocked
+        blocked.list_lasting = lambda: {"repair": "no luck"}
+        world.kill(2)
+        await asyncio.sleep(40)
+        for node in world.boxes:
+            assert await list_actions(world, node) == [("JobBlocked", "repair")]
 
     simulate(scenario, seed=1, nodes=2, drives=1, console=True)

@@ -20,6 +20,7 @@ from node.app.status.exchange import StatusExchange
 from node.app.status.interfaces import NodeStatusSource, require_maintenance
 from node.app.status.layout.overview import LayoutOverview
 from node.app.status.problems import local, merge
+from node.app.status.problems.hardware import list_hardware_problems
 from node.app.status.problems.settings import list_setting_problems
 from node.app.status.reports import NodeReport
 from node.app.status.sets import assess_sets, measure_free_after_reclaim, sum_free_bytes
@@ -30,6 +31,8 @@ from node.cluster.state.heartbeat_fields import LEVEL
 from node.runtime.observe.problems import Problem
 
 _VERSION = version("holdfast")  # read once, because the disk may rest or hang later
+# Covers the 15 s between two lists, a job's next attempt, and the poll that reports its result.
+_RESUME_S = 25.0
 
 
 class ClusterStatusReporter:
@@ -75,7 +78,11 @@ class ClusterStatusReporter:
             *local.list_own_problems(self._node),
             *list_setting_problems(status.node, self._exchange.local.setting_digests, reports),
         )
-        return merge.list_problems(status, found, reports)
+        now = self._core.clock.monotonic()
+        if any(each.needs_action for each in list_hardware_problems(status)):
+            self._exchange.hardware_fault_at = now
+        is_resuming = now - self._exchange.hardware_fault_at < _RESUME_S
+        return merge.list_problems(status, found, reports, is_resuming=is_resuming)
 
     def _build_status(self, *, with_advice: bool) -> models.ClusterStatus:
         node = self._node

@@ -43,6 +43,8 @@ class StatusExchange:
         self._last_online: dict[str, DriveReport] = {}
         self._repaired: list[tuple[float, int]] = []  # samples for the rate
         self._polled_at = self._viewed_at = -STATUS_REPORT_IDLE_INTERVAL_S
+        # When a node or drive was last seen to be missing. For its peers, this node was missing until now.
+        self.hardware_fault_at = node.core.clock.monotonic()
 
     # ---- polling and peer requests --------------------------------------------------------------
     async def poll_peers(self, deadline: float) -> None:

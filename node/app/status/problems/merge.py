@@ -20,17 +20,26 @@ _CHECKED_DIRECTLY = ("VaultTokenExpiring", "VaultUnavailable")
 
 
 def list_problems(
-    status: models.ClusterStatus, local: Iterable[Problem], reports: Mapping[str, NodeReport]
+    status: models.ClusterStatus,
+    local: Iterable[Problem],
+    reports: Mapping[str, NodeReport],
+    *,
+    is_resuming: bool = False,
 ) -> list[Problem]:
-    """Returns the problems: first those that need action, then by severity. `reports` are those of the online nodes."""
+    """Returns the problems: first those that need action, then by severity.
+
+    `reports` are those of the online nodes. `is_resuming` means that hardware has just returned, so the jobs that
+    waited for it may not have tried again yet.
+    """
     of_peers = (replace(p, is_from_peer=True) for r in reports.values() for p in r.problems or ())
     reported = [*local, *of_peers]
     hardware = list(list_hardware_problems(status))
     has_fault = any(each.needs_action for each in hardware)
+    may_wait = has_fault or (is_resuming and status.write_ready)
     of_jobs = [each for each in reported if each.code in JOB_CODES]
     failed = [f"{n.name}{d.path}: " for n in status.nodes for d in n.drives if has_failed(d)]
     found = [
-        *list_data_problems(status, has_hardware_fault=has_fault),
+        *list_data_problems(status, has_hardware_fault=may_wait),
         *(_blame_connection(each, reported) for each in hardware),
         # Several components report a failed drive, but only its own entry has the full remedy.
         *(
@@ -38,7 +47,7 @@ def list_problems(
             for p in reported
             if p not in of_jobs and not any(name in p.summary for name in failed)
         ),
-        *list_job_problems(status, reports, of_jobs, has_hardware_fault=has_fault),
+        *list_job_problems(status, reports, of_jobs, has_hardware_fault=may_wait),
     ]
     if not status.write_ready and status.ready and not has_fault:
         found.append(make_problem("WritesRejected", "", "writes are rejected", kind="writes"))
