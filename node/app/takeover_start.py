@@ -11,6 +11,7 @@ from node.app.core import ProcessCore
 from node.app.engine import NodeEngine
 from node.base.errors import HoldfastError
 from node.migration.minio_drives import highwayhash
+from node.runtime.observe.problems import Problem, make_problem
 
 if TYPE_CHECKING:
     from node.app.launch.minio_takeover import TakeoverLaunch
@@ -55,24 +56,26 @@ class TakeoverStart:
         for note in drives.state.notes:
             core.log.warning("not taken over from MinIO", what=note)
         if highwayhash.load_library() is None:
-            core.log.warning("takeover is slow", reason=_SLOW)
+            core.log.warning("takeover is slow", reason=_SLOW.summary, remedy=_SLOW.remedy)
 
 
-_SLOW = (
-    f"{highwayhash.LIBRARY} is missing, so MinIO's files are read at about 4 MB/s: install the package "
-    "libhighwayhash0 or highwayhash, and restart the node"
+_SLOW = make_problem(
+    "TakeoverUnfinished",
+    "",
+    f"{highwayhash.LIBRARY} is missing, so MinIO's files are read at about 4 MB/s",
+    "install the package libhighwayhash0 or highwayhash, and restart the node",
 )
 
 
-def list_takeover_notices(engine: NodeEngine) -> list[str]:
+def list_takeover_problems(engine: NodeEngine) -> list[Problem]:
     state = engine.migration.sources.drives.state
     if state is None or state.has_ended or not state.buckets:
         return []
     found = [
-        "MinIO's drives are being taken over, and lifecycle rules wait until that is finished: see "
-        "`holdfast migrate status`",
+        "MinIO's drives are being taken over, and lifecycle rules wait until that is finished",
         *(f"not taken over from MinIO: {note}" for note in state.notes[:_NOTES_SHOWN]),
     ]
     if more := len(state.notes[_NOTES_SHOWN:]):
         found.append(f"not taken over from MinIO: {more:,} more items, which the log names")
-    return found if highwayhash.load_library() else [*found, _SLOW]
+    problems = [make_problem("TakeoverUnfinished", "", text) for text in found]
+    return problems if highwayhash.load_library() else [*problems, _SLOW]

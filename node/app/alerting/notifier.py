@@ -138,7 +138,7 @@ class AlertNotifier:
         is_sender = self._is_sender()
         return tuple(
             f"{self._core.settings.node} cannot send alerts to target {target.name} of HOLDFAST_ALERT_URLS: "
-            f"{error}; correct that, and run `holdfast alerts test` on that node"
+            f"{error}"
             for target in self._targets
             if target is not without
             and (error := (is_sender and target.error) or target.check_error)

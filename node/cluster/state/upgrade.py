@@ -33,6 +33,7 @@ from node.cluster.state.heartbeat_fields import LEVEL
 from node.cluster.state.membership import Membership
 from node.runtime.interfaces import Clock
 from node.runtime.observe.log import Log
+from node.runtime.observe.problems import CODES, Problem, make_problem
 
 ExcludeCommands = Callable[[float], AbstractAsyncContextManager[object]]
 
@@ -90,21 +91,21 @@ class UpgradeFinalizer:
             blockers.append(f"`holdfast node replace {old} {new}` is pending")
         return tuple(blockers)
 
-    def list_warnings(self) -> tuple[str, ...]:
+    def list_problems(self) -> tuple[Problem, ...]:
         """Describes the nodes that are held below the drives' format, or that delay the start of the layout."""
         cluster = self._bootstrap.cluster
         if cluster is None or not cluster.uses_segments:
             return ()
-        warnings = []
+        problems = []
         for node, level in self._get_levels_by_node().items():
             if level is not None and level < self._format_level:
-                warnings.append(_describe_held_node(node, level, self._format_level))
+                summary = _describe_held_node(node, level, self._format_level)
+                problems.append(make_problem("UpgradeIncomplete", "", summary))
             elif level is None and cluster.is_starting_layout:
-                warnings.append(
-                    f"finalizing the upgrade waits for {node}, and no drive can be replaced until "
-                    "then: start that node, with empty drives if its own are lost"
-                )
-        return tuple(warnings)
+                summary = f"finalizing the upgrade waits for {node}, and no drive can be replaced until then"
+                remedy = "start that node, with empty drives if its own are lost"
+                problems.append(make_problem("UpgradeIncomplete", "", summary, remedy))
+        return tuple(problems)
 
     @property
     def _format_level(self) -> int:
@@ -186,7 +187,8 @@ class UpgradeFinalizer:
         if level < self._format_level and not self._has_logged_held_level:
             self._has_logged_held_level = True
             reason = _describe_held_node(self._settings.node, level, self._format_level)
-            self._log.warning("downgrade no longer possible", reason=reason)
+            remedy = CODES["UpgradeIncomplete"].remedy
+            self._log.warning("downgrade no longer possible", reason=reason, remedy=remedy)
         if level < SEGMENTS:
             return
         is_due = drive.state is DriveState.ONLINE and drive.usage and not drive.usage.uses_segments
@@ -216,6 +218,5 @@ class UpgradeFinalizer:
 def _describe_held_node(node: str, level: int, format_level: int) -> str:
     return (
         f"{node} runs at feature level {level}, but the cluster uses the drive format of level "
-        f"{format_level}, so a downgrade is no longer possible: run this version there, without "
-        "HOLDFAST_FEATURE_LEVEL"
+        f"{format_level}, so a downgrade is no longer possible"
     )

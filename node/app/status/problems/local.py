@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from node.app.status.interfaces import NodeStatusSource
-from node.app.takeover_start import list_takeover_notices
+from node.app.takeover_start import list_takeover_problems
 from node.base.limits import IDENTITY_CATCH_UP_TIMEOUT_S
 from node.cluster.drives.startup_classification import find_node_replacements
 from node.cluster.state.heartbeat_fields import LISTED
@@ -42,8 +42,7 @@ def list_observed_problems(node: NodeStatusSource) -> Iterator[Problem]:
     yield from _list_volume_list_problems(node)
     code = "DriveNotInUse" if bootstrap.cluster else "NodeNotServing"
     yield from (make_problem(code, me, reason) for reason in bootstrap.waiting_for)
-    for warning in node.formation.upgrade.list_warnings():
-        yield make_problem("UpgradeIncomplete", "", warning)
+    yield from node.formation.upgrade.list_problems()
     yield from _list_predicted_problems(node)
     yield from (
         make_problem("AlertTargetFailing", "", text) for text in node.notifier.list_notices()
@@ -58,9 +57,7 @@ def list_observed_problems(node: NodeStatusSource) -> Iterator[Problem]:
             "accepts writes"
         )
         yield make_problem("SecretRotationIncomplete", "", summary)
-    yield from (
-        make_problem("TakeoverUnfinished", "", text) for text in list_takeover_notices(engine)
-    )
+    yield from list_takeover_problems(engine)
     if paused := engine.scheduler.controls.settings.paused:
         yield make_problem("JobPaused", "", f"paused jobs: {', '.join(sorted(paused))}")
 

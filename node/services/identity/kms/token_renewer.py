@@ -77,7 +77,7 @@ class TokenRenewer:
                 self._report_vault_state(
                     "vault token lookup denied",
                     "Vault denies auth/token/lookup-self, so the node cannot renew its token or warn before "
-                    "it expires: add that path to the policy, or replace the token if it has expired",
+                    "it expires",
                 )
                 return VAULT_TOKEN_CHECK_INTERVAL_S
             return TRANSIT_BACKOFF_S
@@ -85,8 +85,7 @@ class TokenRenewer:
         if _is_expiring(lease):
             self._report_vault_state(
                 "vault token expiring",
-                f"the Vault token expires in {format_duration(lease.ttl)} and cannot be renewed: write a new one to "
-                "HOLDFAST_VAULT_TOKEN_FILE",
+                f"the Vault token expires in {format_duration(lease.ttl)} and cannot be renewed",
                 expiring=True,
             )
         else:
