@@ -5,6 +5,7 @@ import json
 import random
 import time
 from collections import Counter
+from functools import partial
 
 from tests.cluster.growing_nodes import PlainNode
 from tests.servers.process import free_port, until
@@ -64,20 +65,26 @@ class Owner(contextlib.ExitStack):
 
     # ---- checks ----
     def check_everything(self):
-        eventually(self._check_claims)
+        # An upload may wait out the lock of a node that lost power, and status reports that for a further minute.
+        eventually(self._check_claims, 90)
         for node in self.site.nodes:
-            # Two nodes wait a minute before they decide a write that a failed drive left in doubt.
-            until("all objects to be available", lambda node=node: self._check_objects(node), 90, 1)
-            eventually(lambda node=node: self.contents.check_access(node), 15)
+            self._check_once_available(partial(self.contents.check, node))
+            check_access = partial(self.contents.check_access, node)
+            self._check_once_available(partial(eventually, check_access, 15))
 
-    def _check_objects(self, node):
-        """Wrong contents fail at once."""
-        try:
-            self.contents.check(node)
-        except Refused as refusal:
-            print(refusal)
-            return False
-        return True
+    def _check_once_available(self, check):
+        """Repeats a check while it is refused. A wrong result fails at once."""
+
+        def is_available():
+            try:
+                check()
+            except Refused as refusal:
+                print(refusal)
+                return False
+            return True
+
+        # Two nodes wait a minute before they decide a write that a failed drive left in doubt.
+        until("all objects and identities to be available", is_available, 90, 1)
 
     def _put_succeeds(self, key="probe", size=1000):
         try:
