@@ -69,9 +69,16 @@ run_tests() { # STAGE
       # start, the nodes of other tests stand still for seconds.
       local many_drives=tests/cluster/test_many_drives.py
       with_servers_in_memory "${pytest[@]}" -m "$cases" "$many_drives"
-      local alone=$?
+      local alone=$? ignored=(--ignore="$many_drives")
+      if [ "$CASES" != ci ]; then
+        # These cases share nothing, and would take two hours on one worker.
+        local lives=tests/cluster/test_life_cycle.py
+        "${pytest[@]}" -m "$cases and not light" -n 3 --maxschedchunk 1 "$lives"
+        combine $alone $?
+        alone=$? ignored+=(--ignore="$lives")
+      fi
       with_servers_in_memory "${pytest[@]}" -m "$cases and not light and not exclusive" "${by_file[@]}" \
-        --ignore="$many_drives" tests/cluster
+        "${ignored[@]}" tests/cluster
       combine $alone $?
       ;;
     interop)
