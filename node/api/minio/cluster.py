@@ -244,6 +244,8 @@ async def restart_cluster(call: MinioAdminRequest) -> Any:
     if not dry_run:
         await call.services.restarts.start(tuple(names), deadline=call.deadline)
     results = [{"host": name} for name in names]
+    offline = (node.name for node in status.nodes if node.name not in names)
+    results += ({"host": name, "err": "the node is offline"} for name in offline)
     return {"action": action, "dryRun": dry_run, "results": results}
 
 
