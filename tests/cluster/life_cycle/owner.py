@@ -100,7 +100,12 @@ class Owner(contextlib.ExitStack):
         assert read_tolerance(status) == self.layout.m - len(self.missing), status
         assert status["unreadable"] == 0, status
         verdict = self.site.holdfast("status", "--check")
-        assert verdict.returncode == bool(self.missing), verdict
+        # A life's outages follow each other within minutes, so a node is rightly reported as unreliable.
+        nodes = {node["name"] for node in status["nodes"]}
+        due = [each for each in status["problems"] if each["needs_action"]]
+        of_outages = [p for p in due if p["subject"] in nodes and "recent errors" in p["summary"]]
+        assert (due != of_outages) == bool(self.missing), due
+        assert verdict.returncode == bool(due), verdict
 
     def _wait_until_healthy(self):
         def check():
@@ -212,13 +217,14 @@ class Owner(contextlib.ExitStack):
         old = min(self.working, key=lambda disk: disk.mib)
         return old, self._add_beside(old, 20)
 
-    def _needs_added_drive(self):
-        """Returns whether a drive beside the smallest one adds enough capacity not to stay a spare."""
+    def _check_use_of_added_drive(self, new):
+        is_used = str(new.path) in self._list_used_paths()
         if self.layout.nodes == 1:
-            return bool(self.layout.m)
-        # Each node stores one shard of every object, so the next smallest node becomes the limit.
-        smallest, second, *_ = sorted(disk.mib for disk in self.site.disks)
-        return smallest < 0.9 * second
+            assert is_used == bool(self.layout.m)
+        else:
+            # The next smallest node becomes the limit, and a drive that adds less than a tenth can stay a spare.
+            sizes = sorted(disk.mib for disk in self.site.disks)
+            assert is_used or sizes[0] >= 0.9 * sizes[1], sizes
 
     def _remove(self, old, successor, *options):
         self._change("drive", "remove", self.site.name_of(old), *options)
@@ -233,7 +239,7 @@ class Owner(contextlib.ExitStack):
         """The power fails while the old drive is being emptied."""
         old, new = self._add_one_drive()
         self.site.command("layout", "--wait")
-        assert (str(new.path) in self._list_used_paths()) == self._needs_added_drive()
+        self._check_use_of_added_drive(new)
         self.check_everything()
         self.site.command("drive", "remove", self.site.name_of(old), "--yes")
         self.write()
