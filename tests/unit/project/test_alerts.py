@@ -136,7 +136,11 @@ def test_runbook_sections_match_the_rules() -> None:
 
 def test_the_code_raises_every_problem_and_no_unknown_one() -> None:
     files = [
-        *(ROOT / "node/app/status/problems").glob("*.py"),
+        *(
+            f
+            for f in ROOT.glob("node/**/*.py")
+            if re.search(r"import .*make_problem", f.read_text())
+        ),
         *ROOT.glob("node/services/identity/kms/*token*.py"),
     ]
     used = {
