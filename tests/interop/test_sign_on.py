@@ -100,7 +100,11 @@ class Store(NamedTuple):
 
     def mc(self, keys: Any, *words: Any, code: int | None = 0) -> str:
         target = self.url.replace("://", f"://{':'.join(keys)}@")
-        return minio.mc(self.servers, *words, "--json", code=code, it=target)
+        return minio.mc(self.servers, "--json", *words, code=code, it=target)
+
+    def change_user(self, verb: str, name: str) -> None:
+        """A person's name is a hash, which can begin with a dash."""
+        self.mc(self.root, "admin", "user", verb, "--", "it", name)
 
     def create_key(self, keys: Any, *flags: Any) -> tuple[str, str] | None:
         made = json.loads(self.mc(keys, "admin", "accesskey", "create", "it", *flags, code=None))
@@ -372,7 +376,7 @@ def test_a_person_without_keys_has_a_user_that_ends_their_sessions(world: World)
     session = store.sign_in(token)
     holder = store.client(session, "sts").get_caller_identity()["UserId"]
     for verb in ("disable", "remove"):
-        store.mc(store.root, "admin", "user", verb, "it", holder)
+        store.change_user(verb, holder)
         assert store.rights(session) == set()
     assert (store.rights(store.sign_in(token)), store.rights(session)) == (ALL, set())
     assert store.assume(world.idp.token("app", "refused-stranger")) is None
@@ -415,9 +419,9 @@ def test_an_administrator_finds_and_disables_a_person(world: World) -> None:
     users = json.loads(world.node.command("user", "list", "--json"))["users"]
     assert [each["name"] for each in users if each["person"] == "ida@example.com"] == [holder]
     assert key[0] not in world.node.command("config", "export", "--with-keys")
-    store.mc(store.root, "admin", "user", "disable", "it", holder)
+    store.change_user("disable", holder)
     assert (store.rights(key), store.rights(session), store.assume(token)) == (set(), set(), None)
-    store.mc(store.root, "admin", "user", "enable", "it", holder)
+    store.change_user("enable", holder)
     assert store.rights(key) == ALL
     store.client(store.root, "iam").update_user(UserName=holder, NewUserName="ida")
     assert store.rights(key) == set()
