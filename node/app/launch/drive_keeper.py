@@ -61,8 +61,10 @@ class DriveKeeper:
         listed = self._core.settings.local_drive_paths
         if path not in listed:
             remember_added_drives(listed, (path,))
-        remember_mounts(inspect_folders((path,), self._inspecting), other_drives=listed)
-        self._remembered.add(path)
+        (folder,) = inspect_folders((path,), self._inspecting)
+        if folder.mount:  # otherwise it did not respond, and the next check tries again
+            remember_mounts((folder,), other_drives=listed)
+            self._remembered.add(path)
 
     async def run(self, cluster_id: str, is_secret_wrong: Callable[[], bool]) -> None:
         """Repairs the files from memory. A wrong secret is not spread: the operator may be restoring the right one."""
