@@ -66,11 +66,14 @@ class Owner(contextlib.ExitStack):
     # ---- checks ----
     def check_everything(self):
         # An upload may wait out the lock of a node that lost power, and status reports that for a further minute.
-        eventually(self._check_claims, 90)
+        eventually(self._check_claims, 90 if self.layout.nodes > 1 else 60)
         for node in self.site.nodes:
             self._check_once_available(partial(self.contents.check, node))
-            check_access = partial(self.contents.check_access, node)
-            self._check_once_available(partial(eventually, check_access, 15))
+            check_access = partial(eventually, partial(self.contents.check_access, node), 15)
+            if self.layout.nodes == 2 and self.missing:
+                self._check_once_available(check_access)
+            else:
+                check_access()
 
     def _check_once_available(self, check):
         """Repeats a check while it is refused. A wrong result fails at once."""
