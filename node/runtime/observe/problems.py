@@ -42,12 +42,14 @@ CODES = {
     "VolumeListsDiffer": Definition("warning", "set the same value on every node, and restart them one at a time"),
     "UpgradeIncomplete": Definition("warning", "run every node with this version, and without HOLDFAST_FEATURE_LEVEL"),
     "SecretRotationIncomplete": Definition("warning", "keep the previous secret and every holdfast.env until then"),
-    "VaultTokenUnchecked": Definition("warning", "add that path to its policy, or replace the token if it has expired"),
+    "VaultTokenUnchecked": Definition(
+        "warning", "allow auth/token/lookup-self in the token's policy, or replace the token if it has expired"
+    ),
     "JobBlocked": Definition("warning", "remove that cause, and the job continues; see `holdfast jobs`"),
     "JobFailing": Definition("warning", "remove that cause; `holdfast logs` on that node has the full error"),
     "AuditLogBlocked": Definition("warning", "restore its receiver or its disk before the buffer is full"),
     "AlertTargetFailing": Definition(
-        "warning", "check its URL, its server and any proxy, and run `holdfast alerts test` on that node"
+        "warning", "check the target's URL, its server and any proxy, and run `holdfast alerts test` on that node"
     ),
     "JobPaused": Definition("info", "run `holdfast jobs resume NAME`"),
     "TakeoverUnfinished": Definition(
