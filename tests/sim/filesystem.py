@@ -77,6 +77,7 @@ class SimDisk:
         self.used_bytes = 1 << 30
         self.is_limited = False
         self.full = False
+        self.inodes = 0  # no limit, as on btrfs
         self.can_punch_holes = True
         self.device = Device()
         self.direct_writes = 0  # a power-off can lose these too, because the device has a cache
@@ -102,6 +103,25 @@ class SimDisk:
                         pending.append(each)
             self.used_bytes = sum(len(each.data) - len(each.holes) * _PAGE for each in inodes)
         return 0 if self.full else max(0, self.size_bytes - self.used_bytes)
+
+    def use_up_inodes(self) -> None:
+        """From now on, a new file or directory needs the inode of a deleted one."""
+        self.inodes = self._count_inodes()
+
+    def count_free_inodes(self) -> int:
+        return self.inodes and max(0, self.inodes - self._count_inodes())
+
+    def _count_inodes(self) -> int:
+        found: list[Inode | Directory] = [self.root]
+        for each in found:
+            if isinstance(each, Directory):
+                found.extend(each.names.values())
+        return len(set(found))
+
+    def allocate_inode(self, path: str) -> int:
+        if self.inodes and not self.count_free_inodes():
+            raise _fail(errno.ENOSPC, path)
+        return next(self.numbers)
 
     def allocate(self, inode: Inode, end: int) -> None:
         """Raises ENOSPC unless the file can grow to `end`."""
@@ -333,7 +353,7 @@ class SimOs:
         except OSError as error:
             if error.errno != errno.ENOENT or not flags & os.O_CREAT:
                 raise
-            found = Inode(next(disk.numbers))
+            found = Inode(disk.allocate_inode(path))
             disk.link(*disk.parent(path), found)
         else:
             if flags & os.O_EXCL:
@@ -431,7 +451,8 @@ class SimOs:
         disk = self._at("stat", path)
         free = disk.measure_free_bytes()
         blocks = disk.size_bytes // _PAGE
-        return SimpleNamespace(f_blocks=blocks, f_frsize=_PAGE, f_bavail=free // _PAGE)
+        inodes = {"f_files": disk.inodes, "f_favail": disk.count_free_inodes()}
+        return SimpleNamespace(f_blocks=blocks, f_frsize=_PAGE, f_bavail=free // _PAGE, **inodes)
 
     def listdir(self, path: str) -> list[str]:
         return list(self._at("list", path).directory(path).names)
@@ -447,7 +468,7 @@ class SimOs:
         for name in disk.names_in(path):
             directory, at = disk.directory(at), posixpath.join(at, name)
             if name not in directory.names:
-                disk.link(directory, name, Directory(next(disk.numbers)))
+                disk.link(directory, name, Directory(disk.allocate_inode(at)))
             elif at == path and not exist_ok:
                 raise _fail(errno.EEXIST, path)
 
