@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from node.base.protocol.drive_ops import DriveFault, DriveHealthReport, ScrubState
+from node.base.protocol.drive_ops import DriveFault, DriveHealthReport, Failed, ScrubState
 from node.storage_engine import drive_reset, folder_files
 from node.storage_engine.drive_resources import DriveResources
 from node.storage_engine.errors import DriveError
@@ -14,7 +14,10 @@ from node.storage_engine.store import DriveStore
 
 
 def check_drive(
-    drive_id: bytes, shared: DriveResources, stores: Sequence[DriveStore]
+    drive_id: bytes,
+    shared: DriveResources,
+    stores: Sequence[DriveStore],
+    damaged: tuple[tuple[bytes, Failed], ...],
 ) -> DriveHealthReport:
     """Runs on its own thread, so stores may be closed meanwhile. Raises DriveError if any open one has a fault."""
     for store in stores:
@@ -35,14 +38,22 @@ def check_drive(
     )
     slots = {}
     for store in stores:
-        if (report := store.check_health(drive)) is None:
+        try:
+            report = store.check_health(drive)
+        except DriveError as error:
+            if error.condemns:
+                store.fail(error)
+            if store.failure is None:
+                raise
+            report, damaged = None, (*damaged, (store.drive_id, error.to_reply()))
+        if report is None:
             continue
         if store.drive_id == drive_id:
             top = report
         if store.serves_keys:
             slots[store.drive_id] = report
     report = top if slots.keys() <= {drive_id} else _add_up(top, slots)
-    return _add_discarded_space(drive_id, shared, report)
+    return _add_discarded_space(drive_id, shared, replace(report, damaged=damaged))
 
 
 def _add_discarded_space(
@@ -51,7 +62,8 @@ def _add_discarded_space(
     """Counts dropped slots as reclaimable until they are deleted, so that the drive does not seem to shrink."""
     last = shared.last_report or report
     before, after = (dict(each.slots) or {drive_id: each} for each in (last, report))
-    dropped = sum(_sum_used_bytes(before[slot]) for slot in before.keys() - after.keys())
+    gone = before.keys() - after.keys() - dict(report.damaged).keys()
+    dropped = sum(_sum_used_bytes(before[slot]) for slot in gone)
     missing = last.free_bytes + _sum_used_bytes(last) - report.free_bytes - _sum_used_bytes(report)
     shared.discarded_bytes = max(min(shared.discarded_bytes + dropped, missing), 0)
     shared.last_report = replace(

@@ -3,11 +3,18 @@
 from __future__ import annotations
 
 import errno
+import os
 import shlex
 
 from node.base.protocol.drive_ops import DriveFault, Failed
 
 CATALOG_DAMAGE = frozenset({DriveFault.CORRUPT, DriveFault.ROLLED_BACK})
+NO_SPACE_ERRORS = (errno.ENOSPC, errno.EDQUOT)
+
+
+def mentions_no_space(detail: str) -> bool:
+    """RocksDB has no error code for a full file system or an exceeded quota."""
+    return any(os.strerror(number) in detail for number in NO_SPACE_ERRORS)
 
 
 class DriveError(Exception):
@@ -18,6 +25,10 @@ class DriveError(Exception):
         self.fault = fault
         self.detail = detail
         self.condemns = condemns
+
+    @property
+    def lacks_space(self) -> bool:
+        return self.fault is DriveFault.NO_SPACE or mentions_no_space(self.detail)
 
     def to_reply(self) -> Failed:
         return Failed(str(self.fault), self.detail)
@@ -48,7 +59,7 @@ def add_remedy(error: DriveError, path: str, *, no_parity: bool) -> DriveError:
 def from_os_error(error: OSError, action: str, *, writing: bool) -> DriveError:
     """Converts an OSError. A read error affects only one file, but a write error condemns the drive."""
     detail = f"{action}: {error.strerror or error}"
-    if error.errno in (errno.ENOSPC, errno.EDQUOT):
+    if error.errno in NO_SPACE_ERRORS:
         return DriveError(DriveFault.NO_SPACE, detail)
     if error.errno == errno.ENOENT:
         return DriveError(DriveFault.NOT_FOUND, detail)

@@ -36,7 +36,7 @@ from node.storage_engine.message_reader import HEAD, Message, MessageReader
 from node.storage_engine.rest import DriveRest, is_poll
 from node.storage_engine.slot_list import parse_slot_list
 from node.storage_engine.slot_stores import SlotStores
-from node.storage_engine.store import DriveStore, ReplyChannel
+from node.storage_engine.store import IDENTITY_OPS, DriveStore, ReplyChannel
 
 DRIVE_ID_BYTES = 16
 NO_DRIVE = bytes(DRIVE_ID_BYTES)
@@ -77,6 +77,7 @@ class DriveServer:
         self._is_reconciling = False
         self._deferred: list[Message] = []  # until that ends
         self._failed_slot = b""
+        self._damage_at_close: dict[bytes, DriveError] = {}  # by slot id
         self._closed: DriveError = DriveError(DriveFault.UNFORMATTED)  # why the store is not open
         self.condemned: DriveError | None = None
         self._is_locked_out = False  # another process serves the drive
@@ -85,7 +86,7 @@ class DriveServer:
 
     @property
     def store(self) -> DriveStore | None:
-        """The top store, if the drive is open."""
+        """The top store, if it is open."""
         return None if self._drive is None else self._drive.top
 
     def run(self) -> None:
@@ -120,14 +121,15 @@ class DriveServer:
         batch = self._batch = {}
         rest = self._rest
         for call, frame in frames:
-            replies = now
+            replies, store = now, None
             try:
                 op = drive_ops.decode_op(frame[DRIVE_ID_BYTES:])
                 drive_id = frame[:DRIVE_ID_BYTES].tobytes()
                 if not rest.was_used and not is_poll(op):
                     rest.was_used = True
                 result = None
-                if (store := self.stores.get(drive_id)) is not None and self.condemned is None:
+                store = self.stores.get(drive_id)
+                if store is not None and store.failure is None and self.condemned is None:
                     if store not in batch:
                         batch[store] = []
                     if (result := store.run_catalog_op(op)) is not None and result[1]:
@@ -143,24 +145,25 @@ class DriveServer:
                     continue
             except DriveError as error:
                 if error.condemns:
-                    self._mark_drive_failed(error)
+                    (store.fail if store else self._mark_drive_failed)(error)
                 rest.was_used = True  # the next check must test the disk
                 reply = error.to_reply()
             except msgspec.MsgspecError as error:
                 reply = drive_ops.Failed(DriveFault.BAD_REQUEST, str(error))
             replies.append((call, drive_ops.encode(reply)))
-        syncs = 1
+        syncs, has_failed = 1, False
         if len(self.stores) > 1:
             syncs = sum(map(bool, batch.values()))
             for store in self.stores.values():
                 store.note_busy_drive()
         for store, waiting in batch.items():
-            if self.condemned is None and self.stores.get(store.drive_id) is store:
+            if not (self.condemned or store.failure) and self.stores.get(store.drive_id) is store:
                 try:
                     store.write_batch_and_route_replies(waiting, now, syncs=syncs)
                     continue
                 except DriveError as error:
-                    self._mark_drive_failed(error)
+                    store.fail(error)
+            has_failed |= store.failure is not None
             # No later sync covers these writes.
             failed = drive_ops.encode(drive_ops.Failed(DriveFault.IO, "the drive was reopened"))
             now += [(call, failed) for call, _ in waiting]
@@ -170,6 +173,9 @@ class DriveServer:
                 drive_ops.Failed(self._fault_to_report(), self.condemned.detail)
             )
             now = [(call, failed) for call, _ in now]
+        elif has_failed:  # the replies do not show which slot they are from
+            failed = drive_ops.encode(drive_ops.Failed(DriveFault.IO, "a slot has failed"))
+            now = [(call, reply if _is_failure(reply) else failed) for call, reply in now]
         return now
 
     def _handle_non_catalog_op(
@@ -181,7 +187,7 @@ class DriveServer:
         ):
             raise DriveError(self._fault_to_report(), self.condemned.detail)
         if isinstance(op, drive_ops.HealthCheck | drive_ops.FormatRead):
-            if self.store is None:
+            if self._drive is None:
                 self.try_open_drive()
             elif (reply := self._reply_if_resting(drive_id, op)) is not None:
                 return reply
@@ -196,8 +202,12 @@ class DriveServer:
             store or drive_id in (NO_DRIVE, drive.drive_id)
         ):
             self._start_health_check(call, drive)
-        elif store is not None:
+        elif store is not None and store.failure is None:
             store.start_file_op(call, op)
+        elif drive_id == drive.drive_id and isinstance(op, IDENTITY_OPS) and self.stores:
+            next(iter(self.stores.values())).start_file_op(call, op)
+        elif (damage := drive.list_damage().get(drive_id)) and damage.fault in CATALOG_DAMAGE:
+            raise DriveError(damage.fault, damage.detail)
         else:
             detail = f"drive {drive.drive_id.hex()} does not serve {drive_id.hex()}"
             raise DriveError(DriveFault.WRONG_DRIVE, detail)
@@ -213,7 +223,7 @@ class DriveServer:
                 data = rest.get_cached_format(drive.shared)
                 return drive_ops.FileContents(data) if data else None
             is_changing = self._is_reconciling or drive.lacks_space
-            if is_changing or drive_id != drive.drive_id or drive.find_corruption():
+            if is_changing or drive_id != drive.drive_id or drive.list_damage():
                 rest.was_used = True
             return rest.check(drive.shared, self.stores.values())
         except DriveError:  # the full operation finds the cause, and the right fault for it
@@ -221,13 +231,14 @@ class DriveServer:
             return None
 
     def _start_health_check(self, call: int, drive: SlotStores) -> None:
-        stores = list(self.stores.values())
+        stores = [each for each in self.stores.values() if not each.corruption_error]
         for store in stores:
             self._batch.setdefault(store, [])
         drive.run_upkeep()
         if (damage := drive.find_corruption()) is not None:
             raise self._add_remedy(damage)
-        if drive.lacks_space and not self._is_reconciling:
+        damaged = tuple((slot, error.to_reply()) for slot, error in drive.list_damage().items())
+        if drive.is_retry_due and not self._is_reconciling:
             self._start_reconciling(drive, [])
 
         def check() -> None:
@@ -236,7 +247,7 @@ class DriveServer:
                 with self._writing_check_file:
                     if drive is not self._drive:
                         raise _reopening_error()
-                    reply = check_drive(drive.drive_id, drive.shared, stores)
+                    reply = check_drive(drive.drive_id, drive.shared, stores, damaged)
                     self._rest.passed_check = reply
             except DriveError as error:
                 if error.condemns:
@@ -277,7 +288,7 @@ class DriveServer:
         if type(op) in _DIRECTORY_OPS or isinstance(op, drive_ops.HealthCheck):
             return type(op) in _CHANGING_OPS
         is_expected = drive_id == drive.drive_id or drive_id in drive.listed.serving
-        return is_expected and drive_id not in self.stores
+        return is_expected and drive_id not in self.stores and drive_id not in drive.list_damage()
 
     def _send_replies(self, replies: Sequence[EncodedReply]) -> None:
         parts: list[bytes] = []
@@ -343,6 +354,7 @@ class DriveServer:
         try:
             drive.open(fresh=fresh, first=self._failed_slot)
         except DriveError as error:
+            self._damage_at_close = drive.list_damage()
             drive.close_for_reopening()
             self._failed_slot = drive.last_opened
             self._is_locked_out = isinstance(error, CatalogLockedError)
@@ -366,12 +378,15 @@ class DriveServer:
                 return self._reset_contents(op)
             case drive_ops.VotesRead() | drive_ops.VotesWrite() if self._drive is not None:
                 return self._access_votes(self._drive.shared, op)
+            case drive_ops.AcceptRollback() if self._is_only_slot_rolled_back(drive_id):
+                self._close_for_reopening()
+                return self._reopen_with_lost_writes(op, {drive_id})
             case drive_ops.RetireContents() | drive_ops.AcceptRollback() if self._options.no_parity:
                 raise DriveError(DriveFault.BAD_REQUEST, "no other drive has this drive's data")
             case drive_ops.RetireContents():
                 self._close_if_damaged()
-                if self.store is not None or self._closed.fault not in CATALOG_DAMAGE:
-                    why = "it can be opened" if self.store is not None else str(self._closed)
+                if self._drive is not None or self._closed.fault not in CATALOG_DAMAGE:
+                    why = "it can be opened" if self._drive is not None else str(self._closed)
                     raise DriveError(DriveFault.BAD_REQUEST, f"not a damaged drive: {why}")
                 folder_files.move_drive_data_aside(self._options.path)
                 self._closed = DriveError(DriveFault.UNFORMATTED)
@@ -402,26 +417,47 @@ class DriveServer:
         shared.write_using_ballast(folder_files.VOTES_NAME, op.data)
         return drive_ops.Done()
 
+    def _is_only_slot_rolled_back(self, slot_id: bytes) -> bool:
+        """Returns whether this slot has lost writes, on a drive that otherwise works."""
+        if (drive := self._drive) is None or drive.listed is None or self.condemned:
+            return False
+        damage, slot = drive.list_damage().get(slot_id), drive.listed.serving.get(slot_id)
+        return bool(
+            damage and damage.fault is DriveFault.ROLLED_BACK and slot and not slot.no_parity
+        )
+
     def _accept_lost_writes(self, op: drive_ops.AcceptRollback) -> drive_ops.Reply:
         self._close_if_damaged()
-        is_open = self.store is not None
+        is_open = self._drive is not None
         if is_open or self._closed.fault is not DriveFault.ROLLED_BACK:
             raise DriveError(DriveFault.BAD_REQUEST, "this drive has not lost acknowledged writes")
-        path = self._options.path
-        data = folder_files.read_format(path)
+        data = folder_files.read_format(self._options.path)
         drive_id, listed = folder_files.parse_drive_id(data), parse_slot_list(data)
-        for slot_id in sorted({drive_id, *(listed.serving if listed else ())}):
+        # Opening a corrupt catalog could destroy what a salvage needs.
+        corrupt = {
+            s for s, e in self._damage_at_close.items() if e.fault is not DriveFault.ROLLED_BACK
+        }
+        return self._reopen_with_lost_writes(
+            op, {drive_id, *(listed.serving if listed else ())} - corrupt
+        )
+
+    def _reopen_with_lost_writes(
+        self, op: drive_ops.AcceptRollback, slot_ids: set[bytes]
+    ) -> drive_ops.Reply:
+        path = self._options.path
+        drive_id = folder_files.parse_drive_id(folder_files.read_format(path))
+        for slot_id in sorted(slot_ids):
             catalog = os.path.join(
                 folder_files.slot_path(path, drive_id, slot_id), folder_files.CATALOG
             )
             if RocksDatabase.exists(catalog):
                 with contextlib.closing(RocksDatabase(catalog)) as engine:
                     accept_lost_writes(engine, (m for m in op.watermarks if m.drive == slot_id))
-        self._ack_record.keep_slots(())
-        self._ack_record.bind_to_drive(NO_DRIVE, empty=True)  # clear the acknowledgement record too
+            record = self._ack_record if slot_id == drive_id else self._ack_record.for_slot(slot_id)
+            record.bind_to_drive(slot_id, empty=True)
         self._closed = DriveError(DriveFault.UNFORMATTED)
         self.try_open_drive()
-        if self.store is None:
+        if self._drive is None:
             raise self._closed
         return drive_ops.Done()
 
@@ -435,7 +471,7 @@ class DriveServer:
             found = folder_files.parse_drive_id(data)
         except DriveError:
             return data
-        if self.store is not None and self.store.drive_id != found:
+        if self._drive is not None and self._drive.drive_id != found:
             raise DriveError(DriveFault.WRONG_DRIVE, "another drive is at its path", condemns=True)
         return data
 
@@ -449,7 +485,7 @@ class DriveServer:
         with self._writing_check_file:
             drive, self._drive, self.stores = self._drive, None, {}
         if drive is not None:
-            self._closed = _reopening_error()
+            self._closed, self._damage_at_close = _reopening_error(), drive.list_damage()
             drive.close_for_reopening()
 
     def _reset_contents(self, op: drive_ops.ResetContents) -> drive_ops.Reply:
@@ -460,7 +496,7 @@ class DriveServer:
         drive_reset.quarantine_contents(path, op.old_id)
         folder_files.write_format(path, op.data)
         self.try_open_drive()
-        if self.store is None:
+        if self._drive is None:
             raise self._closed
         return drive_ops.Done()
 
@@ -477,9 +513,9 @@ class DriveServer:
                 DriveFault.WRONG_DRIVE,
                 f"the drive is already formatted as {folder_files.parse_drive_id(there).hex()}",
             )
-        if not there and self.store is not None and self.store.drive_id == wanted:
+        if not there and self._drive is not None and self._drive.drive_id == wanted:
             raise DriveError(DriveFault.WRONG_DRIVE, "the drive is no longer at its path")
-        if self.store is not None and self.store.drive_id != wanted:
+        if self._drive is not None and self._drive.drive_id != wanted:
             self._close_for_reopening()  # the directory was emptied while it was open
         drive = self._drive
         if there != data:
@@ -492,17 +528,22 @@ class DriveServer:
         if drive is not None:
             self._options = replace(self._options, no_parity=folder_files.has_no_parity(data))
             drive.set_format(data)
-            drive.top.catalog.slot = folder_files.parse_slot(data)
-            if folder_files.has_no_parity(data, wanted) and not drive.top.catalog.no_parity:
+            if (top := drive.top) is not None:
+                top.catalog.slot = folder_files.parse_slot(data)
+            if top and folder_files.has_no_parity(data, wanted) and not top.catalog.no_parity:
                 self._close_for_reopening()  # to start the journal
             elif drive.listed is not None:
                 self._start_reconciling(drive, [call])
                 return None
-        if self.store is None:
+        if self._drive is None:
             self.try_open_drive(fresh=not there)
-        if self.store is None:
+        if self._drive is None:
             raise self._closed
         return drive_ops.Done()
+
+
+def _is_failure(reply: bytes) -> bool:
+    return isinstance(drive_ops.decode_reply(reply), drive_ops.Failed)
 
 
 def _reopening_error() -> DriveError:

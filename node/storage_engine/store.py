@@ -30,7 +30,7 @@ from node.storage_engine.catalog.wal_flusher import EncodedReply, WalFlusher
 from node.storage_engine.catalog.watermarks import WatermarkStore
 from node.storage_engine.drive_opening import DriveOptions, open_drive
 from node.storage_engine.drive_resources import DriveResources
-from node.storage_engine.errors import DriveError
+from node.storage_engine.errors import CATALOG_DAMAGE, DriveError
 from node.storage_engine.salvage.journaled_database import get_journal_upkeep
 from node.storage_engine.segments.maintenance import DriveHooks, SegmentMaintenance
 from node.storage_engine.shards import direct_io, orphan_sweep
@@ -43,6 +43,14 @@ from node.storage_engine.write_throttle import WATCH_BELOW_BYTES, WriteThrottle
 RELAXED_UNSYNCED_BYTES = 32 * limits.MIB
 DRIVE_RETIRED_KEEP_S = 7 * 86400.0  # how long retired data is kept after a rebuild finishes
 
+IDENTITY_OPS = (  # any store of the drive can run these
+    drive_ops.IdentityRead,
+    drive_ops.IdentityWrite,
+    drive_ops.IdentityLogList,
+    drive_ops.IdentityLogRead,
+    drive_ops.IdentityLogWrite,
+    drive_ops.IdentityLogDelete,
+)
 _ALLOWED_BEFORE_ROLLBACK_CHECK = (
     drive_ops.StoreWatermarks,
     drive_ops.HealthCheck,
@@ -52,12 +60,7 @@ _ALLOWED_BEFORE_ROLLBACK_CHECK = (
     drive_ops.VotesWrite,
     drive_ops.RetireContents,
     drive_ops.ResetContents,
-    drive_ops.IdentityRead,
-    drive_ops.IdentityWrite,
-    drive_ops.IdentityLogList,
-    drive_ops.IdentityLogRead,
-    drive_ops.IdentityLogWrite,
-    drive_ops.IdentityLogDelete,
+    *IDENTITY_OPS,
 )
 _ALLOWED_WITHOUT_SET = (
     drive_ops.EnableSegments,
@@ -99,6 +102,7 @@ class DriveStore:
         self.path = options.path
         self.siblings = siblings  # the drive's open stores, by id; needs the serving lock
         self.serves_keys = True
+        self.failure: DriveError | None = None  # it must acknowledge nothing more
         self._shared = shared
         self._is_detached = False
         self._detaching = threading.Lock()
@@ -168,7 +172,9 @@ class DriveStore:
         hooks = DriveHooks(
             serving_lock=self._replies.serving_lock,
             # A catalog that may be outdated, or a drive that was condemned, must stay as it is.
-            may_run=lambda: record.has_passed_rollback_check and not record.has_sync_failure,
+            may_run=lambda: (
+                record.has_passed_rollback_check and not (record.has_sync_failure or self.failure)
+            ),
             reply_after_flush=self._flusher.reply_after_flush,
             schedule_flush=self._flusher.schedule_flush,
             condemn=self._condemn,
@@ -323,7 +329,7 @@ class DriveStore:
     def _finish_rebuild(self, finish: Callable[..., OpResult], op: drive_ops.DriveOp) -> OpResult:
         answer = finish(op)
         # Otherwise the retired files may be the only copy of what the rebuild did not find.
-        slots = [each for each in self.siblings.values() if each.serves_keys]
+        slots = [each for each in self.siblings.values() if each.is_intact_member]
         if len(slots) >= self._shared.slot_count and not any(
             each.catalog.rebuilding or each.catalog.lacks_data for each in slots
         ):
@@ -336,7 +342,7 @@ class DriveStore:
 
     def _is_catalog_trusted(self) -> bool:
         """Returns False if the catalog is damaged or may be outdated, so that nothing is known to be garbage."""
-        return self._ack_record.has_passed_rollback_check and not self.catalog.engine.damage
+        return self._ack_record.has_passed_rollback_check and not self.corruption_error
 
     def _compact(self) -> None:
         if self._is_catalog_trusted():
@@ -437,7 +443,7 @@ class DriveStore:
         tidy = (
             self._flusher.stop(timeout_s)
             and is_maintenance_stopped
-            and not self._sweeping
+            and not (self._sweeping or self.failure)
             and not self.files.count_open_files()
         )
         written = False
@@ -466,13 +472,21 @@ class DriveStore:
             self._replies.send([answer])
             return
         with self._detaching:
-            if not self._is_detached:
+            if not (self._is_detached or self.failure):
                 self._flusher.reply_after_flush([answer])
                 return
         self._send_reply(call, DriveError(DriveFault.WRONG_DRIVE, "the slot was closed"))
 
     def _condemn(self, error: DriveError) -> None:
         if not self._is_detached:
+            self.fail(error)
+
+    def fail(self, error: DriveError) -> None:
+        """Takes this slot out of service, or the drive if the device may be at fault or no other slot is intact."""
+        others = (each for each in list(self.siblings.values()) if each is not self)
+        if error.fault in CATALOG_DAMAGE and any(each.is_intact_member for each in others):
+            self.failure = self.failure or DriveError(error.fault, error.detail)
+        else:
             self._replies.condemn(error)
 
     def _encode_result(self, result: drive_ops.Reply | DriveError) -> bytes:
@@ -483,7 +497,7 @@ class DriveStore:
         return drive_ops.encode(result)
 
     def _on_sync_failure(self, error: DriveError, replies: Sequence[EncodedReply]) -> None:
-        self._replies.condemn(error)
+        self.fail(error)
         failed = drive_ops.encode(error.to_reply())
         self._replies.send([(call, failed) for call, _ in replies])
 
@@ -492,11 +506,15 @@ class DriveStore:
         self._ack_record.record_file_sync(data_id)
 
     @property
+    def is_intact_member(self) -> bool:
+        return self.serves_keys and not self.corruption_error
+
+    @property
     def corruption_error(self) -> DriveError | None:
-        """Returns an error if part of the catalog is unreadable. The rest is still served."""
+        """Returns the `failure`, or an error if part of the catalog is unreadable. Then the rest is still served."""
         damage = self.catalog.engine.damage
-        if not damage:
-            return None
+        if self.failure or not damage:
+            return self.failure
         return DriveError(DriveFault.CORRUPT, f"part of the catalog is unreadable ({damage})")
 
     def require_in_place(self) -> None:
@@ -545,7 +563,7 @@ class DriveStore:
                 self.log(f"{message}. Keep other programs out of the drive's folder")
 
     def log(self, message: str) -> None:
-        print(f"drive {self._options.path}: {message}", file=sys.stderr, flush=True)
+        log_for_drive(self._options.path, message)
 
     def _start_orphan_sweep(self) -> None:
         """Starts a thread that quarantines files that were unknown to the catalog when it was opened."""
@@ -585,6 +603,10 @@ class DriveStore:
                 self.log(f"{moved} orphaned shard files quarantined")
 
         threading.Thread(target=run, name="sweep", daemon=True).start()
+
+
+def log_for_drive(path: str, message: str) -> None:
+    print(f"drive {path}: {message}", file=sys.stderr, flush=True)
 
 
 def _validate_data_id(data_id: bytes) -> bytes:

@@ -88,7 +88,10 @@ def test_shared_drive_that_loses_writes_is_rebuilt(loss: str, workers: int) -> N
             drive.roll_back(image)
         world.power_on(2)
         await settle(world)
-        assert before not in layout(world).drives_by_id
+        if loss == "one slot":
+            assert before in layout(world).drives_by_id and name not in layout(world).places_by_slot
+        else:
+            assert before not in layout(world).drives_by_id
         assert len(layout(world).slots_by_drive[stored(drive).drive_id]) > 1
         await check_without_node(world, 3, b"new")
 

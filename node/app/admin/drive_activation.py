@@ -12,7 +12,7 @@ from node.base.errors import ClientError, DriveFailed
 from node.base.limits import BOOTSTRAP_TIMEOUT_S
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
-from node.cluster.drives.monitored_drive import LocalDriveStatus
+from node.cluster.drives.monitored_drive import DriveState, LocalDriveStatus
 from node.cluster.quorum.cluster import Cluster
 
 
@@ -23,6 +23,10 @@ async def put_drive_into_service(
     if path not in paths:
         raise ClientError(f"this node has no drive {path}; its drives are {', '.join(paths)}")
     drive = node.core.dispatcher.local_drives()[paths.index(path)]
+    if await _recover_damaged_slots(node, drive, rebuild=rebuild, force=force):
+        return
+    if rebuild and drive.state is DriveState.ONLINE:
+        raise ClientError(f"{path} cannot be rebuilt: not a damaged drive: it can be opened")
     if not rebuild and await _accept_rolled_back_drive(node, drive):
         return
     known = node.formation.bootstrap.cluster
@@ -44,6 +48,35 @@ async def put_drive_into_service(
     await node.formation.bootstrap.accept_empty_drive(drive.index)
 
 
+async def _recover_damaged_slots(
+    node: NodeStatusSource, drive: LocalDriveStatus, *, rebuild: bool, force: bool
+) -> bool:
+    """Accepts or rebuilds each damaged slot of a working drive. Returns False if there was none."""
+    if (maintenance := node.maintenance) is None:
+        return False
+    slots = [each for each in node.core.dispatcher.damaged_slots() if each.path == drive.path]
+    refusals = []
+    for slot in slots:
+        view = maintenance.engine.cluster.set_for_slot(slot.slot_id)
+        may_accept = not rebuild and slot.fault == DriveFault.ROLLED_BACK
+        try:
+            if (
+                may_accept
+                and view
+                and view.geometry.m
+                and await maintenance.rollback_recovery.is_needed_by(view, drive.drive_id)
+            ):
+                await _accept_lost_writes(node, slot)
+            else:
+                await maintenance.slot_recovery.renew(slot, force=force)
+        except ClientError as error:
+            refusals.append(str(error))
+    if refusals:
+        raise ClientError(f"{drive.path} still has a damaged slot: {refusals[0]}")
+    is_online = drive.state is DriveState.ONLINE
+    return bool(slots) or (is_online and maintenance.slot_recovery.has_just_renewed(drive.path))
+
+
 async def _accept_rolled_back_drive(node: NodeStatusSource, drive: LocalDriveStatus) -> bool:
     """Accepts a rolled-back drive with its current contents. Returns False if the drive was not rolled back."""
     if node.maintenance is None:
@@ -52,22 +85,29 @@ async def _accept_rolled_back_drive(node: NodeStatusSource, drive: LocalDriveSta
     if drive.fault != DriveFault.ROLLED_BACK:
         is_empty = drive.index in node.formation.bootstrap.left_empty
         return recovery.has_just_renewed(drive.path) and not is_empty
-    known = node.maintenance.rollback_check.drive_watermarks(drive.drive_id)
-    deadline = node.core.clock.monotonic() + BOOTSTRAP_TIMEOUT_S
     is_needed = await recovery.is_needed_as_it_is(drive.drive_id)
     if not is_needed or recovery.has_just_renewed(drive.path):
         return True  # its rebuild starts automatically
+    await _accept_lost_writes(node, drive)
+    return True
+
+
+async def _accept_lost_writes(node: NodeStatusSource, drive: LocalDriveStatus) -> None:
+    """Applies to one slot if `drive` names one."""
+    assert node.maintenance is not None
+    op = drive_ops.AcceptRollback(node.maintenance.rollback_check.drive_watermarks(drive.drive_id))
+    dispatcher, deadline = node.core.dispatcher, node.core.clock.monotonic() + BOOTSTRAP_TIMEOUT_S
     try:
-        await node.core.dispatcher.request_by_drive_index(
-            drive.index, drive_ops.AcceptRollback(known), deadline=deadline
-        )
+        if drive.slot_id:
+            await dispatcher.request_decoded_reply(drive.slot_id, op, deadline=deadline)
+        else:
+            await dispatcher.request_by_drive_index(drive.index, op, deadline=deadline)
     except DriveFailed as error:
         raise ClientError(
             f"{drive.path} cannot be accepted with its current contents: {error}"
         ) from error
     node.core.dispatcher.check_health_now(drive.drive_id)
     node.maintenance.redundancy_scanner.request_scan()  # nothing has queued the lost writes
-    return True
 
 
 def is_any_set_degraded(

@@ -608,7 +608,7 @@ class StoreWatermarks(msgspec.Struct, array_like=True, frozen=True, tag=42):
 class AcceptRollback(msgspec.Struct, array_like=True, frozen=True, tag=44):
     """Returns a rolled-back drive to service, accepting the loss up to `watermarks`. Synced. Returns Done.
 
-    Fails with BAD_REQUEST if the drive has not rolled back.
+    If other slots of the drive serve, address it to the slot. Fails with BAD_REQUEST if nothing has rolled back.
     """
 
     watermarks: tuple[Watermark, ...]
@@ -869,6 +869,7 @@ class DriveHealthReport(msgspec.Struct, array_like=True, frozen=True, tag=109):
     # The report of each open slot by id, unless the drive holds exactly its top slot. The other fields are totals.
     slots: tuple[tuple[bytes, DriveHealthReport], ...] = ()
     resting: bool = False  # the disk was not tested, and may have spun down
+    damaged: tuple[tuple[bytes, Failed], ...] = ()  # by slot id; these are not in `slots`
 
 
 class FenceState(msgspec.Struct, array_like=True, frozen=True, tag=111):

@@ -190,6 +190,21 @@ class DriveDispatcher:
                 )
         return tuple(found)
 
+    def damaged_slots(self) -> list[LocalDriveStatus]:
+        """Returns the damaged slots of the drives that work otherwise, each with its own fault and detail."""
+        return [
+            msgspec.structs.replace(
+                self._health.build_status(drive),
+                slot_id=slot_id,
+                fault=failed.fault,
+                detail=failed.detail,
+            )
+            for drive in self._listed
+            if drive.usage and drive.state in (DriveState.ONLINE, DriveState.STARTING)
+            for slot_id, failed in drive.usage.damaged
+            if slot_id in self._set_by_slot
+        ]
+
     def drive_delays_s(self) -> dict[int, float]:
         """Returns how long operations wait at each drive, by number. Idle spares would hide a common delay."""
         now = self._clock.monotonic()

@@ -86,7 +86,7 @@ class LocalDriveStatus(msgspec.Struct, frozen=True, kw_only=True):
     path: str
     label: str  # "set-drive"
     drive_id: bytes
-    slot_id: bytes = b""  # only from `local_slots`
+    slot_id: bytes = b""  # only from `local_slots` and `damaged_slots`
     state: DriveState
     detail: str
     usage: drive_ops.DriveHealthReport | None
@@ -151,7 +151,8 @@ class MonitoredDrive:
 
     @property
     def has_starting_slot(self) -> bool:
-        return not all(self.is_slot_serving(slot.slot_id) for slot in self.slots)
+        damaged = dict(self.usage.damaged) if self.usage else {}
+        return not all(self.is_slot_serving(s.slot_id) or s.slot_id in damaged for s in self.slots)
 
     @property
     def has_rebuilding_slot(self) -> bool:

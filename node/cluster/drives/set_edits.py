@@ -60,7 +60,7 @@ def hand_over_slot(
 ) -> ClusterLayout:
     """Replaces a slot with an empty one, which is rebuilt under a new view. `is_top` is only for a new drive."""
     old, position = layout.places_by_slot[slot_id]
-    assert drive not in old.drives or old.is_mirror
+    assert drive not in old.drives or drive == old.drives[position] or old.is_mirror
     slot = _new_slot(layout, old.index, drive)
     slots = list(old.slots)
     slots[position] = replace(slot, id=drive) if is_top else slot

@@ -11,7 +11,7 @@ their own drives of that set. After a start, a node's drives serve no key until 
     quorum      The responders and this node hold a read quorum of the set. Until then no read can need its drives.
     second-hand A node that learns of a higher watermark from a third party queries the drive's own node again.
 
-Every slot of a shared drive has its own watermark and passes separately, but one that fails takes the drive with it.
+Every slot of a shared drive has its own watermark and passes or fails separately.
 
 Each drive makes the comparison itself. Writes that it acknowledged in the last WATERMARK_INTERVAL_S before a power
 failure may not be remembered by any node.
@@ -148,7 +148,9 @@ class RollbackCheck:
         for drive in self._dispatcher.local_drives():
             if drive.drive_id and drive.state in (DriveState.ONLINE, DriveState.STARTING):
                 opened = dict(drive.usage.slots) if drive.usage else {}
-                stores += [drive.drive_id, *(slot for slot in opened if slot in self._sets)]
+                if not drive.usage or drive.drive_id not in dict(drive.usage.damaged):
+                    stores.append(drive.drive_id)
+                stores += [slot for slot in opened if slot in self._sets]
         return list(dict.fromkeys(stores))
 
     async def _exchange_watermarks_with_drive(

@@ -26,8 +26,8 @@ from node.runtime.observe.log import Log
 
 REMEDY = "restore its current contents, or accept it as it is with `holdfast drive accept`"
 _PROBE = drive_ops.Read(catalog_key(SYSTEM_BUCKET, "probe"))
-_PROBE_TIMEOUT_S = 1.0  # another node may be waiting for the command
-_JUST_RENEWED_S = 600.0  # an operator may still be following the remedy
+PROBE_TIMEOUT_S = 1.0  # another node may be waiting for the command
+JUST_RENEWED_S = 600.0  # an operator may still be following the remedy
 
 
 class RollbackRecovery:
@@ -74,7 +74,7 @@ class RollbackRecovery:
 
     def has_just_renewed(self, path: str) -> bool:
         """Accepting one drive can start the rebuild of the next one that the operator was told to accept."""
-        return self._clock.monotonic() - self._renewed_at.get(path, -math.inf) < _JUST_RENEWED_S
+        return self._clock.monotonic() - self._renewed_at.get(path, -math.inf) < JUST_RENEWED_S
 
     async def is_needed_as_it_is(self, drive_id: bytes) -> bool:
         """Returns False if, in each of its sets, the other drives are a write quorum and can rebuild this one.
@@ -83,7 +83,7 @@ class RollbackRecovery:
         acknowledge a write below a version that only another remembers, which would then replace it.
         """
         views = self._list_sets(drive_id)
-        needs = await asyncio.gather(*(self._is_needed_by(view, drive_id) for view in views))
+        needs = await asyncio.gather(*(self.is_needed_by(view, drive_id) for view in views))
         return any(needs) or not (views or self._is_member(drive_id))
 
     def _list_sets(self, drive_id: bytes) -> list[SetView]:
@@ -93,12 +93,12 @@ class RollbackRecovery:
         """With a stored layout, only a listed drive has an id. It may be a spare, or have only empty slots."""
         return bool(drive_id) and self._cluster.topology.has_layout
 
-    async def _is_needed_by(self, view: SetView, drive_id: bytes) -> bool:
+    async def is_needed_by(self, view: SetView, drive_id: bytes) -> bool:
         # Heartbeats do not yet show a drive that was just accepted. It replies REBUILDING until its rollback check.
         probes = {
             slot: (_PROBE,) for slot in range(view.n) if view.slots[slot].drive_id != drive_id
         }
-        deadline = self._clock.monotonic() + _PROBE_TIMEOUT_S
+        deadline = self._clock.monotonic() + PROBE_TIMEOUT_S
         replies = await run_ops_awaiting_slow_drives(self._cluster, view, probes, deadline=deadline)
         serving = {
             slot

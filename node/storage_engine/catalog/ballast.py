@@ -24,7 +24,6 @@ T = TypeVar("T")
 NAME = "ballast"  # RocksDB ignores files that it does not know
 PARTS = 4
 WRITE_STEP_BYTES = 4 * MIB  # a health check waits for it
-NO_SPACE = os.strerror(errno.ENOSPC)
 
 
 class BallastFile:
@@ -65,7 +64,7 @@ class BallastFile:
             try:
                 return open_catalog()
             except DriveError as error:
-                if NO_SPACE not in error.detail or not self.shrink():
+                if not error.lacks_space or not self.shrink():
                     raise
 
     def shrink(self) -> bool:

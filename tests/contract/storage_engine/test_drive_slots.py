@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 import shutil
 import threading
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -15,7 +16,8 @@ from node.base.protocol import epoch as ep
 from node.base.protocol.drive_ops import DriveFault
 from node.cluster.drives.members import MemberState
 from node.storage_engine import folder_files
-from node.storage_engine.catalog.rocksdb import RocksDatabase
+from node.storage_engine.catalog.rocksdb import CatalogLockedError, RocksDatabase
+from node.storage_engine.drive_opening import hold_directory_lock
 from node.storage_engine.errors import DriveError
 from node.storage_engine.server import MAX_DEFERRED_CALLS
 from tests.contract.drive_harness import LONG_S, new_epoch, object_record, running_drive
@@ -135,15 +137,74 @@ def test_only_a_newer_layout_of_a_member_deletes_a_slot(tmp_path: Path) -> None:
         drive.verify([TOP, 2])
 
 
-@pytest.mark.parametrize("lost", ["catalog", ".", ".."])
-def test_lost_slot_fails_the_drive_until_it_is_handed_over(tmp_path: Path, lost: str) -> None:
-    drive = prepare(tmp_path, [TOP, 1])
-    shutil.rmtree((drive.folder(1) / lost).resolve())
+def damage_slot(folder: Path, damage: str) -> None:
+    if damage == "table":
+        max(folder.glob("catalog/*.sst")).write_bytes(b"")
+    elif damage == "manifest":
+        max(folder.glob("catalog/MANIFEST-*")).write_bytes(b"damaged" * 9)
+    else:
+        shutil.rmtree((folder / damage.removesuffix(" is a file")).resolve())
+        if damage.endswith(" is a file"):
+            (folder / damage.removesuffix(" is a file")).touch()
+
+
+@pytest.mark.ci_cases("0-catalog", "1-table", "1-. is a file")
+@pytest.mark.parametrize(
+    ("victim", "damage"),
+    [
+        *product((TOP, 1), ("catalog", "table", "manifest", "shards is a file")),
+        *product((1,), (".", "..", ". is a file")),
+    ],
+)
+def test_damage_costs_only_its_slot(tmp_path: Path, victim: int, damage: str) -> None:
+    drive, other = prepare(tmp_path, [TOP, 1]), 1 - victim
+    damage_slot(drive.folder(victim), damage)
+    files = set(drive.folder(victim).glob("shards/*/*"))
     with drive:
-        assert drive.check().fault == drive.ask(READ).fault == DriveFault.CORRUPT
-        assert slot_id(1).hex() in drive.check().detail
-        drive.apply(2, [TOP], superseded=[1])
-        drive.verify([TOP])
+        assert list(dict(drive.check().damaged)) == [slot_id(victim)]
+        assert drive.ask(drive_ops.IdentityWrite(1, b"users")) == DONE
+        assert drive.ask(drive_ops.VotesWrite(drive.drive_id.hex(), b"votes")) == DONE
+        assert drive.ask(drive_ops.RetireContents()).fault == DriveFault.BAD_REQUEST
+        assert isinstance(drive.at(victim).ask(PASS), drive_ops.Failed)
+        with pytest.raises(CatalogLockedError), hold_directory_lock(str(tmp_path)):
+            pass
+        drive.fill([other])
+        drive.apply(2, [other, 2], superseded=[victim])
+    with SlottedDrive(tmp_path, drive.written) as drive:
+        drive.fill([2])
+        assert set(drive.folder(victim).glob("shards/*/*")) == files
+        drive.apply(3, [other, 2])
+        drive.verify([other, 2])
+        assert not drive.check().damaged
+
+
+@pytest.mark.parametrize("victim", [TOP, 1])
+def test_damage_in_use_fails_the_drive_only_with_its_last_slot(tmp_path: Path, victim: int) -> None:
+    def refuse(*_: object) -> None:
+        raise DriveError(DriveFault.CORRUPT, "Corruption", condemns=True)
+
+    with prepare(tmp_path, [TOP, 1, 2]) as drive:
+        drive.verify([TOP, 1, 2])
+        engines = [drive.server.stores[slot_id(index)].catalog.engine for index in range(3)]
+        engines[victim].write, engines[2].damage = refuse, "a block is unreadable"
+        for op in (drive_ops.Fence(READ.key, new_epoch()), READ):
+            assert isinstance(drive.at(victim).ask(op), drive_ops.Failed)
+        assert set(dict(drive.check().damaged)) == {slot_id(victim), slot_id(2)}
+        assert drive.ask(drive_ops.IdentityWrite(1, b"users")) == DONE
+        drive.fill([1 - victim])
+        engines[1 - victim].damage = "a block is unreadable"
+        assert drive.check().fault == DriveFault.CORRUPT
+        assert drive.ask(drive_ops.RetireContents()) == DONE
+
+
+def test_slot_that_is_put_back_serves_again(tmp_path: Path) -> None:
+    drive = prepare(tmp_path / "drive", [TOP, 1])
+    drive.folder(1).rename(tmp_path / "moved")
+    with drive:
+        assert drive.check().damaged
+        (tmp_path / "moved").rename(drive.folder(1))
+        assert any(not drive.check().damaged for _ in range(100_000))
+        drive.verify([TOP, 1])
 
 
 def test_slot_that_a_backup_lacks_is_rolled_back_until_accepted(tmp_path: Path) -> None:
@@ -155,8 +216,9 @@ def test_slot_that_a_backup_lacks_is_rolled_back_until_accepted(tmp_path: Path) 
         check = drive_ops.StoreWatermarks((drive.ask(PASS).mine,), True)
     with SlottedDrive(tmp_path / "backup", drive.written) as drive:
         drive.apply(2, [1, 2])
-        assert drive.at(2).ask(check).fault == drive.at(1).ask(READ).fault == DriveFault.ROLLED_BACK
-        assert drive.at(TOP).ask(drive_ops.AcceptRollback(check.watermarks)) == DONE
+        assert drive.at(2).ask(check).fault == drive.ask(READ).fault == DriveFault.ROLLED_BACK
+        drive.verify([1])
+        assert drive.at(2).ask(drive_ops.AcceptRollback(check.watermarks)) == DONE
         assert drive.at(2).ask(check).rollback_checked
         drive.verify([1])
 
@@ -209,7 +271,8 @@ def test_rebuild_reuses_only_the_retired_files_of_the_same_set(tmp_path: Path) -
 
     for index, shard in shards.items():
         file_of(index).write_bytes(shard)
-    shutil.rmtree(drive.folder(1) / "catalog")
+    for index in (TOP, 1, 2):
+        shutil.rmtree(drive.folder(index) / "catalog")
     with drive:
         assert drive.ask(drive_ops.RetireContents()) == DONE
         drive.drive_id = b"n" * 16
@@ -235,7 +298,7 @@ async def test_each_slots_acknowledgements_survive_the_process(tmp_path: Path) -
         folder.rename(tmp_path / "new")
         (tmp_path / "old").rename(folder)
         await world.crash()
-        assert (await world.ask(drive_ops.HealthCheck())).fault == DriveFault.ROLLED_BACK
+        assert (await world.ask(READ, slot_id(1))).fault == DriveFault.ROLLED_BACK
 
 
 def test_each_slot_that_fails_to_close_logs_one_line(

@@ -20,7 +20,7 @@ def test_slot_without_parity_is_salvaged_and_another_rebuilt(tmp_path: Path, los
     shutil.rmtree(drive.folder(1) / "catalog")
     shutil.rmtree(drive.folder(2) / lost)
     with drive:
-        assert f"holdfast drive salvage {tmp_path}`" in drive.check().detail
+        assert set(dict(drive.check().damaged)) == {slot_id(1), slot_id(2)}
         assert drive.ask(drive_ops.RetireContents()).fault == DriveFault.BAD_REQUEST
     salvage_drive(tmp_path)
     drive.written[2].clear()
