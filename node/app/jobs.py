@@ -135,7 +135,7 @@ def build_main_process_jobs(
             maintenance.rebuilder.run_once,
             lambda: has_settings() and maintenance.rebuilder.is_due(),
         ),
-        make_periodic_job("rollback-recovery", maintenance.rollback_recovery.run_once),
+        make_periodic_job("rollback-recovery", maintenance.recover_damaged_drives),
         make_periodic_job(
             "scan", lambda: maintenance.completion_check.run_once(now() + REDUNDANCY_SCAN_RUN_S)
         ),

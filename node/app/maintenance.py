@@ -42,6 +42,7 @@ from node.services.repair.rebuild.rebuilder import DriveRebuilder
 from node.services.repair.rollback_recovery import RollbackRecovery
 from node.services.repair.scan.scanner import RedundancyScanner
 from node.services.repair.scrub import Scrubber
+from node.services.repair.slot_recovery import SlotRecovery
 from node.services.repair.tombstones.collector import TombstoneCollector
 from node.services.repair.unreadable import UnreadableFinder
 from node.services.repair.usage_recount import UsageRecounter
@@ -115,6 +116,7 @@ class Maintenance:
         self.rebuilder = DriveRebuilder(cluster, drives, path.repairer, log, job("rebuild"))
         self.rollback_check = RollbackCheck(cluster.me, drives, core.peers, core.membership, clock)
         self.rollback_recovery = RollbackRecovery(cluster, drives, rebuild, clock, log)
+        self.slot_recovery = SlotRecovery(cluster, drives, formation.agreement, log)
 
         self.collector = TombstoneCollector(
             cluster, documents, job("tombstones"), metrics.repair, lambda: repairs.status.queue > 0
@@ -146,6 +148,10 @@ class Maintenance:
 
         vault, log = engine.vault_client, get_logger("holdfast.vault")
         self.vault_token = TokenRenewer(vault, clock, metrics.vault, log) if vault else None
+
+    async def recover_damaged_drives(self) -> None:
+        await self.rollback_recovery.run_once()
+        await self.slot_recovery.run_once()
 
     async def stop(self) -> None:
         await self.engine.runner.stop()  # first, or a job could start new deliveries

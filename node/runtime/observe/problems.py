@@ -34,6 +34,7 @@ CODES = {
     "DriveNotInUse": Definition(
         "warning", "mount the right disk there, or add it to the cluster; see `holdfast drive list`"
     ),
+    "SlotDamaged": Definition("warning", "check the disk; the slot is rebuilt as soon as the other drives allow it"),
     "JournalFailing": Definition("warning", "check the disk and its free space, and keep a backup until this ends"),
     "PeerConnectionFailing": Definition(
         "warning", "compare the versions, secrets, certificates and clocks of both nodes"

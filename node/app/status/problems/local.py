@@ -20,6 +20,12 @@ def list_own_problems(node: NodeStatusSource) -> Iterator[Problem]:
     for drive in node.core.dispatcher.local_drives():
         if drive.usage is not None and (reason := drive.usage.journal_problem):
             yield make_problem("JournalFailing", me + drive.path, f"{me}{drive.path}: {reason}")
+    remedies = node.maintenance.slot_recovery.remedies if node.maintenance else {}
+    for slot in node.core.dispatcher.damaged_slots():
+        summary = f"{me}{slot.path} has a damaged slot, while its others work ({slot.detail})"
+        yield make_problem(
+            "SlotDamaged", me + slot.path, summary, remedies.get(slot.slot_id, ""), kind="drive"
+        )
     if node.audit is not None and (reason := node.audit.describe_problem()):
         yield make_problem("AuditLogBlocked", me, f"the audit log of {me} {reason}")
     if (engine := node.engine) is None:

@@ -35,6 +35,7 @@ def list_problems(
     reported = [*local, *of_peers]
     hardware = list(list_hardware_problems(status))
     has_fault = any(each.needs_action for each in hardware)
+    has_fault |= any(each.code == "SlotDamaged" for each in reported)
     may_wait = has_fault or (is_resuming and status.write_ready)
     of_jobs = [each for each in reported if each.code in JOB_CODES]
     failed = [f"{n.name}{d.path}: " for n in status.nodes for d in n.drives if has_failed(d)]
