@@ -13,7 +13,8 @@ from node.cluster.rpc.methods import RpcMethod
 from node.cluster.rpc.server import CallContext
 from node.cluster.state.bootstrap import ClusterBootstrap
 from node.cluster.state.bootstrap_rpc import ClusterHandshake, RpcFormatFileClient
-from node.cluster.state.heartbeat_fields import LEVEL
+from node.cluster.state.copy_check import Origin
+from node.cluster.state.heartbeat_fields import LEVEL, REVISION
 from node.cluster.state.rollback_check import RollbackCheck
 from node.cluster.state.upgrade import UpgradeFinalizer
 from node.runtime.observe.log import get_logger
@@ -29,6 +30,7 @@ class ClusterFormation:
         prepare_drive: Callable[[str], Awaitable[str]],
         *,
         has_seed: bool,
+        origin: Origin,
     ) -> None:
         self._peers = core.peers
         settings, machine = core.settings, core.machine
@@ -45,7 +47,13 @@ class ClusterFormation:
             change_layout=lambda edit, deadline: self.agreement.change(edit, deadline=deadline),
             set_path_open=core.set_drive_path_open,
             has_seed=has_seed,
+            origin=origin,
         )
+        self.bootstrap.finder.copies.list_peers_at_revision = lambda revision: {
+            peer
+            for peer in core.membership.online_peers()
+            if core.membership.peer_state(peer).versions.get(REVISION) == revision
+        }
         self.agreement = LayoutAgreement(
             me=settings.node,
             formats=self.bootstrap,

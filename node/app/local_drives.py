@@ -66,6 +66,8 @@ class LocalDrives:
         if not os.path.isabs(path) or not path.isprintable():
             raise ClientError(f"{path!r} is not an absolute path, such as /mnt/disk2")
         path = "/" + os.path.normpath(path).lstrip("/")  # noqa: ASYNC240 - it does no I/O
+        if refusal := self._bootstrap.finder.describe_original(layout, path):
+            raise ClientError(refusal)
         drives = core.dispatcher.local_drives()
         for drive in drives:
             if drive.path == path and drive.state is DriveState.UNFORMATTED:
@@ -161,7 +163,7 @@ class LocalDrives:
         bootstrap, enrollment, path = self._bootstrap, self._bootstrap.enrollment, found.path
         enrollment.failures.pop(path, None)
         enrollment.adding.add(path)
-        if found.format:
+        if found.format and not self.find_returning_drive(found):
             enrollment.reusable.add(decode_format(found.format).drive_id)
         index = bootstrap.finder.open_path(path)
         try:

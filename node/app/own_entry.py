@@ -68,6 +68,8 @@ class OwnEntry:
         self._core.spawn(self._run())
 
     def _on_peer_format(self, cluster: ClusterLayout) -> None:
+        if self._formation.bootstrap.cluster is None and self._directory.may_lose_writes(cluster):
+            return
         if cluster.has_layout and self._directory.cluster_id in ("", cluster.cluster_id):
             self._directory.apply_format(cluster)
         if not self._core.failure.done():

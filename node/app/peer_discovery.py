@@ -1,7 +1,8 @@
 """Finds the members of a stored layout when addresses have changed or the layout is outdated (docs/decisions/0052).
 
 A member that has moved announces its address in its heartbeats. If that is not enough, because both ends have moved or
-do not know each other, probes return the id at an address and any newer layout. A connected cluster sends none.
+do not know each other, probes return the id at an address and any newer layout. A connected cluster probes only
+its former members, which may be running a diverged copy.
 """
 
 from __future__ import annotations
@@ -13,11 +14,13 @@ from collections import deque
 from node.app.core import ProcessCore
 from node.base.config.volumes import LOCAL_HOST
 from node.base.errors import ConfigError, HoldfastError
-from node.cluster.drives.format_file import decode_format, encode_format
+from node.cluster.drives.format_file import ClusterLayout, decode_format, encode_format
 from node.cluster.rpc import probes
 from node.cluster.rpc.auth import NONCE_BYTES
 from node.cluster.rpc.errors import wrong_address_error
 from node.cluster.rpc.wire.holdfast import peer_pb2 as pb
+from node.cluster.state.bootstrap import ClusterBootstrap
+from node.cluster.state.copy_check import RIVAL_PROBE_INTERVAL_S
 from node.cluster.state.peer_directory import PeerDirectory
 
 PROBE_INTERVAL_S = 1.0
@@ -39,8 +42,11 @@ class DuplicateNodeError(ConfigError):
 class PeerDiscovery:
     """Passes what heartbeats and probes reveal to the directory."""
 
-    def __init__(self, core: ProcessCore, directory: PeerDirectory) -> None:
-        self._core, self._directory = core, directory
+    def __init__(
+        self, core: ProcessCore, directory: PeerDirectory, bootstrap: ClusterBootstrap
+    ) -> None:
+        self._core, self._directory, self._bootstrap = core, directory, bootstrap
+        self._rivals_due = 0.0
         self._me = core.inbound.me
         self._hints: deque[str] = deque(maxlen=_MAX_HINTS)  # further addresses to probe once
         self._probes: dict[str, asyncio.Task[bool]] = {}  # in flight, by address
@@ -83,6 +89,15 @@ class PeerDiscovery:
                 self._start_probe(own)
             for address in self._list_addresses_to_probe(round_number):
                 self._start_probe(address)
+            if (now := self._core.clock.monotonic()) >= self._rivals_due:
+                self._rivals_due = now + RIVAL_PROBE_INTERVAL_S
+                for address in self._list_former_addresses():
+                    self._start_probe(address)
+
+    def _list_former_addresses(self) -> list[str]:
+        layout, table = self._directory.layout, self._directory.table
+        former = {n.address for n in (layout.members if layout else ()) if not n.is_member}
+        return sorted(filter(_is_routable, former - {table.address, *table.peers.values()}))
 
     def stop(self) -> None:
         for task in self._probes.values():
@@ -119,6 +134,8 @@ class PeerDiscovery:
         probe = pb.Probe(nonce=core.rng.bytes(NONCE_BYTES))
         if layout is not None:
             probe.cluster_id, probe.revision = layout.cluster_id, layout.revision
+            if address in self._list_former_addresses():
+                probe.revision = 0  # a diverged layout need not be newer
         try:
             async with asyncio.timeout(PROBE_TIMEOUT_S + core.membership.timeout_extension_s):
                 reply = await probes.send_probe(core.machine.wire, self._me.keys, address, probe)
@@ -131,7 +148,11 @@ class PeerDiscovery:
         if not self._is_own_cluster(reply.cluster_id):
             return False
         if reply.layout:
-            directory.apply_format(decode_format(reply.layout))
+            if self._is_diverged(theirs := decode_format(reply.layout)):
+                if reply.node != self._me.node:
+                    return False
+            else:
+                directory.apply_format(theirs)
         if reply.node == self._me.node:
             if reply.incarnation == self._me.incarnation:
                 self._confirmed_address = address
@@ -144,6 +165,11 @@ class PeerDiscovery:
             if directory.table.peers.get(peer, at) != at:
                 self._hints.append(at)
         return True
+
+    def _is_diverged(self, theirs: ClusterLayout) -> bool:
+        if self._bootstrap.cluster is None:
+            return self._directory.may_lose_writes(theirs)
+        return self._bootstrap.refuses_peer_format(theirs)
 
     def answer_probe(self, data: bytes) -> bytes:
         return probes.answer_probe(self._me.keys, data, self._build_reply)

@@ -113,8 +113,9 @@ class Node:
             lambda: self.maintenance.rollback_check if self.maintenance else None,
             self._keeper.prepare_empty_drive,
             has_seed=launch.seed is not None,
+            origin=launch.origin,
         )
-        self._discovery = PeerDiscovery(core, directory)
+        self._discovery = PeerDiscovery(core, directory, self.formation.bootstrap)
         self._own_entry = OwnEntry(core, directory, self.formation, launch)
         self.peer_server = machine.peer_server(self._accept_stream, self._on_heartbeat)
         values = launch.values

@@ -36,6 +36,7 @@ from node.cli.admin_requests import (
     quote_path_segment,
 )
 from node.cli.client import RequestFailed, decode_response
+from node.cli.drive_choice import choose_drive
 from node.cli.heal import build_heal_app
 from node.cli.jobs import build_jobs_app
 from node.cli.layout.commands import add_drives, build_layout_app, remove_drive
@@ -103,7 +104,8 @@ def register_commands(app: typer.Typer) -> None:
         group = typer.Typer(no_args_is_help=True, help=text, pretty_exceptions_enable=False)
         add_commands(group, commands)
         if name == "drive":
-            group.command("salvage")(salvage_drive)  # needs no connection
+            group.command("salvage")(salvage_drive)  # these need no connection
+            group.command("choose")(choose_drive)
         app.add_typer(group, name=name)
 
 

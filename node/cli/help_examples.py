@@ -186,6 +186,7 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "node replace": ("holdfast node replace node3:9002 node9:9002",),
     "upgrade status": ("holdfast upgrade status",),
     "upgrade finalize": ("holdfast upgrade finalize", "holdfast upgrade finalize --yes"),
+    "drive choose": ("holdfast drive choose /mnt/disk1 --over /mnt/disk2",),
     "drive list": ("holdfast drive list", "holdfast drive list --json"),
     "drive accept": ("holdfast drive accept node2:9002/data/disk3",),
     "drive rebuild": ("holdfast drive rebuild node2:9002/data/disk3",),

@@ -36,6 +36,7 @@ IDENTITY_LOG = "identity-log"
 _LOG_SEGMENT_NAME = re.compile(r"[0-9]+-[0-9]+(\.new)?")  # ".new" is left by an interrupted write
 VOTES_NAME = "votes"  # on the next layout (node.cluster.layout.vote_files)
 CHECK_NAME = "check"
+CHOICE_NAME = "chosen_copy"  # node.app.launch.copies
 SPENT = "spent"  # marker in RETIRED: the rebuild has finished
 CATALOG, SHARDS, SEGMENTS, QUARANTINE = "catalog", "shards", "segments", "quarantine"
 # The drive's contents from before a rebuild. Intact shard files are salvaged from it.
@@ -58,7 +59,7 @@ CREDENTIAL_FILES = frozenset(
 )
 _OWN_FILES = CREDENTIAL_FILES | {FORMAT_TEMPORARY, CHECK_NAME, RETIRED, f"{SECRETS_NAME}.new"}
 _OWN_FILES |= {VOTES_NAME, f"{VOTES_NAME}.new", SLOT_RECORD_NAME, f"{SLOT_RECORD_NAME}.new"}
-_OWN_FILES |= {TAKEOVER_NAME, f"{TAKEOVER_NAME}.new"}
+_OWN_FILES |= {TAKEOVER_NAME, f"{TAKEOVER_NAME}.new", CHOICE_NAME, f"{CHOICE_NAME}.new"}
 _FILE_NAMES = frozenset({FORMAT_NAME, IDENTITY_NAME})  # a folder of this name would be in the way
 OWN_NAMES = _OWN_FILES | _FILE_NAMES | {CATALOG, SHARDS, SEGMENTS, QUARANTINE, IDENTITY_LOG}
 OWN_NAMES |= {JOURNAL, SALVAGED, DISCARDED, SLOTS}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import threading
 import time
@@ -50,6 +51,9 @@ class Folder:
     is_missing: bool = False
     format: ClusterLayout | None = None  # unless it is damaged
     mount: Mount | None = None
+    id: str = ""  # see `identify_folder`
+    device: int = 0
+    choice: bytes = b""  # what `holdfast drive choose` has stored
 
     @property
     def cluster_id(self) -> bytes:
@@ -84,17 +88,27 @@ def find_newest_format(folders: Sequence[Folder]) -> ClusterLayout | None:
     return max(formats, key=lambda each: (each.has_layout, each.revision), default=None)
 
 
-def inspect_added_drives(listed: Sequence[Folder]) -> tuple[Folder, ...]:
+def inspect_added_drives(
+    listed: Sequence[Folder], skipped: Sequence[str] = ()
+) -> tuple[Folder, ...]:
     """Returns the node's mounted drives that only its layout names."""
     if (own := find_newest_format(listed)) is None:
         return ()
-    known = {"", *(folder.path for folder in listed)}
+    known = {"", *skipped, *own.lineage.originals, *(folder.path for folder in listed)}
     paths = [drive.path for drive in own.drives_of(own.node) if drive.path not in known]
     return tuple(
         each
         for each in inspect_folders(paths)
         if each.format and (each.format.cluster_id, each.format.node) == (own.cluster_id, own.node)
     )
+
+
+def identify_folder(path: str) -> str:
+    """Returns an id that a folder keeps when it is renamed or mounted elsewhere, but not when it is copied."""
+    try:
+        return f"{os.statvfs(path).f_fsid:x}:{os.stat(path).st_ino}"
+    except OSError:
+        return ""
 
 
 def read_drive_format(path: str) -> ClusterLayout | None:
@@ -146,7 +160,11 @@ def inspect_folders(paths: Sequence[str], running: set[str] | None = None) -> tu
             is_missing=not os.path.exists(path),
             format=read_drive_format(path),
             mount=find_mount(path),
+            id=identify_folder(path),
         )
+        with contextlib.suppress(OSError):
+            folder = replace(folder, device=os.stat(path).st_dev)
+            folder = replace(folder, choice=Path(path, folder_files.CHOICE_NAME).read_bytes())
         busy.discard(path)
         return folder
 

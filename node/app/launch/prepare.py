@@ -9,6 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from node.app.launch import mount_checks, stored_secrets
+from node.app.launch.copies import Selection, select_folders
 from node.app.launch.credential_history import check_fallback, choose_record
 from node.app.launch.drive_files import DriveFiles
 from node.app.launch.folders import (
@@ -16,7 +17,6 @@ from node.app.launch.folders import (
     check_folders,
     create_missing_folders,
     has_other_nodes,
-    inspect_added_drives,
     inspect_folders,
     select_own_drives,
 )
@@ -31,6 +31,7 @@ from node.base.config.sources import ResolvedSettings, SettingValue
 from node.base.config.volumes import node_names
 from node.base.errors import ConfigError
 from node.cluster.drives.format_file import ClusterLayout
+from node.cluster.state.copy_check import Origin
 from node.cluster.state.node_identity import assume_identity, identify_node
 from node.migration.minio_drives.state import has_minio_data
 from node.storage_engine.folder_files import SECRETS_NAME
@@ -49,6 +50,7 @@ class Launch:
     settings: Settings
     layout: ClusterLayout | None = field(default=None, repr=False)  # that gave the node its id
     seed: ClusterLayout | None = field(default=None, repr=False)  # that a joining node received
+    origin: Origin = field(default_factory=Origin, repr=False)
     is_first_start: bool = False
     is_minio_start: bool = False
     remembers_drives: bool = False  # on empty folders, these settings would create a new store
@@ -67,14 +69,13 @@ class _Start:
     kind: StartKind
     is_single: bool  # the volume list names one node
     has_secrets: bool
-    listed: Sequence[Folder]
-    added: Sequence[Folder]  # by `holdfast drive add`
+    selection: Selection
     minio_folders: Sequence[str]  # the parents of the drives that are beside MinIO's data
     awaited_drives: tuple[str, ...]
 
     @property
     def folders(self) -> list[Folder]:
-        return [*self.listed, *self.added]
+        return [*self.selection.listed, *self.selection.added]
 
 
 def prepare_launch(resolved: ResolvedSettings) -> Launch:
@@ -90,7 +91,9 @@ def prepare_launch(resolved: ResolvedSettings) -> Launch:
         return Launch(
             settings=build_provisional_settings(resolved, folders),
             awaited_drives=start.awaited_drives,
-            recheck_drives=partial(list_awaited_drives, resolved),
+            recheck_drives=_list_open_choices
+            if start.selection.question
+            else partial(list_awaited_drives, resolved),
         )
     seed = require_seed_format(folders) if kind is StartKind.JOINING else None
     stored = _load_or_generate_secrets(resolved, start)
@@ -121,7 +124,7 @@ def prepare_launch(resolved: ResolvedSettings) -> Launch:
     if start.is_single:
         mount_checks.remember_mounts(folders)
         mount_checks.remember_added_drives(
-            [f.path for f in start.listed], [f.path for f in start.added]
+            [f.path for f in start.selection.listed], [f.path for f in start.selection.added]
         )
     if seed is not None:
         settings = assume_identity(settings, seed.node, seed)
@@ -131,6 +134,7 @@ def prepare_launch(resolved: ResolvedSettings) -> Launch:
         settings=replace(settings, warnings=warnings),
         layout=layout or seed,
         seed=seed,
+        origin=start.selection.build_origin(is_single=start.is_single),
         is_first_start=kind.is_first,
         remembers_drives=start.is_single,
         is_minio_start=resolved.is_minio_start,
@@ -154,9 +158,11 @@ def _inspect_start(resolved: ResolvedSettings) -> _Start:
     has_grown = has_secrets and has_other_nodes(listed)
     if not (has_grown or (is_single and (is_invited or _creates_folders(resolved)))):
         _build_settings(resolved, StoredSecrets())  # its credentials must be configured
-    added = inspect_added_drives(listed)
-    folders = [*listed, *added]
+    selection = select_folders(listed)
+    folders = [*selection.listed, *selection.added]
     awaited = list_awaited_drives(resolved, folders) if is_single else ()
+    if is_single and selection.question:
+        awaited = (selection.question,)
     if _creates_folders(resolved) and not awaited:
         check_folders(folders)
     is_formatted = any(folder.is_formatted for folder in folders)
@@ -173,11 +179,14 @@ def _inspect_start(resolved: ResolvedSettings) -> _Start:
         kind=kind,
         is_single=is_single,
         has_secrets=has_secrets,
-        listed=listed,
-        added=added,
+        selection=selection,
         minio_folders=minio,
         awaited_drives=awaited,
     )
+
+
+def _list_open_choices(listed: Sequence[Folder]) -> tuple[str, ...]:
+    return tuple(filter(None, [select_folders(listed).question]))
 
 
 def _load_or_generate_secrets(resolved: ResolvedSettings, start: _Start) -> StoredSecrets:

@@ -10,11 +10,11 @@ import stat
 from pathlib import Path
 
 from iam.secrets import derive_kek
+from node.app.launch.copies import select_folders
 from node.app.launch.credential_history import choose_record
 from node.app.launch.drive_files import DriveFiles
 from node.app.launch.folders import (
     has_other_nodes,
-    inspect_added_drives,
     inspect_folders,
     select_own_drives,
 )
@@ -50,7 +50,10 @@ def separate_on_drives(resolved: ResolvedSettings) -> bool:
     if len(node_names(volumes)) > 1:
         raise ConfigError(_FOR_CLUSTERS)
     folders = inspect_folders([volume.path for volume in volumes])
-    folders += inspect_added_drives(folders)
+    selection = select_folders(folders)
+    if selection.question:
+        raise ConfigError(selection.question)
+    folders = (*selection.listed, *selection.added)
     own = select_own_drives(folders)
     if has_other_nodes(folders):
         if "cluster_secret" in load_secrets(resolved, folders).values:

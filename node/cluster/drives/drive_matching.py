@@ -45,7 +45,7 @@ def match_drives(
 
 def _classify(layout: ClusterLayout, probe: DriveClassification) -> DriveClassification:
     stored = probe.format or probe.excluded_format
-    if stored is None:
+    if stored is None or probe.is_diverged:
         return probe
     drive = layout.drives_by_id.get(stored.drive_id)
     is_candidate = stored.replaces is not None and (drive is not None or stored.node == probe.node)

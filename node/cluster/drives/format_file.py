@@ -6,7 +6,8 @@ topology from its own drives. A replacement drive gets a new id and increments i
 so matrices merge in any order and a returning old drive is distinguished from its replacement.
 
 From version 4, the file holds a *stored layout*: it also lists the nodes and drives by id, and every change, including
-a replacement, is a revision that a majority has chosen (node.cluster.layout.agreement). The higher revision wins.
+a replacement, is a revision that a majority has chosen (node.cluster.layout.agreement). The higher revision wins,
+unless it is from a diverged copy (node.cluster.drives.divergence).
 
 `state` is `forming` until every drive of the cluster or joining pool is formatted, then `formed`. One formed drive
 proves that all were written, so an interrupted bootstrap is never mistaken for a cluster with empty drives.
@@ -33,6 +34,7 @@ from erasure.planning.model import Plan
 from node.base.errors import ConfigError
 from node.base.limits import MAX_NODE_DRIVES, MIB
 from node.cluster.drives.layout_sets import LayoutSet, Slot
+from node.cluster.drives.lineage import NO_LINEAGE, Lineage
 from node.cluster.drives.members import LayoutDrive, LayoutNode, MemberState
 
 MAX_FORMAT_BYTES = 4 * MIB
@@ -158,6 +160,7 @@ class ClusterLayout(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     history: tuple[tuple[int, str], ...] = ()
     # Only on a drive that is being enrolled: the id of its predecessor, or "" (node.cluster.state.drive_enrollment).
     replaces: str | None = None
+    lineage: Lineage = NO_LINEAGE  # of the drive's node; older releases ignore and drop it
 
     @property
     def has_layout(self) -> bool:
@@ -332,7 +335,13 @@ class ClusterLayout(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         drive_id = self.drive_id_at(node, drive)
         state = self.state if state is None else state
         return msgspec.structs.replace(
-            self, drive_id=drive_id, node=node, drive=drive, state=state, replaces=None
+            self,
+            drive_id=drive_id,
+            node=node,
+            drive=drive,
+            state=state,
+            replaces=None,
+            lineage=NO_LINEAGE,
         )
 
     def replace_drive(self, node: str, drive: int, drive_id: str) -> ClusterLayout:
@@ -474,6 +483,8 @@ def encode_format(value: ClusterLayout) -> bytes:
     fields = {"version": version, **msgspec.to_builtins(value)}
     if value.replaces is None:
         del fields["replaces"]
+    if value.lineage == NO_LINEAGE:
+        del fields["lineage"]
     if version < 4:
         fields = {name: field for name, field in fields.items() if name not in _LAYOUT_FIELDS}
     if version < 3:

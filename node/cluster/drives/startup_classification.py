@@ -62,6 +62,7 @@ class DriveClassification:
     member: LayoutDrive | None = None  # the layout's drive that is, or should be, at this path
     copy_of: str = ""  # the id of a drive that was found both here and at another path
     left_in_order: bool = False  # closed after its data had moved to other drives
+    is_diverged: bool = False  # foreign, because it is from a copy that was used separately
 
     @property
     def is_wrong_drive(self) -> bool:

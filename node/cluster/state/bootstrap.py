@@ -30,6 +30,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from datetime import UTC, datetime
+from functools import partial
 
 from msgspec.structs import replace as replace_fields
 
@@ -48,14 +49,17 @@ from node.cluster.drives.format_file import (
     new_pool,
 )
 from node.cluster.drives.layout_edits import derive_layout
+from node.cluster.drives.lineage import START_ID_BYTES
 from node.cluster.drives.startup_classification import (
     ClassificationResult,
     DriveClassification,
     DriveStartupState,
     classify_drives,
+    classify_response,
     configured_drives,
     find_node_replacements,
 )
+from node.cluster.state.copy_check import Origin, exclude_diverged
 from node.cluster.state.drive_enrollment import DriveEnrollment, describe_empty_drive
 from node.cluster.state.drive_finder import DriveFinder, SetPathOpen
 from node.cluster.state.format_files import FormatFileClient, MultiDriveFormatClient
@@ -90,6 +94,7 @@ class ClusterBootstrap:
         change_layout: Callable[[LayoutEdit, float], Awaitable[object]] | None = None,
         set_path_open: SetPathOpen = lambda _path, _is_open: None,
         has_seed: bool = False,
+        origin: Origin | None = None,
     ) -> None:
         """`may_be_taken(path)` returns whether an empty drive needs no acceptance (node.runtime.system.mounts).
 
@@ -119,7 +124,8 @@ class ClusterBootstrap:
         self.half_formed: ClusterLayout | None = None  # from a local drive in state `forming`
         self._change_layout = change_layout
         self.agreement_problem = ""  # why the layout does not list this node's drives as they are
-        self.finder = DriveFinder(settings, self._formats, set_path_open, clock)
+        self.finder = DriveFinder(settings, self._formats, set_path_open, clock, origin or Origin())
+        self._question = ""  # which of several diverged copies to serve
         self.enrollment = DriveEnrollment(
             node=settings.node,
             finder=self.finder,
@@ -180,6 +186,9 @@ class ClusterBootstrap:
 
     async def _discover_cluster(self) -> ClusterLayout | None:
         view = await self._probe_local_drives(None)
+        if self._question:
+            self.waiting_for = (self._question,)
+            return None
         self.half_formed = view.cluster
         if view.is_bootstrapped:
             return self._return_cluster_if_member(view.cluster)
@@ -212,9 +221,17 @@ class ClusterBootstrap:
 
     async def _probe_local_drives(self, cluster: ClusterLayout | None) -> ClassificationResult:
         formats = await self._formats.read(self._local_drives)
+        probes = list(map(classify_response, self._local_drives, formats))
+        rivals, self._question = self.finder.copies.select_rivals(probes, cluster)
+        formats = [b"" if p.path in rivals else formats[p.drive] for p in probes]
         view = classify_drives(self._settings, self._local_drives, formats, cluster)
-        self.local = view.drives
-        return view
+        self.local = tuple(
+            exclude_diverged(p) if p.path in rivals else view.drives[p.drive] for p in probes
+        )
+        for stored in (p.format for p in probes if p.path not in rivals):
+            if stored and view.cluster and stored.cluster_id == view.cluster.cluster_id:
+                self.finder.copies.learn(stored)
+        return replace(view, drives=self.local)
 
     async def _reprobe_local_drives(self, cluster: ClusterLayout | None) -> ClusterLayout | None:
         """Probes the local drives again: the cluster is formed, so they may have been written since the last probe."""
@@ -315,8 +332,12 @@ class ClusterBootstrap:
         """
         async with self._lock:
             assert self.cluster is not None, "review comes after run"
-            probe = self.finder.probe if self.cluster.has_layout else self._probe_listed_drives
-            await self._enroll_and_update_local_drives(await probe(self.cluster, is_saturated))
+            if self.cluster.has_layout:
+                adding = self.enrollment.adding
+                found = await self.finder.probe(self.cluster, is_saturated, adding=adding)
+            else:
+                found = await self._probe_listed_drives(self.cluster, is_saturated)
+            await self._enroll_and_update_local_drives(found)
         await self._propose_local_drives()
         if self.waiting_for:
             self._log_wait_reasons("drives excluded from the cluster")
@@ -366,9 +387,16 @@ class ClusterBootstrap:
         if self.cluster is None:
             self._peer_format = other  # makes `run` probe again
         elif self.cluster.is_compatible(other):
+            if self.finder.copies.is_conflicting(self.cluster, other, self.local):
+                return
             merged = self.cluster.merge(other)
             if merged.cluster_wide_fields != self.cluster.cluster_wide_fields:
                 self._adopt_format_and_notify(merged)
+
+    def refuses_peer_format(self, other: ClusterLayout) -> bool:
+        """Returns whether another node's layout is from a diverged copy of this cluster."""
+        mine = self.cluster
+        return mine is not None and self.finder.copies.refuses_peer(mine, other, self.local)
 
     @property
     def known_format_revision(self) -> int:
@@ -484,7 +512,13 @@ class ClusterBootstrap:
         self.finder.match(layout)
         if self.cluster is not None:
             self._adopt_format_and_notify(layout)  # unbinds the drives that are about to change
+        advance = partial(
+            self.finder.copies.advance_start, draw_id=partial(self._rng.bytes, START_ID_BYTES)
+        )
+        advance(layout, self.local)
         await self.finder.store(layout)
+        if advance(layout, self.local):
+            await self.finder.store(layout)
         self.finder.match(layout := layout.merge(self.cluster or layout))
         await self.enrollment.format_candidates(layout)
         self._adopt_format_and_notify(layout)

@@ -200,7 +200,9 @@ class ClusterHandshake:
         if not found:
             try:
                 theirs = decode_format(hello.format)
-                if cluster and (revision := cluster.find_divergence(theirs)):
+                if cluster and self._bootstrap.refuses_peer_format(theirs):
+                    del self._met[peer]  # the result also depends on the other peers
+                    revision = cluster.find_divergence(theirs) or cluster.revision + 1
                     raise FormatError(_DIVERGED.format(revision=revision))
                 self.on_peer_format(theirs)
             except FormatError as error:

@@ -84,7 +84,7 @@ class DriveEnrollment:
     ) -> str | None:
         """Returns the id that a new candidate at this path replaces, "" for none, or None to leave the path alone."""
         drive, stored = probe.member, probe.format or probe.excluded_format
-        is_reused = probe.kind is DriveStartupState.FORMER and (
+        is_reused = (probe.kind is DriveStartupState.FORMER or probe.is_diverged) and (
             stored is not None and stored.drive_id in self.reusable
         )
         if not (probe.kind in _BLANK or is_reused) or self.is_waiting(probe):
@@ -121,14 +121,15 @@ class DriveEnrollment:
                 f"{self._node}: its new or moved drives are not in the layout yet ({agreement_problem})"
             )
         found += (
-            f"{drive.node}{drive.path}: its drive was not found: mount it and run `holdfast drive add` with its path"
+            self._finder.describe_original(layout, drive.path)
+            or f"{drive.node}{drive.path}: its drive was not found: mount it and run `holdfast drive add` with its path"
             for drive in self._finder.list_unplaced_drives(layout)
         )
         return tuple(filter(None, found))
 
     def _describe(self, layout: ClusterLayout, probe: DriveClassification) -> str:
         is_settled = probe.kind in (DriveStartupState.OURS, DriveStartupState.CLOSED)
-        if is_settled or self.is_waiting(probe):
+        if is_settled or probe.is_diverged or self.is_waiting(probe):
             return ""
         if probe.kind is DriveStartupState.SILENT and probe.path not in self.adding:
             return str(probe) if self._finder.is_any_drive_missing(layout) else ""

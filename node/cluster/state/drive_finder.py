@@ -23,6 +23,7 @@ from node.cluster.drives.startup_classification import (
     DriveStartupState,
     classify_response,
 )
+from node.cluster.state.copy_check import CopyCheck, Origin, exclude_diverged
 from node.cluster.state.format_files import MultiDriveFormatClient
 from node.runtime.interfaces import Clock
 
@@ -37,9 +38,11 @@ class DriveFinder:
         formats: MultiDriveFormatClient,
         set_path_open: SetPathOpen,
         clock: Clock,
+        origin: Origin,
     ) -> None:
         self._node, self._listed = settings.node, settings.local_drive_paths
         self._formats = formats
+        self.copies = CopyCheck(self._node, origin, clock)
         self._clock = clock
         self._started_by = clock.monotonic() + DRIVE_START_S
         self._set_path_open = set_path_open
@@ -65,6 +68,7 @@ class DriveFinder:
         is_saturated: Callable[[int], bool] = lambda _: False,
         *,
         is_listed_known: bool = False,
+        adding: Collection[str] = (),
     ) -> ClusterLayout:
         """Reads every open path, and returns the newest layout. `is_listed_known` skips the listed ones."""
         self._reopen_listed_paths_if_needed(layout)
@@ -73,15 +77,32 @@ class DriveFinder:
             self._open_paths_of_missing_drives(layout)
         while due := self._list_unread(seen) or self._widen_search(layout, seen):
             seen.update(probe.drive for probe in due)
+            changed = []
             for probe, response in zip(due, await self._formats.read(due), strict=True):
                 old, new = self.probes[probe.drive], classify_response(probe, response)
                 if new.kind is DriveStartupState.SILENT and is_saturated(new.drive):
                     continue
                 self._update(replace(new, member=old.member, copy_of=old.copy_of))
-                if new.format is not None and layout.is_compatible(new.format):
-                    layout = layout.merge(new.format)
+                if new.format != old.format:
+                    changed.append(self.probes[new.drive])
+            for probe in changed:
+                layout = self._merge_unless_diverged(layout, probe, probe.path in adding)
             self._open_paths_of_missing_drives(layout)
         return layout
+
+    def _merge_unless_diverged(
+        self, layout: ClusterLayout, probe: DriveClassification, is_adding: bool
+    ) -> ClusterLayout:
+        if (stored := probe.format) is None or stored.cluster_id != layout.cluster_id:
+            return layout
+        # The owner has asked for a spare, and not for the changes that this drive has seen.
+        is_unwanted = is_adding and stored.drive_id not in layout.drives_by_id
+        is_ahead = stored.revision > layout.revision and stored.replaces is None
+        if (is_unwanted and is_ahead) or self.copies.is_rival(layout, stored, self.probes):
+            self._update(exclude_diverged(probe))
+            return layout
+        self.copies.learn(stored)
+        return layout.merge(stored)
 
     def _list_unread(self, seen: Collection[int]) -> list[DriveClassification]:
         return [probe for probe in self._list_open_paths() if probe.drive not in seen]
@@ -97,7 +118,21 @@ class DriveFinder:
         """A missing drive may have swapped its mount with any other."""
         if not self.is_any_drive_missing(layout):
             return []
-        return [drive.path for drive in list_expected_drives(layout, self._node) if drive.path]
+        paths = (drive.path for drive in list_expected_drives(layout, self._node))
+        return [path for path in paths if self._may_search(path)]
+
+    def _may_search(self, path: str) -> bool:
+        return bool(path) and path not in self.copies.lineage.originals
+
+    def describe_original(self, layout: ClusterLayout, path: str) -> str:
+        """Returns why a missing drive's path stays closed, or ""."""
+        missing = {drive.path for drive in self.list_unplaced_drives(layout)}
+        if path not in missing.intersection(self.copies.lineage.originals):
+            return ""
+        return (
+            f"{self._node}{path}: is not opened, because the node was started on a copy of its drives: add a "
+            "copy of this drive to the command line or, if the store has moved for good, the drive itself"
+        )
 
     def _open_paths_of_missing_drives(self, layout: ClusterLayout) -> None:
         self.match(layout)
@@ -108,7 +143,7 @@ class DriveFinder:
             if p.member and p.format and p.format.revision < layout.revision
         ]
         for drive in (*self.list_unplaced_drives(layout), *doubtful):
-            if drive.path:
+            if self._may_search(drive.path):
                 self.open_path(drive.path)
 
     def _reopen_listed_paths_if_needed(self, layout: ClusterLayout) -> None:
@@ -162,6 +197,7 @@ class DriveFinder:
             drive=number,
             state=BootstrapState.FORMED,
             replaces=replaces,
+            lineage=self.copies.lineage,
         )
 
     async def write(self, index: int, wanted: ClusterLayout) -> str:
@@ -171,7 +207,8 @@ class DriveFinder:
         return failed
 
     def record_format(self, index: int, stored: ClusterLayout) -> None:
-        self._update(replace(self.probes[index], format=stored, excluded_format=None))
+        probe = self.probes[index]
+        self._update(replace(probe, format=stored, excluded_format=None, is_diverged=False))
 
     def close_unused_paths(self, layout: ClusterLayout, keep: Collection[str]) -> list[str]:
         """Closes the paths that need no attention, so that they can be unmounted, and returns them."""
@@ -183,6 +220,8 @@ class DriveFinder:
         for probe in self._list_open_paths():
             if probe.member is not None or probe.path in keep:
                 continue
+            if probe.is_diverged and probe.path in self._listed:
+                continue  # so that it is reported
             is_former = probe.kind is DriveStartupState.FORMER or probe.path in lost
             is_unused = probe.path not in self._listed or probe.path in self._used_paths
             is_dead = probe.kind is DriveStartupState.SILENT and not may_appear

@@ -12,6 +12,7 @@ from collections.abc import Callable
 import msgspec
 
 from node.base.config.settings import Settings, group_into_pools
+from node.cluster.drives.divergence import discards_writes
 from node.cluster.drives.format_file import BootstrapState, ClusterLayout
 from node.cluster.drives.members import LayoutNode, MemberState
 
@@ -61,14 +62,21 @@ class PeerDirectory:
         if self.layout is not None and cluster.cluster_id == self.layout.cluster_id:
             if cluster.revision <= self.layout.revision:
                 return
-            if self._settings.node in cluster.nodes and cluster.find_divergence(self.layout):
-                return  # the handshake reports it
+            if cluster.find_divergence(self.layout):
+                return
             for node in set(cluster.members) - set(self.layout.members):
                 self._announced.pop(node.id, None)
                 self._applicants.discard(node.id)
         self.layout = cluster
         self._update_table()
         self.on_layout(cluster)
+
+    def may_lose_writes(self, other: ClusterLayout) -> bool:
+        """Checks a peer's layout before the drives are open. If some are missing, a later check decides again."""
+        if self.layout is None or not self._has_launch_layout:
+            return False
+        own = [drive.id for drive in self.layout.drives_of(self._settings.node)]
+        return discards_writes(self.layout, other, own)
 
     def record_address(self, member: str, address: str) -> None:
         self._announced[member] = address

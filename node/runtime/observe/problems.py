@@ -30,6 +30,9 @@ CODES = {
         "critical", "wait for any rebuild (`holdfast heal status`); otherwise see `holdfast logs`"
     ),
     "IdentitiesOutdated": Definition("critical", "bring back offline nodes and drives"),
+    "CopiesDiverged": Definition(
+        "critical", "stop the nodes of the copy that you do not want, and keep their drives (docs/operate/copies.md)"
+    ),
     "HardwareLost": Definition("warning", "see `holdfast layout`"),
     "DriveNotInUse": Definition(
         "warning", "mount the right disk there, or add it to the cluster; see `holdfast drive list`"

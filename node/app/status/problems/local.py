@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from node.app.status.interfaces import NodeStatusSource
+from node.app.status.problems.copies import list_copy_problems
 from node.app.takeover_start import list_takeover_problems
 from node.base.limits import IDENTITY_CATCH_UP_TIMEOUT_S
 from node.cluster.drives.startup_classification import find_node_replacements
@@ -26,6 +27,7 @@ def list_own_problems(node: NodeStatusSource) -> Iterator[Problem]:
         yield make_problem(
             "SlotDamaged", me + slot.path, summary, remedies.get(slot.slot_id, ""), kind="drive"
         )
+    yield from list_copy_problems(node.formation.bootstrap)
     if node.audit is not None and (reason := node.audit.describe_problem()):
         yield make_problem("AuditLogBlocked", me, f"the audit log of {me} {reason}")
     if (engine := node.engine) is None:

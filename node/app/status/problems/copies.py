@@ -1,0 +1,32 @@
+"""Reports the diverged copies of the store that this node has met (decision 0068)."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+
+from node.cluster.drives.divergence import format_choice
+from node.cluster.state.bootstrap import ClusterBootstrap
+from node.runtime.observe.problems import Problem, make_problem
+
+
+def list_copy_problems(bootstrap: ClusterBootstrap) -> Iterator[Problem]:
+    if (layout := bootstrap.cluster) is None:
+        return
+    serving = [probe.path for probe in bootstrap.local if probe.format and probe.member]
+    rivals = [probe for probe in bootstrap.local if probe.is_diverged]
+    for probe in rivals:
+        reuse = "move its contents away"
+        if probe.member is None and probe.excluded_format is not None:
+            is_former = probe.excluded_format.drive_id not in layout.drives_by_id
+            add = f"run `holdfast drive add {shlex.quote(probe.node + probe.path)}`"
+            reuse = add if is_former else f"{reuse} and {add}"
+        paths = shlex.join(each.path for each in rivals)
+        remedy = f"save what you need with `holdfast recover {paths} --to DIR`, and then {reuse}"
+        if serving and len(layout.nodes) == 1:
+            remedy += f". To serve it instead, run `{format_choice(probe.path, serving)}` and restart the node"
+        yield make_problem("CopiesDiverged", probe.node + probe.path, str(probe), remedy)
+    if other := bootstrap.finder.copies.find_rival_cluster(layout, bootstrap.local):
+        nodes = ", ".join(node.address for node in other.members if node.is_member)
+        summary = f"a diverged copy of this cluster is running on some of {nodes}"
+        yield make_problem("CopiesDiverged", "", summary)
