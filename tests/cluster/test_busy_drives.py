@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 COUNTED_LIMITS = {"failed": 0.0, "offline_nodes": 0.0, "offline_drives": 0.0}
 
 
-@pytest.mark.ci_cases("all-frozen-5s")
+@pytest.mark.full  # in CI: test_sim_saturation
 @pytest.mark.parametrize("name", ["all-frozen-5s", "all-throttled"])
 def test_no_request_fails_when_all_drives_are_slow(cluster: ClusterHarness, name: str) -> None:
     if not isinstance(cluster.world, LabEnvironment):

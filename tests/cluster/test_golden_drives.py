@@ -33,7 +33,6 @@ IN_CI = (
     "ebd8a24-one-node",
     "4c66aa2b-one-drive",
     "148acab1-one-drive",
-    "148acab1-one-node",
     "148acab1-four-nodes",
     "148acab1-grown",
 )

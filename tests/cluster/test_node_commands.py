@@ -55,6 +55,7 @@ def open_files(world: DevCluster, node: int) -> set[str]:
     return {each for each in found if each.startswith(("socket:", "pipe:"))}
 
 
+@pytest.mark.full  # in CI: the next test, test_upgrade and test_cli
 def test_restart_all_keeps_the_processes_and_fails_no_write(world: DevCluster) -> None:
     writer = Writer(world)
     before = {node: open_files(world, node) for node in world.numbers}
@@ -74,11 +75,21 @@ def test_restart_all_keeps_the_processes_and_fails_no_write(world: DevCluster) -
         assert writer.clients[2].get_object(Bucket="bucket", Key=key)["Body"].read() == key.encode()
 
 
+def test_restart_keeps_the_process_and_none_of_its_files(world: DevCluster) -> None:
+    world.wait_ready(2, what="cluster?maintenance=true")
+    files, starts = open_files(world, 2), world.log(2).count('"node serving"')
+    assert "accepts writes again" in world.command("node", "restart", world.name(2))
+    assert world.processes[2].poll() is None
+    assert world.log(2).count('"node serving"') == starts + 1
+    assert files and not open_files(world, 2) & files
+
+
 def test_stop_exits_cleanly_and_a_second_node_is_refused(world: DevCluster) -> None:
-    name = world.name(3)
+    name, starts = world.name(3), world.log(2).count('"node serving"')
+    world.wait_ready(3, what="cluster?maintenance=true")
     assert f"{name}: stopped" in world.command("node", "stop", name)
     assert world.processes.pop(3).wait(15) == 0
     other = world.name(2)
     output = world.command("node", "restart", other, code=1)
     assert "409 NodeNeeded" in output
-    assert world.processes[2].poll() is None and world.log(2).count('"node serving"') == 2
+    assert world.processes[2].poll() is None and world.log(2).count('"node serving"') == starts

@@ -39,6 +39,7 @@ UPLOADS = [
 ]
 
 
+@pytest.mark.full  # in CI: containers/test_poweroff
 @pytest.mark.parametrize(("size_mb", "how"), UPLOADS)
 def test_2_upload_through_a_survivor_completes(
     cluster: ClusterHarness, size_mb: int, how: list[str]

@@ -133,6 +133,7 @@ def test_curl(world: DevCluster, files: Path) -> None:
     assert "404" in curl(f"{bucket}/a%20b%2Bc", fails=True)
 
 
+@pytest.mark.full  # in CI: the AWS CLI and rclone
 def test_s3cmd(world: DevCluster, files: Path) -> None:
     host = world.s3_url(1).removeprefix("http://")
     s3cmd = CliClient(

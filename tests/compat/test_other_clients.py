@@ -34,9 +34,7 @@ SCENARIOS = {
 }
 
 
-@pytest.mark.ci_cases(
-    "*-aws-sdk-js", "*-minio-js", "*-minio-py", "*-s3fs-pandas-pyarrow"
-)  # s3fs uses aiobotocore too
+@pytest.mark.ci_cases("*-aws-sdk-js", "*-s3fs-pandas-pyarrow")  # s3fs uses aiobotocore too
 @pytest.mark.parametrize("library", SCENARIOS)
 def test_library(world: DevCluster, library: str, tmp_path: Path) -> None:
     load_scenario(SCENARIOS[library], tmp_path)(world.s3_url(1), *KEYS)
@@ -63,6 +61,7 @@ def test_a_browser(world: DevCluster, tmp_path: Path) -> None:
     check_browser_uploads(world.client(signature_version="s3v4"), tmp_path / "profile")
 
 
+@pytest.mark.full  # in CI: mc, which uses the same SDK
 def test_restic(world: DevCluster, files: Path) -> None:
     restic = CliClient(
         [find_program("restic")],

@@ -213,6 +213,7 @@ def test_systemd_runs_a_node_of_a_cluster(packages: Path) -> None:
         assert "HOLDFAST_PARITY" in systemd.run("journalctl --sync; journalctl --unit=holdfast")
 
 
+@pytest.mark.full  # in CI: the .deb, which has the same files and scripts
 def test_rpm_installs_program_unit_and_user(packages: Path, overlay: Overlay) -> None:
     find_system_program("rpmbuild")
     (package,) = packages.glob("*.rpm")
@@ -236,7 +237,8 @@ def test_node_from_pip(checkout: Path) -> None:
         start_and_use(servers, [home / "bin/holdfast", "serve", "disk{1...4}"])
 
 
-@pytest.mark.parametrize("tool", ["uv", pytest.param("pipx", marks=pytest.mark.full)])
+@pytest.mark.full  # in CI: the .deb and the image, which install the same wheel
+@pytest.mark.parametrize("tool", ["uv", "pipx"])
 def test_cli_from_a_tool_operates_a_node(tool: str, checkout: Path) -> None:
     with Servers() as servers:
         places = dict.fromkeys(("UV_TOOL_BIN_DIR", "PIPX_BIN_DIR"), str(servers.dir / "bin"))

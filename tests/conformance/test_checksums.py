@@ -101,6 +101,7 @@ def test_default_checksum_is_crc64nvme(node: OneNode, s3: Any, bucket: str) -> N
         assert {n: done[n] for n in expected} == kept(s3, bucket, "parts") == expected
 
 
+@pytest.mark.ci_cases("CRC32", "CRC64NVME", "SHA256")
 @pytest.mark.parametrize("algorithm", SUMS)
 def test_checksums_of_copies(node: OneNode, s3: Any, bucket: str, algorithm: str) -> None:
     """A copy gets a full-object checksum with the requested algorithm, or else the source's."""

@@ -150,6 +150,7 @@ def test_part_with_wrong_key_is_rejected(s3: Any, bucket: str) -> None:
 
 
 # ---- copies ------------------------------------------------------------------------------------------
+@pytest.mark.ci_cases("*-1024", "*-1048576", "customer-kms-*")
 @pytest.mark.parametrize("size", [1, 1024, MIB, 8 * MIB])
 @pytest.mark.parametrize("before", METHODS, ids=IDS)
 @pytest.mark.parametrize("after", [PLAIN, MANAGED, customer_key("x"), BY_KMS], ids=IDS)
@@ -165,6 +166,7 @@ def test_copy_between_encryption_methods(
     assert seen(copied, after) and seen(got, after) and got["Body"].read() == data
 
 
+@pytest.mark.ci_cases("plain-managed", "managed-customer", "customer-kms", "kms-plain")
 @pytest.mark.parametrize("before", METHODS, ids=IDS)
 @pytest.mark.parametrize("after", [PLAIN, MANAGED, customer_key("x"), BY_KMS], ids=IDS)
 def test_part_copy_between_encryption_methods(

@@ -78,6 +78,7 @@ def test_tags(node: OneNode, s3: Any, anonymous: bool) -> None:
     assert s3.get_object_tagging(Bucket=bucket, Key="k")["TagSet"] == [{"Key": "0", "Value": "a"}]
 
 
+@pytest.mark.ci_cases("small-*", "large-CRC32", "large-SHA256")
 @pytest.mark.parametrize("algorithm", SUMS)
 @pytest.mark.parametrize("data", [b"text", random_bytes(PART + 1)], ids=["small", "large"])
 def test_checksums(node: OneNode, s3: Any, bucket: str, algorithm: str, data: bytes) -> None:

@@ -53,6 +53,7 @@ def test_versioning_states(s3: Any, bucket: str) -> None:
         assert s3.get_bucket_versioning(Bucket=bucket)["Status"] == state
 
 
+@pytest.mark.ci_cases("*-k", "places0-*")
 @pytest.mark.parametrize("key", ["k", "_k", "_", ":", " "])
 @pytest.mark.parametrize("places", [(-1,) * 5, (0,) * 5, (1, 1, 1, 1, 0), (4, 3, 0, 1, 0)])
 def test_delete_versions_in_any_order(

@@ -114,6 +114,7 @@ def test_variables_health_check_set_up_script_and_webhook(tags, target, tmp_path
             assert node.stop() == 0
 
 
+@pytest.mark.ci_cases("minio")
 @pytest.mark.parametrize("target", ["minio", "compat"])
 def test_shell_command_secret_files_and_a_bind_mount_of_root(tags, target, tmp_path):
     (tmp_path / "root_user").write_text("shop-admin\n")

@@ -35,7 +35,14 @@ MAIN_WRITES = {"put-inline", "put-large", "overwrite-inline", "delete"}
 # These are short, and no write takes their steps.
 SHORT_JOBS = {"resolve-forward", "resolve-back", "resolve-by-job", "collect"}
 VICTIMS = (Victim.COORDINATOR, Victim.OTHER)
-# CI cuts the coordinator's power in every scenario. It cuts that of other nodes in one scenario of each kind.
+# These combine sizes, batches and versions that other scenarios have. CI tries only random points in them.
+VARIANTS = {
+    "overwrite-inline-by-large",
+    "delete-many-large",
+    "delete-many-versioned",
+    "delete-many-current",
+}
+# CI cuts the power of nodes other than the coordinator in one scenario of each kind.
 ONE_OF_EACH_KIND = {
     *MAIN_WRITES,
     "delete-versioned",
@@ -47,7 +54,7 @@ ONE_OF_EACH_KIND = {
 
 
 def choose_marks(name: str, victim: Victim) -> list[pytest.MarkDecorator]:
-    if victim is not Victim.COORDINATOR and name not in ONE_OF_EACH_KIND:
+    if name in VARIANTS or (victim is not Victim.COORDINATOR and name not in ONE_OF_EACH_KIND):
         return [pytest.mark.full]
     return [] if name == "put-inline" else [pytest.mark.system]
 
@@ -148,7 +155,7 @@ def test_patched_sizes_take_effect() -> None:
 
 
 def test_main_writes_are_scenarios() -> None:
-    assert (MAIN_WRITES | SHORT_JOBS).issubset(SCENARIOS)
+    assert (MAIN_WRITES | SHORT_JOBS | VARIANTS).issubset(SCENARIOS)
 
 
 @pytest.mark.system

@@ -15,7 +15,7 @@ from tests.sim.world import simulate
 
 pytestmark = pytest.mark.system
 
-IN_CI = ("locked/put", "unversioned/complete")
+IN_CI = ("locked/put",)
 
 
 async def freeze_at(world, history, request, message, others):

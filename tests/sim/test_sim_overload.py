@@ -17,6 +17,7 @@ BODY = bytes(1_100_000)  # too large to be inline, so it needs stripe buffers
 TIMEOUT_S = 90.0
 
 
+@pytest.mark.full  # in CI: unit/api/s3/test_overload and test_admission
 @pytest.mark.timeout(400)
 def test_256_concurrent_uploads_finish_despite_slow_clients() -> None:
     async def scenario(world: SimulatedCluster) -> None:

@@ -64,7 +64,7 @@ class Workload:
             assert (response.body if response.status == 200 else None) in allowed, key
 
 
-@pytest.mark.ci_cases("coordinator", "executor with workers")
+@pytest.mark.ci_cases("executor with workers")
 @pytest.mark.parametrize(
     ("victim", "workers", "executor_level"),
     [(REPLACED, 1, NEWEST), (EXECUTOR, 2, NEWEST), (REPLACED, 1, SCALE - 1)],

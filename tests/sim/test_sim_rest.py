@@ -165,6 +165,7 @@ def test_storing_the_last_use_of_a_key_does_not_restart_the_wait_for_rest():
     assert simulate(scenario, seed=7, nodes=1, drives=1).anomalies == []
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(("drives", "status"), [(1, 503), (4, 200)])
 def test_a_drive_that_never_spins_up_is_hung_and_then_stays_under_test(drives, status):
     async def scenario(world):

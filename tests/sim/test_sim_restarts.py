@@ -91,6 +91,7 @@ def may_be_spared(box: SimMachine) -> bool:
     return box.serving and box.node.health.check_cluster_write_quorum(True)[0]
 
 
+@pytest.mark.full  # in CI: cluster/test_poweroff and containers/test_poweroff
 @pytest.mark.parametrize("seed", SEEDS)
 def test_no_request_fails_during_rolling_node_loss(seed: int) -> None:
     assert failures_while_nodes_take_turns(seed) == []

@@ -89,6 +89,7 @@ def test_a_request_with_a_wrong_signature_is_refused() -> None:
     assert simulate(scenario, seed=3).anomalies == []
 
 
+@pytest.mark.full  # in CI: the replay in test_sim_seeds
 def test_seed_determines_the_run() -> None:
     traces = [simulate(first_steps, seed=seed, drives=1).final_trace for seed in (4, 4, 5)]
     assert traces[0] == traces[1] != traces[2]

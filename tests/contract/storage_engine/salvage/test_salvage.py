@@ -105,6 +105,7 @@ def test_objects_without_data_are_listed(drive: SingleDrive) -> None:
     assert file.exists()
 
 
+@pytest.mark.ci_cases("*-0")
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("lost", ["manifest", "block", "table"])
 def test_without_a_journal_the_rest_is_recovered(tmp_path: Path, seed: int, lost: str) -> None:

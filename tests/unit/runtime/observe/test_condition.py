@@ -83,6 +83,7 @@ def test_going_offline_counts_as_an_error_except_at_startup() -> None:
     assert group.members["a"].errors == 1 and group.members["a"].score == 0
 
 
+@pytest.mark.system
 def test_failures_in_generated_traces_are_predicted_without_false_alarms() -> None:
     found = evaluate(groups=3, days=4)
     assert found.lead_h and min(found.lead_h) > 1 and found.missed == 0

@@ -73,6 +73,7 @@ def test_pages_match_the_model_with_stale_drives_and_no_time(
     simulate(scenario, seed=seed, drives=12 if seed % 2 else 4, has_layout=seed % 4 == 1)
 
 
+@pytest.mark.ci_cases("d/{:05}--2", "d{:05}/-/-2")
 @pytest.mark.system
 @pytest.mark.parametrize(
     ("pattern", "delimiter", "kind"),

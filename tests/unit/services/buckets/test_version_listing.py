@@ -88,6 +88,7 @@ async def write_history(world: InProcessCluster, rng: random.Random) -> list[Row
     return [(key, version) for key, ids in left.items() for version in reversed(ids)]
 
 
+@pytest.mark.system
 @pytest.mark.ci_cases(0, 1)
 @pytest.mark.parametrize("seed", range(4))
 def test_pages_without_time_list_every_version_once(

@@ -97,6 +97,7 @@ def test_full_replication_queue_has_room_for_another_target() -> None:
     simulate_with(TwoTargets, scenario)
 
 
+@pytest.mark.system
 @pytest.mark.usefixtures("small_queue")
 @pytest.mark.parametrize("max_backlog", [4, 2000], ids=["long backlog", "full queue"])
 def test_blocked_rescan_lets_other_buckets_continue(

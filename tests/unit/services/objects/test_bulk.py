@@ -118,6 +118,7 @@ def calls(world: InProcessCluster) -> Counter[str]:
     return sent
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("size", [100, MIB + 1])
 def test_older_versions_are_promoted_in_a_batch(size: int) -> None:
     async def scenario(world: InProcessCluster) -> None:

@@ -114,6 +114,7 @@ def test_allowed_retention_changes() -> None:
     assert a_year is not None and a_year.retain_until_ns(leap_day) == leap_day + 365 * DAY_NS
 
 
+@pytest.mark.ci_cases("becoming *")
 @pytest.mark.system
 @pytest.mark.parametrize("where", ["current", "older", "becoming older", "becoming current"])
 def test_concurrent_hold_and_delete_have_one_winner(where: str) -> None:

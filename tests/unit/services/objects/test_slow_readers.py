@@ -161,6 +161,7 @@ def test_new_client_reclaims_read_ahead_memory() -> None:
     simulate(scenario)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("damage", ["offline", "corrupt"])
 def test_slow_downloads_survive_shard_loss(damage: str) -> None:
     async def scenario(world: InProcessCluster) -> None:

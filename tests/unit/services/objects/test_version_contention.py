@@ -10,6 +10,7 @@ from tests.sim.version_reference import UNKNOWN
 from tests.sim.version_requests import KeyHistory
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(("nodes", "drives"), [(1, 2), (4, 1)])
 @pytest.mark.parametrize("others", [["tag latest"], ["bulk-delete latest", "bulk-mark"]])
 def test_no_request_for_a_busy_key_fails(nodes, drives, others):

@@ -95,6 +95,7 @@ MEASUREMENTS: dict[str, Measurement] = {
 }
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("name", MEASUREMENTS)
 def test_ten_times_the_versions_cost_at_most_twice_the_rows(name: str) -> None:
     costs: list[Costs] = []

@@ -70,6 +70,7 @@ def test_reader_resolves_partial_commit(reached: int, offline: bool) -> None:
     simulate(scenario)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("reached", range(17))
 def test_background_job_resolves_unread_partial_commits(reached: int) -> None:
     async def scenario(world: InProcessCluster) -> None:

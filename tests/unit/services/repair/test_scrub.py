@@ -168,6 +168,7 @@ def test_every_drive_gets_the_share_of_the_job_under_load() -> None:
     assert took_s[1] < 1.5 * took_s[0]
 
 
+@pytest.mark.system
 def test_pass_resumes_after_power_off() -> None:
     async def scenario(world: InProcessCluster) -> None:
         await world.bucket()
