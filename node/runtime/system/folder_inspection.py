@@ -10,6 +10,7 @@ from pathlib import Path
 from node.base.errors import ClientError
 from node.runtime.system.drive_locations import DriveLocation, locate_drives
 from node.runtime.system.file_systems import describe_power_loss_risk, find_mount, group_by_disk
+from node.runtime.system.service_sandbox import explain_sandbox
 from node.storage_engine import folder_files
 from node.storage_engine.errors import DriveError
 
@@ -31,6 +32,7 @@ def inspect_folder(path: str, drives: Sequence[str]) -> DriveInspection:
         if not os.path.isdir(path):
             raise ClientError(
                 f"{path} is not a folder: mount the drive there, or create the folder"
+                + explain_sandbox(path, is_read_only=False)
             )
         real = Path(os.path.realpath(path))
         for other in drives:
@@ -42,7 +44,10 @@ def inspect_folder(path: str, drives: Sequence[str]) -> DriveInspection:
                 raise ClientError(f"{path} is inside the drive {parent}: name a separate folder")
         space = os.statvfs(path)
         if space.f_flag & os.ST_RDONLY:
-            raise ClientError(f"{path} is on a read-only file system: mount it read-write")
+            raise ClientError(
+                f"{path} is on a read-only file system: mount it read-write"
+                + explain_sandbox(path, is_read_only=True)
+            )
         if not os.access(path, os.R_OK | os.W_OK | os.X_OK):
             raise ClientError(f"{path} is not writable by user {os.getuid()}: change its owner")
         return DriveInspection(
