@@ -14,6 +14,7 @@ from node.base.limits import MIB
 from node.cluster.quorum.cluster import Cluster
 from node.migration.job import MigrationJob
 from node.migration.minio_drives.drives import MinioDrives
+from node.runtime.system.shared_space import identify_spaces
 
 CLIENT_FRACTION = (
     0.05  # of each file system; only one copy at a time, which frees as much, may use it
@@ -70,14 +71,15 @@ class FreeSpace:
 
     def _measure_smallest(self, paths: Sequence[str]) -> tuple[int, int]:
         """Returns the room for one shard of each object, and the clients' part of it, on the fullest file system."""
-        found, shards = {}, Counter[int]()
+        found, shards = [], Counter[str]()
+        spaces = identify_spaces(paths)
         for path in paths:
             with contextlib.suppress(OSError):  # an offline drive gets no shards
-                device = os.stat(path).st_dev
-                found[device] = os.statvfs(path)
+                device = spaces[path] or str(os.stat(path).st_dev)
+                found.append((device, os.statvfs(path)))
                 shards[device] += 1
         rooms = []
-        for device, usage in found.items():
+        for device, usage in found:
             total, free = usage.f_blocks * usage.f_frsize, usage.f_bavail * usage.f_frsize
             free -= self._reserve.reserved_bytes(total)
             rooms.append((free // shards[device], int(total * CLIENT_FRACTION) // shards[device]))

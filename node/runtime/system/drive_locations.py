@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from node.runtime.system.file_systems import group_by_disk, identify_file_system
+from node.runtime.system.shared_space import identify_spaces
 
 
 class DriveLocation(NamedTuple):
@@ -24,8 +25,9 @@ def locate_drives(paths: Sequence[str]) -> dict[str, DriveLocation]:
     except OSError:
         machine = socket.gethostname()
     ids = {path: f"{machine}/{found}" for path in paths if (found := identify_file_system(path))}
+    spaces = identify_spaces(paths)
     return {
-        path: DriveLocation(ids[path], ids[group[0]])
+        path: DriveLocation(f"{machine}/{spaces[path]}", ids[group[0]])
         for group in group_by_disk(list(ids))
         for path in group
     }

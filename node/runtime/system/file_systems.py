@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import os
 import re
+import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
 MOUNT_TABLE = "/proc/self/mountinfo"
 SYSFS = "/sys"
+_ZPOOL_TIMEOUT_S = 2.0
 MEMORY_KINDS = frozenset({"tmpfs", "ramfs", "devtmpfs"})
 _NETWORK_KINDS = frozenset(
     {"nfs", "nfs4", "cifs", "smb3", "ceph", "afs", "lustre", "9p", "virtiofs", "vboxsf", "drvfs"}
@@ -47,13 +49,18 @@ def read_table(path: str) -> list[list[str]]:
     return [list(map(decode, line.split())) for line in lines if line.strip()]
 
 
-def find_mount(path: str) -> Mount | None:
-    """Returns the mount that holds the path, which need not exist, or None without a mount table."""
+def read_mounts() -> dict[str, Mount]:
+    """Returns the mounts by mount point."""
     mounts = {}
     for row in read_table(MOUNT_TABLE):  # a later mount hides an earlier one
         kind, source = row[row.index("-", 6) + 1 :][:2]
         mounts[row[4]] = Mount(row[2], row[3], row[4], kind, source)
-    real = Path(os.path.realpath(path))
+    return mounts
+
+
+def find_mount(path: str) -> Mount | None:
+    """Returns the mount that holds the path, which need not exist, or None without a mount table."""
+    mounts, real = read_mounts(), Path(os.path.realpath(path))
     return next((mounts[each] for each in map(str, (real, *real.parents)) if each in mounts), None)
 
 
@@ -77,7 +84,7 @@ def describe_power_loss_risk(mount: Mount) -> str:
 
 
 def identify_file_system(path: str) -> str:
-    """Returns an id that is equal for folders that share their free space."""
+    """Returns an id that is equal for folders on one file system or ZFS pool."""
     mount = find_mount(path)
     if mount is None:
         return ""
@@ -88,7 +95,7 @@ def group_by_disk(paths: Sequence[str]) -> tuple[tuple[str, ...], ...]:
     """Groups the folders that can fail together, because they share a file system, a ZFS pool or a disk."""
     groups: list[tuple[set[str], set[str]]] = []
     for path in paths:
-        disks, members = {identify_file_system(path), *_list_disks(path)}, {path}
+        disks, members = {identify_file_system(path), *list_disks(path)}, {path}
         for other in [group for group in groups if group[0] & disks]:
             groups.remove(other)
             disks |= other[0]
@@ -97,14 +104,35 @@ def group_by_disk(paths: Sequence[str]) -> tuple[tuple[str, ...], ...]:
     return tuple(tuple(path for path in paths if path in members) for _, members in groups)
 
 
-def _list_disks(path: str) -> list[str]:
+def list_disks(path: str) -> list[str]:
+    """Returns the names of the whole disks that hold a path, such as "sda"."""
     mount = find_mount(path)
     if mount is None:
         return []
     if mount.kind == "btrfs":  # its device number is not that of a block device
         name = os.path.basename(os.path.realpath(mount.source))
-        return _list_disks_below(Path(SYSFS, "class/block", name))
-    return _list_disks_below(Path(SYSFS, "dev/block", mount.device))
+        groups = (
+            [e.name for e in each.glob("*")] for each in Path(SYSFS).glob("fs/btrfs/*/devices")
+        )
+        names = next((group for group in groups if name in group), [name])
+    elif mount.kind == "zfs":
+        names = _list_pool_devices(mount.source.partition("/")[0])
+    else:
+        return _list_disks_below(Path(SYSFS, "dev/block", mount.device))
+    return sorted(
+        {disk for name in names for disk in _list_disks_below(Path(SYSFS, "class/block", name))}
+    )
+
+
+def _list_pool_devices(pool: str) -> list[str]:
+    """Returns nothing if `zpool` is not installed or not permitted. Caches and spares hold no needed data."""
+    command = ["zpool", "list", "-vHPL", pool]
+    try:
+        done = subprocess.run(command, capture_output=True, timeout=_ZPOOL_TIMEOUT_S, check=True)
+    except (OSError, subprocess.SubprocessError):
+        return []
+    members = re.split(r"\n\s*(?:cache|spares?)\s", os.fsdecode(done.stdout))[0]
+    return re.findall(r"^\s*/dev/(\S+)", members, re.MULTILINE)
 
 
 def _list_disks_below(device: Path) -> list[str]:

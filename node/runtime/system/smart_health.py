@@ -5,34 +5,26 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
-import os
-from pathlib import Path
 
+from node.runtime.system.file_systems import list_disks
 from node.runtime.system.file_threads import FileThreads
 
 SMARTCTL_TIMEOUT_S = 10.0
 _threads = FileThreads()
 
 
-def find_block_device(path: str, sysfs: Path = Path("/sys")) -> str | None:
-    """Returns the disk that holds a path, such as /dev/sda, or None for overlays, tmpfs and pools."""
-    try:
-        number = os.stat(path).st_dev
-        block = (sysfs / f"dev/block/{os.major(number)}:{os.minor(number)}").resolve(strict=True)
-    except OSError:
-        return None
-    disk = block.parent if (block / "partition").exists() else block
-    return f"/dev/{disk.name}"
-
-
 async def smart_predicts_failure(path: str) -> bool | None:
-    """Returns whether SMART predicts a failure, or None if unknown. Times out after SMARTCTL_TIMEOUT_S."""
+    """Returns whether SMART predicts a failure of any disk that holds the path, or None if unknown."""
     try:
-        device = await asyncio.wait_for(_threads.run(find_block_device, path), SMARTCTL_TIMEOUT_S)
+        disks = await asyncio.wait_for(_threads.run(list_disks, path), SMARTCTL_TIMEOUT_S)
     except TimeoutError:
         return None
-    if device is None:
-        return None
+    results = set(await asyncio.gather(*(_query_disk(f"/dev/{disk}") for disk in disks)))
+    # A disk in standby gives no result, and may be the one with the warning.
+    return True if True in results else False if results == {False} else None
+
+
+async def _query_disk(device: str) -> bool | None:
     try:
         process = await asyncio.create_subprocess_exec(
             *("smartctl", "--json", "--health", "--nocheck=standby", device),

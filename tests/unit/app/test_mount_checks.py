@@ -13,6 +13,7 @@ from node.app.launch import drive_keeper, mount_checks
 from node.app.launch.banner import describe_tolerance
 from node.app.launch.drive_keeper import DriveKeeper
 from node.runtime.system import file_systems
+from node.runtime.system.drive_locations import locate_drives
 from node.runtime.system.file_systems import MEMORY_KINDS
 from node.runtime.system.folder_inspection import inspect_folder
 from tests.fakes.virtual_time import run_virtual
@@ -118,7 +119,9 @@ def test_a_drive_in_memory_gets_a_warning_and_no_promise(
     assert describe_tolerance([], [["pool/a"]], in_memory).startswith("no power loss")
 
 
-def test_subvolumes_datasets_partitions_and_logical_volumes_share_their_disk(tmp_path, set_mounts):
+def test_subvolumes_datasets_partitions_and_logical_volumes_share_their_disk(
+    tmp_path, set_mounts, monkeypatch
+):
     devices = {
         "8:1": "sda/sda1",
         "8:2": "sda/sda2",
@@ -145,3 +148,38 @@ def test_subvolumes_datasets_partitions_and_logical_volumes_share_their_disk(tmp
     )
     groups = file_systems.group_by_disk(["a", "d", "b", "c/1", "c/2", "e", "f", "g"])
     assert sorted(groups) == [("a", "b", "c/1", "c/2"), ("d",), ("e", "f"), ("g",)]
+    assert [file_systems.list_disks(each) for each in "abc"] == [["sda"]] * 3
+
+    Path("sys/class/block/sdb").symlink_to(tmp_path / "sys/devices/sdb")
+    for name in ("sda3", "sdb"):
+        Path("sys/fs/btrfs/uuid/devices", name).mkdir(parents=True)
+    assert file_systems.list_disks("c") == ["sda", "sdb"]
+
+    listing = r"tank\t9G\n\tmirror-0\t9G\n\t/dev/sda3\t9G\ncache  -\n\t/dev/sdb\t1G\n"
+    Path("zpool").write_text(f"#!/bin/sh\nprintf '{listing}'")
+    Path("zpool").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    assert file_systems.list_disks("e") == ["sda"]
+
+
+@pytest.mark.parametrize(
+    ("free_gib", "spaces"),
+    [
+        ({"tank": 90.5, "a": 90.5, "b": 90.5}, 1),
+        ({"tank": 90.5, "a": 20.5, "b": 20.5}, 2),
+        ({"tank": 90.5, "a": 20, "b": 90.5}, 2),
+        ({"tank": 90.5, "a": 60, "b": 60}, 1),
+        ({"a": 20, "b": 20}, 2),
+        ({"a": 90.5, "b": 90.5}, 1),
+    ],
+)
+def test_datasets_share_space_unless_their_quotas_fit(set_mounts, monkeypatch, free_gib, spaces):
+    def measure(path):
+        blocks = int(free_gib[Path(path).name] * 1024)
+        return Mock(f_blocks=blocks, f_bavail=blocks, f_frsize=1 << 20)
+
+    set_mounts(**{name: f"0:41 zfs tank/{name}".removesuffix("/tank") for name in free_gib})
+    monkeypatch.setattr("os.statvfs", measure)
+    found = locate_drives(["a/1", "a/2", "b"]).values()
+    assert len({each.file_system for each in found}) == spaces
+    assert len({each.disk for each in found}) == 1

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 from pathlib import Path
 
 import pytest
@@ -25,7 +24,7 @@ def smartctl(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     script.chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:/usr/bin:/bin")
     monkeypatch.setenv("ANSWER", str(tmp_path / "answer"))
-    monkeypatch.setattr(smart_health, "find_block_device", lambda _path: "/dev/sdx")
+    monkeypatch.setattr(smart_health, "list_disks", lambda _path: ["sdx"])
     return tmp_path / "answer"
 
 
@@ -47,20 +46,17 @@ async def test_without_smartctl_nothing_is_known(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
-    monkeypatch.setattr(smart_health, "find_block_device", lambda _path: "/dev/sdx")
+    monkeypatch.setattr(smart_health, "list_disks", lambda _path: ["sdx"])
     assert await smart_health.smart_predicts_failure("/data/disk1") is None
 
 
-def test_partition_resolves_to_its_disk(tmp_path: Path) -> None:
-    number = os.stat(tmp_path).st_dev
-    partition = tmp_path / "devices" / "sdq" / "sdq1"
-    partition.mkdir(parents=True)
-    (partition / "partition").write_text("1")
-    (tmp_path / "dev" / "block").mkdir(parents=True)
-    link = tmp_path / "dev" / "block" / f"{os.major(number)}:{os.minor(number)}"
-    assert smart_health.find_block_device(str(tmp_path), tmp_path) is None
-    link.symlink_to(partition)
-    assert smart_health.find_block_device(str(tmp_path), tmp_path) == "/dev/sdq"
+@pytest.mark.parametrize(("passed", "fails"), [("false", True), ("true", None)])
+def test_one_disk_of_a_pool_can_raise_a_warning_but_not_clear_it(
+    smartctl: Path, monkeypatch: pytest.MonkeyPatch, passed: str, fails: bool | None
+) -> None:
+    monkeypatch.setattr(smart_health, "list_disks", lambda _path: ["silent", "sdx"])
+    smartctl.write_text(f'{{"smart_status": {{"passed": {passed}}}}}')
+    assert asyncio.run(smart_health.smart_predicts_failure("/data/disk1")) is fails
 
 
 def test_smart_warning_is_reported_and_can_be_cleared() -> None:
