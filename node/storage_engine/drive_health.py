@@ -27,14 +27,23 @@ def check_drive(
         raise DriveError(
             DriveFault.WRONG_DRIVE, "format.json was replaced or removed", condemns=True
         )
-    took_s = folder_files.run_health_check(shared.path)
+    # On a copy-on-write file system, even overwriting the check file needs space.
+    took_s = shared.ballast.shrink_until_done(lambda: folder_files.run_health_check(shared.path))
     shared.ballast.adjust_size()
     if shared.discarded_bytes and not drive_reset.has_discarded_data(shared.path):
         shared.discarded_bytes = 0
     space = shared.space
-    total, free = space.refresh()
+    total, _ = space.refresh()
     top = drive = DriveHealthReport(
-        total, free, 0, 0, 0, took_s, reserve_bytes=space.reserve_bytes, full=space.is_full
+        total,
+        space.usable_bytes,
+        0,
+        0,
+        0,
+        took_s,
+        reserve_bytes=space.reserve_bytes,
+        full=space.is_full,
+        shortage=space.shortage,
     )
     slots = {}
     for store in stores:

@@ -80,6 +80,7 @@ def open_drive(
             raise DriveError(DriveFault.CORRUPT, "its catalog is missing")
         ack_record.bind_to_drive(drive_id, empty=is_new)
         space, ballast = shared.space, shared.ballast
+        space.was_refused |= ack_record.has_sync_failure  # a hidden limit may have caused it
         ballast.adjust_size()
         open_database = (
             prepare_journaled_database(path, drive_id, space, log, relaxed=options.relaxed)
@@ -93,11 +94,9 @@ def open_drive(
             sync_failure_recovery.evict_page_cache(catalog_path)
         if not is_new:
             synced = read_synced_sequence(catalog_path)
-            ballast.shrink_until_catalog_opens(lambda: verify_catalog(catalog_path, synced))
+            ballast.shrink_until_done(lambda: verify_catalog(catalog_path, synced))
         sizes = choose_sizes_for_full_drive(space).divide(shared.slot_count)
-        engine = ballast.shrink_until_catalog_opens(
-            lambda: open_database(catalog_path, shared.cache, sizes)
-        )
+        engine = ballast.shrink_until_done(lambda: open_database(catalog_path, shared.cache, sizes))
         if is_new:  # a default ACL overrides the umask
             folder_files.make_drive_private(path)
         found = engine.latest_sequence_number()

@@ -11,7 +11,7 @@ import rocksdict
 from node.base.config.drive_reserve import DriveReserve
 from node.base.protocol.drive_ops import DriveFault, DriveHealthReport
 from node.storage_engine import folder_files
-from node.storage_engine.catalog.ballast import BallastFile
+from node.storage_engine.drive_ballast import DriveBallast
 from node.storage_engine.drive_folder import DriveFolder
 from node.storage_engine.errors import DriveError
 from node.storage_engine.shards.files import FileThreads
@@ -33,7 +33,7 @@ class DriveResources:
         self.worker_arenas = worker_arenas
         self.folder = DriveFolder(path)
         self.space = folder_files.FreeSpace(path, reserve)
-        self.ballast = BallastFile(os.path.join(path, folder_files.CATALOG), self.space)
+        self.ballast = DriveBallast(os.path.join(path, folder_files.CATALOG), self.space)
         self.cache = rocksdict.Cache(cache_bytes)
         self.identity = folder_files.IamDataFile(path, self.folder.require_in_place)
         self.threads = FileThreads()

@@ -74,6 +74,8 @@ _HARMLESS_NAMES = frozenset(
 )
 _CHECK_BYTES = 4096
 _LAST_RESERVE_BYTES = 256 * MIB
+_RESERVE_INODES = 4096  # or 1 %, if that is less
+_HEADROOM_INODES = 4  # a refused upload frees its file, which must not end the report
 
 
 class _FormatHeader(msgspec.Struct):
@@ -458,7 +460,7 @@ def run_health_check(path: str) -> float:
 
 
 class FreeSpace:
-    """Tracks free space. Queries the file system at most every 0.25 s and subtracts writes in between."""
+    """Tracks free bytes and inodes. Queries the file system every 0.25 s and subtracts writes in between."""
 
     _EVERY_S = 0.25
 
@@ -473,6 +475,19 @@ class FreeSpace:
         self._is_step_running = False
         self.total_bytes = 0
         self.reserve_bytes = 0
+        self.free_inodes: float = math.inf  # if the file system does not count them
+        self.reserve_inodes = 0
+        self._is_count_always_zero = False
+        self.was_refused = self.is_at_hidden_limit = False  # see node.storage_engine.drive_ballast
+        self.expect_slots(1)
+
+    def expect_slots(self, count: int) -> None:
+        self.catalog_inodes = 16 + 8 * count  # for the files that opening and deleting create
+
+    def ignore_inode_count(self) -> None:
+        """Some network file systems always report none free. The count applies again once it changes."""
+        self._is_count_always_zero = True
+        self.refresh()
 
     def refresh(self) -> tuple[int, int]:
         """Returns the current (total, free) bytes."""
@@ -483,7 +498,13 @@ class FreeSpace:
         self.total_bytes = stat.f_blocks * stat.f_frsize
         self._free = stat.f_bavail * stat.f_frsize
         self.reserve_bytes = self._reserve.reserved_bytes(self.total_bytes)
-        self._next = time.monotonic() + self._EVERY_S
+        self._is_count_always_zero &= stat.f_favail == 0
+        is_counted = 0 <= stat.f_favail < stat.f_files and not self._is_count_always_zero
+        self.free_inodes = stat.f_favail if is_counted else math.inf
+        self.reserve_inodes = self.catalog_inodes + min(stat.f_files // 100, _RESERVE_INODES)
+        # New files are not subtracted, so near the limit every write measures again.
+        is_near_limit = self.free_inodes < self.reserve_inodes + _RESERVE_INODES
+        self._next = time.monotonic() + (0 if is_near_limit else self._EVERY_S)
         spare_bytes = self._free - self.reserve_bytes - self._incoming_bytes - self._refused_bytes
         if spare_bytes >= self.total_bytes * DRIVE_ROOM_FRACTION:
             self._full_until = float("-inf")
@@ -494,10 +515,35 @@ class FreeSpace:
         """Returns the free space at the last refresh, less the writes since."""
         return self._free
 
+    @property
+    def lacks_inodes(self) -> bool:
+        return self.free_inodes < self.reserve_inodes + _HEADROOM_INODES
+
+    @property
+    def shortage(self) -> str:
+        """Returns why the drive is full although it has free bytes, or ""."""
+        if self.is_at_hidden_limit:
+            return "a quota or another limit of the file system is reached"
+        is_cause = self.lacks_inodes and self._free > self.reserve_bytes
+        return "the file system is out of inodes; see `df -i`" if is_cause else ""
+
+    @property
+    def usable_bytes(self) -> int:
+        """Returns the free space to report. Without inodes, it is that of a drive as deep in its reserve."""
+        if self.is_at_hidden_limit:
+            return 0
+        if not self.lacks_inodes:
+            return self._free
+        return min(
+            self._free, int(self.reserve_bytes * min(self.free_inodes / self.reserve_inodes, 1))
+        )
+
     def is_low(self, *, freed_bytes: int = 0) -> bool:
         """Returns whether deleted data should be freed in a hurry, even if `freed_bytes` more were free."""
         if time.monotonic() >= self._next:
             self.refresh()
+        if self.is_at_hidden_limit or self.free_inodes < 2 * self.reserve_inodes:
+            return True
         return (
             self._free + freed_bytes - self.reserve_bytes < self.total_bytes * DRIVE_TIGHT_FRACTION
         )
@@ -505,7 +551,7 @@ class FreeSpace:
     @property
     def is_full(self) -> bool:
         """Returns whether data was refused recently. Small uploads may still fit."""
-        return time.monotonic() < self._full_until
+        return time.monotonic() < self._full_until or bool(self.shortage)
 
     def expect_moves(self, placement: int, size_bytes: int | None) -> None:
         """Keeps space for a step, which could never end if clients took it. After a restart, all is kept again."""
@@ -523,9 +569,11 @@ class FreeSpace:
             self.refresh()
         return self._free - int(self.reserve_bytes * KEPT_FROM_MOVES)
 
-    def use_reserve(self, count: int) -> None:
+    def use_reserve(self, count: int, *, inodes: int = 0) -> None:
         """Like `reserve_space`, but refuses only the last of the reserve, which the catalog needs for deletes."""
         _, free = self.refresh()
+        if inodes and self.free_inodes < inodes + self.catalog_inodes:
+            raise DriveError(DriveFault.NO_SPACE, f"{self.free_inodes} inodes free")
         if free - count < min(self.reserve_bytes // 4, _LAST_RESERVE_BYTES):
             raise DriveError(DriveFault.NO_SPACE, f"{free} bytes free, the reserve is used up")
         self._free -= count
@@ -543,6 +591,10 @@ class FreeSpace:
             self._full_until = time.monotonic() + DRIVE_FULL_S
             self._refused_bytes = count
             raise DriveError(DriveFault.NO_SPACE, f"{self._free} bytes free, {kept} reserved")
+        if self.is_at_hidden_limit or self.free_inodes < self.reserve_inodes * (
+            KEPT_FROM_MOVES if is_move else 1
+        ):
+            raise DriveError(DriveFault.NO_SPACE, self.shortage)
         if is_move:
             self._incoming_bytes = max(self._incoming_bytes - count, 0)
         self._free -= count

@@ -356,6 +356,8 @@ class DriveServer:
         except DriveError as error:
             self._damage_at_close = drive.list_damage()
             drive.close_for_reopening()
+            if error.lacks_space:
+                shared.ballast.shrink()  # for the next attempt
             self._failed_slot = drive.last_opened
             self._is_locked_out = isinstance(error, CatalogLockedError)
             self._closed = self._add_remedy(error)

@@ -28,7 +28,7 @@ from node.storage_engine.slot_record import SlotRecord, find_predecessor, read_s
 from node.storage_engine.store import DriveStore, ReplyChannel, log_for_drive
 
 CLOSE_S = 2.0
-_EMPTY_SLOT_BYTES = 1280 * KIB  # mostly the shard folders
+_EMPTY_SLOT_BYTES, _EMPTY_SLOT_INODES = 1280 * KIB, 280  # mostly the shard folders
 _REOPEN_EVERY_CHECKS = 4
 Lock = contextlib.AbstractContextManager[object]
 
@@ -65,6 +65,7 @@ class SlotStores:
         if self.listed:
             self.shared.space.expect_moves(self.listed.placement, self.listed.incoming_bytes)
         self.shared.slot_count = max(1, len(self.listed.serving)) if self.listed else 1
+        self.shared.space.expect_slots(self.shared.slot_count)
 
     @property
     def top(self) -> DriveStore | None:
@@ -242,12 +243,12 @@ class SlotStores:
     def _discard(self, slot_id: bytes) -> None:
         self._require_in_place()
         discard = partial(drive_reset.discard_slot, self._path, self.drive_id, slot_id)
-        self.shared.ballast.shrink_until_catalog_opens(discard)
+        self.shared.ballast.shrink_until_done(discard)
 
     def _create_store(self, slot_id: bytes) -> DriveStore:
         if slot_id != self.drive_id:
             self._discard(slot_id)
-            self.shared.space.use_reserve(_EMPTY_SLOT_BYTES)
+            self.shared.space.use_reserve(_EMPTY_SLOT_BYTES, inodes=_EMPTY_SLOT_INODES)
             folder_files.create_slot_folder(self._path, slot_id)
             return self._open_store(slot_id, fresh=True, is_new_slot=True)
         self._folder_lock.close()

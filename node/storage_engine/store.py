@@ -30,7 +30,7 @@ from node.storage_engine.catalog.wal_flusher import EncodedReply, WalFlusher
 from node.storage_engine.catalog.watermarks import WatermarkStore
 from node.storage_engine.drive_opening import DriveOptions, open_drive
 from node.storage_engine.drive_resources import DriveResources
-from node.storage_engine.errors import CATALOG_DAMAGE, DriveError
+from node.storage_engine.errors import CATALOG_DAMAGE, DriveError, mentions_no_space
 from node.storage_engine.salvage.journaled_database import get_journal_upkeep
 from node.storage_engine.segments.maintenance import DriveHooks, SegmentMaintenance
 from node.storage_engine.shards import direct_io, orphan_sweep
@@ -491,6 +491,8 @@ class DriveStore:
 
     def _encode_result(self, result: drive_ops.Reply | DriveError) -> bytes:
         if isinstance(result, DriveError):
+            if mentions_no_space(result.detail):
+                self._space.was_refused = True
             if result.condemns:
                 self._condemn(result)
             return drive_ops.encode(result.to_reply())

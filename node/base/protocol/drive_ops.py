@@ -870,6 +870,7 @@ class DriveHealthReport(msgspec.Struct, array_like=True, frozen=True, tag=109):
     slots: tuple[tuple[bytes, DriveHealthReport], ...] = ()
     resting: bool = False  # the disk was not tested, and may have spun down
     damaged: tuple[tuple[bytes, Failed], ...] = ()  # by slot id; these are not in `slots`
+    shortage: str = ""  # why it is full, unless it lacks bytes
 
 
 class FenceState(msgspec.Struct, array_like=True, frozen=True, tag=111):

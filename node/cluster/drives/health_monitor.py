@@ -417,7 +417,7 @@ def _state_after_good_check(
         return DriveState.STARTING, "waiting to join the cluster"
     if _awaits_rollback_check(drive, usage):
         return DriveState.STARTING, "waiting for the rollback check by other nodes"
-    return DriveState.ONLINE, ""
+    return DriveState.ONLINE, usage.shortage
 
 
 def _awaits_rollback_check(drive: MonitoredDrive, usage: drive_ops.DriveHealthReport) -> bool:

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from node.base.limits import MIB
-from node.storage_engine.errors import DriveError
+from node.storage_engine.errors import NO_SPACE_ERRORS, DriveError
 from node.storage_engine.folder_files import FreeSpace
 
 DRIVE_BALLAST_BYTES = 64 * MIB
@@ -59,11 +59,12 @@ class BallastFile:
         ):
             self._allocate()
 
-    def shrink_until_catalog_opens(self, open_catalog: Callable[[], T]) -> T:
+    def shrink_until_done(self, work: Callable[[], T]) -> T:
         while True:
             try:
-                return open_catalog()
+                return work()
             except DriveError as error:
+                self._space.was_refused |= error.lacks_space
                 if not error.lacks_space or not self.shrink():
                     raise
 
@@ -95,7 +96,8 @@ class BallastFile:
                     os.pwrite(descriptor, os.urandom(step), held)
             finally:
                 os.close(descriptor)
-        except OSError:  # out of space
+        except OSError as error:
+            self._space.was_refused = error.errno in NO_SPACE_ERRORS
             self.shrink()
 
     def _preallocate(self, descriptor: int) -> bool:
