@@ -12,6 +12,7 @@ import contextlib
 import os
 import time
 from collections.abc import Collection
+from pathlib import Path
 
 from msgspec import MsgspecError
 from msgspec.structs import replace
@@ -97,7 +98,7 @@ class DriveRest:
         for store in stores:
             store.set_resting(self._is_resting)
         if self._is_resting and report is not None:
-            return replace(report, free_bytes=shared.space.free_bytes, resting=True)
+            return replace(report, free_bytes=shared.space.usable_bytes, resting=True)
         self.passed_check, self._watched = None, []
         if now >= self._rests_at:  # one more full check covers the changes up to here
             self._watched = _list_watched_paths(shared.path, stores)
@@ -143,6 +144,11 @@ def _find_device_entry(path: str) -> list[str]:
     """The file system of an unplugged disk stays mounted, but its entry in /sys disappears."""
     try:
         number = os.stat(path).st_dev
+        if not os.major(
+            number
+        ):  # btrfs has a number of its own. Another one's disk only ends the rest.
+            disks = Path("/sys/fs/btrfs").glob("*/devices/*/dev")
+            return [_DEVICES + each.read_text().strip() for each in disks]
     except OSError:
         return []
     return [f"{_DEVICES}{os.major(number)}:{os.minor(number)}"]

@@ -23,6 +23,7 @@ from node.cluster.drives.format_file import (
     decode_format,
 )
 from node.runtime.system.file_systems import Mount, find_mount
+from node.runtime.system.service_sandbox import explain_sandbox
 from node.storage_engine import folder_files, format_copy
 
 _T = TypeVar("_T")
@@ -267,6 +268,7 @@ def _check_access(folder: Path) -> str:
     if os.statvfs(folder).f_flag & os.ST_RDONLY:
         return (
             f"{folder} is on a read-only file system: mount it read-write, or name another folder"
+            + explain_sandbox(folder, is_read_only=True)
         )
     if not os.access(folder, os.W_OK | os.X_OK):
         return f"{folder} is not writable by user {os.getuid()}: {_ACCESS_REMEDY}"

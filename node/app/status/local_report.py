@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import errno
-import os
 from functools import cached_property
 
 from msgspec.structs import replace
@@ -25,6 +23,7 @@ from node.cluster.drives.monitored_drive import DriveState, LocalDriveStatus
 from node.cluster.drives.startup_classification import DriveStartupState
 from node.runtime.system.drive_locations import DriveLocation
 from node.services.repair.scan.scanner import RedundancyScanner
+from node.storage_engine.errors import mentions_no_space
 
 
 class LocalReporter:
@@ -60,8 +59,7 @@ class LocalReporter:
         ):
             state = DriveState.STARTING  # it is being formatted
         known = drive.number, drive.path, drive.drive_id.hex(), state.name.lower()
-        # RocksDB has no error code for a full file system.
-        fault = DriveFault.NO_SPACE if os.strerror(errno.ENOSPC) in drive.detail else drive.fault
+        fault = DriveFault.NO_SPACE if mentions_no_space(drive.detail) else drive.fault
         if usage is None:
             return DriveReport(*known, problem=problem, fault=fault)
         # The scrubber's own state is newer than the last drive check.

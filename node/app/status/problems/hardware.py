@@ -28,7 +28,9 @@ def has_failed(drive: Drive) -> bool:
 def list_hardware_problems(status: ClusterStatus) -> Iterator[Problem]:
     is_full = status.capacity is not None and status.capacity.full
     if is_full:
-        summary = "storage is full, so uploads are rejected; reads and deletes work"
+        drives = (d for node in status.nodes for d in node.drives if d.full and d.state == "online")
+        cause = next((f" ({d.path}: {d.problem})" for d in drives if d.problem), "")
+        summary = f"storage is full{cause}, so uploads are rejected; reads and deletes work"
         yield make_problem("StorageFull", "", summary, _suggest_space(status), kind="space")
     yield from _list_layout_problems(status)
     has_layout, full = status.layout is not None, []
@@ -57,7 +59,7 @@ def list_hardware_problems(status: ClusterStatus) -> Iterator[Problem]:
                     "DriveOffline", name, f"{name} is starting", remedy, needs_action=False
                 )
             elif drive.full and drive.role in ("active", "leaving"):
-                full.append(name)
+                full.append(f"{name}: {drive.problem}" if drive.problem else name)
     if full:
         effect = "" if is_full else "new objects get fewer shards, because "
         summary, remedy = f"{effect}drives are full ({', '.join(full)})", _suggest_space(status)
