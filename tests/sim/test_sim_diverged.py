@@ -1,0 +1,127 @@
+"""Copies of a store that were used separately meet again, and neither replaces the other."""
+
+import asyncio
+
+import pytest
+
+from node.app.status.problems.copies import list_copy_problems
+from node.cluster.layout.changes import remove_nodes, set_code
+from tests.sim.drive_changes import layout, node, stored
+from tests.sim.growth import Operator
+from tests.sim.object_requests import get, keys, put
+from tests.sim.world import simulate
+
+pytestmark = pytest.mark.system
+BODY = bytes(range(256)) * 1200
+
+
+def run(story, **cluster):
+    async def scenario(world):
+        await world.start()
+        assert (await world.client.request(1, "PUT", "/bucket")).status == 200
+        await put(world, 1, "old", BODY)
+        await story(world, Operator(world))
+
+    assert simulate(scenario, seed=1, **cluster).anomalies == []
+
+
+def list_reported(world, number=1):
+    return [each.subject for each in list_copy_problems(node(world, number).formation.bootstrap)]
+
+
+async def take_snapshots(world):
+    await asyncio.sleep(5)
+    return {drive: drive.snapshot() for box in world.boxes.values() for drive in box.drives}
+
+
+async def restore(world, images, numbers=(1,)):
+    for number in world.boxes:
+        world.power_off(number)
+    for drive, image in images.items():
+        drive.roll_back(image)
+    for number in numbers:
+        world.power_on(number)
+    await asyncio.sleep(20)
+
+
+async def work_on(world):
+    await put(world, 1, "new", BODY)
+    assert (await world.client.request(1, "DELETE", "/bucket/old")).status == 204
+
+
+async def check_work(world):
+    await asyncio.sleep(20)
+    assert await keys(world, 1) == ["new"] and await get(world, 1, "new") == BODY
+
+
+def test_added_drive_of_an_abandoned_history_becomes_a_spare():
+    async def story(world, operator):
+        images = await take_snapshots(world)
+        await operator.add_drive(1)
+        await operator.change(set_code, 1, 1)
+        await restore(world, images)
+        await work_on(world)
+        await world.on(1, node(world).formation.drives.add("/node1/disk2", deadline=world.now + 30))
+        await check_work(world)
+        assert [drive.path for drive in layout(world).spares] == ["/node1/disk2"]
+
+    run(story, nodes=1, drives=1)
+
+
+@pytest.mark.parametrize("nodes", [1, pytest.param(3, marks=pytest.mark.full)])
+def test_node_of_an_abandoned_history_is_reported(nodes):
+    async def story(world, operator):
+        images, restored = await take_snapshots(world), list(world.boxes)
+        await operator.add_node()
+        await operator.change(set_code, *((1, 1) if nodes == 1 else (2, 2)))
+        await restore(world, images, restored)
+        await work_on(world)
+        before = stored(world.drive(nodes + 1, 1))
+        world.power_on(nodes + 1)
+        await check_work(world)
+        assert list_reported(world) == [""] and stored(world.drive(nodes + 1, 1)) == before
+        world.power_off(nodes + 1)
+        await world.until(lambda: not list_reported(world), 100)
+
+    run(story, nodes=nodes, drives=1)
+
+
+def test_drive_of_a_clone_is_not_rebuilt_as_an_outdated_one():
+    async def story(world, _):
+        images, third = await take_snapshots(world), world.drive(1, 3)
+        await restore(world, images)
+        await put(world, 1, "cloned", BODY)
+        clone, before = await take_snapshots(world), stored(third)
+        await restore(world, images)
+        await work_on(world)
+        await restore(world, {third: clone[third]})
+        await check_work(world)
+        assert list_reported(world) == ["node1:9002/node1/disk3"] and stored(third) == before
+
+        world.power_off(1)
+        third.wipe()
+        world.power_on(1)
+        await world.wait_healthy(90)
+        assert not list_reported(world)
+
+    run(story, nodes=1, drives=3)
+
+
+def test_halves_that_declared_each_other_lost_both_keep_serving():
+    async def story(world, _):
+        for number, other in ((1, 2), (2, 1)):
+            operator = Operator(world)
+            operator.switch_off(other)
+            if number == 2:
+                world.power_on(2)
+            await asyncio.sleep(20)
+            await operator.begin(remove_nodes, f"node{other}:9002", lost=True)
+            await operator.change(set_code, 1, 0)
+            await put(world, number, f"on-{number}", BODY)
+        world.power_on(1)
+        await asyncio.sleep(70)
+        for number in (1, 2):
+            assert await keys(world, number) == ["old", f"on-{number}"]
+            assert list_reported(world, number) == [""]
+
+    run(story, nodes=2, drives=1)
