@@ -8,7 +8,7 @@ from typing import Annotated
 
 import typer
 
-from node.cli import admin_commands, chaos, completion, dev, local_commands
+from node.cli import admin_commands, chaos, completion, dev, local_commands, recover
 from node.cli.help_examples import add_examples
 
 app = typer.Typer(
@@ -32,6 +32,7 @@ def _declare_global_options(
 
 
 local_commands.register_commands(app)
+app.command("recover")(recover.recover_objects)
 app.command("dev")(dev.run_dev_cluster)
 admin_commands.register_commands(app)
 app.add_typer(chaos.app, name="chaos", no_args_is_help=True)

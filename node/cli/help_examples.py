@@ -32,6 +32,10 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
         "holdfast plan --node 4TB,8TB --node 2x8TB --node 16TB",
         "holdfast plan --volumes 'node{1...4}:9002/data/disk{1...4}' --parity 4",
     ),
+    "recover": (
+        "holdfast recover /mnt/a /mnt/b --to /mnt/rescue",
+        "holdfast recover /mnt/a /mnt/b --list --bucket photos --prefix 2026/",
+    ),
     "version": ("holdfast version",),
     "completion": (
         "holdfast completion bash",

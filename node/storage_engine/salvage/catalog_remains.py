@@ -12,7 +12,7 @@ from pathlib import Path
 
 import rocksdict
 
-from node.base.limits import DRIVE_CACHE_BYTES, INLINE_SHARD_BYTES, KIB
+from node.base.limits import INLINE_SHARD_BYTES, KIB
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.rocksdb import SHARDS, rocksdb_options
 from node.storage_engine.salvage.journaled_database import AFTER_ALL_ROWS
@@ -21,6 +21,7 @@ from node.storage_engine.salvage.journaled_database import AFTER_ALL_ROWS
 _BLOB_FILE_HEADER_BYTES = 30
 _BLOB_HEAD = struct.Struct("<QQ16x")
 _SEARCH_EXTRA_BYTES = 128
+_CACHE_BYTES = 512 * KIB  # views are read in order, and `holdfast recover` opens one for each slot
 
 
 def is_valid_row(row: bytes, value: bytes) -> bool:
@@ -51,10 +52,18 @@ class CatalogView:
         except Exception:  # rocksdict has no exception types
             return False
 
-    def scan(self, family: str = "default") -> Iterator[tuple[bytes, bytes]]:
-        """Yields the intact rows, and skips unreadable blocks."""
+    def get(self, row: bytes, family: str = "default") -> bytes | None:
+        """Returns a row's value with its checksum, or None if it is absent or damaged."""
+        try:
+            value: bytes | None = self._database.get_column_family(family).get(row)
+        except Exception:  # rocksdict has no exception types
+            return None
+        return value if value and is_valid_row(row, value) else None
+
+    def scan(self, family: str = "default", start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
+        """Yields the intact rows from `start` on, and skips unreadable blocks."""
         rows = self._database.get_column_family(family)
-        last = b""
+        last = start
         cursor = _seek(rows, last)
         while True:
             while cursor is not None and cursor.valid():
@@ -134,7 +143,7 @@ def open_view(
 def _open_read_only(
     files: list[Path], scratch: Path, *, is_strict: bool, repair: bool
 ) -> rocksdict.Rdict:
-    cache = rocksdict.Cache(DRIVE_CACHE_BYTES)
+    cache = rocksdict.Cache(_CACHE_BYTES)
     options = rocksdb_options(cache, blobs=False)
     families = {SHARDS: rocksdb_options(cache, blobs=True)}
     options.set_disable_auto_compactions(True)

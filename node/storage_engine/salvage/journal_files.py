@@ -249,7 +249,8 @@ class JournalDirectory:
         """Returns a file's contents, with zeros for unreadable sectors."""
         with open(self._file_path(number), "rb", buffering=0) as file:
             descriptor = file.fileno()
-            os.fdatasync(descriptor)
+            if not os.fstatvfs(descriptor).f_flag & os.ST_RDONLY:  # such a mount may refuse it
+                os.fdatasync(descriptor)
             # After a failed sync, the cache holds pages that the device lacks.
             os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
             data = bytearray(os.fstat(descriptor).st_size)
