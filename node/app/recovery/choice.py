@@ -42,6 +42,7 @@ class Content:
 
     identity: tuple[object, ...]
     writes: list[Write]
+    relatives: tuple[Write, ...] = ()  # other writes that have shards of this data
 
     @property
     def record(self) -> Record:
@@ -77,6 +78,12 @@ def choose(store: Store, rows: Rows, bucket: str, key: str) -> Choice:
     if not contents:
         choice.doubt = "" if has_quorum else MOVED
         return choice
+    for content in choice.contents if len(contents) > 1 else ():
+        # Copying an object onto itself changes its time, but keeps its shards.
+        parts = content.record.parts
+        content.relatives = tuple(
+            w for w in writes if w.record.parts == parts and w not in content.writes
+        )
     best = choice.contents[0].writes[0]
     current = [slot for slot in best.holders if slot.is_current]
     if owner is None:

@@ -120,7 +120,7 @@ class StoreCopier:
             for rank, twin in enumerate(current.contents):
                 for content in [c for c in choice.contents if c.identity == twin.identity]:
                     if rank or current.is_deleted:
-                        content.writes += twin.writes
+                        content.relatives += tuple(twin.writes)
                     else:
                         choice.contents.remove(content)
             self._copy_key(bucket, key, choice, noncurrent=True)

@@ -67,7 +67,7 @@ class DataReader:
     def _read_part(self, content: Content, part: Part, position: int) -> Iterator[bytes]:
         """A move may have encoded the part again. Each stripe can come from any of those encodings."""
         encodings: dict[bytes, list[tuple[Write, Part]]] = {}
-        for write in content.writes:
+        for write in (*content.writes, *content.relatives):
             for each in _find_part(write.record, part.number):
                 name = each.data_id[: frame.DATA_ID_BYTES] + bytes((write.record.inline,))
                 encodings.setdefault(name + bytes((write.record.k,)), []).append((write, each))

@@ -86,12 +86,14 @@ def _is_intact(catalog: Path, journal: JournalDirectory, reached: int, scratch: 
 def _flush_large_logs(catalog: Path, copy: Path) -> Path:
     """Returns a catalog with the same rows and small logs, because a view holds the rows of its logs in memory."""
     files = list_catalog_files(catalog)
-    if sum(f.stat().st_size for f in files if f.suffix == ".log") <= MAX_LOG_BYTES_IN_MEMORY:
+    log_bytes = sum(file.stat().st_size for file in files if file.suffix == ".log")
+    if log_bytes <= MAX_LOG_BYTES_IN_MEMORY:
         return catalog
     cache = rocksdict.Cache(MIB)
     rows, shards = (rocksdb_options(cache, blobs=blobs) for blobs in (False, True))
     for options in (rows, shards):
         options.set_disable_auto_compactions(True)
+        options.set_write_buffer_size(8 * (log_bytes + MIB))  # no flush before the last log
     try:
         copy.mkdir()
         for file in files:
