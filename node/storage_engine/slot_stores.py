@@ -26,6 +26,7 @@ from node.storage_engine.errors import CATALOG_DAMAGE, DriveError, UnsupportedCa
 from node.storage_engine.slot_list import SlotList, parse_slot_list
 from node.storage_engine.slot_record import SlotRecord, find_predecessor, read_slot_record
 from node.storage_engine.store import DriveStore, ReplyChannel, log_for_drive
+from node.storage_engine.superseded_slot import find_superseded_folder
 
 CLOSE_S = 2.0
 _EMPTY_SLOT_BYTES, _EMPTY_SLOT_INODES = 1280 * KIB, 280  # mostly the shard folders
@@ -262,7 +263,7 @@ class SlotStores:
         is_top, data = slot_id == self.drive_id, self._format
         if not is_top and slot_id not in folder_files.list_slot_folders(self._path):
             raise DriveError(DriveFault.CORRUPT, f"{folder_files.SLOTS}/{slot_id.hex()} is missing")
-        superseded = None if is_top else self._find_superseded_folder(slot_id)
+        superseded = None if is_top else find_superseded_folder(self._path, data, slot_id)
         options = dataclasses.replace(
             self._options,
             path=folder_files.slot_path(self._path, self.drive_id, slot_id),
@@ -289,14 +290,3 @@ class SlotStores:
             retired = f"{self._path}/{folder_files.RETIRED}"
             store.files.retired_path = superseded or find_predecessor(retired, data, slot_id)
         return store
-
-    def _find_superseded_folder(self, slot_id: bytes) -> str | None:
-        """Returns the folder of the slot that last held the same place on this drive."""
-        if (listed := self.listed) is None or not listed.superseded:
-            return None
-        record, place = read_slot_record(self._path, self.drive_id), listed.places.get(slot_id)
-        former = [
-            s for s in record.slots if s in listed.superseded and record.places.get(s) == place
-        ]
-        newest = max(former, key=record.slots.__getitem__, default=None)
-        return folder_files.slot_path(self._path, self.drive_id, newest) if newest else None
