@@ -340,8 +340,8 @@ def _rebuild_drive(api: AdminApi, drive: Drive, force: ForceDataLoss = False) ->
     body = {"node": node, "path": path} | ({"force": True} if force else {})
     api.request("POST", "/drives/rebuild", body)
     print_line(
-        f"{node} is rebuilding {path}. The old contents are in {path}/retired. Delete that "
-        "directory when `holdfast heal --scan` reports that all objects are healthy."
+        f"{node} is rebuilding what is damaged on {path}. If {path}/retired holds the old contents, "
+        "delete it when `holdfast heal --scan` reports that all objects are healthy."
     )
 
 

@@ -79,12 +79,22 @@ def salvage_drive(
             print_line("Start the node, and run `holdfast heal --scan`.")
             raise typer.Exit(1 if missing else 0)
         slots, results = procedure.list_slots(path.absolute()), []
+        failures = []  # one hopeless slot must not keep the others damaged
         for slot_id in slots:
-            if result := procedure.salvage_drive(
-                path.absolute(), _ProgressLines(), last_copy=last_copy, slot_id=slot_id
-            ):
-                _print_summary(*result)
-                results.append(result)
+            try:
+                if result := procedure.salvage_drive(
+                    path.absolute(), _ProgressLines(), last_copy=last_copy, slot_id=slot_id
+                ):
+                    _print_summary(*result)
+                    results.append(result)
+            except procedure.SalvageError as error:
+                failures.append(str(error))
+        if failures:
+            if len(failures) < len(slots):
+                failures.append(
+                    "The other slots can serve: start the node, and see `holdfast status`"
+                )
+            raise ConfigError(". ".join(dict.fromkeys(failures)))
     except procedure.SalvageError as error:
         raise ConfigError(str(error)) from error
     finally:

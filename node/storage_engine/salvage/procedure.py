@@ -37,6 +37,7 @@ from node.storage_engine.salvage.reindex import reindex_catalog
 from node.storage_engine.salvage.retired_shards import give_to_owner_of, restore_retired_shards
 from node.storage_engine.slot_list import parse_slot_list
 from node.storage_engine.slot_record import find_predecessor, read_slot_record
+from node.storage_engine.superseded_slot import find_superseded_folder
 
 LOSSES_NAME = "lost.jsonl"
 _SUMMARY_NAME = "summary.json"
@@ -64,7 +65,7 @@ def list_slots(drive: Path) -> dict[bytes, Path]:
         record = read_slot_record(path, drive_id).apply(
             listed, folder_files.list_slot_folders(path)
         )
-    ids = (each for each in (drive_id, *listed.serving) if each in record.slots)
+    ids = (each for each in listed.serving or (drive_id,) if each in record.slots)
     return {each: Path(folder_files.slot_path(path, drive_id, each)) for each in ids}
 
 
@@ -119,6 +120,9 @@ def salvage_from_predecessor(drive: Path, old: Path, progress: Progress) -> tupl
 
 def _find_source(drive: Path, old: Path, slot_id: bytes) -> Path | None:
     own, former = (folder_files.read_format(str(each)) for each in (drive, old))
+    if old.samefile(drive):
+        superseded = find_superseded_folder(str(drive), own, slot_id)
+        return Path(superseded) if superseded else None
     if not former or folder_files.parse_drive_id(former) == folder_files.parse_drive_id(own):
         return None
     if parse_slot_list(former) is None:
@@ -241,7 +245,9 @@ def _prepare(drive: Path, drive_id: bytes, progress: Progress, *, empty: bool) -
 
 def _check_space(drive: Path, needed_bytes: int) -> int:
     """Returns the free space beyond what is needed, which includes the ballast file's."""
-    (drive / folder_files.CATALOG / ballast.NAME).unlink(missing_ok=True)
+    top = Path(folder_files.find_drive_path(str(drive)))
+    for file in (top / folder_files.CATALOG).glob(f"{ballast.NAME}*"):
+        file.unlink()
     free_bytes = shutil.disk_usage(drive).free
     if free_bytes < needed_bytes + MIB:
         raise SalvageError(
