@@ -72,6 +72,7 @@ def build_main_process_jobs(
     async def review_drives() -> None:
         await node.formation.drives.review()
         node.formation.upgrade.switch_local_drives()
+        await maintenance.returned_drives.review()
 
     def has_settings() -> bool:
         """Whether the node has read which jobs are paused."""

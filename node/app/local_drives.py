@@ -40,7 +40,8 @@ class LocalDrives:
         self._is_any_set_degraded = is_any_set_degraded
         self._warn_of_ignored_parity()
         while True:
-            if self._bootstrap.enrollment.build_edit() is None:
+            enrollment = self._bootstrap.enrollment
+            if enrollment.build_edit() is None and not enrollment.held:
                 await self._changed.wait()
             self._changed.clear()
             await self.review()
@@ -144,7 +145,8 @@ class LocalDrives:
         if stored.drive_id in layout.slots_by_drive or self._is_any_set_degraded():
             raise ClientError(
                 f"{path} is a former drive of this cluster, and may hold the only copy of some data while "
-                "an erasure set is degraded: add an empty drive, or wait until the cluster is healthy"
+                "an erasure set is degraded: add an empty drive, or wait until the cluster is healthy. If too few "
+                f"drives are left, `holdfast drive accept {self._core.settings.node}{path}` uses its data again"
             )
         return f"{path} is a former drive of this cluster: its data is moved to quarantine/, and deleted later"
 

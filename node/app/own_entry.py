@@ -133,7 +133,8 @@ class OwnEntry:
         how = "declared lost and removed" if own.state is MemberState.LOST else "removed"
         remedy = (
             f"this node was {how} from the cluster: stop it. To use the machine again, check that "
-            "`holdfast heal unreadable` lists nothing, empty its drives and add it with `holdfast node invite`"
+            "`holdfast heal unreadable` lists nothing, empty its drives and add it with `holdfast node invite`. "
+            "If the cluster needs their data, mount them on a member and run `holdfast drive accept NODE:PATH`"
         )
         self._formation.bootstrap.waiting_for = (remedy,)
         self._core.log.warning("node is no longer a member", remedy=remedy)

@@ -53,6 +53,7 @@ from node.base.limits import DRAIN_S, UNLOCK_FLUSH_S
 from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.drives.monitored_drive import DriveProcessClient
 from node.cluster.drives.startup_classification import DriveClassification
+from node.cluster.quorum.shortage import is_drive_needed
 from node.cluster.rpc.client import LinkFailure
 from node.cluster.rpc.methods import RpcMethod
 from node.cluster.rpc.probes import is_probe
@@ -116,6 +117,7 @@ class Node:
             origin=launch.origin,
         )
         self._discovery = PeerDiscovery(core, directory, self.formation.bootstrap)
+        self.formation.bootstrap.enrollment.is_needed = self._is_drive_needed
         self._own_entry = OwnEntry(core, directory, self.formation, launch)
         self.peer_server = machine.peer_server(self._accept_stream, self._on_heartbeat)
         values = launch.values
@@ -150,6 +152,10 @@ class Node:
             cause = build_health_snapshot(self).not_ready_reason if explain else ""
             raise NodeNotReady(f"the node is {cause or 'waiting for its cluster'}")
         return self.engine
+
+    def _is_drive_needed(self, drive_id: str) -> bool:
+        engine, layout = self.engine, self.formation.bootstrap.cluster
+        return engine is None or layout is None or is_drive_needed(engine.cluster, layout, drive_id)
 
     def _get_waiting_reason(self) -> str:
         return "" if self.engine else build_health_snapshot(self).not_ready_reason

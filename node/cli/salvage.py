@@ -17,7 +17,7 @@ from node.base.limits import MIB
 from node.cli.terminal_output import print_line
 
 if TYPE_CHECKING:
-    from node.storage_engine.salvage.procedure import Summary
+    from node.storage_engine.salvage.procedure import Restoration, Summary
 
 _PROGRESS_EVERY_S = 2.0
 _LOSSES_SHOWN = 20
@@ -54,8 +54,9 @@ def salvage_drive(
         typer.Option(
             "--from",
             metavar="OLD",
-            help="Instead, copy the data that a finished rebuild could not restore from the "
-            "replaced drive, mounted at OLD, or from PATH/retired. OLD is only read.",
+            help="Instead, copy the data that a rebuild could not restore from the "
+            "replaced drive, mounted at OLD, or from PATH/retired. OLD is only read. "
+            "With --last-copy, this also completes a rebuild that lacks drives.",
         ),
     ] = None,
 ) -> None:
@@ -72,12 +73,12 @@ def salvage_drive(
     umask = os.umask(0o077)
     try:
         if old is not None:
-            restored, missing = procedure.salvage_from_predecessor(
-                path.absolute(), old.absolute(), _ProgressLines()
+            _require_same_store(path, old)
+            done = procedure.salvage_from_predecessor(
+                path.absolute(), old.absolute(), _ProgressLines(), last_copy=last_copy
             )
-            print_line(f"Shards restored: {restored:,}. Still missing: {missing:,}.")
-            print_line("Start the node, and run `holdfast heal --scan`.")
-            raise typer.Exit(1 if missing else 0)
+            _print_restoration(done, last_copy=last_copy)
+            raise typer.Exit(1 if done.missing or done.is_rebuilding else 0)
         slots, results = procedure.list_slots(path.absolute()), []
         failures = []  # one hopeless slot must not keep the others damaged
         for slot_id in slots:
@@ -111,6 +112,41 @@ def salvage_drive(
     print_line(f"{start}. When you have checked your data, delete the originals in {folders}.")
     if any(each.losses or not (each.is_exact or each.is_emptied) for each, _ in results):
         raise typer.Exit(1)
+
+
+def _require_same_store(path: Path, old: Path) -> None:
+    from node.cluster.drives.divergence import have_diverged
+    from node.cluster.drives.format_file import decode_format
+
+    try:
+        own, former = (decode_format((each / "format.json").read_bytes()) for each in (path, old))
+    except OSError as error:
+        raise ConfigError(f"{error}: give the folders of mounted drives") from error
+    if not own.is_compatible(former) or (
+        own.node == former.node and have_diverged(own, former, ())
+    ):
+        raise ConfigError(
+            f"{old} is from another store, or from a copy that has changed separately"
+        )
+
+
+def _print_restoration(done: Restoration, *, last_copy: bool) -> None:
+    """Never says that nothing is missing, because that depends on the other drives."""
+    missing = f" Still missing: at least {done.missing:,}." if done.missing else ""
+    print_line(f"Shards restored: {done.restored:,}.{missing}")
+    if done.is_rebuilding:
+        remedy = "If too few other drives are left for it, repeat this with --last-copy"
+        if last_copy:
+            remedy = "The old drive is incomplete or damaged too; `holdfast recover` copies out what is left"
+        print_line(f"The drive's rebuild has not ended, so more shards are missing. {remedy}.")
+    if done.has_ended_rebuild:
+        print_line(
+            "The old drive has completed the rebuild. If it was declared lost, or replaced more than "
+            "once, objects that were deleted since can reappear."
+        )
+    print_line(
+        "Start the node. Only `holdfast heal --scan` shows whether every object is readable."
+    )
 
 
 def _print_summary(summary: Summary, folder: Path) -> None:

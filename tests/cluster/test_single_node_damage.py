@@ -173,7 +173,7 @@ def test_the_old_drive_supplies_what_a_damaged_mirror_cannot(
     salvage, before = partial(node.command, "drive", "salvage", first, "--from"), read_files(old)
     assert "is not the drive" in salvage(second, code=2)
     for restored in (len(lost), 0):
-        assert f"restored: {restored}. Still missing: 0" in salvage(old)
+        assert f"restored: {restored}.\n" in salvage(old)
     assert read_files(old) == before
     shutil.rmtree(old)
     node.start()

@@ -83,6 +83,9 @@ class LocalAdmin:
     async def put_drive_into_service(
         self, path: str, *, rebuild: bool, force: bool = False
     ) -> None:
+        maintenance = self._node.maintenance
+        if maintenance and not rebuild and await maintenance.returned_drives.accept(path):
+            return
         await drive_activation.put_drive_into_service(
             self._node, path, rebuild=rebuild, force=force
         )

@@ -76,7 +76,7 @@ def list_missing_room(
         # The running step must end before its targets can be left, even after a cancellation.
         is_needed = slot.drive in layout.planned_drives or erasure_set.index in list_targets(layout)
         is_moving = not is_needed and recovery.has_write_quorum(layout, facts, erasure_set)
-        if not is_moving and not facts.keys().isdisjoint(erasure_set.drives):
+        if not is_moving and recovery.can_rebuild(layout, facts, erasure_set):
             sizes = needed.setdefault(layout.drives_by_id[slot.drive].node, Counter())
             sizes[slot.drive] += _measure_filled_slot_bytes(layout, facts, erasure_set)
     return [_describe_missing(layout, facts, node, sizes) for node, sizes in needed.items()]

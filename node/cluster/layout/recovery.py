@@ -18,6 +18,7 @@ from node.cluster.drives.members import MemberState
 from node.cluster.drives.set_edits import hand_over_slot
 from node.cluster.layout.assessment import (
     Facts,
+    is_slot_complete,
     measure_committed_bytes,
     measure_intended_spread,
     measure_set_spread,
@@ -53,8 +54,21 @@ def has_write_quorum(layout: ClusterLayout, facts: Facts, erasure_set: LayoutSet
     return sum(d in online for d in erasure_set.drives) >= erasure_set.geometry.write_quorum
 
 
+def can_rebuild(layout: ClusterLayout, facts: Facts, erasure_set: LayoutSet) -> bool:
+    lost = list_lost_drives(layout)
+    complete = (s.drive not in lost and is_slot_complete(s, facts) for s in erasure_set.slots)
+    return sum(complete) >= erasure_set.geometry.k
+
+
+def list_needed_drives(layout: ClusterLayout, facts: Facts) -> set[str]:
+    """Returns the absent drives of the sets that the online ones cannot rebuild."""
+    short = (each for each in layout.sets_with_keys if not can_rebuild(layout, facts, each))
+    return {drive for each in short for drive in each.drives} - facts.keys()
+
+
 def recover(layout: ClusterLayout, facts: Facts, failed: Collection[str] = ()) -> ClusterLayout:
     """Rebuilds the slots that fit on another drive, and plans to move the keys of the others if they fit."""
+    failed = set(failed) - list_needed_drives(layout, facts)
     layout = hand_over_slots(layout, facts, list_absent_slots(layout, failed))
     is_needed = layout.planned_drives & list_lost_drives(layout).union(failed)
     if is_needed and all(has_write_quorum(layout, facts, each) for each in layout.sets_with_keys):
@@ -78,8 +92,9 @@ def hand_over_slots(
     ]
     for slot in slots:
         old, _ = layout.places_by_slot[slot.id]
-        if not (peers := facts.keys() & set(old.drives) - absent):
-            continue  # the size is unknown, and nothing could be rebuilt yet
+        peers = facts.keys() & set(old.drives) - absent
+        if not (peers and can_rebuild(layout, facts, old)):
+            continue  # the slot's own drive may yet return
         size = measure_slot_bytes(old, facts)
         load = measure_loads((old.with_share(layout.shares.get(old.index, 0)),))[slot.drive]
         # An empty drive may become as full as the set's others, like a replacement.

@@ -1,7 +1,7 @@
 """Enrolls this node's empty drives in a stored layout, and records where its drives are (docs/decisions/0053).
 
     1. The drive is formatted as a *candidate*: it gets a new id, and names the drive that it replaces, if any.
-    2. A majority agrees on a layout that lists the new id.
+    2. A majority agrees on a layout that lists the new id. That waits while the old drive is needed (decision 0069).
     3. That layout is written to the drive, which ends its candidacy. Only then does it serve.
 
 So a candidate never holds data, and a drive that has held data is never a candidate. Each step can be repeated.
@@ -50,6 +50,22 @@ class DriveEnrollment:
         self.adding: set[str] = set()  # the paths that are being added
         self.reusable: set[str] = set()  # the ids of former drives that the operator adds again
         self.failures: dict[str, str] = {}  # by path: why it could not be formatted
+        # Takes a drive's id, and returns whether one of its sets cannot be rebuilt without it.
+        self.is_needed: Callable[[str], bool] = lambda _: False
+        self.approved: set[str] = set()  # the ids of drives that a command gives up regardless
+        self._held: set[str] = set()
+
+    def may_give_up(self, drive_id: str, path: str) -> bool:
+        """Returns whether the empty drive at `path` may replace this one now."""
+        self._held.discard(path)
+        if drive_id not in self.approved and self.is_needed(drive_id):
+            self._held.add(path)
+        return path not in self._held
+
+    @property
+    def held(self) -> set[str]:
+        """The paths whose empty drive waits, because the original is needed."""
+        return self._held & {p.path for p in self._finder.probes if p.kind in _BLANK}
 
     def add_first_drives(self, layout: ClusterLayout, *, has_just_joined: bool) -> None:
         """Adds the listed paths of a new node. A candidate shows that an earlier start began to."""
@@ -111,6 +127,11 @@ class DriveEnrollment:
         """Returns one edit with all that the layout lacks about this node's drives, or None."""
         probes = self._finder.probes
         candidates = [(p.path, p.format) for p in probes if p.format and self.is_waiting(p)]
+        candidates = [
+            (path, new)
+            for path, new in candidates
+            if not new.replaces or self.may_give_up(new.replaces, path)
+        ]
         moved = {p.member.id: p.path for p in probes if p.member and p.member.path != p.path}
         return partial(_edit_layout, self._node, candidates, moved) if candidates or moved else None
 
@@ -128,6 +149,8 @@ class DriveEnrollment:
         return tuple(filter(None, found))
 
     def _describe(self, layout: ClusterLayout, probe: DriveClassification) -> str:
+        if probe.path in self.held:
+            return describe_held_drive(probe)
         is_settled = probe.kind in (DriveStartupState.OURS, DriveStartupState.CLOSED)
         if is_settled or probe.is_diverged or self.is_waiting(probe):
             return ""
@@ -143,6 +166,10 @@ class DriveEnrollment:
                 f"`holdfast drive add {probe.node}{probe.path}`"
             )
         return describe_empty_drive(probe, layout.is_alone_in_set(probe.node, probe.member.number))
+
+
+def describe_held_drive(probe: DriveClassification) -> str:
+    return f"{probe.node}{probe.path}: is empty, and waits until enough other drives are online to rebuild it"
 
 
 def describe_empty_drive(probe: DriveClassification, is_alone_in_set: bool) -> str:

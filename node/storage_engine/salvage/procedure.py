@@ -14,11 +14,13 @@ from pathlib import Path
 import msgspec
 
 from node.base.limits import MIB
+from node.base.protocol.drive_ops import FinishRebuild
 from node.storage_engine import folder_files, format_copy
 from node.storage_engine.catalog import ballast, row_format
 from node.storage_engine.catalog.catalog import Catalog
 from node.storage_engine.catalog.compaction_plan import CatalogSizes
 from node.storage_engine.catalog.integrity import verify_catalog
+from node.storage_engine.catalog.rebuild_ops import RebuildOps
 from node.storage_engine.catalog.rocksdb import SHARDS, RocksDatabase
 from node.storage_engine.catalog.synced_sequence import read_synced_sequence
 from node.storage_engine.catalog.watermarks import mark_rolled_back, mark_salvaged
@@ -35,6 +37,7 @@ from node.storage_engine.salvage.recovered_rows import (
 )
 from node.storage_engine.salvage.reindex import reindex_catalog
 from node.storage_engine.salvage.retired_shards import give_to_owner_of, restore_retired_shards
+from node.storage_engine.salvage.slot_merge import SlotMerge, open_catalog
 from node.storage_engine.slot_list import parse_slot_list
 from node.storage_engine.slot_record import find_predecessor, read_slot_record
 from node.storage_engine.superseded_slot import find_superseded_folder
@@ -54,6 +57,13 @@ class Summary(msgspec.Struct, kw_only=True):
     losses: int = 0
     unnamed_bytes: int = 0
     is_emptied: bool = False  # instead, because the rest of its erasure set can rebuild it
+
+
+class Restoration(msgspec.Struct, kw_only=True):
+    restored: int = 0
+    missing: int = 0  # shards whose records the drive has
+    is_rebuilding: bool = False  # so it lacks an unknown number of records too
+    has_ended_rebuild: bool = False
 
 
 def list_slots(drive: Path) -> dict[bytes, Path]:
@@ -104,18 +114,20 @@ def salvage_drive(
             return msgspec.json.decode((folder / _SUMMARY_NAME).read_bytes(), type=Summary), folder
 
 
-def salvage_from_predecessor(drive: Path, old: Path, progress: Progress) -> tuple[int, int]:
-    """Returns how many shards a rebuilt drive got from `old`, and how many it still lacks. Raises SalvageError."""
+def salvage_from_predecessor(
+    drive: Path, old: Path, progress: Progress, *, last_copy: bool = False
+) -> Restoration:
+    """Gives a drive what only `old` has. With `last_copy`, that completes its rebuild. Raises SalvageError."""
+    result = Restoration()
     with _explain_errors(drive):
         slots = list_slots(drive)
         sources = {each: at for each in slots if (at := _find_source(drive, old, each))}
         if not sources:
             raise SalvageError(f"{old} is not the drive that {drive} replaced")
         with _lock(drive):
-            counts = [
-                _restore_slot(slots[each], each, at, progress) for each, at in sources.items()
-            ]
-    return sum(restored for restored, _ in counts), sum(missing for _, missing in counts)
+            for each, at in sources.items():
+                _restore_slot(slots[each], each, at, progress, result, last_copy=last_copy)
+    return result
 
 
 def _find_source(drive: Path, old: Path, slot_id: bytes) -> Path | None:
@@ -136,13 +148,33 @@ def _find_source(drive: Path, old: Path, slot_id: bytes) -> Path | None:
     return Path(found) if found else None
 
 
-def _restore_slot(slot: Path, slot_id: bytes, old: Path, progress: Progress) -> tuple[int, int]:
+def _restore_slot(
+    slot: Path,
+    slot_id: bytes,
+    old: Path,
+    progress: Progress,
+    result: Restoration,
+    *,
+    last_copy: bool,
+) -> None:
     synced = read_synced_sequence(str(slot / folder_files.CATALOG))
     work = switch.create_work_folder(slot)
     try:
         if not (has_parity(slot, slot_id) and _is_intact(slot, slot_id, work, synced, progress)):
             raise SalvageError(f"{slot} is not an intact, rebuilt drive: omit --from")
-        return restore_retired_shards(slot, old, work, progress)
+        with open_catalog(slot, slot_id) as catalog:
+            merge, is_rebuilding = SlotMerge(catalog, slot, old), catalog.rebuilding
+            # A rebuild has no floor yet that would keep deleted keys out, so the owner must decide.
+            has_all_keys = (last_copy or not is_rebuilding) and merge.copy_records(work, progress)
+        restored, missing = restore_retired_shards(slot, old, work, progress)
+        result.restored += merge.inline_shards + restored
+        result.missing += missing
+        if is_rebuilding and has_all_keys:
+            with open_catalog(slot, slot_id) as catalog:
+                RebuildOps(catalog).finish_rebuild(FinishRebuild(merge.floor))
+            result.has_ended_rebuild = True
+        elif is_rebuilding:
+            result.is_rebuilding = True
     finally:
         switch.remove_work_folder(slot)
 

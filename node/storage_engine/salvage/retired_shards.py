@@ -114,12 +114,12 @@ def _find_shards(
                     continue
                 for entry in row_format.decode_register(row, value).entries:
                     if (name := row[1:] + entry.epoch) in lost:
-                        yield name, _read_shard(retired, name, entry.shard)
+                        yield name, read_shard(retired, name, entry.shard)
             yield from view.scan(SHARDS)
     yield from scan_blob_files(catalog)
 
 
-def _read_shard(retired: Path, name: bytes, field: bytes) -> bytes:
+def read_shard(retired: Path, name: bytes, field: bytes) -> bytes:
     if (location := row_format.decode_shard_location(field)) is not None:
         return read_segment_shard(retired, location)
     embedded = row_format.decode_inline_shard_field(field)

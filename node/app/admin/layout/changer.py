@@ -30,6 +30,7 @@ from node.cluster.drives.layout_edits import find_free_drive_number, put_drive
 from node.cluster.drives.members import LayoutDrive, MemberState
 from node.cluster.layout import changes
 from node.cluster.layout.assessment import Facts, measure_slot_bytes
+from node.cluster.quorum.shortage import is_drive_needed
 
 _AGREEMENT_TIMEOUT_S = 10.0
 _POLL_S = 0.25
@@ -179,6 +180,14 @@ class LayoutChanger:
                 cluster = self._node.require_engine(explain=True).cluster
                 await data_guards.require_data_elsewhere(cluster, node, path)
         superseded = {slot.drive for each in self._layout.sets for slot in each.superseded}
+        for drive in sorted(superseded - planned.drives_by_id.keys()):
+            if is_drive_needed(
+                self._node.require_engine(explain=True).cluster, self._layout, drive
+            ):
+                raise ClientError(
+                    f"the data of {self._layout.drives_by_id[drive]} cannot be rebuilt without it: bring "
+                    "it back, and see `holdfast status`. With --lost --force, that data is given up"
+                )
         if superseded - planned.drives_by_id.keys():
             return ["its data is not rebuilt yet: keep it until `holdfast heal --scan` succeeds"]
         return []

@@ -13,16 +13,19 @@ from msgspec.structs import replace
 
 from node.app.status.drive_facts import derive_facts
 from node.app.status.layout import suggestions
-from node.app.status.layout.summary import omit_lost_drives
+from node.app.status.layout.summary import name_drives, omit_lost_drives
 from node.app.status.reports import DriveReport
 from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.layout.advice import list_missing_room
 from node.cluster.layout.assessment import Facts
 from node.cluster.layout.drive_watch import DriveWatch
+from node.cluster.layout.move_steps import list_targets
 from node.cluster.layout.recovery import (
+    can_rebuild,
     has_write_quorum,
     list_absent_slots,
     list_lost_drives,
+    list_needed_drives,
     recover,
 )
 from node.runtime.interfaces import Clock, CpuExecutor
@@ -101,8 +104,9 @@ class LayoutAdvisor:
         due = {d for d in failed if watch.seconds_until_recovery(d) == 0} | list_lost_drives(layout)
         due |= failed - layout.planned_drives  # a drive outside the plan is not expected back
         key = _build_key(layout, drives), failed, due, list_absent_slots(layout, failed)
+        needed = list_needed_drives(layout, derive_facts(drives))
         compute = partial(_compute_outlook, layout, drives, failed, due)
-        return self._outlook.get(key, derive_facts(drives), compute)
+        return self._outlook.get((key, needed), derive_facts(drives), compute)
 
     def get_advice(self, layout: ClusterLayout, drives: Sequence[DriveReport]) -> tuple[str, ...]:
         compute = partial(suggestions.list_advice, layout, drives)
@@ -134,7 +138,16 @@ def _compute_outlook(
     awaited = layout.drives_by_id.keys() - due
     after = recover(layout, facts, failed)
     stuck = (s.drives for s in after.sets_with_keys if not has_write_quorum(after, facts, s))
+    needed = list_needed_drives(layout, facts) & failed
+    missing = list_missing_room(layout, facts, awaited) if due else []
+    # node.app.status.layout.lost_targets has the remedy for the targets of a step.
+    others = (s for s in layout.sets_with_keys if s.index not in list_targets(layout))
+    short = (each for each in others if not can_rebuild(layout, facts, each))
+    if wanted := needed.intersection(drive for each in short for drive in each.drives):
+        names = name_drives(layout, wanted)
+        missing.insert(
+            0, f"too few drives are left to read or rebuild some objects: bring back {names}"
+        )
     return Outlook(
-        recoverable=failed.difference(after.planned_drives, *stuck),
-        missing=tuple(list_missing_room(layout, facts, awaited)) if due else (),
+        recoverable=failed.difference(after.planned_drives, needed, *stuck), missing=tuple(missing)
     )
