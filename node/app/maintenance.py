@@ -17,6 +17,7 @@ from node.app.builders.object_jobs import build_notification_job
 from node.app.core import ProcessCore
 from node.app.engine import NodeEngine
 from node.app.formation import ClusterFormation
+from node.app.returned_drives import ReturnedDrives
 from node.base.errors import ClientError
 from node.cluster.drives.slot_masks import SLOT_FIELDS
 from node.cluster.layout.assessment import Facts
@@ -117,6 +118,7 @@ class Maintenance:
         self.rollback_check = RollbackCheck(cluster.me, drives, core.peers, core.membership, clock)
         self.rollback_recovery = RollbackRecovery(cluster, drives, rebuild, clock, log)
         self.slot_recovery = SlotRecovery(cluster, drives, formation.agreement, log)
+        self.returned_drives = ReturnedDrives(core, formation, cluster)
 
         self.collector = TombstoneCollector(
             cluster, documents, job("tombstones"), metrics.repair, lambda: repairs.status.queue > 0

@@ -317,13 +317,16 @@ def _list_drives(api: AdminApi, as_json: AsJson = False) -> None:
 
 
 def _accept_drive(api: AdminApi, drive: Drive, force: ForceDataLoss = False) -> None:
-    """Make a node use a drive that it refused. There are two separate cases.
+    """Make a node use a drive that it refused. There are three separate cases.
 
     Case 1: the path is empty and is not a whole file system, so the node suspects that a disk is not mounted. This
     command formats the directory as a drive and rebuilds it.
 
     Case 2: the drive lost recent writes (an old snapshot, for example), and too few other drives remain for a rebuild.
     This command uses the outdated data as it is: recent writes can be lost, and deleted objects can reappear.
+
+    Case 3: the drive was replaced, evicted or declared lost, and too few other drives remain. This command uses its
+    data again, with the same risks.
     """
     node, path = parse_drive_address(drive)
     body = {"node": node, "path": path} | ({"force": True} if force else {})

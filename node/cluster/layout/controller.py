@@ -169,6 +169,8 @@ class LayoutController:
         for each in (s for s in layout.sets_with_keys if drive_id in s.drives):
             # A mirror acknowledges a write only when both drives have it, so either one is complete.
             needed = max(min(each.geometry.write_quorum, each.geometry.n - 1), each.geometry.k)
+            if not recovery.can_rebuild(layout, facts, each):
+                return "too few drives of its erasure set are left; bring it back"
             if sum(is_slot_complete(slot, facts) for slot in each.slots) < needed:
                 return "too many drives of its erasure set are missing; bring them back, or remove them with --lost"
         drive = layout.drives_by_id[drive_id]

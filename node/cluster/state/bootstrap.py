@@ -60,7 +60,11 @@ from node.cluster.drives.startup_classification import (
     find_node_replacements,
 )
 from node.cluster.state.copy_check import Origin, exclude_diverged
-from node.cluster.state.drive_enrollment import DriveEnrollment, describe_empty_drive
+from node.cluster.state.drive_enrollment import (
+    DriveEnrollment,
+    describe_empty_drive,
+    describe_held_drive,
+)
 from node.cluster.state.drive_finder import DriveFinder, SetPathOpen
 from node.cluster.state.format_files import FormatFileClient, MultiDriveFormatClient
 from node.cluster.state.topology import choose_parity
@@ -371,10 +375,14 @@ class ClusterBootstrap:
         if self.cluster is None:
             raise ClientError("the cluster is not formed yet; its drives need no acceptance")
         self._accepted.add(drive)
+        if member := self.local[drive].member:
+            self.enrollment.approved.add(member.id)
         try:
             await self.recheck_drives()
         finally:
             self._accepted.discard(drive)
+            if member and not self.enrollment.is_waiting(self.local[drive]):
+                self.enrollment.approved.discard(member.id)
         probe = self.local[drive]
         if probe.kind is not DriveStartupState.OURS and not self.enrollment.is_waiting(probe):
             raise ClientError(f"the drive cannot be accepted: {probe}")
@@ -496,13 +504,17 @@ class ClusterBootstrap:
             if cluster.is_alone_in_set(probe.node, probe.drive):
                 continue  # nothing could rebuild it
             if probe.kind is DriveStartupState.EMPTY and await self._may_format_empty_drive(probe):
-                cluster = await self._format_empty_drive(probe, cluster)
+                old = cluster.drive_id_at(probe.node, probe.drive)
+                if probe.drive in self._accepted or self.enrollment.may_give_up(old, probe.path):
+                    cluster = await self._format_empty_drive(probe, cluster)
         await self._rewrite_outdated_format_files(cluster)
         self.left_empty = frozenset(
             f.drive for f in self.local if f.kind is DriveStartupState.EMPTY
         )
         self.waiting_for = tuple(
-            _describe_excluded_drive(f, cluster)
+            describe_held_drive(f)
+            if f.path in self.enrollment.held
+            else _describe_excluded_drive(f, cluster)
             for f in self.local
             if f.kind is not DriveStartupState.OURS
         )

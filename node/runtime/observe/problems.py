@@ -34,6 +34,7 @@ CODES = {
         "critical", "stop the nodes of the copy that you do not want, and keep their drives (docs/operate/copies.md)"
     ),
     "HardwareLost": Definition("warning", "see `holdfast layout`"),
+    "DriveNeeded": Definition("critical", "put the original drive back, or bring back the other missing drives"),
     "DriveNotInUse": Definition(
         "warning", "mount the right disk there, or add it to the cluster; see `holdfast drive list`"
     ),

@@ -32,6 +32,8 @@ def list_own_problems(node: NodeStatusSource) -> Iterator[Problem]:
         yield make_problem("AuditLogBlocked", me, f"the audit log of {me} {reason}")
     if (engine := node.engine) is None:
         return
+    if node.maintenance is not None:
+        yield from node.maintenance.returned_drives.list_problems()
     for job, reason in engine.scheduler.blocked.list_lasting().items():
         yield make_problem(
             "JobBlocked", job, f"the job {job} is blocked on {me} ({reason})", kind="job"
