@@ -110,7 +110,8 @@ _ACTIONS = {
     SetContext SetSourceIdentity TagSession
     """,
     "admin": """
-    AcceptDrive AddDrive AddPool AttachPolicy AuditPolicies CopyIdentities CreateAccount CreateBackup CreateKey
+    AcceptDrive AddDrive AddPool AttachPolicy AuditPolicies ConfirmClock
+    CopyIdentities CreateAccount CreateBackup CreateKey
     CreateMasterKey CreateUser DeleteAccount DeleteKey DeletePolicy DeleteUser DetachPolicy DrainPool
     ExportIdentities FinalizeUpgrade FinishMigration GetCensus GetCluster GetConfig GetDiagnosis GetLogs
     GetMigration GetRepair GetReplication GetScrub GetStanding GetTrace InviteNode

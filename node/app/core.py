@@ -26,6 +26,7 @@ from node.runtime.guard.memory_budget import split_memory_limit
 from node.runtime.observe.log import get_logger, request_id
 from node.runtime.observe.metrics import Metrics
 from node.runtime.observe.ring_buffers import RingBuffer, TracedRequest
+from node.runtime.trusted_clock import TrustedClock
 
 
 class NodeNotReady(Unavailable):
@@ -48,6 +49,7 @@ class ProcessCore:
         self.settings, self.machine = settings, machine
         self.incarnation, self.number = incarnation, number
         self.clock, self.rng, self.cpu = machine.clock, machine.rng, machine.cpu
+        self.trusted_clock = TrustedClock(self.clock)
         self.metrics = Metrics(clock=self.clock)
         self.log = get_logger("holdfast.node")
         self.trace: RingBuffer[TracedRequest] = RingBuffer(RECENT_REQUESTS)

@@ -335,6 +335,7 @@ class WorkerSupervisor:
             addresses=addresses,
             online_drives=self._core.dispatcher.online_drives_bitmask(),
             wants_workers=self._wanted.is_set(),
+            trusted_clock=self._core.trusted_clock.setting,
         )
         return ipc.encode(update)
 

@@ -175,6 +175,8 @@ class Worker:
         core.membership.update_peer_statuses()
         self._announced_identities = max(self._announced_identities, update.identity)
         self._audit.is_full = update.audit_full
+        if update.trusted_clock is not None:
+            core.trusted_clock.apply(update.trusted_clock)
         for name, value in update.capacity.items():
             core.membership.set_heartbeat_value(name, value)
         core.trace.detailed_until = update.trace_details_until

@@ -16,6 +16,7 @@ from node.cli import (
     alerts,
     backup,
     buckets,
+    clock,
     groups,
     identities,
     migrate,
@@ -79,6 +80,7 @@ def register_commands(app: typer.Typer) -> None:
         ("backup", "Save and restore identities, keys and bucket settings.", backup.COMMANDS),
         ("pool", "Add, drain and remove pools of nodes without downtime.", pools.COMMANDS),
         ("node", "Invite, restart, stop, remove and replace nodes.", nodes.COMMANDS),
+        ("clock", "Show the trusted time, and confirm a jump of the clock.", clock.COMMANDS),
         ("upgrade", "Finalize an upgrade and follow the conversion of drives.", upgrade.COMMANDS),
         (
             "replication",

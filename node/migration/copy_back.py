@@ -46,6 +46,7 @@ class ReverseCopier:
         self._job_store = job_store
         self._write_back = write_back
         self._clock = clock
+        self._trusted = objects.cluster.trusted_clock
 
     def _new_deadline(self) -> float:
         return self._clock.monotonic() + MIGRATION_DEADLINE_S
@@ -188,7 +189,10 @@ class ReverseCopier:
         if subresources := self._diff_tags_and_lock_state(source_record, record, protection):
             version = (("versionId", remote.version),) if remote.version else ()
             await RemoteMetadataWriter(source.copy_back, remote.key, version).put_subresources(
-                record, without_expired_retention(protection, self._clock.now()), subresources, str
+                record,
+                without_expired_retention(protection, self._trusted.earliest_s()),
+                subresources,
+                str,
             )
             source_record = await source.fetch_metadata(remote)
         dropped: list[str] = [*self._diff_tags_and_lock_state(source_record, record, protection)]
@@ -211,7 +215,7 @@ class ReverseCopier:
         differs = {
             Subresource.TAGS: source_record.tags != record.tags,
             Subresource.RETENTION: not attribute_diff.is_same_lock_state(
-                retention, local_state, self._clock.now()
+                retention, local_state, self._trusted.earliest_s()
             ),
             Subresource.LEGAL_HOLD: bool(theirs.legal_hold) != bool(local_state.legal_hold),
         }
@@ -230,7 +234,7 @@ class ReverseCopier:
             return
         protection = await self._get_local_lock_state(job, remote.key, record)
         agreed = attribute_diff.last_synced_lock_state(record)
-        if attribute_diff.is_same_lock_state(protection, agreed, self._clock.now()):
+        if attribute_diff.is_same_lock_state(protection, agreed, self._trusted.earliest_s()):
             return
         outcome.add_counts(versions=1, size_bytes=record.size)
         is_sent = await self._push_tags_and_lock_state(source, remote, record, protection)

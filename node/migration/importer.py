@@ -294,7 +294,7 @@ class VersionImporter(_ImportOperations):
         """Deletes a key in an unversioned bucket and blocks later copies of it. Returns the same as `delete`."""
         local = self._local
         info = await local.buckets.get(bucket, deadline=deadline)
-        now_ns = int(local.cluster.clock.now() * 1e9)
+        now_ns = await local.cluster.trusted_clock.make_timestamp_ns()
 
         def make(epoch: bytes, base: bytes) -> Record:
             gone = records.new_tombstone(epoch, base, now_ns, info.generation)

@@ -192,7 +192,7 @@ class TaskRunner:
             return records.replace(now, tags=original.tags)
 
         def protect(now: ObjectLockState) -> ObjectLockState:
-            now_ns = int(self._clock.now() * 1e9)
+            now_ns = self._objects.cluster.trusted_clock.earliest_ns()
             retained = now.with_retention(theirs.mode, theirs.until_ns, now_ns, bypass=True)
             return replace(retained, legal_hold=theirs.legal_hold)
 

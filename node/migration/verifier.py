@@ -129,7 +129,10 @@ class CopyVerifier:
         self, job: MigrationJob, key: str, original: Record, record: Record
     ) -> bool:
         """A retention or legal hold that only a client here has changed is no difference."""
-        theirs, now_s = initial_lock_state(original), self._clock.now()
+        theirs, now_s = (
+            initial_lock_state(original),
+            self._objects.cluster.trusted_clock.earliest_s(),
+        )
         synced = attribute_diff.last_synced_lock_state(record)
         if attribute_diff.is_same_lock_state(theirs, synced, now_s):
             return False

@@ -221,7 +221,7 @@ class MigrationWorker:
                     f"{job.source_path} has versions and {job.bucket} cannot hold them: enable versioning here",
                 )
             return True
-        if self._clock.now() > job.begun_s + MIGRATION_BEGIN_S:
+        if self._cluster.trusted_clock.measure_age_s(job.begun_s) > MIGRATION_BEGIN_S:
             await self._job_store.delete(job.bucket, deadline=self._new_deadline())
             self._log.warning("incomplete migration start discarded", bucket=job.bucket)
         return False

@@ -21,6 +21,7 @@ from node.base.errors import CodedError
 from node.runtime.guard.guard import Guard
 from node.runtime.network.http_client import HttpClient
 from node.services.identity.openid import IdTokenVerifier
+from tests.fakes.confirmed_clock import ConfirmedClock
 from tests.fakes.layout_models import make_layout, make_plan
 from tests.fakes.local_store import LocalStore
 from tests.fakes.s3_server import FakeHealth, FakeMetrics, recording_logger
@@ -220,6 +221,15 @@ class FakeClusterView:
 
     def upgrade_status(self) -> models.Upgrade:
         return self.facts.upgrade
+
+    async def read_clock(self, *, deadline: float) -> models.ClockStatus:
+        return models.ClockStatus(trusted_s=1.8e9, system_s=1.8e9, jumped=False, nodes={})
+
+    async def confirm_clock(
+        self, wanted: models.ConfirmClockRequest, *, deadline: float
+    ) -> models.ClockStatus:
+        self.asked.append(("confirm clock", wanted))
+        return await self.read_clock(deadline=deadline)
 
     async def finalize_upgrade(self, *, deadline: float) -> models.Upgrade:
         self.asked.append(("finalize", None))
@@ -445,6 +455,7 @@ class Console:
             FakeHealth(),
             self.guard,
         )
+        self.identities.store.trusted_clock = ConfirmedClock(self.clock)
         self.app = create_console(
             lambda: self.store,
             lambda: identity,

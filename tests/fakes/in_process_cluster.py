@@ -59,6 +59,7 @@ from node.services.events.event_listeners import EventListeners
 from node.services.identity.directory_encryption import KeyEncryptionKeys
 from node.services.objects.store import ObjectStore
 from node.services.repair.scan.report import RedundancyReport
+from tests.fakes.confirmed_clock import ConfirmedClock
 from tests.fakes.memory_drive import MemoryDisk, MemoryDrive
 from tests.fakes.virtual_time import BoundLoopClock, SeededRng, run_virtual
 
@@ -426,6 +427,7 @@ class FakeNode:
         self.process = NodeProcess(name, incarnation)
         self.incarnation = incarnation
         self.clock = world.clock
+        self.trusted_clock = ConfirmedClock(self.clock)
         self.rng = SeededRng(hash((world.seed, world.names.index(name), incarnation)))
         self.cpu = InlineCpu()
         self.metrics = NullMetrics()

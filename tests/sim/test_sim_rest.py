@@ -216,6 +216,8 @@ def test_resting_drives_wake_only_for_an_expiry_or_a_scrub_that_is_due(monkeypat
         assert io == []
         world.boxes[1].wall_offset_s += 30 * DAY_S
         due_s = world.boxes[1].wall_s()
+        keeper = world.boxes[1].node.clock_keeper  # a request would end the rest
+        await world.on(1, keeper.confirm(None, keep_ages=False, deadline=world.now + 30))
         await world.until(lambda: world.engine(1).lifecycle.status.expired == 1, 60)
         await world.until(lambda: list_statuses(world)[0].usage.scrub.finished_s >= due_s, 60)
 

@@ -17,8 +17,10 @@ from iam.sigv4 import RequestParts
 from iam.tables import Table
 from node.api.admin.models import (
     Alerts,
+    ClockStatus,
     ClusterStatus,
     ConfigValue,
+    ConfirmClockRequest,
     IncompleteUploads,
     Jobs,
     KeyScanRequest,
@@ -143,6 +145,7 @@ class ClusterAdmin:
     inviter: NodeInviter
     repair: RepairControl
     jobs: JobControl
+    clock: ClockControl
     vault_keys: VaultKeyControl
     locks: LockControl
     drives: DriveControl
@@ -251,6 +254,13 @@ class PoolControl(Protocol):
     async def remove_pool(self, number: int, *, deadline: float) -> Pools: ...
 
     async def replace_node(self, old: str, new: str, *, force: bool, deadline: float) -> Pools: ...
+
+
+class ClockControl(Protocol):
+    async def read_clock(self, *, deadline: float) -> ClockStatus: ...
+
+    async def confirm_clock(self, wanted: ConfirmClockRequest, *, deadline: float) -> ClockStatus:
+        """Raises ClientError if the nodes' clocks differ from each other or from the request."""
 
 
 class UpgradeControl(Protocol):

@@ -84,7 +84,7 @@ class RevokedSessions:
         """Reloads the list and returns the document's version, or 0 if it does not exist."""
         document = await self._documents().read(_NAME, deadline=deadline)
         there = {} if document is None else _stored.decode(document.data)
-        now_s = self._clock.now()
+        now_s = self._documents().trusted_clock.earliest_s()
         self._revoked = {session_id: end_s for session_id, end_s in there.items() if end_s > now_s}
         self._read_at = self._clock.monotonic()
         return 0 if document is None else document.version

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from node.api.admin.interfaces import ClusterAdmin
+from node.app.admin.clock import ClockAdmin
 from node.app.admin.drives import DriveAdmin
 from node.app.admin.jobs import JobAdmin
 from node.app.admin.local_admin import LocalAdmin
@@ -29,6 +30,7 @@ def build_cluster_admin(
         inviter=node.inviter,
         repair=RepairAdmin(node, exchange, status),
         jobs=JobAdmin(node, exchange),
+        clock=ClockAdmin(node),
         vault_keys=VaultKeyAdmin(node),
         locks=LockAdmin(node),
         drives=DriveAdmin(node, exchange, status, local),

@@ -101,7 +101,14 @@ def build_quorum_cluster(
     member = LocalSetMember(core.dispatcher, locks, siblings.epochs)
     backpressure = core.guard.backpressure
     cluster = Cluster(
-        topology, member, core.peers, core.membership, core.clock, local, backpressure
+        topology,
+        member,
+        core.peers,
+        core.membership,
+        core.clock,
+        core.trusted_clock,
+        local,
+        backpressure,
     )
     backpressure.measure = QuorumDelayMeter(cluster, core.dispatcher, core.guard).measure
     core.dispatcher.add_state_listener(lambda _drive: cluster.writable_sets.clear())

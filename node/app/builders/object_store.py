@@ -95,7 +95,7 @@ def build_object_store(
         ColdRangeReader(endpoints),
         core.metrics.integrity,
     )
-    object_lock = ObjectLockManager(core.clock, path.documents)
+    object_lock = ObjectLockManager(core.trusted_clock, path.documents)
     usages = UsageReader(cluster)
     quotas, commits = QuotaEnforcer(usages, core.clock), ObjectCommitter(buckets, writer, versions)
     log_writer = WriteOperations(

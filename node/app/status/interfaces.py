@@ -6,6 +6,7 @@ from typing import Protocol
 
 from node.app.alerting.notifier import AlertNotifier
 from node.app.certificate_monitor import CertificateMonitor
+from node.app.clock.keeper import ClockKeeper
 from node.app.core import ProcessCore
 from node.app.engine import NodeEngine
 from node.app.formation import ClusterFormation
@@ -29,6 +30,7 @@ class NodeStatusSource(Protocol):
     inviter: Inviter
     engine: NodeEngine | None
     maintenance: Maintenance | None
+    clock_keeper: ClockKeeper | None
     takeover: TakeoverStart
     shutdown: ShutdownSignal
     health: HealthChecks

@@ -14,6 +14,7 @@ from node.runtime.guard.targets import RequestCounts
 from node.runtime.network.name_resolver import AddressTable
 from node.runtime.observe.ring_buffers import TracedRequest
 from node.runtime.observe.worker_metrics import MetricsReport
+from node.runtime.trusted_clock import ClockSetting
 from node.services.jobs.scheduler import SchedulerState
 
 REPORT_INTERVAL_S = 0.5  # between a worker's reports to the main process
@@ -70,6 +71,7 @@ class NodeStateUpdate(msgspec.Struct, array_like=True, frozen=True):
     addresses: AddressTable = {}  # those that changed; a new worker gets all, in case DNS is down
     online_drives: int = 0  # a bit mask
     wants_workers: bool = True  # otherwise they retire
+    trusted_clock: ClockSetting | None = None
 
 
 class ClusterFormatUpdate(msgspec.Struct, array_like=True, frozen=True):

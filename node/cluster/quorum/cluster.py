@@ -35,6 +35,7 @@ from node.cluster.state.membership import Membership
 from node.cluster.state.topology import ErasureSet, Stamp, Topology
 from node.runtime.guard.backpressure import Backpressure
 from node.runtime.interfaces import Clock
+from node.runtime.trusted_clock import TrustedClock
 
 SYSTEM_BUCKET = records.SYSTEM_BUCKET
 DRIVES_ONLINE = "drives_online"  # heartbeat field: bit mask of the node's drives
@@ -214,6 +215,7 @@ class Cluster:
         peers: PeerClient,
         membership: Membership,
         clock: Clock,
+        trusted_clock: TrustedClock,
         local: LocalState,
         backpressure: Backpressure,
     ) -> None:
@@ -226,6 +228,7 @@ class Cluster:
         self.peers = peers
         self.membership = membership
         self.clock = clock
+        self.trusted_clock = trusted_clock
         self.backpressure = backpressure
         self.latencies = LatencyTracker(clock, lambda node: self.topology.sites.get(node, ""))
         self.own_drives = local.online_drives

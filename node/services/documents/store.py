@@ -56,6 +56,7 @@ class DocumentStore:
     ) -> None:
         self._cluster = cluster
         self._clock = cluster.clock
+        self.trusted_clock = cluster.trusted_clock  # for documents whose entries expire
         self._lookup = lookup
         self._writer = writer
         self._rng = rng

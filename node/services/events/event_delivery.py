@@ -251,7 +251,7 @@ class DeliveryJob:
         return backoff is not None and self._clock.monotonic() < backoff.until
 
     def _is_expired(self, time_s: float) -> bool:
-        return self._clock.now() - time_s > EVENTS_KEEP_S
+        return self._cluster.trusted_clock.measure_age_s(time_s) > EVENTS_KEEP_S
 
     def _may_send(self, target: str, time_s: float) -> bool:
         if self._job.paused:

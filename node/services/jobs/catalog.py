@@ -102,6 +102,7 @@ _HOUSEKEEPING = (
     Schedule("drive-locations", limits.GAUGES_INTERVAL_S, 10.0, waits_for_drives=True),
     Schedule("layout", limits.POOLS_STEP_S, 60.0, waits_for_drives=True),
     Schedule("voters", 0.5, 10.0, waits_for_drives=True),
+    Schedule("clock", 5.0, 30.0, waits_for_drives=True),
     Schedule("smart", HOUR_S, 60.0, waits_for_drives=True),
     Schedule("vault-token", 1.0, 30.0, label="vault_token"),
     Schedule("job-settings", 30.0, 10.0, label="pause"),

@@ -6,8 +6,7 @@ point leaves the version unchanged and an unreferenced remote object, as does a 
 
 The leader node scans the documents daily, counts the cold data, and deletes each unreferenced remote object and
 then its document. It first rewrites the version, so that no record on an offline drive can refer to the object
-later. If in doubt, it keeps both. An object younger than COLD_GRACE_S may still be uploading. Clock skew is no risk
-here, because a node whose clock is off by more than minutes cannot sign requests for the target.
+later. If in doubt, it keeps both. An object younger than COLD_GRACE_S may still be uploading.
 """
 
 from __future__ import annotations
@@ -126,6 +125,7 @@ class ColdStorageJob:
         day_s: float,
     ) -> None:
         self._cluster = cluster
+        self._trusted = cluster.trusted_clock
         self._clock = cluster.clock
         self._objects = objects
         self._documents = documents
@@ -173,7 +173,7 @@ class ColdStorageJob:
         )
         if record is None or not _can_transition(record):
             return False
-        name, begun_s = f"holdfast/{self._rng.bytes(16).hex()}", self._clock.now()
+        name, begun_s = f"holdfast/{self._rng.bytes(16).hex()}", self._trusted.latest_s()
         link = _ColdObjectLink(bucket, key, version, target, record.size, begun_s)
         open_local = self._make_local_data_opener(link, record)
         digests = await compute_digests(open_local)
@@ -194,7 +194,7 @@ class ColdStorageJob:
         failures.count = 0
 
         def leave(now: Record) -> Record:
-            is_late = self._clock.now() > begun_s + COLD_GRACE_S / 2
+            is_late = self._trusted.latest_s() > begun_s + COLD_GRACE_S / 2
             if _shard_file_ids(now) != _shard_file_ids(record) or is_late:
                 raise PreconditionFailed()  # overwritten, or too close to being swept
             return cold_storage.with_cold_location(now, storage_class, location)
@@ -289,7 +289,7 @@ class ColdStorageJob:
             sweep = msgspec.json.decode(document.data, type=_SweepProgress)
         self.status.objects, self.status.size_bytes = sweep.last_objects, sweep.last_bytes
         self._used_targets = set(sweep.last_targets)
-        today, now = int(self._clock.now() / self._day_s), self._clock.monotonic()
+        today, now = int(self._trusted.earliest_s() / self._day_s), self._clock.monotonic()
         self._is_sweeping = bool(sweep.after)
         if not sweep.after:
             recount = self._has_moved and now >= self._recounts_at
@@ -355,7 +355,7 @@ class ColdStorageJob:
                 size = link.size
                 self._seen_targets.add(link.target)
                 await self._expire_or_complete_restore(link, location, record)
-            elif self._clock.now() >= link.begun_s + COLD_GRACE_S:  # else still uploading
+            elif self._trusted.measure_age_s(link.begun_s) >= COLD_GRACE_S:  # else still uploading
                 await self._invalidate_stale_references(link, remote_name)
                 with self._unless_hung(link.target):
                     await self._delete_remote_object(link.target, remote_name)
@@ -421,7 +421,7 @@ class ColdStorageJob:
             return cold_storage.without_restored_copy(now)
 
         with suppress(PreconditionFailed, NoSuchVersion, NoSuchBucket):  # it changed since
-            if until_s > self._clock.now():
+            if until_s > self._trusted.earliest_s():
                 with self._unless_hung(link.target):
                     await self._objects.restore_data(*name, deadline=self._new_deadline())
                 return

@@ -259,7 +259,7 @@ class LifecycleJob:
         await self._store_progress()
 
     def _get_today(self) -> int:
-        return int(self._clock.now() * 1e9) // self._day_ns
+        return self._cluster.trusted_clock.earliest_ns() // self._day_ns
 
     async def _list_buckets_with_rules(self) -> list[str]:
         if self._buckets_with_rules is None:

@@ -139,6 +139,7 @@ class LifecycleActions:
         self, objects: ObjectStore, cold: ColdStorageJob, job: JobHandle, day_s: float
     ) -> None:
         self._clock = objects.cluster.clock
+        self._trusted = objects.cluster.trusted_clock
         self._objects = objects
         self._cold = cold
         self._job = job
@@ -149,6 +150,7 @@ class LifecycleActions:
 
     async def run_range(self, data: bytes) -> bytes:
         result = LifecycleResult(rest=decode_request(data))
+        await self._trusted.wait_until_set()
         for _ in range(REQUEST_PAGES):
             request = result.rest
             if request is None:
@@ -256,10 +258,11 @@ class LifecycleActions:
 
     def _is_due_marker(self, rules: tuple[LifecycleRule, ...], version: ListedVersion) -> bool:
         """Returns whether a current version is a delete marker that expires if its key has no other version."""
-        now_ns = int(self._clock.now() * 1e9)
+        now_ns = self._trusted.earliest_ns()
+        written_ns = self._trusted.correct_ns(version.mtime_ns)
         return version.is_delete_marker and any(
             rule.expired_markers
-            or ((end := rule.expiration_ns(version.mtime_ns, self._day_ns)) and end <= now_ns)
+            or ((end := rule.expiration_ns(written_ns, self._day_ns)) and end <= now_ns)
             for rule in rules
             if rule.filters_by_prefix_only and version.key.startswith(rule.prefix)
         )
@@ -276,7 +279,8 @@ class LifecycleActions:
         since_ns, older = version.mtime_ns, None
         if not version.is_latest:
             since_ns, older = previous.written_ns, previous.older
-        now_ns, day_ns = int(self._clock.now() * 1e9), self._day_ns
+        now_ns, day_ns = self._trusted.earliest_ns(), self._day_ns
+        since_ns = self._trusted.correct_ns(since_ns)
         key, size, tags = version.key, version.size, version.tags
         return find_due_transition_class(
             rules, key, size, tags, since_ns, now_ns, older=older, day_ns=day_ns
@@ -289,14 +293,13 @@ class LifecycleActions:
         previous: PreviousVersion,
     ) -> _Expiration | None:
         """Returns the deletion that is due, if any. A delete marker must also be its key's only version."""
-        now_ns, day_ns, key = int(self._clock.now() * 1e9), self._day_ns, version.key
+        now_ns, day_ns, key = self._trusted.earliest_ns(), self._day_ns, version.key
         what, named = "current", ""
         if version.is_latest and not version.is_delete_marker:
 
             def ended(about: Record | ListedVersion) -> bool:
-                first = earliest_expiration(
-                    rules, key, about.size, about.tags, about.mtime_ns, day_ns
-                )
+                written_ns = self._trusted.correct_ns(about.mtime_ns)
+                first = earliest_expiration(rules, key, about.size, about.tags, written_ns, day_ns)
                 return first is not None and first[0] <= now_ns
 
             is_due = ended(version)
@@ -319,10 +322,10 @@ class LifecycleActions:
             return None  # unknown when it became noncurrent
         else:
             what, named = "noncurrent", version.version_id
-            newer = previous.older
+            newer, since_ns = previous.older, self._trusted.correct_ns(previous.written_ns)
 
             is_due = any(
-                rule.is_noncurrent_version_due(previous.written_ns, newer, now_ns, day_ns)
+                rule.is_noncurrent_version_due(since_ns, newer, now_ns, day_ns)
                 and rule.matches(key, version.size, version.tags)
                 for rule in rules
             )
@@ -370,14 +373,14 @@ class LifecycleActions:
         result: LifecycleResult,
     ) -> LifecycleRequest | None:
         """Handles one page of uploads, and returns the request for the next page or prefix."""
-        keys, now_ns = request.keys, int(self._clock.now() * 1e9)
+        keys, now_ns = request.keys, self._trusted.earliest_ns()
         prefixes = merge_prefixes(rule.prefix for rule in rules if rule.upload_days is not None)
         prefixes = [prefix for prefix in prefixes if prefix >= keys.prefix]
         if not prefixes:
             return None
 
         def is_due(upload: UploadInfo) -> bool:
-            begun_ns = int(upload.initiated_s * 1e9)
+            begun_ns = self._trusted.correct_ns(int(upload.initiated_s * 1e9))
             return any(
                 rule.upload_days is not None
                 and upload.key.startswith(rule.prefix)

@@ -16,7 +16,7 @@ from typing import Any
 from node.base.errors import HoldfastError
 from node.base.limits import MIB
 from node.base.model.buckets import BucketInfo
-from node.base.model.object_lock_rules import OBJECT_LOCK, initial_lock_state
+from node.base.model.object_lock_rules import OBJECT_LOCK
 from node.base.model.objects import DeleteResult
 from node.base.model.versions import (
     ENABLED,
@@ -42,7 +42,7 @@ from node.cluster.quorum.lookup import LookupResult, QuorumLookup
 from node.services.buckets.listing import KeyLister
 from node.services.buckets.registry import BucketRegistry
 from node.services.objects.batch_delete_entry import BatchDeleteEntry, Group
-from node.services.objects.object_lock import object_lock_document_name
+from node.services.objects.object_lock import find_lock_state, object_lock_document_name
 from node.services.objects.version_names import (
     is_null_version_sort_key,
     noncurrent_record_name,
@@ -155,7 +155,7 @@ class VersionBatchDeleter:
         bases |= await self._prepare_replacement(
             view, kept=self._select_within_copy_byte_limit(kept), dropped=dropped, deadline=deadline
         )
-        now_ns = int(self._clock.now() * 1e9)
+        now_ns = await self._cluster.trusted_clock.make_timestamp_ns()
         markers: dict[int, PlannedWrite] = {}
         for number, version in versions.items():
             if (base := bases.get(keys[number])) is not None:
@@ -215,6 +215,7 @@ class VersionBatchDeleter:
                 info.name, group, versions, deadline
             )
             versions = {n: one for n, one in versions.items() if n not in documented}
+        await self._cluster.trusted_clock.wait_until_set()
         for number, one in list(versions.items()):
             error = _precondition_error(group[number], one.record, one.current)
             if error is None and one.record.kind != RecordKind.MARKER:
@@ -362,8 +363,9 @@ class VersionBatchDeleter:
         return versions, absent
 
     def _object_lock_error(self, record: Record, *, bypass: bool) -> HoldfastError | None:
+        clock = self._cluster.trusted_clock
         try:
-            initial_lock_state(record).check_delete(int(self._clock.now() * 1e9), bypass=bypass)
+            find_lock_state(record, None, clock).check_delete(clock.earliest_ns(), bypass=bypass)
         except HoldfastError as error:
             return error
         return None

@@ -120,7 +120,7 @@ class MultipartUploader:
             )
         view = self._cluster.set_for_key(info.name, key)
         self._body_writer.check_writable(view, view.system_geometry)
-        now_ns = int(self._clock.now() * 1e9)
+        now_ns = await self._cluster.trusted_clock.make_timestamp_ns()
         # The time prefix makes a key's uploads list in the order of their creation. The cluster's suffix lets a
         # proxy keep an upload at the server that began it during `holdfast migrate adopt`.
         unique = now_ns.to_bytes(8, "big") + self._rng.bytes(ID_BYTES - 8)
@@ -198,7 +198,7 @@ class MultipartUploader:
             is_part=True,
             budget_s=budget_s,
         )
-        now_ns = int(self._clock.now() * 1e9)
+        now_ns = await self._cluster.trusted_clock.make_timestamp_ns()
         system = {} if encrypting is None else {SEALS: encrypting.finish_encryption()}
 
         def make(epoch: bytes, base: bytes) -> Record:
@@ -305,7 +305,7 @@ class MultipartUploader:
             for part in found
         )
         geometry = view.geometry_for(bucket)
-        now_ns = int(self._clock.now() * 1e9)
+        now_ns = await self._cluster.trusted_clock.make_timestamp_ns()
         etag = hashlib.md5(
             b"".join(binascii.unhexlify(part.etag) for part in found), usedforsecurity=False
         ).hexdigest()

@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from dataclasses import replace
 
 from node.base.errors import LockContended, NoSuchVersion
 from node.base.limits import COMMIT_ATTEMPTS
@@ -23,11 +24,12 @@ from node.base.model.listings import ListedVersion
 from node.base.model.object_lock_rules import ObjectLockState, initial_lock_state, parse_lock_state
 from node.base.protocol.record import Record, RecordKind
 from node.cluster.quorum.cluster import SYSTEM_BUCKET
-from node.runtime.interfaces import Clock
+from node.runtime.trusted_clock import TrustedClock
 from node.services.buckets.listing import KeyLister
 from node.services.documents.store import DocumentConflict, DocumentStore, SystemDocument
 
 _PREFIX = "lock/"
+_DAY_NS = 86_400 * 10**9
 
 
 def object_lock_document_name(bucket: str, key: str, record: Record) -> str:
@@ -35,14 +37,24 @@ def object_lock_document_name(bucket: str, key: str, record: Record) -> str:
     return f"{_PREFIX}{bucket}/{key}\0{record.version_id or record.mtime_ns}"
 
 
-def _effective_lock_state(record: Record, document: SystemDocument | None) -> ObjectLockState:
-    return parse_lock_state(document.data.decode()) if document else initial_lock_state(record)
+def find_lock_state(
+    record: Record, document: SystemDocument | None, clock: TrustedClock
+) -> ObjectLockState:
+    """Returns the version's protection. A default retention counts from the corrected time of the write."""
+    initial = initial_lock_state(record)
+    state = parse_lock_state(document.data.decode()) if document else initial
+    # Only a default retention ends whole days after the write, to the nanosecond.
+    is_default = (state.until_ns - record.mtime_ns) % _DAY_NS == 0
+    if state.mode is None or state.until_ns != initial.until_ns or not is_default:
+        return state
+    shift_ns = clock.correct_ns(record.mtime_ns) - record.mtime_ns
+    return replace(state, until_ns=state.until_ns + shift_ns)
 
 
 class ObjectLockManager:
     """Reads, changes and enforces the retention and legal hold of versions."""
 
-    def __init__(self, clock: Clock, documents: DocumentStore) -> None:
+    def __init__(self, clock: TrustedClock, documents: DocumentStore) -> None:
         self._clock = clock
         self._documents = documents
 
@@ -50,7 +62,8 @@ class ObjectLockManager:
         self, bucket: str, key: str, record: Record, *, deadline: float
     ) -> ObjectLockState:
         name = object_lock_document_name(bucket, key, record)
-        return _effective_lock_state(record, await self._documents.read(name, deadline=deadline))
+        document = await self._documents.read(name, deadline=deadline)
+        return find_lock_state(record, document, self._clock)
 
     async def find_with_updated_lock_state(
         self, lister: KeyLister, bucket: str, versions: Sequence[ListedVersion], *, deadline: float
@@ -88,7 +101,7 @@ class ObjectLockManager:
             record = await find()
             name = object_lock_document_name(bucket, key, record)
             document = await self._documents.read(name, deadline=deadline)
-            changed = change(_effective_lock_state(record, document))
+            changed = change(find_lock_state(record, document, self._clock))
             data, expected = str(changed).encode(), document.version if document else 0
             try:
                 written = await self._documents.write(
@@ -112,8 +125,9 @@ class ObjectLockManager:
             return None
         name = object_lock_document_name(bucket, key, record)
         document = await self._documents.read(name, deadline=deadline)
-        now_ns = int(self._clock.now() * 1e9)
-        _effective_lock_state(record, document).check_delete(now_ns, bypass=bypass)
+        await self._clock.wait_until_set()
+        now_ns = self._clock.earliest_ns()
+        find_lock_state(record, document, self._clock).check_delete(now_ns, bypass=bypass)
         return document
 
     async def delete_lock_state(

@@ -28,7 +28,7 @@ class ReplicationQueue:
         """Durably queues a version, or raises Unavailable. `late` means that newer versions may have been sent."""
         if ReplicationState.PENDING not in destination_states(record).values():
             return
-        now_s, count = self.cluster.clock.now(), pending_changes(record).count
+        now_s, count = self.cluster.trusted_clock.latest_s(), pending_changes(record).count
         order = oldest_first_sort_key(record) + (f"+{count:08}" if count else "")
         version = version_id_or_null(record) + (LATE if late else "")
         await self.outbox.add(

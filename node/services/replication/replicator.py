@@ -263,7 +263,9 @@ class Replicator:
         protection = await self._objects.get_object_lock_state(
             event.bucket, event.key, record, deadline=self._new_deadline()
         )
-        return without_expired_retention(protection, self._clock.now())
+        return without_expired_retention(
+            protection, self._objects.cluster.trusted_clock.earliest_s()
+        )
 
     async def copy_version_to(
         self,
@@ -278,7 +280,12 @@ class Replicator:
         The version keeps its id if possible. `headers` are added to the request that creates the object.
         """
         event = NotificationEvent(
-            "", bucket, key, "", self._clock.now(), version_id_or_null(record)
+            "",
+            bucket,
+            key,
+            "",
+            self._objects.cluster.trusted_clock.latest_s(),
+            version_id_or_null(record),
         )
         replica = {REPLICA_HEADER: str(ReplicaOrigin(record.version_id, record.mtime_ns))}
         given = {**(headers or {}), **(replica if record.version_id else {})}

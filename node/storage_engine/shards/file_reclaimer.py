@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable
+from functools import partial
 
 from node.storage_engine import folder_files
 from node.storage_engine.catalog.catalog import Catalog
@@ -12,6 +13,7 @@ from node.storage_engine.errors import DriveError
 from node.storage_engine.shards import orphan_sweep
 from node.storage_engine.shards.deferred_unlink import DeferredUnlinks
 from node.storage_engine.shards.files import ShardFiles
+from node.storage_engine.steady_clock import SteadyClock
 
 
 class FileReclaimer:
@@ -32,6 +34,7 @@ class FileReclaimer:
         self._unlinks = DeferredUnlinks(self._keep_if_referenced, keep_s, time.monotonic)
         self._unlinking: list[bytes] = []  # handed to the file threads
         self._is_purging = False
+        self._clock = SteadyClock(catalog.wall, time.monotonic)
         self.pin = self._unlinks.mark_being_read
         if catalog.file_space.released:
             # The delay starts again, so that downloads can renew the pins that the earlier process had.
@@ -66,17 +69,23 @@ class FileReclaimer:
             self._catalog.file_space.forget_released((data_id,))
         return is_referenced
 
+    def find_cutoff_s(self, keep_s: float) -> float:
+        """Returns the time before which a file was set aside if it has been kept for `keep_s`."""
+        return self._clock.find_cutoff_s(keep_s, is_space_low=self._space.is_low())
+
     def start_quarantine_purge(self) -> None:
         if not self._is_purging:
             self._is_purging = True
-            threading.Thread(target=self._purge_quarantine, name="purge", daemon=True).start()
+            before_s = self.find_cutoff_s(orphan_sweep.DRIVE_QUARANTINE_KEEP_S)
+            purge = partial(self._purge_quarantine, before_s)
+            threading.Thread(target=purge, name="purge", daemon=True).start()
 
-    def _purge_quarantine(self) -> None:
+    def _purge_quarantine(self, before_s: float) -> None:
         try:
             if self._catalog.no_parity:
                 orphan_sweep.purge_interrupted_uploads(self._path)
                 return
-            orphan_sweep.purge_quarantine(self._path, time.time(), needs_space=self._needs_space)
+            orphan_sweep.purge_quarantine(self._path, before_s, needs_space=self._needs_space)
         finally:
             self._is_purging = False
 

@@ -170,6 +170,6 @@ def test_quarantine_gives_way_oldest_first_while_space_is_low(tmp_path: Path) ->
     for name, since_s in (("a", 30), ("b", 10), ("c", 20)):
         (quarantine / name).touch()
         os.utime(quarantine / name, (since_s, since_s))
-    assert purge_quarantine(str(tmp_path), 40.0) == 0
-    purge_quarantine(str(tmp_path), 40.0, needs_space=lambda: len(os.listdir(quarantine)) > 1)
+    assert purge_quarantine(str(tmp_path), 0.0) == 0
+    purge_quarantine(str(tmp_path), 0.0, needs_space=lambda: len(os.listdir(quarantine)) > 1)
     assert os.listdir(quarantine) == ["a"]

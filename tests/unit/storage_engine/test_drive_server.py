@@ -288,7 +288,9 @@ def test_abandoned_files_expire(
     assert store is not None
     paths = [Path(store.files.file_path(data_id)) for data_id in (unfinished, unnamed)]
     served.ask(drive_ops.HealthCheck())
-    assert all(path.exists() for path in paths)
+    assert all(path.exists() for path in (*paths, old))
+    os.utime(young, (time.time() + 3600,) * 2)
+    monkeypatch.setattr(orphan_sweep, "DRIVE_QUARANTINE_KEEP_S", 0.0)
     monkeypatch.setattr(limits, "DRIVE_STAGE_IDLE_S", -1.0)
     monkeypatch.setattr(limits, "DRIVE_STAGED_KEEP_S", -1.0)
     served.ask(drive_ops.HealthCheck())

@@ -16,6 +16,7 @@ from node.api.admin.models.buckets import (
     RewriteObjectRequest,
     UploadResult,
 )
+from node.api.admin.models.clock import ClockStatus, ConfirmClockRequest
 from node.api.admin.models.cluster import (
     AcceptDriveRequest,
     BreakerName,

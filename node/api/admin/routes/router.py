@@ -17,6 +17,7 @@ from node.api.admin import models
 from node.api.admin.access_control import AccessControl
 from node.api.admin.routes.backup import add_backup_routes
 from node.api.admin.routes.buckets import add_bucket_routes
+from node.api.admin.routes.clock import add_clock_routes
 from node.api.admin.routes.groups import add_group_routes, add_role_routes
 from node.api.admin.routes.identities import add_identity_routes
 from node.api.admin.routes.invitations import add_invitation_routes
@@ -46,6 +47,7 @@ def build_admin_router(services: RouteServices, access: AccessControl) -> APIRou
     _add_monitoring_routes(router, services, access)
     _add_repair_routes(router, services, access)
     add_job_routes(router, services, access)
+    add_clock_routes(router, services, access)
     _add_replication_routes(router, services, access)
     add_migration_routes(router, services, access)
     add_invitation_routes(router, services, access)

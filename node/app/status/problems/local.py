@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from node.app.status.interfaces import NodeStatusSource
+from node.app.status.problems.clock import list_clock_problems
 from node.app.status.problems.copies import list_copy_problems
 from node.app.takeover_start import list_takeover_problems
 from node.base.limits import IDENTITY_CATCH_UP_TIMEOUT_S
@@ -68,6 +69,8 @@ def list_observed_problems(node: NodeStatusSource) -> Iterator[Problem]:
         )
         yield make_problem("SecretRotationIncomplete", "", summary)
     yield from list_takeover_problems(engine)
+    if node.clock_keeper is not None:
+        yield from list_clock_problems(node.clock_keeper)
     if paused := engine.scheduler.controls.settings.paused:
         yield make_problem("JobPaused", "", f"paused jobs: {', '.join(sorted(paused))}")
 

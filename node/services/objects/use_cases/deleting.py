@@ -85,7 +85,7 @@ class DeleteOperations(StoreOperations):
             if gone is None:
                 check_write_preconditions(None, conditions)
             return gone
-        now_ns = int(self.cluster.clock.now() * 1e9)
+        now_ns = await self.cluster.trusted_clock.make_timestamp_ns()
 
         def make(epoch: bytes, base: bytes) -> Record:
             gone = records.new_tombstone(epoch, base, now_ns, info.generation)
@@ -124,7 +124,7 @@ class DeleteOperations(StoreOperations):
                 placed, info, version, False, deadline, is_still_due, may_promote=may_promote
             )
             return gone is not None
-        now_ns = int(self.cluster.clock.now() * 1e9)
+        now_ns = await self.cluster.trusted_clock.make_timestamp_ns()
 
         def condition(existing: Record | None) -> None:
             if existing is None or not is_still_due(existing, True):

@@ -69,7 +69,7 @@ class EventOperations(MetadataOperations):
         if self.listeners.filters:
             self.publish_to_listeners(info, key, event, record, origin)
         if NOTIFICATION in info.settings:
-            now_s = self.cluster.clock.now()
+            now_s = self.cluster.trusted_clock.latest_s()
             events = build_events(info, key, event, record, origin, now_s, self.webhook_format)
             await self.outbox.add(tuple(events), self.buckets.get_share(info.owner))
 
@@ -79,7 +79,7 @@ class EventOperations(MetadataOperations):
         """Reports a read to listeners and webhooks, without waiting for either."""
         self.publish_to_listeners(info, key, event, record, origin)
         if NOTIFICATION in info.settings:
-            now_s = self.cluster.clock.now()
+            now_s = self.cluster.trusted_clock.latest_s()
             events = build_events(info, key, event, record, origin, now_s, self.webhook_format)
             self.access_events.add(tuple(events))
 
@@ -92,7 +92,7 @@ class EventOperations(MetadataOperations):
         sequencer = "" if record is None else make_sequencer(event, record)
         version = client_visible_id(record) if record is not None and record.version_id else ""
         text = self.listener_format.build_record(
-            info.name, key, event, record, origin, self.cluster.clock.now(), sequencer
+            info.name, key, event, record, origin, self.cluster.trusted_clock.latest_s(), sequencer
         )
         self.listeners.publish(LiveEvent(info.name, info.owner, key, version, event, text))
 
@@ -120,7 +120,7 @@ class EventOperations(MetadataOperations):
             return {}
         except HoldfastError as error:
             return dict.fromkeys(written, error)
-        now_s = self.cluster.clock.now()
+        now_s = self.cluster.trusted_clock.latest_s()
         share = self.buckets.get_share(info.owner)
         kept = await asyncio.gather(
             *(

@@ -182,7 +182,7 @@ class WriteOperations(StoreOperations):
             checksums = {
                 name: found[name] for name in found if self._choose_checksum_algorithm(name) == name
             }
-        mtime_ns = int(cluster.clock.now() * 1e9)
+        mtime_ns = await cluster.trusted_clock.make_timestamp_ns()
 
         def make(epoch: bytes, base: bytes) -> Record:
             return Record(
