@@ -30,6 +30,7 @@ def build_main_process_jobs(
     node: NodeStatusSource, maintenance: Maintenance, exchange: StatusExchange
 ) -> tuple[PeriodicJob, ...]:
     core, engine = node.core, maintenance.engine
+    assert node.clock_keeper is not None
     backfill = PrincipalIdBackfill(engine.objects, engine.identity)
     now, token = core.clock.monotonic, maintenance.vault_token
     controls = engine.scheduler.controls
@@ -93,6 +94,9 @@ def build_main_process_jobs(
 
         return check
 
+    def has_trusted_time() -> bool:
+        return core.trusted_clock.setting is not None
+
     def has_suspects() -> bool:
         reports = exchange.reports_of_online_nodes()
         return maintenance.unreadable.count > 0 or may_have_unreadable_keys(engine.cluster, reports)
@@ -124,6 +128,7 @@ def build_main_process_jobs(
         ),
         make_periodic_job("layout", maintenance.layout.run_once, maintenance.layout.is_due),
         PeriodicJob("voters", voters.run_once, voters.is_due),
+        PeriodicJob("clock", node.clock_keeper.run_once),
         make_periodic_job("smart", smart),
         *([make_periodic_job("vault-token", token.run_once)] if token else []),
         # repair
@@ -155,8 +160,8 @@ def build_main_process_jobs(
         # bucket features
         PeriodicJob("usage", usage),
         make_periodic_job("recount", maintenance.recounter.run_once, has_settings),
-        make_periodic_job("lifecycle", engine.lifecycle.run_once, once_serving()),
-        make_periodic_job("cold-storage", engine.cold.run_once, once_serving()),
+        make_periodic_job("lifecycle", engine.lifecycle.run_once, once_serving(has_trusted_time)),
+        make_periodic_job("cold-storage", engine.cold.run_once, once_serving(has_trusted_time)),
         make_periodic_job("inventory", engine.inventories.run_once, once_serving()),
         make_periodic_job("events", events.run_once, once_serving(events.should_poll_now)),
         make_periodic_job(

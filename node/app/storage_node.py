@@ -18,6 +18,7 @@ from node.app.alerting.notifier import AlertNotifier
 from node.app.audit import build_audit_log, wrap_with_audit
 from node.app.capacity_report import run_capacity_report_loop
 from node.app.certificate_monitor import CertificateMonitor
+from node.app.clock.keeper import ClockKeeper
 from node.app.core import NodeNotReady, ProcessCore
 from node.app.engine import NodeEngine
 from node.app.formation import ClusterFormation
@@ -107,6 +108,7 @@ class Node:
         self.shutdown = ending or ShutdownSignal()
         self.engine: NodeEngine | None = None
         self.maintenance: Maintenance | None = None
+        self.clock_keeper: ClockKeeper | None = None
         self._keeper = DriveKeeper(launch, core)
         self.takeover = TakeoverStart(core, launch.takeover)
         self.formation = ClusterFormation(
@@ -271,6 +273,14 @@ class Node:
         if core.settings.minio_compatible:
             core.spawn(run_capacity_report_loop(core, engine))
         engine.locks.start()
+        self.clock_keeper = ClockKeeper(
+            core,
+            engine,
+            self.status_exchange,
+            cluster.created,
+            lambda: self.health.check_write_ready()[0],
+        )
+        core.spawn(self.clock_keeper.start())
         engine.start(build_main_process_jobs(self, maintenance, self.status_exchange))
         await self.takeover.run(engine, self.apps.s3.services)
         if is_importing:  # the workers serve clients as soon as they are attached

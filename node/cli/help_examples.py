@@ -188,6 +188,8 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "node restart": ("holdfast node restart node3:9002", "holdfast node restart --all"),
     "node stop": ("holdfast node stop node3:9002", "holdfast node stop --wait node3:9002"),
     "node replace": ("holdfast node replace node3:9002 node9:9002",),
+    "clock status": ("holdfast clock status",),
+    "clock confirm": ("holdfast clock confirm", "holdfast clock confirm --keep-ages --yes"),
     "upgrade status": ("holdfast upgrade status",),
     "upgrade finalize": ("holdfast upgrade finalize", "holdfast upgrade finalize --yes"),
     "drive choose": ("holdfast drive choose /mnt/disk1 --over /mnt/disk2",),

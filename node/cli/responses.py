@@ -74,6 +74,14 @@ class Bucket(Struct, frozen=True, kw_only=True):
     public: bool | None = None
 
 
+class ClockStatus(Struct, frozen=True, kw_only=True):
+    trusted_s: float
+    system_s: float
+    jumped: bool
+    nodes: dict[str, float]
+    moved_s: float = 0.0
+
+
 class Drive(Struct, frozen=True, kw_only=True):
     index: int
     path: str

@@ -406,9 +406,12 @@ class DriveStore:
         self._next_housekeeping = now + limits.DRIVE_HOUSEKEEPING_S
         for data_id in self.files.list_idle_open_files(limits.DRIVE_STAGE_IDLE_S):
             self.files.discard_staged(data_id, lambda _: None)
+        find_cutoff_s = self._file_reclaimer.find_cutoff_s
         if not self._options.no_parity:
-            folder_files.quarantine_old_data(self._options.path, time.time() - DRIVE_RETIRED_KEEP_S)
-        old = time.time() - limits.DRIVE_STAGED_KEEP_S
+            folder_files.quarantine_old_data(
+                self._options.path, find_cutoff_s(DRIVE_RETIRED_KEEP_S)
+            )
+        old = find_cutoff_s(limits.DRIVE_STAGED_KEEP_S)
         for data_id, staged in list(self.catalog.staged.items()):
             if staged.since_s < old:
                 self._drop_staged_file(data_id, lambda _: None)

@@ -139,13 +139,16 @@ class StatusExchange:
 
     def median_peer_wall_clock(self) -> float:
         """Returns the median wall-clock time of the peers, or this node's time if none has reported one."""
+        clocks = self.list_peer_wall_clocks().values()
+        return statistics.median(clocks) if clocks else self._core.clock.now()
+
+    def list_peer_wall_clocks(self) -> dict[str, float]:
         now, alive = self._core.clock.monotonic(), self._core.membership.online_peers()
-        clocks = [
-            reported.clock_s + now - at
+        return {
+            peer: reported.clock_s + now - at
             for peer, (at, reported) in self.cached.items()
             if peer in alive and reported.clock_s
-        ]
-        return statistics.median(clocks) if clocks else self._core.clock.now()
+        }
 
     def repairs_per_second(self, repaired: int) -> float:
         if not self._repaired:

@@ -50,6 +50,7 @@ CODES = {
     "VaultTokenUnchecked": Definition(
         "warning", "allow auth/token/lookup-self in the token's policy, or replace the token if it has expired"
     ),
+    "ClockJumped": Definition("warning", "set the clock if it is wrong; if it is right, run `holdfast clock confirm`"),
     "JobBlocked": Definition("warning", "remove that cause, and the job continues; see `holdfast jobs`"),
     "JobFailing": Definition("warning", "remove that cause; `holdfast logs` on that node has the full error"),
     "AuditLogBlocked": Definition("warning", "restore its receiver or its disk before the buffer is full"),

@@ -94,11 +94,10 @@ def _is_unfinished(file: str, name: str) -> bool:
 
 def purge_quarantine(
     path: str,
-    now_s: float,
-    keep_s: float = DRIVE_QUARANTINE_KEEP_S,
+    before_s: float,
     needs_space: Callable[[], bool] = lambda: False,
 ) -> int:
-    """Deletes quarantined entries, oldest first, while they are older than `keep_s` or the drive `needs_space`.
+    """Deletes quarantined entries, oldest first, while they precede `before_s` or the drive `needs_space`.
 
     Returns how many were deleted.
     """
@@ -113,7 +112,7 @@ def purge_quarantine(
                 found.append((status.st_mtime, entry.path, stat.S_ISDIR(status.st_mode)))
     removed = 0
     for since_s, name, is_directory in sorted(found):
-        if now_s - since_s <= keep_s and not needs_space():
+        if since_s >= before_s and not needs_space():
             break
         with contextlib.suppress(OSError):
             if is_directory:  # the retired contents of a rebuilt drive

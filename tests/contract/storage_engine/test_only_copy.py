@@ -11,6 +11,7 @@ import pytest
 from node.base.protocol import drive_ops
 from node.storage_engine import folder_files, format_copy
 from node.storage_engine.catalog.log_watch import LogWatch
+from node.storage_engine.shards import orphan_sweep
 from tests.contract.drive_harness import new_epoch, object_record
 from tests.contract.storage_engine.damaged_drive import (
     DELETED,
@@ -42,7 +43,10 @@ def test_compaction_keeps_a_corrupt_shard_without_parity(tmp_path: Path) -> None
     assert any(data[:INLINE] in each for each in read_files(tmp_path / "segments").values())
 
 
-def test_only_interrupted_uploads_leave_the_quarantine_without_parity(tmp_path: Path) -> None:
+def test_only_interrupted_uploads_leave_the_quarantine_without_parity(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(orphan_sweep, "DRIVE_QUARANTINE_KEEP_S", 0.0)
     whole, torn = b"w" * 16, b"t" * 16
     kept = {whole.hex(): build_shard_file(whole, bytes(4096)), "segment-0000000007": b"x" * 4096}
     files = kept | {torn.hex(): build_shard_file(torn, b"x" * 4096)[:2000]}
