@@ -33,6 +33,8 @@ def build_health_snapshot(node: NodeStatusSource) -> ClusterSnapshot:
         faults = node.certificate_monitor.faults.values() if node.certificate_monitor else ()
         awaited = (*too_old, *faults, *node.formation.bootstrap.blockers)
         not_ready = f"waiting for the cluster: {awaited[0]}" if awaited else "starting"
+        if awaited[1:]:
+            not_ready += f"; {awaited[-1]}"  # a remedy follows its reasons
         return ClusterSnapshot(me=me, nodes=names, alive=alive, sets=(), not_ready_reason=not_ready)
     if me not in members:
         not_ready = "this node was removed from the cluster: stop it"

@@ -276,6 +276,10 @@ class ClusterBootstrap:
             if not level
         )
         if self.waiting_for:
+            kinds = {probe.kind for probe in mine.drives}
+            if kinds == {DriveStartupState.EMPTY, DriveStartupState.SILENT} and not others.drives:
+                # Replacing the silent drive too would create a new store.
+                self.waiting_for += ("if an empty drive has replaced one with data, put that back",)
             return None
         # `others` includes what local drives hold.
         plan = others.cluster or self._build_initial_format()

@@ -39,14 +39,17 @@ def list_problems(
     may_wait = has_fault or (is_resuming and status.write_ready)
     of_jobs = [each for each in reported if each.code in JOB_CODES]
     failed = [f"{n.name}{d.path}: " for n in status.nodes for d in n.drives if has_failed(d)]
+    # A diverged drive counts as failed, but nothing is wrong with its disk.
+    diverged = {each.subject for each in reported if each.code == "CopiesDiverged" and each.subject}
     found = [
         *list_data_problems(status, has_hardware_fault=may_wait),
-        *(_blame_connection(each, reported) for each in hardware),
+        *(_blame_connection(each, reported) for each in hardware if each.subject not in diverged),
         # Several components report a failed drive, but only its own entry has the full remedy.
         *(
             p
             for p in reported
-            if p not in of_jobs and not any(name in p.summary for name in failed)
+            if p.code == "CopiesDiverged"
+            or (p not in of_jobs and not any(name in p.summary for name in failed))
         ),
         *list_job_problems(status, reports, of_jobs, has_hardware_fault=may_wait),
     ]
