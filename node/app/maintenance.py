@@ -36,6 +36,7 @@ from node.services.identity.kms.token_renewer import TokenRenewer
 from node.services.jobs.job import JobHandle
 from node.services.objects.upload_cleanup import UploadCleanupJob
 from node.services.rebalance.job import SET_FIELDS, Rebalancer
+from node.services.rebalance.slot_verifier import SlotVerifier
 from node.services.repair.completion_check import RepairCompletionCheck
 from node.services.repair.in_doubt_resolver import InDoubtResolver
 from node.services.repair.queue.drain import RepairQueue
@@ -59,6 +60,7 @@ class DriveReports(Protocol):
 
     def is_any_drive_rebuilding(self) -> bool: ...
     def collect_drive_facts(self) -> Facts: ...
+    def collect_cleared_slots(self) -> set[str]: ...
 
 
 class LocalDriveAdmin(Protocol):
@@ -89,11 +91,20 @@ class Maintenance:
         observations = Observations(
             collect_facts=reports.collect_drive_facts,
             have_old_requests_ended=self.rebalancer.have_old_requests_ended,
+            collect_refused_bytes=self.rebalancer.collect_refused_bytes,
             is_rebuild_paused=partial(engine.scheduler.controls.is_paused, "rebuild"),
             require_data_elsewhere=admin.require_data_elsewhere,
         )
         self.layout = LayoutController(
             core.settings, cluster, formation.bootstrap, formation.agreement, observations, core.cpu
+        )
+        self.slot_verifier = SlotVerifier(
+            cluster,
+            drives,
+            path.lookup,
+            job("scan"),
+            reports.collect_drive_facts,
+            reports.collect_cleared_slots,
         )
 
         log = get_logger("holdfast.repair")

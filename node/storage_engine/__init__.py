@@ -6,7 +6,8 @@ Operations that arrive together form one atomic batch, and a write is acknowledg
 
 - server, multi_worker_server: the request loop, for a node without and with workers
 - drive_opening: locking a drive, opening its catalog, and the checks after a crash
-- slot_stores, slot_list, slot_record, drive_reset: which slots a drive holds, and their creation and deletion
+- slot_stores, slot_list, slot_record, drive_reset: which slots a drive holds, and their creation and removal
+- slot_guard, closed_catalog: the check before a removed slot is deleted
 - drive_resources, drive_health: what the slots share, and their common health check
 - store: an open slot, which routes each operation to catalog/ or shards/
 - catalog/: the commit protocol's registers, scans, repair queue, usage counters and index of the segments

@@ -1,6 +1,6 @@
 """Removes a dropped slot, and empties a drive that has left the cluster so that it can serve again under a new id.
 
-The data is first renamed, which is quick, and then deleted in the background. A reset replaces format.json last, so the
+Nothing is deleted here: each slot goes to node.storage_engine.slot_guard. A reset replaces format.json last, so the
 node keeps its identity on its only drive, and an interrupted reset is repeated.
 """
 
@@ -8,17 +8,17 @@ from __future__ import annotations
 
 import contextlib
 import os
-import shutil
-import threading
-from collections.abc import Iterable
+import stat
 
 import msgspec
 
 from node.base.protocol.drive_ops import DriveFault
-from node.storage_engine import folder_files
+from node.base.protocol.unverified_slots import SlotOrigin
+from node.storage_engine import folder_files, slot_guard
 from node.storage_engine.catalog import ballast
 from node.storage_engine.errors import DriveError, from_os_error
-from node.storage_engine.slot_list import parse_slot_list
+from node.storage_engine.slot_list import SlotList, parse_origins, parse_slot_list
+from node.storage_engine.slot_record import read_slot_record
 
 # The catalog goes first: without it, the rest is never served. RETIRED may hold an only copy, and has its own expiry.
 _DATA = (folder_files.CATALOG, folder_files.JOURNAL, folder_files.SHARDS, folder_files.SEGMENTS)
@@ -27,7 +27,6 @@ _DATA = (folder_files.CATALOG, folder_files.JOURNAL, folder_files.SHARDS, folder
 class _Format(msgspec.Struct):
     drive_id: str
     cluster_id: str = ""
-    revision: int = 0
     replaces: str | None = None
 
 
@@ -43,93 +42,111 @@ def check_reset(there: bytes, old_id: bytes, wanted: bytes) -> None:
     if not there or folder_files.parse_drive_id(there) != old_id:
         raise DriveError(DriveFault.WRONG_DRIVE, "the drive is no longer at its path")
     old, new = (msgspec.json.decode(data, type=_Format) for data in (there, wanted))
-    if new.replaces is None or new.cluster_id != old.cluster_id or new.revision < old.revision:
+    if new.replaces is None or new.cluster_id != old.cluster_id:
         raise DriveError(DriveFault.BAD_REQUEST, "the new format does not succeed the drive's")
     listed = parse_slot_list(wanted, old.drive_id)
     if listed is None or listed.serving:
         raise DriveError(DriveFault.BAD_REQUEST, "the drive still belongs to an erasure set")
 
 
-def quarantine_contents(path: str, old_id: bytes) -> None:
-    """Keeps the data of all slots for a while, because it is not known to be elsewhere."""
-    try:
-        _move(
-            path,
-            (*_DATA, folder_files.SLOTS),
-            path,
-            folder_files.QUARANTINE,
-            f"drive-{old_id.hex()}",
+def release_contents(path: str, old_id: bytes, wanted: bytes) -> None:
+    """Durably removes all slots of a closed drive that is about to get the format `wanted`. Raises DriveError."""
+    origins = read_slot_record(path, old_id).origins | parse_origins(_read_format(path))
+    slot_guard.forget_cleared_slots(path)
+    for slot_id in (old_id, *folder_files.list_slot_folders(path)):
+        _release(
+            path, old_id, slot_id, _check_origin(origins.get(slot_id), parse_slot_list(wanted))
         )
-    except OSError as error:
-        raise from_os_error(error, "moving the old contents aside", writing=True) from error
 
 
 def discard_slot(path: str, drive_id: bytes, slot_id: bytes) -> None:
     """Durably removes a closed slot's data, if there is any. Raises DriveError."""
-    if slot_id != drive_id and slot_id not in folder_files.list_slot_folders(path):
-        return
-    source, label = folder_files.slot_path(path, drive_id, slot_id), f"slot-{slot_id.hex()}"
+    if slot_id == drive_id or slot_id in folder_files.list_slot_folders(path):
+        listed = parse_slot_list(_read_format(path))
+        is_being_created = listed is not None and slot_id in listed.serving
+        origin = None if is_being_created else read_slot_record(path, drive_id).origins.get(slot_id)
+        _release(path, drive_id, slot_id, _check_origin(origin, listed))
+
+
+def release_quarantined(store_path: str, folder: str) -> None:
+    """Removes the former contents of a drive from a quarantine. Raises DriveError or OSError."""
+    path = store_path
+    if folder_files.FORMAT_NAME not in os.listdir(path):  # a folder in SLOTS
+        path = os.path.dirname(os.path.dirname(path))
+        folder_files.parse_drive_id(_read_format(path))
+    data, top_id = _read_format(folder), bytes(16)
+    with contextlib.suppress(DriveError):  # it may have been retired for a damaged format.json
+        top_id = folder_files.parse_drive_id(data)
+    origins, listed = parse_origins(data), parse_slot_list(data)
+    is_spent = folder_files.SPENT in os.listdir(folder)
+    for slot_id in (*folder_files.list_slot_folders(folder), top_id):
+        was_rebuilt = is_spent and not (listed and slot_id in listed.superseded)
+        origin = msgspec.structs.replace(
+            origins.get(slot_id, SlotOrigin()), was_rebuilt=was_rebuilt
+        )
+        source = folder_files.slot_path(folder, top_id, slot_id)
+        _keep_only_copies(path, source, slot_id)
+        slot_guard.release_slot(path, source, slot_id, origin)
+
+
+def _read_format(folder: str) -> bytes:
+    return folder_files.read_small_file(folder, folder_files.FORMAT_NAME)
+
+
+def _check_origin(origin: SlotOrigin | None, listed: SlotList | None) -> SlotOrigin:
+    """Forgets the origin if the layout has another history, in which the same ids name other slots."""
+    if origin is None or listed is None:
+        return SlotOrigin()
+    revision, change = origin.change
+    is_continued = revision <= listed.revision and listed.history.get(revision, change) == change
+    return origin if is_continued or not change else SlotOrigin()
+
+
+def _release(path: str, drive_id: bytes, slot_id: bytes, origin: SlotOrigin) -> None:
+    source = folder_files.slot_path(path, drive_id, slot_id)
     try:
-        if kept := _list_only_copies(source, is_top=slot_id == drive_id):
-            _move(source, kept, path, folder_files.SALVAGED, label)
+        _keep_only_copies(path, source, slot_id)
         if slot_id == drive_id:
-            folder = _move(path, _DATA, path, folder_files.DISCARDED, label)
-            _take_back_ballast(folder, path)
-        else:
-            folder = _move(
-                os.path.dirname(source), [slot_id.hex()], path, folder_files.DISCARDED, label
-            )
+            source = _gather_top_slot(path, drive_id)
+        slot_guard.release_slot(path, source, slot_id, origin)
     except OSError as error:
         raise from_os_error(error, "discarding a slot", writing=True) from error
-    _start_deleting(folder)
 
 
-def _list_only_copies(source: str, *, is_top: bool) -> list[str]:
-    """Returns the folders of a slot whose files have not moved with its keys, and that only the operator deletes."""
-    there = os.listdir(source)
-    names = [] if is_top else [folder_files.SALVAGED]
+def _keep_only_copies(path: str, source: str, slot_id: bytes) -> None:
+    """Takes out of a slot's folder what its catalog does not describe. Only the operator deletes SALVAGED."""
+    there, label = os.listdir(source), f"slot-{slot_id.hex()}-{os.urandom(4).hex()}"
+    names = [] if source == path else [folder_files.SALVAGED]
     if folder_files.JOURNAL in there:
         names.append(folder_files.QUARANTINE)
-    return [name for name in names if name in there and os.listdir(os.path.join(source, name))]
-
-
-def _take_back_ballast(folder: str, path: str) -> None:
-    """A full drive would not allocate a new one."""
-    old, new = (os.path.join(each, folder_files.CATALOG, ballast.NAME) for each in (folder, path))
-    if os.path.exists(old):
-        os.makedirs(os.path.dirname(new), exist_ok=True)
-        os.rename(old, new)
-
-
-def _move(source: str, names: Iterable[str], path: str, parent: str, label: str) -> str:
-    """Moves entries of `source` to a new folder in the drive's `parent`, and returns that."""
-    # An interrupted attempt may have left a folder, which is being deleted.
-    folder = os.path.join(path, parent, f"{label}-{os.urandom(4).hex()}")
-    os.makedirs(folder, exist_ok=True)
-    folder_files.sync_directory(os.path.dirname(folder))
-    folder_files.sync_directory(path)
+    elif source != path and folder_files.QUARANTINE in there:
+        with os.scandir(os.path.join(source, folder_files.QUARANTINE)) as entries:
+            folders = [
+                e.path for e in entries if stat.S_ISDIR(e.stat(follow_symlinks=False).st_mode)
+            ]
+        for folder in folders:
+            release_quarantined(path, folder)
     for name in names:
-        if name in os.listdir(source):
-            os.rename(os.path.join(source, name), os.path.join(folder, name))
-            folder_files.sync_directory(folder)
-            folder_files.sync_directory(source)
+        if name in there and os.listdir(kept := os.path.join(source, name)):
+            slot_guard.move_durably(kept, path, folder_files.SALVAGED, label, name)
+
+
+def _gather_top_slot(path: str, drive_id: bytes) -> str:
+    """Moves the top slot to a folder, and returns that. Its name is fixed, so that a crash cannot split the slot."""
+    parents = folder_files.UNVERIFIED, f"slot-{drive_id.hex()}-moving"
+    os.makedirs(folder := os.path.join(path, *parents), exist_ok=True)
+    for name in _DATA:
+        if name in os.listdir(path):
+            # The attempt to open the drive after that crash has created some folders again.
+            new = f"{name}-{os.urandom(4).hex()}" if name in os.listdir(folder) else name
+            slot_guard.move_durably(os.path.join(path, name), path, *parents, new)
+    for name in os.listdir(folder):
+        _take_back_ballast(os.path.join(folder, name), path)
     return folder
 
 
-def has_discarded_data(path: str) -> bool:
-    try:
-        return bool(os.listdir(os.path.join(path, folder_files.DISCARDED)))
-    except OSError:  # usually there is no such folder
-        return False
-
-
-def start_deleting_discarded_data(path: str) -> None:
-    parent = os.path.join(path, folder_files.DISCARDED)
-    with contextlib.suppress(OSError):  # usually there is none
-        for name in os.listdir(parent):
-            _start_deleting(os.path.join(parent, name))
-
-
-def _start_deleting(folder: str) -> None:
-    """Ignores errors, because the next start tries again."""
-    threading.Thread(target=shutil.rmtree, args=(folder, True), name="discard", daemon=True).start()
+def _take_back_ballast(catalog: str, path: str) -> None:
+    """A full drive would not allocate a new one."""
+    if os.path.exists(old := os.path.join(catalog, ballast.NAME)):
+        os.makedirs(os.path.join(path, folder_files.CATALOG), exist_ok=True)
+        os.rename(old, os.path.join(path, folder_files.CATALOG, ballast.NAME))

@@ -127,6 +127,7 @@ class DriveRest:
 def _list_watched_paths(path: str, stores: Collection[DriveStore]) -> list[str]:
     """A folder shows that a file was deleted or replaced. A damaged log can be saved only while the process runs."""
     paths = [path, f"{path}/{folder_files.FORMAT_NAME}", *_find_device_entry(path)]
+    paths.append(f"{path}/{folder_files.UNVERIFIED}")
     for store in stores:
         catalog = f"{store.path}/{folder_files.CATALOG}"
         paths += (

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 import msgspec
+
+from node.base.protocol.unverified_slots import SlotOrigin
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -26,13 +28,16 @@ class SlotList:
     is_member: bool  # a lost or removed drive keeps its contents for a salvage
     placement: int = 0
     incoming_bytes: int | None = None  # of the running step, if there is one
+    history: dict[int, str] = field(default_factory=dict)
+    origins: dict[bytes, SlotOrigin] = field(default_factory=dict)  # of the serving slots
+    first_origins: dict[bytes, SlotOrigin] = field(default_factory=dict)  # before any stored layout
 
     @property
     def places(self) -> dict[bytes, tuple[int, int]]:
         return {each: (slot.set_index, slot.position) for each, slot in self.serving.items()}
 
     def is_dropped(self, slot_id: bytes, since: int) -> bool:
-        """Returns whether a slot may be deleted. A layout that is older than the slot says nothing about it."""
+        """Returns whether a slot has left its set. A layout that is older than the slot says nothing about it."""
         is_listed = slot_id in self.serving or slot_id in self.superseded
         return self.is_member and self.revision > since and not is_listed
 
@@ -56,6 +61,10 @@ class _Drive(msgspec.Struct):
     incoming_bytes: int = 0
 
 
+class _Pool(msgspec.Struct):
+    sets: tuple[tuple[str, ...], ...] = ()
+
+
 class _Layout(msgspec.Struct):
     drive_id: str
     revision: int = 0
@@ -63,6 +72,38 @@ class _Layout(msgspec.Struct):
     former_ranges: object = None
     sets: tuple[_Set, ...] = ()
     drives: tuple[_Drive, ...] = ()
+    pools: tuple[_Pool, ...] = ()
+    history: tuple[tuple[int, str], ...] = ()
+
+
+def parse_origins(data: bytes) -> dict[bytes, SlotOrigin]:
+    """Returns the origins of the slots that serve under a format.json of any version."""
+    try:
+        layout = msgspec.json.decode(data, type=_Layout)
+        return (_find_origins if layout.sets else _find_first_origins)(layout, layout.drive_id)
+    except (msgspec.MsgspecError, ValueError):
+        return {}
+
+
+def _find_origins(layout: _Layout, me: str) -> dict[bytes, SlotOrigin]:
+    return {
+        bytes.fromhex(slot.id): SlotOrigin(
+            set_index=each.index,
+            peers=tuple(peer.id for peer in each.slots if peer is not slot),
+            change=max(layout.history, default=(0, "")),
+        )
+        for each in layout.sets
+        for slot in each.slots
+        if slot.drive == me
+    }
+
+
+def _find_first_origins(layout: _Layout, me: str) -> dict[bytes, SlotOrigin]:
+    return {
+        bytes.fromhex(me): SlotOrigin(set_index=index, peers=tuple(d for d in drives if d != me))
+        for index, drives in enumerate(each for pool in layout.pools for each in pool.sets)
+        if me in drives
+    }
 
 
 def parse_slot_list(data: bytes, drive_id: str = "") -> SlotList | None:
@@ -75,6 +116,9 @@ def parse_slot_list(data: bytes, drive_id: str = "") -> SlotList | None:
             revision=layout.revision,
             placement=layout.placement,
             incoming_bytes=incoming_bytes if layout.former_ranges else None,
+            history=dict(layout.history),
+            origins=_find_origins(layout, me),
+            first_origins=_find_first_origins(layout, me),
             set_count=len(layout.sets),
             serving={
                 bytes.fromhex(slot.id): ListedSlot(

@@ -8,6 +8,7 @@ from collections.abc import Iterable
 import msgspec
 from xxhash import xxh3_64_digest
 
+from node.base.protocol.unverified_slots import SlotOrigin
 from node.storage_engine import folder_files
 from node.storage_engine.errors import DriveError
 from node.storage_engine.slot_list import SlotList, parse_slot_list
@@ -21,6 +22,7 @@ class SlotRecord(msgspec.Struct, frozen=True, kw_only=True):
     slots: dict[bytes, int]  # those that may hold data, with their `since`
     disposable: frozenset[bytes] = frozenset()  # dropped, or not yet completely created
     places: dict[bytes, tuple[int, int]] = {}  # the layout omits those of superseded slots
+    origins: dict[bytes, SlotOrigin] = {}  # for the check before a dropped slot is deleted
 
     def encode(self) -> bytes:
         data = msgspec.msgpack.encode(self)
@@ -42,6 +44,8 @@ class SlotRecord(msgspec.Struct, frozen=True, kw_only=True):
             for slot_id, since in slots.items()
             if listed.revision > self.revision and listed.is_dropped(slot_id, since)
         }
+        known = (listed.first_origins | self.origins).items()
+        origins = {each: at for each, at in known if each in slots or each in self.disposable}
         return SlotRecord(
             drive_id=self.drive_id,
             revision=max(self.revision, listed.revision),
@@ -49,6 +53,7 @@ class SlotRecord(msgspec.Struct, frozen=True, kw_only=True):
             disposable=self.disposable | dropped | (set(self.list_missing(listed)) - set(slots)),
             places={each: at for each, at in self.places.items() if each not in dropped}
             | listed.places,
+            origins=origins | listed.origins if listed.revision >= self.revision else origins,
         )
 
 

@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from node.base.protocol import drive_ops
+from node.base.protocol.unverified_slots import DeleteVerified, ListUnverified
 from node.storage_engine.catalog.rocksdb import RocksDatabase
 from tests.contract.drive_harness import LONG_S
 from tests.contract.storage_engine.slotted_drive import TOP, SlottedDrive, prepare, slot_id
@@ -61,6 +62,12 @@ async def test_interrupted_change_is_completed(tmp_path: Path, first: int, strid
             drive.fill([3])
             drive.verify(AFTER)
             assert not (drive.folder(1).exists() or any(path.glob("shards/*/*"))), point
+            names = drive.check().unverified_slots
+            assert len(names) == 2, point
+            for name in names:  # each is whole
+                assert len(drive.at(2).ask(ListUnverified(name)).records) == 3, point
+                assert any(path.glob(f"unverified/{name}/shards/*/*")), point
+                drive.ask(DeleteVerified(name))
             await until(lambda: not os.listdir(path / "discarded"))
         shutil.rmtree(path)
         if code == 0:

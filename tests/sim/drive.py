@@ -25,12 +25,14 @@ from node.base.protocol.drive_ops import DriveFault
 from node.runtime.system.arena import Arena
 from node.runtime.system.folder_inspection import DriveInspection
 from node.storage_engine import (
+    closed_catalog,
     drive_opening,
     drive_reset,
     folder_files,
     rest,
     segment_files,
     server,
+    slot_guard,
     store,
     vectored_io,
 )
@@ -167,6 +169,12 @@ class SimEngine:
 
     def close(self) -> None:
         pass
+
+
+def _open_closed_catalog(path: str) -> Any:
+    if not SimEngine.exists(path):
+        raise DriveError(DriveFault.CORRUPT, "the catalog is missing")
+    return SimEngine(path).open_cursor
 
 
 class SimReclaimer:
@@ -685,9 +693,11 @@ def patch_storage_engine(room: SimDrives) -> Iterator[SimDrives]:
     lock: Any = SimpleNamespace(flock=lambda *_: None, LOCK_EX=0, LOCK_NB=0)
     with contextlib.ExitStack() as stack:
         for module in (
+            closed_catalog,
             direct_io,
             drive_opening,
             drive_reset,
+            slot_guard,
             segment_files,
             files,
             folder_files,
@@ -715,11 +725,14 @@ def patch_storage_engine(room: SimDrives) -> Iterator[SimDrives]:
             store,
         ):
             stack.enter_context(mock.patch.object(module, "time", clock))
-        for module in (drive_reset, file_reclaimer, files, store, server):
+        for module in (slot_guard, file_reclaimer, files, store, server):
             stack.enter_context(mock.patch.object(module, "threading", threads))
         stack.enter_context(mock.patch.object(files, "start_writeback", room.os.start_writeback))
         stack.enter_context(mock.patch.object(rest, "_find_device_entry", lambda _path: []))
-        stack.enter_context(mock.patch.object(drive_reset, "shutil", room))
+        stack.enter_context(mock.patch.object(slot_guard, "shutil", room))
+        stack.enter_context(
+            mock.patch.object(closed_catalog, "_open_catalog", _open_closed_catalog)
+        )
         stack.enter_context(mock.patch.object(folder_files, "open", open_, create=True))
         stack.enter_context(mock.patch.object(files, "queue", SimpleNamespace(SimpleQueue=_Jobs)))
         stack.enter_context(

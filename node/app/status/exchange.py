@@ -104,6 +104,10 @@ class StatusExchange:
     def collect_drive_facts(self) -> Facts:
         return build_drive_facts(self.reports_of_online_nodes())
 
+    def collect_cleared_slots(self) -> set[str]:
+        drives = (d for report in self.reports_of_online_nodes().values() for d in report.drives)
+        return {slot for drive in drives for slot in drive.cleared_slots}
+
     async def collect_responsive_reports(
         self, method: RpcMethod, payload: bytes, deadline: float
     ) -> None:

@@ -80,6 +80,7 @@ class LocalReporter:
             problem,
             fault=fault,
             is_in_memory=drive.path in self._in_memory,
+            cleared_slots=usage.cleared_slots,
             uses_segments=usage.uses_segments,
             unconverted_bytes=usage.unconverted_bytes,
             live_bytes=usage.live_bytes if usage.formatted else None,

@@ -52,6 +52,7 @@ class DriveReport(msgspec.Struct, array_like=True, frozen=True):
     slots: tuple[SlotReport, ...] = ()
     fault: str = ""  # the DriveFault of its last check
     is_in_memory: bool = False
+    cleared_slots: tuple[str, ...] = ()  # see DriveHealthReport
 
     @property
     def is_unmounted(self) -> bool:

@@ -2,6 +2,7 @@
 
     a drive has failed for long     its slots are rebuilt elsewhere (node.cluster.layout.recovery)
     new drives are online           a plan uses them
+    a full drive blocks a step      its slot is rebuilt elsewhere (node.cluster.layout.blocked_steps)
     a step has ended                emptied sets are dropped, and the next step begins (node.cluster.layout.steps)
     a node has no slot and no vote  it leaves, if it was asked to
 
@@ -24,7 +25,7 @@ from node.cluster.drives.layout_edits import drop_departed_members
 from node.cluster.drives.layout_sets import LayoutSet
 from node.cluster.drives.members import MemberState
 from node.cluster.drives.set_edits import drop_sets, put_set
-from node.cluster.layout import recovery, steps
+from node.cluster.layout import blocked_steps, recovery, steps
 from node.cluster.layout.acceptor import finish_by
 from node.cluster.layout.agreement import LayoutAgreement
 from node.cluster.layout.assessment import Facts, is_slot_complete
@@ -43,6 +44,7 @@ STEP_TIMEOUT_S = 10.0
 RETRY_S = 2.0
 _RETRY_COST_FACTOR = 20  # a recovery that does not fit takes at most this fraction of a core
 _NEW_SET_PATIENCE_S = 60.0  # a new set with failed drives may block the deletion of buckets
+_BLOCKED_STEP_PATIENCE_S = 10.0  # deleted copies may yet free the space
 
 Decision = tuple[str, ClusterLayout]  # what a revision does or, if it is unchanged, waits for
 
@@ -53,6 +55,7 @@ class Observations:
 
     collect_facts: Callable[[], Facts]
     have_old_requests_ended: Callable[[], bool]  # those under an earlier placement, on online nodes
+    collect_refused_bytes: Callable[[], dict[int, int]]  # by target of the running step
     is_rebuild_paused: Callable[[], bool]
     require_data_elsewhere: Callable[[str, str], Awaitable[None]]  # takes a node and a path
 
@@ -75,6 +78,7 @@ class LayoutController:
         self._log = get_logger("holdfast.layout")
         self._idle_revision = -1
         self._next_recovery_at = 0.0
+        self._blocked_since = (-1, 0.0)  # a revision and a time
         self.watch = DriveWatch(settings, cluster)
         self.awaited: tuple[str, ...] = ()  # what keeps the running change from its next step
         self.takeover_problems: tuple[str, ...] = ()  # why a recovery that is due does not begin
@@ -199,7 +203,7 @@ class LayoutController:
 
     async def _take_step(self, layout: ClusterLayout, facts: Facts) -> Decision:
         if layout.former_ranges:
-            return "", layout  # node.services.rebalance.job ends the step
+            return self._unblock_step(layout, facts)  # node.services.rebalance.job ends it
         if steps.list_unused_sets(layout):
             return "requests that began before the move are still running", layout
         if not layout.plan:
@@ -221,6 +225,16 @@ class LayoutController:
             return is_known and all(is_slot_complete(slot, facts) for slot in each.slots)
 
         return steps.advance(layout, facts, step, is_ready)
+
+    def _unblock_step(self, layout: ClusterLayout, facts: Facts) -> Decision:
+        refused, now = self._observations.collect_refused_bytes(), self._cluster.clock.monotonic()
+        if not refused or self._blocked_since[0] != layout.revision:
+            self._blocked_since = layout.revision, now
+        is_due = now - self._blocked_since[1] >= _BLOCKED_STEP_PATIENCE_S
+        if not is_due or self._observations.is_rebuild_paused():
+            return "", layout
+        changed = blocked_steps.relieve_full_drive(layout, facts, refused)
+        return "" if changed is layout else "slot of full drive handed over", changed
 
 
 def is_changing(layout: ClusterLayout) -> bool:

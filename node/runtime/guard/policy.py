@@ -132,6 +132,8 @@ DRIVE_OPERATIONS: dict[str, CallPolicy] = {
     "IdentityRead": CallPolicy(attempt_s=3.0, max_running=16),
     "Remember": CallPolicy(attempt_s=3.0, max_running=64),
     "Believe": CallPolicy(attempt_s=5.0, max_running=16),
+    "ListUnverified": CallPolicy(attempt_s=10.0, max_running=16),
+    "DeleteVerified": CallPolicy(attempt_s=5.0, max_running=16),
     "ResetContents": CallPolicy(attempt_s=5.0, max_running=16),
     "Retire": CallPolicy(attempt_s=5.0, max_running=16),
     "IdentityLogList": CallPolicy(attempt_s=3.0, max_running=16),

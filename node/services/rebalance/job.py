@@ -42,6 +42,7 @@ PLACING = "placing"  # heartbeat field: the oldest revision that its requests st
 SET_FIELDS = "moved_"  # begins the heartbeat fields that last only for one move
 _PROVEN = "moved_{}"  # the revision for which a set is confirmed
 _OBJECTS_MOVED = "moved_objects_{}"  # the revision for which only its documents are left
+_REFUSED = "moved_refused_{}"  # the largest shard that a blocked source has yet to give a target
 
 
 class Rebalancer:
@@ -215,11 +216,24 @@ class Rebalancer:
             PLACING: min(known, self._cluster.oldest_placement_revision_in_use()),
         }
         for index, drain in self._drains.items():
+            is_blocked = (drain.failed or drain.kept) and not self._job.paused
+            for target, size in drain.shard_bytes.items() if is_blocked else ():
+                name = _REFUSED.format(target)
+                found[name] = max(size, found.get(name, 0))
             if drain.is_proven:
                 found[_PROVEN.format(index)] = self.status.revision
             elif drain.has_moved_objects and self._cluster.topology.has_layout:
                 found[_OBJECTS_MOVED.format(index)] = self.status.revision
         return found
+
+    def collect_refused_bytes(self) -> dict[int, int]:
+        """Returns the targets of blocked sources, each with the size of the largest shard that it has yet to take."""
+        nodes = (self._cluster.me, *self._cluster.membership.online_peers())
+        sizes = {
+            target: max(self._read_heartbeat_field(node, _REFUSED.format(target)) for node in nodes)
+            for target in self._cluster.topology.targets
+        }
+        return {target: size for target, size in sizes.items() if size > 0}
 
     def _read_heartbeat_field(self, node: str, name: str) -> int:
         if node == self._cluster.me:

@@ -40,7 +40,7 @@ from node.services.objects.upload_records import (
     parse_upload_record_name,
 )
 from node.services.objects.version_names import parse_noncurrent_record_name
-from node.services.rebalance.move_check import MoveChecker, describe_obstacle
+from node.services.rebalance.move_check import MoveChecker, describe_obstacle, suggest_another_drive
 from node.services.rebalance.page_mover import PageMover
 from node.services.rebalance.unreadable_moves import UnreadableMover
 from node.services.repair.key_repair import KeyRepairer
@@ -53,10 +53,7 @@ MAX_MOVE_RANGES = 2  # per process, however many sets are rebalancing: each key 
 
 _SYSTEM_KEYS = records.catalog_key(SYSTEM_BUCKET, "")
 _NONCURRENT_KEYS = records.catalog_key(SYSTEM_BUCKET, VERSION_PREFIX)
-_NO_ROOM_FOR_COPY = (
-    "its new copy must fit before the old one is deleted: delete other objects, enlarge the drive, or download and "
-    "delete this object and upload it again. A new drive or a cancellation takes effect only after that"
-)
+_NO_ROOM_FOR_COPY = "its new copy must fit before the old one is deleted: delete other objects, or enlarge the drive"
 
 Name = tuple[str, str]  # (bucket, key)
 
@@ -96,6 +93,7 @@ class MoveResult(msgspec.Struct):
     rest_after: bytes | None = None
     is_cut_short: bool = False  # by `max_bytes`
     lacks_space: bool = False
+    shard_bytes: dict[int, int] = {}  # by target: the largest new shard of a misplaced key
 
 
 class DeleteRequest(msgspec.Struct, frozen=True, tag="delete"):
@@ -180,13 +178,15 @@ class KeyMover:
         refused: dict[int, int] = {}
         describe_full_drive = cache(partial(self._describe_full_drive, view))
         for entry in entries_left:
-            placed_by = _find_placing_name(records.split_catalog_key(entry.key), uploads)
+            placed_by = find_placing_name(records.split_catalog_key(entry.key), uploads)
             target = self._cluster.set_for_key(*placed_by) if placed_by else view
             if placed_by is None or target.index == view.index:
                 continue
             result.misplaced += 1
             if entry.kind == RecordKind.TOMBSTONE:
                 continue
+            size = sizes[entry.key] * view.geometry.k // target.geometry.k
+            result.shard_bytes[target.index] = max(size, result.shard_bytes.get(target.index, 1))
             has_files = bool(entry.data) and not entry.key.startswith(parts)
             if full := describe_full_drive(target, has_files):  # a copy would be short
                 result.failed, result.lacks_space = f"{_format_key(entry.key)}: {full}", True
@@ -270,7 +270,8 @@ class KeyMover:
         if has_files and source.geometry == target.geometry:  # a shared drive links its file
             shared = {slot.drive_id for slot in source.slots}
             full = frozenset(at for at in full if target.slots[at].drive_id not in shared)
-        return describe_obstacle(self._cluster, target, full)
+        reason = describe_obstacle(self._cluster, target, full)
+        return reason and reason + suggest_another_drive(source, target)
 
     def _describe_failure(
         self, one: MisplacedKey, source: SetView, target: SetView, error: HoldfastError
@@ -287,7 +288,7 @@ class KeyMover:
         if not reason and len(online := cluster.online_slots(source)) <= source.n // 2:
             reason = describe_obstacle(cluster, source, set(range(source.n)) - online)
         if not reason and source.stamp and isinstance(error, Unavailable) and error.drives_full:
-            reason = _NO_ROOM_FOR_COPY
+            reason = _NO_ROOM_FOR_COPY + suggest_another_drive(source, target)
         return f"{text}; {reason}" if reason else text
 
     async def _list_newest_entries(
@@ -411,7 +412,7 @@ def _find_common_epochs(pages: Sequence[drive_ops.CatalogPage]) -> dict[bytes, b
     return dict(set.intersection(*versions))
 
 
-def _find_placing_name(name: Name, uploads: dict[str, Name]) -> Name | None:
+def find_placing_name(name: Name, uploads: dict[str, Name]) -> Name | None:
     """Returns the name that determines placement. Uploads, parts and noncurrent versions follow their object.
 
     Returns None for a part whose upload has ended, which node.services.objects.upload_cleanup deletes.

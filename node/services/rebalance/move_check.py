@@ -27,7 +27,7 @@ from node.services.buckets.registry import BucketRegistry
 from node.services.objects.version_names import noncurrent_record_name
 from node.services.repair.key_repair import KeyRepairer
 from node.services.repair.relocate import KeyRelocator
-from node.services.repair.shard_reuse import verify_moved_version
+from node.services.repair.shard_reuse import find_shared_drives, verify_moved_version
 from node.services.repair.verify import verify_version
 
 
@@ -66,6 +66,13 @@ def describe_obstacle(cluster: Cluster, view: SetView, slots: Collection[int]) -
         if at in full:
             return f"{drive} is full: delete objects or foreign files, or enlarge it"
     return ""
+
+
+def suggest_another_drive(source: SetView, target: SetView) -> str:
+    """Returns a further remedy for a lack of room, if node.cluster.layout.blocked_steps can apply it."""
+    can_rebuild = target.geometry.m or (source.geometry.m and find_shared_drives(source, target))
+    remedy = "; a drive without room hands its part to one that you add to its node (`holdfast drive add`)"
+    return remedy if source.stamp and can_rebuild else ""
 
 
 class MoveChecker:
@@ -155,6 +162,8 @@ class MoveChecker:
             reason = describe_obstacle(cluster, view, missing) or (
                 f"drive {slot.path} of {slot.node} awaits repair: see `holdfast heal status`"
             )
+            if cluster.online_slots(view).issuperset(missing):
+                reason += suggest_another_drive(old.view, view)
             raise QuorumLost(f"{len(intact)} new shards verified, {needed} needed; {reason}")
 
     async def _record_loss(self, new: LookupResult) -> None:

@@ -61,6 +61,7 @@ class _Scan(msgspec.Struct):
     seen: int = 0
     misplaced: int = 0
     failed: str = ""  # a key that could not be moved, and why
+    shard_bytes: dict[int, int] = {}  # see MoveResult
 
 
 class SourceDrain:
@@ -94,6 +95,7 @@ class SourceDrain:
         self.is_proven = False
         self.has_moved_objects = False
         self.failed = ""  # from the last complete scan
+        self.shard_bytes: dict[int, int] = {}  # from the same
         self.kept = ""  # a previous copy that the latest deletions had to keep, and why
         self._has_kept_copies = False
 
@@ -188,7 +190,7 @@ class SourceDrain:
         if stopped_at is not None:
             await self.save_cursor(stopped_at)
             return
-        self._scan, self.failed = None, scan.failed
+        self._scan, self.failed, self.shard_bytes = None, scan.failed, scan.shard_bytes
         if scan.after:
             with suppress(HoldfastError):  # otherwise the next coordinator repeats its end
                 deadline = self._new_deadline()
@@ -248,6 +250,8 @@ class SourceDrain:
             return None  # the range is repeated
         scan.seen += moved.seen
         scan.failed = moved.failed or scan.failed
+        for target, size in moved.shard_bytes.items():
+            scan.shard_bytes[target] = max(size, scan.shard_bytes.get(target, 0))
         self.track().add(moved.seen, moved.moved_bytes)
         if moved.rest_after is None:
             return None

@@ -399,6 +399,26 @@ def preview_recovery(path: str, *, with_logs: bool) -> tuple[int, int]:
 
     It changes none of RocksDB's files. Raises DriveError.
     """
+    database = _open_read_only(path, with_logs=with_logs)
+    first_log = database.property_int_value("rocksdb.min-log-number-to-keep")
+    return int(database.latest_sequence_number()), int(first_log or 0)
+
+
+def open_for_reading(path: str) -> Callable[[bytes], Cursor]:
+    """Returns the `open_cursor` of a catalog that is not in use. Dropping it closes the catalog. Raises DriveError."""
+    if not RocksDatabase.exists(path):
+        raise DriveError(DriveFault.CORRUPT, "the catalog is missing")
+    database = _open_read_only(path, with_logs=True)
+
+    def open_cursor(end: bytes) -> Cursor:
+        options = rocksdict.ReadOptions()
+        options.set_iterate_upper_bound(end)
+        return Cursor(database.iter(options), options, lambda error: error)
+
+    return open_cursor
+
+
+def _open_read_only(path: str, *, with_logs: bool) -> rocksdict.Rdict:
     cache = rocksdict.Cache(limits.MIB)
     options = rocksdb_options(cache, blobs=False)
     options.create_if_missing(False)
@@ -406,9 +426,7 @@ def preview_recovery(path: str, *, with_logs: bool) -> tuple[int, int]:
         options.set_wal_dir(os.path.dirname(__file__))  # any folder without logs
     families = {SHARDS: rocksdb_options(cache, blobs=True)}
     try:
-        database = rocksdict.Rdict(path, options, families, rocksdict.AccessType.read_only(False))
-        first_log = database.property_int_value("rocksdb.min-log-number-to-keep")
-        return int(database.latest_sequence_number()), int(first_log or 0)
+        return rocksdict.Rdict(path, options, families, rocksdict.AccessType.read_only(False))
     except Exception as error:
         raise _classify_open_error(_to_drive_error(error, "open")) from error
 

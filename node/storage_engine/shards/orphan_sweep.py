@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import contextlib
 import os
-import shutil
 import stat
 from collections.abc import Callable
 
 from erasure.errors import ShardHeaderError
 from erasure.frame import CHECKSUM_BYTES, HEADER_BYTES, ShardHeader
-from node.storage_engine import folder_files
+from node.storage_engine import drive_reset, folder_files
+from node.storage_engine.errors import DriveError
 from node.storage_engine.shards.files import REBUILD_SUFFIX
 
 DRIVE_QUARANTINE_KEEP_S = 24 * 3600.0
@@ -99,7 +99,7 @@ def purge_quarantine(
 ) -> int:
     """Deletes quarantined entries, oldest first, while they precede `before_s` or the drive `needs_space`.
 
-    Returns how many were deleted.
+    A folder holds whole slots, which go to node.storage_engine.slot_guard instead. Returns how many entries have left.
     """
     found: list[tuple[float, str, bool]] = []
     with (
@@ -114,9 +114,9 @@ def purge_quarantine(
     for since_s, name, is_directory in sorted(found):
         if since_s >= before_s and not needs_space():
             break
-        with contextlib.suppress(OSError):
+        with contextlib.suppress(OSError, DriveError):
             if is_directory:  # the retired contents of a rebuilt drive
-                shutil.rmtree(name, ignore_errors=True)
+                drive_reset.release_quarantined(path, name)
             else:
                 os.unlink(name)
             removed += 1

@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from node.storage_engine import drive_reset
+from node.base.protocol.unverified_slots import DeleteVerified
+from node.storage_engine import slot_guard
 from tests.contract.storage_engine.slotted_drive import TOP, prepare, slot_id
 
 
@@ -22,11 +23,13 @@ def test_a_dropped_slot_is_reclaimable_until_it_is_deleted(
 
     space = os.statvfs(tmp_path)  # other tests write to the same file system
     monkeypatch.setattr(os, "statvfs", lambda _: space)
-    monkeypatch.setattr(drive_reset, "_start_deleting", lambda _: None)
+    monkeypatch.setattr(slot_guard, "_start_deleting", lambda _: None)
     with prepare(tmp_path, [TOP, 1]) as drive:
         used = measure_used()
         slot = dict(drive.check().slots)[slot_id(kept)]
         drive.apply(2, [kept])
+        (dropped,) = tmp_path.glob("unverified/slot-*")
+        slot_guard.run_op(str(tmp_path), DeleteVerified(dropped.name))
         assert [measure_used(), measure_used()] == pytest.approx([used] * 2, rel=0.1)
         shutil.rmtree(tmp_path / "discarded")
         assert measure_used() == pytest.approx(slot.live_bytes + slot.reclaimable_bytes, rel=0.1)

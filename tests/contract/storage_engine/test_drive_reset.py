@@ -12,6 +12,7 @@ import pytest
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
 from node.base.protocol.epoch import ZERO
+from node.base.protocol.unverified_slots import DeleteVerified
 from tests.contract.drive_harness import (
     DRIVE,
     NO_DRIVE,
@@ -72,14 +73,17 @@ async def test_drive_is_reused_many_times_and_frees_its_space(tmp_path: Path) ->
             report = await world.ask(drive_ops.HealthCheck(), new)
             assert isinstance(report, drive_ops.DriveHealthReport) and not report.journal_problem
             await world.ask(drive_ops.FormatWrite(build_format(new, revision + 2)), new)
+            (kept_slot,) = world.path.glob("unverified/slot-*")
+            assert await world.ask(DeleteVerified(kept_slot.name), NO_DRIVE) == drive_ops.Done()
             await until(lambda: not holds_deleted_files(world))
             old = new
         assert world.drive.starts == 1 and all(file.read_text() == "kept" for file in kept)
 
 
-async def test_reset_quarantines_the_data_of_a_drive_without_slots(tmp_path: Path) -> None:
+async def test_reset_keeps_the_data_of_a_drive_without_slots(tmp_path: Path) -> None:
     async with running_drive(tmp_path) as world:
         await world.stage(b"d" * 16, b"data")
+        await world.ask(drive_ops.Commit(KEY, object_record(new_epoch()), b"abc"))
         with_slot = build_format(NEXT, in_set=DRIVE, replaces=DRIVE)
         assert fault_code(await reset(world, DRIVE, with_slot)) == DriveFault.BAD_REQUEST
         added = build_format(NEXT, replaces=b"")
@@ -88,7 +92,7 @@ async def test_reset_quarantines_the_data_of_a_drive_without_slots(tmp_path: Pat
             assert fault_code(await reset(second, DRIVE, added)) == DriveFault.IO
         assert await reset(world, DRIVE, added) == drive_ops.Done()
         assert fault_code(await reset(world, DRIVE, added)) == DriveFault.WRONG_DRIVE
-        assert [f.read_bytes() for f in world.path.glob("quarantine/*/shards/*/*")] == [b"data"]
+        assert [f.read_bytes() for f in world.path.glob("unverified/*/shards/*/*")] == [b"data"]
 
 
 @pytest.mark.parametrize("has_new_format", [False, True])
