@@ -127,6 +127,9 @@ def build_main_process_jobs(
             "drive-locations", exchange.local.locate_drives, exchange.local.have_drives_changed
         ),
         make_periodic_job("layout", maintenance.layout.run_once, maintenance.layout.is_due),
+        make_periodic_job(
+            "former-slots", maintenance.slot_verifier.run_once, maintenance.slot_verifier.is_due
+        ),
         PeriodicJob("voters", voters.run_once, voters.is_due),
         PeriodicJob("clock", node.clock_keeper.run_once),
         make_periodic_job("smart", smart),

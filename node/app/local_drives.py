@@ -148,7 +148,7 @@ class LocalDrives:
                 "an erasure set is degraded: add an empty drive, or wait until the cluster is healthy. If too few "
                 f"drives are left, `holdfast drive accept {self._core.settings.node}{path}` uses its data again"
             )
-        return f"{path} is a former drive of this cluster: its data is moved to quarantine/, and deleted later"
+        return f"{path} is a former drive of this cluster: its data stays in unverified/ until it is found elsewhere"
 
     async def add(self, path: str, *, deadline: float) -> None:
         """Adds the folder as a new drive. Raises ClientError, or Unavailable, after which it may still be added."""

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from node.base.protocol.drive_ops import DriveFault, DriveHealthReport, Failed, ScrubState
-from node.storage_engine import drive_reset, folder_files
+from node.storage_engine import folder_files, slot_guard
 from node.storage_engine.drive_resources import DriveResources
 from node.storage_engine.errors import DriveError
 from node.storage_engine.store import DriveStore
@@ -30,7 +30,7 @@ def check_drive(
     # On a copy-on-write file system, even overwriting the check file needs space.
     took_s = shared.ballast.shrink_until_done(lambda: folder_files.run_health_check(shared.path))
     shared.ballast.adjust_size()
-    if shared.discarded_bytes and not drive_reset.has_discarded_data(shared.path):
+    if shared.discarded_bytes and not slot_guard.has_discarded_data(shared.path):
         shared.discarded_bytes = 0
     space = shared.space
     total, _ = space.refresh()
@@ -62,7 +62,9 @@ def check_drive(
         if store.serves_keys:
             slots[store.drive_id] = report
     report = top if slots.keys() <= {drive_id} else _add_up(top, slots)
-    return _add_discarded_space(drive_id, shared, replace(report, damaged=damaged))
+    unverified, cleared = slot_guard.list_slots(shared.path)
+    report = replace(report, damaged=damaged, unverified_slots=unverified, cleared_slots=cleared)
+    return _add_discarded_space(drive_id, shared, report)
 
 
 def _add_discarded_space(

@@ -42,6 +42,7 @@ CATALOG, SHARDS, SEGMENTS, QUARANTINE = "catalog", "shards", "segments", "quaran
 # The drive's contents from before a rebuild. Intact shard files are salvaged from it.
 RETIRED = "retired"
 DISCARDED = "discarded"  # dropped slots, while they are being deleted
+UNVERIFIED = "unverified"  # dropped slots whose data is not known to be elsewhere
 SLOTS = "slots"  # a folder for each slot but the top one
 SLOT_RECORD_NAME = "slots.created"  # node.storage_engine.slot_record
 _SLOT_FOLDER_NAME = re.compile(r"[0-9a-f]{32}")
@@ -60,6 +61,7 @@ CREDENTIAL_FILES = frozenset(
 _OWN_FILES = CREDENTIAL_FILES | {FORMAT_TEMPORARY, CHECK_NAME, RETIRED, f"{SECRETS_NAME}.new"}
 _OWN_FILES |= {VOTES_NAME, f"{VOTES_NAME}.new", SLOT_RECORD_NAME, f"{SLOT_RECORD_NAME}.new"}
 _OWN_FILES |= {TAKEOVER_NAME, f"{TAKEOVER_NAME}.new", CHOICE_NAME, f"{CHOICE_NAME}.new"}
+_OWN_FILES |= {UNVERIFIED}
 _FILE_NAMES = frozenset({FORMAT_NAME, IDENTITY_NAME})  # a folder of this name would be in the way
 OWN_NAMES = _OWN_FILES | _FILE_NAMES | {CATALOG, SHARDS, SEGMENTS, QUARANTINE, IDENTITY_LOG}
 OWN_NAMES |= {JOURNAL, SALVAGED, DISCARDED, SLOTS}

@@ -23,7 +23,8 @@ import msgspec
 
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
-from node.storage_engine import drive_reset, folder_files, format_copy
+from node.base.protocol.unverified_slots import DeleteVerified, ListUnverified
+from node.storage_engine import drive_reset, folder_files, format_copy, slot_guard
 from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog.rocksdb import CatalogLockedError, RocksDatabase
 from node.storage_engine.catalog.wal_flusher import EncodedReply
@@ -202,6 +203,8 @@ class DriveServer:
             store or drive_id in (NO_DRIVE, drive.drive_id)
         ):
             self._start_health_check(call, drive)
+        elif isinstance(op, ListUnverified | DeleteVerified):
+            threading.Thread(target=self._run_guard_op, args=(call, op), daemon=True).start()
         elif store is not None and store.failure is None:
             store.start_file_op(call, op)
         elif drive_id == drive.drive_id and isinstance(op, IDENTITY_OPS) and self.stores:
@@ -212,6 +215,9 @@ class DriveServer:
             detail = f"drive {drive.drive_id.hex()} does not serve {drive_id.hex()}"
             raise DriveError(DriveFault.WRONG_DRIVE, detail)
         return None
+
+    def _run_guard_op(self, call: int, op: ListUnverified | DeleteVerified) -> None:
+        self._send_replies([(call, drive_ops.encode(slot_guard.run_op(self._options.path, op)))])
 
     def _reply_if_resting(
         self, drive_id: bytes, op: drive_ops.HealthCheck | drive_ops.FormatRead
@@ -340,7 +346,7 @@ class DriveServer:
         self._options = replace(self._options, no_parity=folder_files.has_no_parity(data))
         if self._swept_id != drive_id:  # before the catalog opens, which may need the space
             self._swept_id = drive_id
-            drive_reset.start_deleting_discarded_data(self._options.path)
+            slot_guard.start_deleting_discarded_data(self._options.path)
         options = self._options
         shared = DriveResources(
             options.path, options.reserve, options.cache_bytes, self._arena, self.arenas
@@ -495,7 +501,7 @@ class DriveServer:
         self._require_sole_access()
         drive_reset.check_reset(self._read_format(), op.old_id, op.data)
         self._close_for_reopening()
-        drive_reset.quarantine_contents(path, op.old_id)
+        drive_reset.release_contents(path, op.old_id, op.data)
         folder_files.write_format(path, op.data)
         self.try_open_drive()
         if self._drive is None:

@@ -16,6 +16,8 @@ from typing import TYPE_CHECKING
 import msgspec
 from xxhash import xxh3_128_digest
 
+from node.base.protocol.unverified_slots import DeleteVerified, ListUnverified, UnverifiedPage
+
 # A framed inline shard. It is decoded as a view of its message, to avoid a copy at every hop.
 if TYPE_CHECKING:
     Shard = bytes | memoryview
@@ -664,7 +666,7 @@ NEED_UNSEALED_PLACEMENT = frozenset(
 DriveOp = (
     Read | Fence | Commit | MarkCommitted | Discard | Repair | BucketFence
     | ScanBuckets | Placed
-    | ReadKeyChecksum
+    | ReadKeyChecksum | ListUnverified | DeleteVerified
     | AdoptView | RestoreFence | ListTombstones | Scan | ListEntries | ListPending
     | CheckTombstoneAges | PurgeTombstones | ResetContents
     | MarkRepaired | EnqueueRepair | StageOpen | StageWrite | StageSync | StageDrop | ShardRead
@@ -871,6 +873,8 @@ class DriveHealthReport(msgspec.Struct, array_like=True, frozen=True, tag=109):
     resting: bool = False  # the disk was not tested, and may have spun down
     damaged: tuple[tuple[bytes, Failed], ...] = ()  # by slot id; these are not in `slots`
     shortage: str = ""  # why it is full, unless it lacks bytes
+    unverified_slots: tuple[str, ...] = ()  # the folders that await the check before a deletion
+    cleared_slots: tuple[str, ...] = ()  # the ids of the latest slots that have passed it
 
 
 class FenceState(msgspec.Struct, array_like=True, frozen=True, tag=111):
@@ -1020,7 +1024,7 @@ Reply = (
     Failed | Done | KeyState | CommitVote | RepairDone | ListingPage | CatalogPage | PendingPage
     | BucketIndexPage | BucketIndexIncomplete
     | ByteCount | DriveHealthReport | FileNames | FileContents | FenceState | TombstoneStates | TombstonePage
-    | KeyChecksum
+    | KeyChecksum | UnverifiedPage
     | ScrubPage | ShardScanProgress | DigestMatch | BucketUsages | RecountProgress | RollbackStatus | BatchReply
     | BacklogSummary | RepairEntryPage | RepairSweepPage
     | RepairPage | RebuildCheckpoint

@@ -40,6 +40,10 @@ CODES = {
     ),
     "SlotDamaged": Definition("warning", "check the disk; the slot is rebuilt as soon as the other drives allow it"),
     "JournalFailing": Definition("warning", "check the disk and its free space, and keep a backup until this ends"),
+    "UnverifiedDataKept": Definition(
+        "warning",
+        "bring back offline drives; if it stays, copy the objects out with `holdfast recover`, and delete that folder",
+    ),
     "PeerConnectionFailing": Definition(
         "warning", "compare the versions, secrets, certificates and clocks of both nodes"
     ),

@@ -101,6 +101,7 @@ _HOUSEKEEPING = (
     Schedule("pools", limits.POOLS_STEP_S, 5.0, waits_for_drives=True),
     Schedule("drive-locations", limits.GAUGES_INTERVAL_S, 10.0, waits_for_drives=True),
     Schedule("layout", limits.POOLS_STEP_S, 60.0, waits_for_drives=True),
+    Schedule("former-slots", 1.0, DAY_S, waits_for_drives=True),
     Schedule("voters", 0.5, 10.0, waits_for_drives=True),
     Schedule("clock", 5.0, 30.0, waits_for_drives=True),
     Schedule("smart", HOUR_S, 60.0, waits_for_drives=True),

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from node.api.admin import models
 from node.app.admin import data_guards
-from node.app.admin.layout import names, plans
+from node.app.admin.layout import large_objects, names, plans
 from node.app.admin.messages import NewDrivesRequest
 from node.app.admin.new_drives import NewDrive, NewDriveHandler
 from node.app.admin.peers import send_admin_request
@@ -87,7 +87,10 @@ class LayoutChanger:
             case _:
                 assert isinstance(wanted, models.CancelChangeRequest)
                 edit = partial(changes.cancel, facts=self._facts)
-        return await self._plan_or_apply(wanted, await self._run_edit(edit))
+        planned, engine = await self._run_edit(edit), self._node.engine
+        if isinstance(wanted, models.SetCodeRequest) and engine is not None:
+            await large_objects.require_room_for_objects(engine.cluster, planned, self._facts)
+        return await self._plan_or_apply(wanted, planned)
 
     async def _run_edit(self, edit: LayoutEdit) -> ClusterLayout:
         return await self._core.cpu.run(edit, self._layout)

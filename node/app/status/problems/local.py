@@ -29,6 +29,8 @@ def list_own_problems(node: NodeStatusSource) -> Iterator[Problem]:
             "SlotDamaged", me + slot.path, summary, remedies.get(slot.slot_id, ""), kind="drive"
         )
     yield from list_copy_problems(node.formation.bootstrap)
+    if node.maintenance is not None:
+        yield from node.maintenance.slot_verifier.list_problems()
     if node.audit is not None and (reason := node.audit.describe_problem()):
         yield make_problem("AuditLogBlocked", me, f"the audit log of {me} {reason}")
     if (engine := node.engine) is None:
