@@ -11,6 +11,7 @@ from node.cluster.layout import steps
 from node.cluster.layout.changes import cancel, remove_drive, remove_nodes, set_code
 from tests.sim.drive_loss import fail_drive
 from tests.sim.growth import Operator
+from tests.sim.kept_slots import list_kept
 from tests.sim.scenario import BUCKET
 from tests.sim.world import SimulatedCluster, simulate
 
@@ -29,6 +30,7 @@ def operate(story, *, seed=1, has_faults=False, capacity_bytes=8 * GIB, **cluste
         async with operator.clients.run_clients("client"):
             await story(operator)
         await operator.check_objects()
+        await world.until(lambda: not list_kept(world), 60)
 
     assert simulate(scenario, seed=seed, **cluster).anomalies == []
 

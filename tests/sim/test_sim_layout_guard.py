@@ -10,6 +10,7 @@ from node.cluster.drives.set_edits import hand_over_slot
 from node.cluster.layout.changes import cancel, remove_drive, set_code
 from node.storage_engine import closed_catalog
 from tests.sim.growth import Operator
+from tests.sim.kept_slots import list_kept
 from tests.sim.world import simulate
 from tests.wrong_layout import drop_set_without_moving
 
@@ -40,16 +41,6 @@ async def write(operator, keys):
         body = operator.rng.randbytes(operator.rng.choice((10, 9000, 400_000)))
         response = await operator.world.client.request(1, "PUT", f"/bucket/{key}", body=body)
         assert response.status == 200
-
-
-def list_kept(world):
-    folders = {p: d.disk.root.names.get("unverified") for p, d in world.room.drives.items()}
-    return [
-        f"{path}/unverified/{name}"
-        for path, folder in folders.items()
-        for name in (folder.names if folder else ())
-        if name.startswith("slot-")
-    ]
 
 
 def list_reported(world):

@@ -38,7 +38,6 @@ from node.services.jobs.job import JobHandle
 from node.services.objects.version_names import noncurrent_record_name
 from node.services.rebalance.key_mover import Name, find_placing_name
 from node.services.repair.verify import verify_version
-from node.storage_engine.folder_files import UNVERIFIED
 
 RETRY_S = 2.0  # it doubles, so that a slot that stays lets the drives rest
 QUIET_FAILURES = 3  # the witnesses take a moment to report
@@ -95,7 +94,7 @@ class SlotVerifier:
         me = self._cluster.me
         for drive, name in self._list_folders():
             if (known := self._progress.get(name)) and known.failures > QUIET_FAILURES:
-                folder = f"{drive.path}/{UNVERIFIED}/{name}"
+                folder = f"{drive.path}/unverified/{name}"
                 summary = f"{me}{folder} may hold the only copy of some data: {known.reason}"
                 yield make_problem("UnverifiedDataKept", me + drive.path, summary)
 
