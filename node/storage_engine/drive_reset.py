@@ -22,12 +22,20 @@ from node.storage_engine.slot_record import read_slot_record
 
 # The catalog goes first: without it, the rest is never served. RETIRED may hold an only copy, and has its own expiry.
 _DATA = (folder_files.CATALOG, folder_files.JOURNAL, folder_files.SHARDS, folder_files.SEGMENTS)
+# Those of a diverged copy may have a higher version, which a start without a quorum would believe.
+_IDENTITIES = (folder_files.IDENTITY_NAME, folder_files.IDENTITY_LOG)
+
+
+class _Lineage(msgspec.Struct, frozen=True):
+    starts: tuple[str, ...] = ()
+    confirmed: str = ""
 
 
 class _Format(msgspec.Struct):
     drive_id: str
     cluster_id: str = ""
     replaces: str | None = None
+    lineage: _Lineage = _Lineage()
 
 
 def is_candidate(data: bytes) -> bool:
@@ -52,11 +60,17 @@ def check_reset(there: bytes, old_id: bytes, wanted: bytes) -> None:
 def release_contents(path: str, old_id: bytes, wanted: bytes) -> None:
     """Durably removes all slots of a closed drive that is about to get the format `wanted`. Raises DriveError."""
     origins = read_slot_record(path, old_id).origins | parse_origins(_read_format(path))
+    if _has_run_separately(_read_format(path), wanted):
+        origins = {}  # the peers of its slots were other copies with the same ids
     slot_guard.forget_cleared_slots(path)
     for slot_id in (old_id, *folder_files.list_slot_folders(path)):
-        _release(
-            path, old_id, slot_id, _check_origin(origins.get(slot_id), parse_slot_list(wanted))
-        )
+        origin = _check_origin(origins.get(slot_id), parse_slot_list(wanted))
+        _release(path, old_id, slot_id, origin, (*_DATA, *_IDENTITIES))
+
+
+def _has_run_separately(there: bytes, wanted: bytes) -> bool:
+    old, new = (msgspec.json.decode(data, type=_Format).lineage for data in (there, wanted))
+    return old.confirmed > min(new.starts, default="") and old.confirmed not in new.starts
 
 
 def discard_slot(path: str, drive_id: bytes, slot_id: bytes) -> None:
@@ -102,12 +116,18 @@ def _check_origin(origin: SlotOrigin | None, listed: SlotList | None) -> SlotOri
     return origin if is_continued or not change else SlotOrigin()
 
 
-def _release(path: str, drive_id: bytes, slot_id: bytes, origin: SlotOrigin) -> None:
+def _release(
+    path: str,
+    drive_id: bytes,
+    slot_id: bytes,
+    origin: SlotOrigin,
+    top_names: tuple[str, ...] = _DATA,
+) -> None:
     source = folder_files.slot_path(path, drive_id, slot_id)
     try:
         _keep_only_copies(path, source, slot_id)
         if slot_id == drive_id:
-            source = _gather_top_slot(path, drive_id)
+            source = _gather_top_slot(path, drive_id, top_names)
         slot_guard.release_slot(path, source, slot_id, origin)
     except OSError as error:
         raise from_os_error(error, "discarding a slot", writing=True) from error
@@ -131,11 +151,11 @@ def _keep_only_copies(path: str, source: str, slot_id: bytes) -> None:
             slot_guard.move_durably(kept, path, folder_files.SALVAGED, label, name)
 
 
-def _gather_top_slot(path: str, drive_id: bytes) -> str:
+def _gather_top_slot(path: str, drive_id: bytes, names: tuple[str, ...]) -> str:
     """Moves the top slot to a folder, and returns that. Its name is fixed, so that a crash cannot split the slot."""
     parents = folder_files.UNVERIFIED, f"slot-{drive_id.hex()}-moving"
     os.makedirs(folder := os.path.join(path, *parents), exist_ok=True)
-    for name in _DATA:
+    for name in names:
         if name in os.listdir(path):
             # The attempt to open the drive after that crash has created some folders again.
             new = f"{name}-{os.urandom(4).hex()}" if name in os.listdir(folder) else name

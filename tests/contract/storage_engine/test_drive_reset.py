@@ -50,7 +50,7 @@ def holds_deleted_files(world: DriveHarness) -> bool:
 
 async def test_drive_is_reused_many_times_and_frees_its_space(tmp_path: Path) -> None:
     async with running_drive(tmp_path) as world:
-        kept = [tmp_path / name for name in ("holdfast.env", "votes", "identity")]
+        kept = [tmp_path / name for name in ("holdfast.env", "votes")]
         for file in kept:
             file.write_text("kept")
         old = DRIVE

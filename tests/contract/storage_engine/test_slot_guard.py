@@ -91,6 +91,23 @@ def test_a_layout_with_another_history_offers_no_witnesses(tmp_path: Path, chang
         )
 
 
+@pytest.mark.parametrize("start", ["2-own", "2-clone"])
+def test_a_reset_clone_offers_neither_witnesses_nor_identities(tmp_path: Path, start: str) -> None:
+    def add_start(data, name):
+        lineage = {"starts": ["1-first", name], "confirmed": name}
+        return json.dumps(json.loads(data) | {"lineage": lineage}).encode()
+
+    with prepare(tmp_path, [TOP]) as drive:
+        drive.ask(drive_ops.FormatWrite(add_start(build_layout(2, [TOP]), start)))
+    (tmp_path / "identity").write_text("users")
+    drive_reset.release_contents(str(tmp_path), DRIVE, add_start(build_layout(3, []), "2-own"))
+    (name,), _ = slot_guard.list_slots(str(tmp_path))
+    assert bool(slot_guard.run_op(str(tmp_path), ListUnverified(name)).origin.peers) == (
+        start == "2-own"
+    )
+    assert list(tmp_path.rglob("identity")) == [tmp_path / "unverified" / name / "identity"]
+
+
 def test_only_the_guard_deletes_slots() -> None:
     """A slot is a tree, so deleting it takes one of these names. The other users remove scratch or foreign folders."""
     allowed = {
