@@ -10,6 +10,7 @@ from dataclasses import dataclass
 
 from node.base.errors import CodedError
 from node.base.model.buckets import BucketInfo
+from node.runtime.trusted_clock import TrustedClock
 from node.services.buckets.access_log import AccessLog
 from node.services.objects.use_cases.buckets import BucketOperations
 from node.services.objects.use_cases.cold_storage import ColdStorageOperations
@@ -57,3 +58,7 @@ class ObjectStore(
         info = self.buckets.cache.get_cached_even_if_stale(bucket)
         if info is not None and info.settings:
             self.access_log.record_request(info, line)
+
+    @property
+    def trusted_clock(self) -> TrustedClock:
+        return self.cluster.trusted_clock

@@ -15,6 +15,7 @@ from node.api.s3.operations.table import UNSUPPORTED
 from node.base.config.declarations import OPTIONS, VARIABLES
 from node.base.config.settings import load_settings
 from node.cli.app import app
+from node.runtime.observe.problems import CODES
 from node.services.jobs.catalog import JOB_SPECS
 from tests.unit.project import documents
 from tests.unit.project.alert_rules import exported_names, metric_names, read_rules
@@ -217,7 +218,7 @@ def test_metrics_that_are_named_exist(path: Path) -> None:
 
 @EACH
 def test_alerts_that_are_linked_exist(path: Path) -> None:
-    alerts = {rule.name for rule in read_rules()}
+    alerts = {rule.name for rule in read_rules()} | CODES.keys()
     for name in re.findall(r"ALERTS\.md#(\w+)", text_of(path)):
         assert name in {alert.lower() for alert in alerts}, name
 

@@ -131,7 +131,7 @@ async def put_retention(request: Request) -> Reply:
     """Sets a version's retention. An empty document removes it, if that is allowed."""
     document = xml_schema.parse_and_validate(request.document, "Retention", RETENTION_GRAMMAR)
     await _require_object_lock_enabled(request)
-    clock = request.store.cluster.trusted_clock
+    clock = request.store.trusted_clock
     now_ns = await clock.make_timestamp_ns()
     mode, until_ns = None, 0
     if len(document):
@@ -215,7 +215,7 @@ async def parse_lock_headers(request: Request) -> dict[str, str]:
             mode = _parse_retention_mode(headers[_MODE])
         except CodedError as error:
             raise CodedError("InvalidArgument", "Unknown wormMode directive.") from error
-        now_ns = await request.store.cluster.trusted_clock.make_timestamp_ns()
+        now_ns = await request.store.trusted_clock.make_timestamp_ns()
         try:
             until_ns = _parse_retain_until(headers[_UNTIL], now_ns)
         except CodedError as error:

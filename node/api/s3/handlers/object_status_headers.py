@@ -52,7 +52,7 @@ async def build_object_status_headers(
 def _expiration_header(request: Request, info: BucketInfo, record: Record) -> Headers:
     day_ns = int(request.services.lifecycle_day_s * 1e9)
     rules = parse_stored_rules(info.settings[LIFECYCLE])
-    written_ns = request.store.cluster.trusted_clock.correct_ns(record.mtime_ns)
+    written_ns = request.store.trusted_clock.correct_ns(record.mtime_ns)
     end = earliest_expiration(rules, request.key, record.size, record.tags, written_ns, day_ns)
     if end is None:
         return []

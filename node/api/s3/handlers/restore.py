@@ -31,7 +31,7 @@ async def restore_object(request: Request) -> Reply:
         request.bucket,
         request.key,
         version_id_or_null(record),
-        request.store.cluster.trusted_clock.latest_s() + days * services.lifecycle_day_s,
+        request.store.trusted_clock.latest_s() + days * services.lifecycle_day_s,
         deadline=request.deadline,
     )
     return Reply(status=200 if is_here else 202, headers=version_header(record))

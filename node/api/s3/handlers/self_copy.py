@@ -138,7 +138,7 @@ async def _object_lock_headers(request: Request, source: Record) -> dict[str, st
     protection = await request.store.get_object_lock_state(
         request.bucket, request.key, source, deadline=request.deadline
     )
-    if not protection.is_retained(request.store.cluster.trusted_clock.earliest_ns()):
+    if not protection.is_retained(request.store.trusted_clock.earliest_ns()):
         protection = replace(protection, mode=None)
     groups = object_lock.lock_headers_by_permission(protection).values()
     return {name.decode(): value.decode() for group in groups for name, value in group}

@@ -39,7 +39,7 @@ async def test_empty_drive_can_be_accepted_before_the_engine_exists() -> None:
     )
     node.core = node.formation = node
     node.clock = SimpleNamespace(monotonic=lambda: 0.0)
-    node.dispatcher = SimpleNamespace(local_drives=lambda: (drive,))
+    node.dispatcher = SimpleNamespace(local_drives=lambda: (drive,), damaged_slots=list)
     node.drive_paths = ("/a",)
     node.bootstrap = SimpleNamespace(cluster=None, left_empty={0}, accept_empty_drive=accept)
     reporter = LocalReporter(node)
