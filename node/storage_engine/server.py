@@ -82,7 +82,7 @@ class DriveServer:
         self._closed: DriveError = DriveError(DriveFault.UNFORMATTED)  # why the store is not open
         self.condemned: DriveError | None = None
         self._is_locked_out = False  # another process serves the drive
-        self._swept_id = b""
+        self._swept_id = self._retired_id = b""
         self._rest = DriveRest()
 
     @property
@@ -397,6 +397,7 @@ class DriveServer:
                     why = "it can be opened" if self._drive is not None else str(self._closed)
                     raise DriveError(DriveFault.BAD_REQUEST, f"not a damaged drive: {why}")
                 folder_files.move_drive_data_aside(self._options.path)
+                self._retired_id = self._swept_id
                 self._closed = DriveError(DriveFault.UNFORMATTED)
                 return drive_ops.Done()
             case drive_ops.AcceptRollback():
@@ -523,6 +524,9 @@ class DriveServer:
             )
         if not there and self._drive is not None and self._drive.drive_id == wanted:
             raise DriveError(DriveFault.WRONG_DRIVE, "the drive is no longer at its path")
+        if not there and wanted == self._retired_id and parse_slot_list(data):
+            # A late layout would give the emptied drive its old id, and so its old votes.
+            raise DriveError(DriveFault.WRONG_DRIVE, "the drive was emptied for a rebuild")
         if self._drive is not None and self._drive.drive_id != wanted:
             self._close_for_reopening()  # the directory was emptied while it was open
         drive = self._drive

@@ -275,6 +275,8 @@ def test_rebuild_reuses_only_the_retired_files_of_the_same_set(tmp_path: Path) -
         shutil.rmtree(drive.folder(index) / "catalog")
     with drive:
         assert drive.ask(drive_ops.RetireContents()) == DONE
+        late = drive_ops.FormatWrite(build_layout(1, [TOP, 1, 2]))
+        assert drive.ask(late).fault == DriveFault.WRONG_DRIVE
         drive.drive_id = b"n" * 16
         drive.apply(2, [TOP, 1, 2])
         for index in (1, 2, TOP):
