@@ -1,13 +1,16 @@
 """A slot that a layout has dropped is deleted if, and only if, the cluster has had all its objects."""
 
 import asyncio
+from itertools import combinations
 
 import pytest
 
 from node.app.status.problems.local import list_own_problems
 from node.base.limits import GIB
+from node.base.protocol.unverified_slots import SlotOrigin
 from node.cluster.drives.set_edits import hand_over_slot
 from node.cluster.layout.changes import cancel, remove_drive, set_code
+from node.services.rebalance.slot_verifier import has_enough_witnesses
 from node.storage_engine import closed_catalog
 from tests.sim.growth import Operator
 from tests.sim.kept_slots import list_kept
@@ -138,3 +141,13 @@ def corrupt_large_files(folder):
             corrupt_large_files(entry)
         elif len(entry.data) > 900_000:
             entry.data[500_000] ^= 1
+
+
+@pytest.mark.parametrize("n", range(1, 7))
+def test_witnesses_suffice_if_each_majority_of_the_set_includes_one(n):
+    peers = tuple(map(str, range(1, n)))
+    majorities = list(combinations(("own", *peers), n // 2 + 1))
+    for count in range(n):
+        witnesses = {"stranger", *peers[:count]}
+        expected = all(witnesses.intersection(each) for each in majorities)
+        assert has_enough_witnesses(SlotOrigin(peers=peers), witnesses) == expected
