@@ -53,7 +53,10 @@ MAX_MOVE_RANGES = 2  # per process, however many sets are rebalancing: each key 
 
 _SYSTEM_KEYS = records.catalog_key(SYSTEM_BUCKET, "")
 _NONCURRENT_KEYS = records.catalog_key(SYSTEM_BUCKET, VERSION_PREFIX)
-_NO_ROOM_FOR_COPY = "its new copy must fit before the old one is deleted: delete other objects, or enlarge the drive"
+_NO_ROOM_FOR_COPY = (
+    "its new copy must fit before the old one is deleted: delete other objects, enlarge the drive, or download and "
+    "delete this object and upload it again"
+)
 
 Name = tuple[str, str]  # (bucket, key)
 
