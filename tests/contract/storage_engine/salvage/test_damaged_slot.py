@@ -6,11 +6,11 @@ import shutil
 from pathlib import Path
 
 import pytest
-import typer
 
 from node.base.errors import ConfigError
 from node.base.protocol import drive_ops
 from node.cli.salvage import salvage_drive
+from node.storage_engine.salvage.procedure import salvage_from_predecessor
 from tests.contract.storage_engine.slotted_drive import (
     PASS,
     TOP,
@@ -44,8 +44,7 @@ def test_lost_shards_come_from_the_superseded_slot_of_the_same_drive(tmp_path: P
                 drive_ops.Repair(key, record, highest=versions[key].epoch, refill=True, bare=True)
             )
         drive.ask(drive_ops.FinishRebuild())
-    with pytest.raises(typer.Exit) as ended:
-        salvage_drive(tmp_path, old=tmp_path)
-    assert ended.value.exit_code == 0
+    done = salvage_from_predecessor(tmp_path, tmp_path, lambda *_: None)
+    assert done.restored and not done.missing
     with SlottedDrive(tmp_path, drive.written) as drive:
         drive.verify([2, 3])

@@ -6,11 +6,11 @@ import shutil
 from pathlib import Path
 
 import pytest
-import typer
 
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
 from node.cli.salvage import salvage_drive
+from node.storage_engine.salvage.procedure import salvage_from_predecessor
 from tests.contract.storage_engine.slotted_drive import PASS, TOP, SlottedDrive, prepare, slot_id
 
 
@@ -48,9 +48,8 @@ def test_lost_shards_come_from_the_slot_of_the_same_set(tmp_path: Path) -> None:
             highest = old.written[index][key].epoch
             new.ask(drive_ops.Repair(key, record, highest=highest, refill=True, bare=True))
         assert [report.lacks_data for _, report in sorted(new.check().slots)] == [True, True, False]
-    with pytest.raises(typer.Exit) as ended:
-        salvage_drive(path, old=old.path)
-    assert ended.value.exit_code == 0
+    done = salvage_from_predecessor(path, old.path, lambda *_: None)
+    assert done.restored and not done.missing
     with SlottedDrive(path, old.written) as new:
         new.drive_id = drive_id
         new.verify([1, 2])
