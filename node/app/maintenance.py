@@ -126,7 +126,9 @@ class Maintenance:
         # old contents stay in retired/.
         rebuild = partial(admin.put_drive_into_service, rebuild=True, force=True)
         self.rebuilder = DriveRebuilder(cluster, drives, path.repairer, log, job("rebuild"))
-        self.rollback_check = RollbackCheck(cluster.me, drives, core.peers, core.membership, clock)
+        self.rollback_check = RollbackCheck(
+            cluster.me, drives, core.peers, core.membership, clock, formation.shake_hands
+        )
         self.rollback_recovery = RollbackRecovery(cluster, drives, rebuild, clock, log)
         self.slot_recovery = SlotRecovery(cluster, drives, formation.agreement, log)
         self.returned_drives = ReturnedDrives(core, formation, cluster)

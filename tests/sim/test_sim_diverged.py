@@ -107,6 +107,34 @@ def test_drive_of_a_clone_is_not_rebuilt_as_an_outdated_one():
     run(story, nodes=1, drives=3)
 
 
+@pytest.mark.parametrize("remedy", ["put back", "accept"])
+def test_former_drive_alone_is_not_taken_for_the_store(remedy):
+    async def story(world, _):
+        first, second = world.boxes[1].drives
+        former = await take_snapshots(world)
+        world.power_off(1)
+        first.wipe()
+        blank = first.snapshot()
+        world.power_on(1)
+        await world.wait_healthy(90)
+        await work_on(world)
+        current = await take_snapshots(world)
+        await restore(world, {first: former[first]})  # the node sees it
+        for images in ({second: blank}, {}):
+            await restore(world, images)
+            assert list_reported(world) == ["node1:9002/node1/disk1"] and not layout(world).revision
+        if remedy == "accept":
+            await world.on(
+                1, node(world).local_admin.put_drive_into_service(first.path, rebuild=False)
+            )
+            await world.wait_healthy(90)
+        await restore(world, {} if remedy == "accept" else current)
+        assert await keys(world, 1) == ["old" if remedy == "accept" else "new"]
+        assert not list_reported(world)
+
+    run(story, nodes=1, drives=2)
+
+
 def test_halves_that_declared_each_other_lost_both_keep_serving():
     async def story(world, _):
         for number, other in ((1, 2), (2, 1)):

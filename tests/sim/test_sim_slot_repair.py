@@ -90,8 +90,9 @@ def test_slots_that_are_lost_during_their_first_step_get_a_full_rebuild(loss):
         await world.until(
             lambda: any(r.total >= len(KEYS) for r in list_runs(world, "rebuild")), 90
         )
+        # Each slot begins once it has passed its own rollback check.
+        await world.until(lambda: len(world.maintenance(4).rebuilder.rebuilds) == 4, 10)
         assert [each.subject for each in list_runs(world, "rebuild")] == [SHARED]
-        assert len(world.maintenance(4).rebuilder.rebuilds) == 4
         await set_paused(world, "rebuild", False)
         await world.until(lambda: not list_runs(world, "rebuild"), 60)
         await require_all_shards(world)

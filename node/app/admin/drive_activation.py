@@ -25,7 +25,10 @@ async def put_drive_into_service(
     drive = node.core.dispatcher.local_drives()[paths.index(path)]
     if await _recover_damaged_slots(node, drive, rebuild=rebuild, force=force):
         return
-    if rebuild and drive.state is DriveState.ONLINE:
+    is_online = drive.state is DriveState.ONLINE
+    if is_online and not rebuild and await node.formation.bootstrap.accept_outdated_drive(path):
+        return
+    if rebuild and is_online:
         raise ClientError(f"{path} cannot be rebuilt: not a damaged drive: it can be opened")
     if not rebuild and await _accept_rolled_back_drive(node, drive):
         return

@@ -34,7 +34,7 @@ class Store:
         layouts = [each.layout for each in own if each.layout and not each.is_set_aside]
         self.layout = _with_sets(reduce(_choose_newer, layouts)) if layouts else None
         self._sets = dict.fromkeys(_list_sets_with_keys(self.layout) if self.layout else ())
-        self.is_diverged = False
+        self.is_diverged = any(_have_both_run(*pair) for pair in combinations(layouts, 2))
         self._copies: dict[str, list[Slot]] = {}
         for slot in slots:
             if not slot.folder.is_set_aside:
@@ -115,6 +115,12 @@ class Store:
                     f"missing, damaged or not yet rebuilt: {count}: {names}",
                     self.has_quorum(each),
                 )
+
+
+def _have_both_run(one: ClusterLayout, other: ClusterLayout) -> bool:
+    """Finds diverged copies of a single node even if no slot is given twice."""
+    mine, theirs = one.lineage, other.lineage
+    return mine.has_run_without(theirs) and theirs.has_run_without(mine)
 
 
 def _choose_newer(one: ClusterLayout, other: ClusterLayout) -> ClusterLayout:

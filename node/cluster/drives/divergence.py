@@ -84,6 +84,12 @@ class Copy:
         return _with_layout(max(self.formats.values(), key=_rank_by_age))
 
     @property
+    def has_moved(self) -> bool:
+        """Whether a drive is at a new path, so that it may have been mounted by mistake."""
+        paths = {drive.id: drive.path for drive in self.layout.drives if drive.path}
+        return any(paths.get(each.drive_id, at) != at for at, each in self.formats.items())
+
+    @property
     def can_write(self) -> bool:
         drives = {each.drive_id for each in self.formats.values()}
         return any(_can_write(each, drives) for each in self.layout.sets_with_keys)
@@ -126,7 +132,7 @@ def find_live_copy(copies: Sequence[Copy]) -> Copy | None:
     if len(copies) == 1 or all(len(copy.layout.nodes) > 1 for copy in copies):
         return max(copies, key=lambda copy: len(copy.formats))  # the peers check this choice
     writable = [copy for copy in copies if copy.can_write]
-    if len(writable) != 1:
+    if len(writable) != 1 or writable[0].has_moved:
         return None
     live, rivals = writable[0].layout, (copy.layout for copy in copies if not copy.can_write)
     # Otherwise it is a snapshot that was restored just now, perhaps by mistake.

@@ -19,6 +19,7 @@ class Lineage(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     confirmed: str = ""
     folders: tuple[tuple[str, str], ...] = ()  # each path at the last start, and its folder's id
     originals: tuple[str, ...] = ()  # in a copy: the paths that it must not open
+    later_revision: int = 0  # from a former drive, which keeps its old layout: one that it has seen
 
     def add_start(self, random_id: bytes) -> Lineage:
         last = self.starts[-1].partition("-")[0] if self.starts else ""
@@ -27,7 +28,12 @@ class Lineage(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     def merge(self, other: Lineage) -> Lineage:
         starts = tuple(sorted({*self.starts, *other.starts})[-STARTS_KEPT:])
-        return replace(self, starts=starts, confirmed=max(self.confirmed, other.confirmed))
+        return replace(
+            self,
+            starts=starts,
+            confirmed=max(self.confirmed, other.confirmed),
+            later_revision=max(self.later_revision, other.later_revision),
+        )
 
     def has_run_without(self, other: Lineage) -> bool:
         """Returns whether this has a start that `other` never learned of."""

@@ -364,6 +364,9 @@ class ClusterBootstrap:
 
     async def _propose_local_drives(self) -> None:
         """Runs without the lock, which the agreement needs to store its result."""
+        if self.cluster is not None and self.finder.copies.is_outdated(self.cluster):
+            self.agreement_problem = "the node runs on drives that were given up"
+            return
         try:
             if self._change_layout is not None and (edit := self.enrollment.build_edit()):
                 await self._change_layout(edit, self._clock.monotonic() + _AGREEMENT_TIMEOUT_S)
@@ -391,6 +394,15 @@ class ClusterBootstrap:
         if probe.kind is not DriveStartupState.OURS and not self.enrollment.is_waiting(probe):
             raise ClientError(f"the drive cannot be accepted: {probe}")
         return probe
+
+    async def accept_outdated_drive(self, path: str) -> bool:
+        """Continues the store from a former drive. Returns False unless the node runs on that one."""
+        is_serving = any(p.path == path and p.kind is DriveStartupState.OURS for p in self.local)
+        if not (is_serving and self.cluster and self.finder.copies.is_outdated(self.cluster)):
+            return False
+        self.finder.copies.accept_outdated()
+        await self.recheck_drives()
+        return True
 
     def merge_peer_format(self, other: ClusterLayout) -> None:
         """Merges a peer's pools and drive replacements. They are written to the drives later."""

@@ -19,7 +19,7 @@ from node.cluster.drives.format_file import ClusterLayout, FormatError, decode_f
 from node.cluster.rpc.client import PeerClient
 from node.cluster.rpc.methods import RpcMethod
 from node.cluster.state.bootstrap import ClusterBootstrap
-from node.cluster.state.rollback_check import RollbackCheck, WatermarkMessage
+from node.cluster.state.rollback_check import INCOMPATIBLE, RollbackCheck, WatermarkMessage
 from node.cluster.state.topology import (
     ClusterFingerprint,
     build_fingerprint,
@@ -153,6 +153,8 @@ class ClusterHandshake:
         except msgspec.MsgspecError as error:
             raise ClientError(f"invalid bootstrap request: {error}") from error
         if isinstance(request, WatermarkMessage):
+            if self._differences.get(peer):
+                raise ClientError(INCOMPATIBLE)
             if rollback_check := self._rollback_check():
                 return _encoder.encode(rollback_check.handle_peer_watermarks(peer, request))
             return _encoder.encode(WatermarkMessage((), ready=False))

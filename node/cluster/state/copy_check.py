@@ -60,7 +60,7 @@ class CopyCheck:
         self, layout: ClusterLayout, probes: Probes, draw_id: Callable[[], bytes]
     ) -> bool:
         """Adds or confirms this start of a single node, and returns whether there is something to store."""
-        if self.is_start_confirmed or layout.nodes != (self._node,):
+        if self.is_start_confirmed or layout.nodes != (self._node,) or self.is_outdated(layout):
             return False
         found = [p.format for p in probes if p.format and p.kind is DriveStartupState.OURS]
         aware = [each for each in found if not self._start or self._start in each.lineage.starts]
@@ -76,6 +76,13 @@ class CopyCheck:
         return True
 
     # ---- local drives ----
+    def is_outdated(self, layout: ClusterLayout) -> bool:
+        """Returns whether the node has found only drives that were given up, so that it lacks later writes."""
+        return layout.revision < self.lineage.later_revision
+
+    def accept_outdated(self) -> None:
+        self.lineage = replace_fields(self.lineage, later_revision=0)
+
     def select_rivals(self, probes: Probes, known: ClusterLayout | None) -> tuple[set[str], str]:
         """Returns the listed paths that must not be merged, and the question to the owner if there is one."""
         found = {probe.path: probe.format for probe in probes if probe.format}

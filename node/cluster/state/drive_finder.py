@@ -178,6 +178,8 @@ class DriveFinder:
             if stored is None and _has_left_in_order(probe, layout):
                 stored = probe.excluded_format
             if stored is None:
+                if marked := _mark_given_up(probe, layout):
+                    writes.append(self.write(probe.drive, marked))
                 continue
             if drive := layout.drives_by_id.get(stored.drive_id):
                 wanted = self.build_format(layout, drive.id, drive.number, None)
@@ -238,6 +240,25 @@ class DriveFinder:
                 )
                 closed.append(probe.path)
         return closed
+
+
+def _mark_given_up(probe: DriveClassification, layout: ClusterLayout) -> ClusterLayout | None:
+    """A single node has no peer to tell it that a former drive, found alone, is not the current store."""
+    stored = probe.excluded_format
+    if (
+        probe.kind is not DriveStartupState.FORMER
+        or stored is None
+        or stored.nodes != (probe.node,)
+    ):
+        return None
+    if (
+        not stored.has_layout
+        or not stored.lineage.later_revision <= stored.revision < layout.revision
+    ):
+        return None
+    return replace_fields(
+        stored, lineage=replace_fields(stored.lineage, later_revision=layout.revision)
+    )
 
 
 def _has_left_in_order(probe: DriveClassification, layout: ClusterLayout) -> bool:

@@ -11,6 +11,9 @@ their own drives of that set. After a start, a node's drives serve no key until 
     quorum      The responders and this node hold a read quorum of the set. Until then no read can need its drives.
     second-hand A node that learns of a higher watermark from a third party queries the drive's own node again.
 
+Diverged copies of a cluster exchange nothing, because each would make the other's drives look rolled back. So a node
+that starts beside such a peer serves no key until one of them is stopped.
+
 Every slot of a shared drive has its own watermark and passes or fails separately.
 
 Each drive makes the comparison itself. Writes that it acknowledged in the last WATERMARK_INTERVAL_S before a power
@@ -20,7 +23,7 @@ failure may not be remembered by any node.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable
 
 import msgspec
 
@@ -43,6 +46,7 @@ from node.runtime.interfaces import Clock
 from node.runtime.system.scheduling import align_delay_to_tick
 
 WATERMARK_TIMEOUT_S = 1.0
+INCOMPATIBLE = "watermarks of an incompatible peer are refused"  # sent between nodes
 
 Marks = watermarks.Watermarks
 
@@ -68,7 +72,11 @@ class RollbackCheck:
         peers: PeerClient,
         members: Membership,
         clock: Clock,
+        shake_hands: Callable[[str, float], Awaitable[tuple[str, ...]]] | None = None,
     ) -> None:
+        """`shake_hands(peer, deadline)` returns the reasons why the peer is incompatible."""
+        self._shake_hands = shake_hands
+        self._compatible: dict[str, int] = {}  # by peer: the incarnation that is known to be
         self._me = me
         self._dispatcher = dispatcher
         self._peers = peers
@@ -228,13 +236,20 @@ class RollbackCheck:
         is_ready = None if is_update else self._has_read_local_watermarks()
         payload = _encoder.encode(WatermarkMessage(unsent, is_ready))
         deadline = self._clock.monotonic() + WATERMARK_TIMEOUT_S
+        incarnation = self._members.peer_state(peer).incarnation
         try:
+            if self._shake_hands and self._compatible.get(peer) != incarnation:
+                if await self._shake_hands(peer, deadline):
+                    return
+                deadline = self._clock.monotonic() + WATERMARK_TIMEOUT_S
             answer = await self._peers.call(peer, RpcMethod.FORMING, payload, deadline=deadline)
             received = _decoder.decode(answer)
-        except (HoldfastError, msgspec.MsgspecError):
-            if late and not is_update:
+        except (HoldfastError, msgspec.MsgspecError) as error:
+            if late and not is_update and INCOMPATIBLE not in str(error):
                 self._responded.add(peer)
             return
+        if received.ready or is_update:
+            self._compatible[peer] = incarnation
         peer_knows.add_all((*unsent, *received.watermarks))
         if (received.ready or late) and not is_update:
             self._responded.add(peer)

@@ -138,6 +138,18 @@ async def test_owner_chooses_between_clones_and_can_choose_again(is_original_res
         assert snapshot(other) == before
 
 
+async def test_stray_drive_of_a_clone_does_not_bring_in_that_clone():
+    start = Start()
+    await start("a", "b")
+    for name in "ab":
+        shutil.copytree(name, f"{name}2")
+    await start("a2", "b2")
+    await start("a", "b")
+    move("b", "away")
+    move("b2", "b")
+    assert "drive choose" in serve("a", "b").awaited_drives[0]
+
+
 async def test_choice_needs_two_drives_of_one_store():
     start = Start()
     await start("a")

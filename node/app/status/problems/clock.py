@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from node.app.clock import rules
 from node.app.clock.keeper import ClockKeeper
 from node.base.model.quantities import format_duration
+from node.runtime.guard.policy import DAY_S
 from node.runtime.observe.problems import Problem, make_problem
 
 
@@ -23,6 +24,7 @@ def list_clock_problems(keeper: ClockKeeper) -> Iterator[Problem]:
         needs_action = rules.needs_confirmation(state, gap_s)
         if not needs_action:
             summary += " for about a day, and then follow the system clock"
+        needs_action |= gap_s > DAY_S  # the owner has only that day to correct it
         yield make_problem("ClockJumped", "", summary, needs_action=needs_action)
     for node, clock_s in keeper.list_system_clocks().items():
         if min(abs(clock_s - system_s), abs(clock_s - state.time_s)) > rules.MAX_DRIFT_S:

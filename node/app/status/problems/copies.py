@@ -6,6 +6,7 @@ import shlex
 from collections.abc import Iterator
 
 from node.cluster.drives.divergence import format_choice
+from node.cluster.drives.startup_classification import DriveStartupState
 from node.cluster.state.bootstrap import ClusterBootstrap
 from node.runtime.observe.problems import Problem, make_problem
 
@@ -13,7 +14,15 @@ from node.runtime.observe.problems import Problem, make_problem
 def list_copy_problems(bootstrap: ClusterBootstrap) -> Iterator[Problem]:
     if (layout := bootstrap.cluster) is None:
         return
-    serving = [probe.path for probe in bootstrap.local if probe.format and probe.member]
+    serving = [probe.path for probe in bootstrap.local if probe.kind is DriveStartupState.OURS]
+    if serving and bootstrap.finder.copies.is_outdated(layout):
+        name = bootstrap.local[0].node + serving[0]
+        summary = f"the node runs on {name}, which the store had given up, so all later writes are missing"
+        remedy = (
+            "put the original drives back. If they are lost, continue from this older state with "
+            f"`holdfast drive accept {shlex.quote(name)}`"
+        )
+        yield make_problem("DriveNeeded", name, summary, remedy, kind="drive")
     rivals = [probe for probe in bootstrap.local if probe.is_diverged]
     for probe in rivals:
         reuse = "move its contents away"
