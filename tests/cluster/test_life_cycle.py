@@ -5,9 +5,13 @@ import random
 import pytest
 
 from chaos.lab import find_missing_requirement
+from tests.mistakes import events as mistakes
+from tests.mistakes.hardware import LIFECYCLE_DAY_S
+from tests.mistakes.owner import CarelessOwner
 
 from .life_cycle.installation import Layout
 from .life_cycle.owner import Owner
+from .life_cycle.workshop import RealWorkshop
 
 LAYOUTS = {
     "1+0": Layout(nodes=1, drives=1, k=1, m=0, write_quorum=1),
@@ -73,3 +77,32 @@ def test_long_life(name, seed):
         events.append("swap_mount_points")
     random.Random(f"{name} {seed}").shuffle(events)
     live_through(layout, seed, events)
+
+
+def make_mistakes(name, seed, events):
+    """Checks the four properties of tests.mistakes.owner."""
+    if reason := find_missing_requirement():
+        pytest.skip(reason)
+    with RealWorkshop() as shop:
+        shop.set_up(LAYOUTS[name], random.Random(seed), HOLDFAST_LIFECYCLE_DAY_S=LIFECYCLE_DAY_S)
+        try:
+            for recovery in CarelessOwner(shop, seed, shop.dir).live_through(events):
+                recovery.check()
+        finally:
+            print(shop.warnings())
+
+
+@pytest.mark.light
+@pytest.mark.timeout(600)
+def test_wrong_drive_is_pulled():
+    make_mistakes("2+1", 0, [mistakes.pull_the_wrong_drive])
+
+
+@pytest.mark.full
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize(
+    ("name", "seed"),
+    [*(("1+1", seed) for seed in range(mistakes.SEEDS_PER_ROUND)), ("three-nodes", 3)],
+)
+def test_sequence_of_mistakes(name, seed):
+    make_mistakes(name, seed, mistakes.draw_mistakes(name, seed))
