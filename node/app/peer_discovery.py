@@ -34,7 +34,8 @@ class DuplicateNodeError(ConfigError):
     def __init__(self, node: str, address: str) -> None:
         super().__init__(
             f"node {node} is already running at {address}, and this machine has a copy of its "
-            "drives or its name. To move the node here, stop it there first. To add this machine, "
+            "drives or its name. If drives were mixed up, put each back in its own machine. "
+            "To move the node here, stop it there first. To add this machine, "
             "use empty drives and `holdfast node invite`. If the other one stays offline, restart it"
         )
 

@@ -143,6 +143,6 @@ def _describe_failed_drive(name: str, drive: Drive, *, has_layout: bool) -> tupl
         remedy = "enlarge it, or delete other programs' files there; the drive then returns automatically"
         return f"{summary}, because its file system is full", remedy
     summary += f" ({drive.problem})" if drive.problem else ""
-    if drive.state == "wrong":
+    if drive.state in ("wrong", "foreign"):
         return summary, _MOUNT_CORRECT_DISK
     return summary, _CHECK_DISK + (moved if drive.state == "offline" else "")
