@@ -19,6 +19,7 @@ from node.app.engine import NodeEngine
 from node.app.formation import ClusterFormation
 from node.app.returned_drives import ReturnedDrives
 from node.base.errors import ClientError
+from node.base.protocol.drive_ops import DriveFault
 from node.cluster.drives.slot_masks import SLOT_FIELDS
 from node.cluster.layout.assessment import Facts
 from node.cluster.layout.controller import LayoutController, Observations
@@ -126,8 +127,15 @@ class Maintenance:
         # old contents stay in retired/.
         rebuild = partial(admin.put_drive_into_service, rebuild=True, force=True)
         self.rebuilder = DriveRebuilder(cluster, drives, path.repairer, log, job("rebuild"))
+        self._drives, self._bootstrap = drives, formation.bootstrap
         self.rollback_check = RollbackCheck(
-            cluster.me, drives, core.peers, core.membership, clock, formation.shake_hands
+            cluster.me,
+            drives,
+            core.peers,
+            core.membership,
+            clock,
+            formation.shake_hands,
+            self._is_diverged,
         )
         self.rollback_recovery = RollbackRecovery(cluster, drives, rebuild, clock, log)
         self.slot_recovery = SlotRecovery(cluster, drives, formation.agreement, log)
@@ -164,7 +172,15 @@ class Maintenance:
         vault, log = engine.vault_client, get_logger("holdfast.vault")
         self.vault_token = TokenRenewer(vault, clock, metrics.vault, log) if vault else None
 
+    async def _is_diverged(self, drive_id: bytes) -> bool:
+        drive = next((d for d in self._drives.local_drives() if d.drive_id == drive_id), None)
+        return drive is not None and await self._bootstrap.exclude_if_diverged(drive.index)
+
     async def recover_damaged_drives(self) -> None:
+        # A diverged copy of a drive looks rolled back, but must not be rebuilt.
+        for drive in (*self._drives.local_drives(), *self._drives.damaged_slots()):
+            if drive.fault == DriveFault.ROLLED_BACK:
+                await self._bootstrap.exclude_if_diverged(drive.index)
         await self.rollback_recovery.run_once()
         await self.slot_recovery.run_once()
 

@@ -303,6 +303,7 @@ class Node:
         if self.maintenance is not None:
             await self.maintenance.stop()
             await self.maintenance.engine.stop()
+        await self.formation.bootstrap.record_stop()
         self._discovery.stop()
         self.core.membership.stop()
         await self.core.peers.stop()

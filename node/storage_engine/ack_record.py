@@ -21,7 +21,14 @@ _DRIVE = struct.Struct("=16s")
 _NUMBER = struct.Struct("=Q")
 _TIME = struct.Struct("=d")
 _FILE = struct.Struct("=16sd")
-_DURABLE_AT, _DOUBTED_AT, _COUNT_AT, _CHECKED_AT, _FILES_AT = 16, 24, 32, 40, 64
+_DURABLE_AT, _DOUBTED_AT, _COUNT_AT, _CHECKED_AT, _INCARNATION_AT, _FILES_AT = (
+    16,
+    24,
+    32,
+    40,
+    48,
+    64,
+)
 _FILES = (_PAGE_BYTES - _FILES_AT) // _FILE.size
 
 
@@ -78,6 +85,16 @@ class AckRecord:
 
     def mark_rollback_check_passed(self) -> None:
         self._memory[_CHECKED_AT] = 1
+
+    def record_incarnation(self, incarnation: int) -> None:
+        _NUMBER.pack_into(self._memory, _INCARNATION_AT, incarnation)
+
+    def detect_other_copy(self, incarnation: int) -> bool:
+        """Returns whether the catalog is not the one that passed the rollback check, which it must then repeat."""
+        known = _NUMBER.unpack_from(self._memory, _INCARNATION_AT)[0]
+        if is_other := self.has_passed_rollback_check and known not in (0, incarnation):
+            self._memory[_CHECKED_AT] = 0
+        return is_other
 
     def record_file_sync(self, data_id: bytes) -> None:
         """Records a completed shard file. The last 168 are kept."""

@@ -107,6 +107,27 @@ def test_drive_of_a_clone_is_not_rebuilt_as_an_outdated_one():
     run(story, nodes=1, drives=3)
 
 
+@pytest.mark.parametrize("writes", [1, 40])  # fewer and more than the drive that it displaces
+def test_diverged_drive_that_is_swapped_into_a_running_node_is_kept(writes):
+    async def story(world, _):
+        images, second = await take_snapshots(world), world.drive(1, 2)
+        for number in range(writes):
+            await put(world, 1, f"abandoned-{number}", b"small")
+        await world.on(1, node(world).formation.bootstrap.record_stop())
+        abandoned, before = second.snapshot(), stored(second)
+        await restore(world, images)
+        await work_on(world)
+        client = node(world).core.drive_clients[1]
+        client.stop()
+        second.power_off()
+        second.roll_back(abandoned)
+        world.boxes[1].proc.soon(client.start)
+        await check_work(world)
+        assert list_reported(world) == ["node1:9002/node1/disk2"] and stored(second) == before
+
+    run(story, nodes=1, drives=2)
+
+
 @pytest.mark.parametrize("remedy", ["put back", "accept"])
 def test_former_drive_alone_is_not_taken_for_the_store(remedy):
     async def story(world, _):

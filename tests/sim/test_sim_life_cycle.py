@@ -53,12 +53,7 @@ def test_one_mistake(layout, mistake, tmp_path):
 @pytest.mark.ci_cases("2x1-3")
 @pytest.mark.parametrize("seed", range(events.SEEDS_PER_ROUND))
 @pytest.mark.parametrize("layout", LAYOUTS, ids=str)
-def test_sequence_of_mistakes(layout, seed, tmp_path, request):
-    if (str(layout), seed) == ("1x2", 0):
-        reason = (
-            "without any current drive, a node serves a former mirror half and reports no problem"
-        )
-        request.applymarker(pytest.mark.xfail(reason=reason, raises=AssertionError, strict=True))
+def test_sequence_of_mistakes(layout, seed, tmp_path):
     live_through(layout, seed, events.draw_mistakes(layout, seed), tmp_path)
 
 

@@ -23,6 +23,8 @@ async def put_drive_into_service(
     if path not in paths:
         raise ClientError(f"this node has no drive {path}; its drives are {', '.join(paths)}")
     drive = node.core.dispatcher.local_drives()[paths.index(path)]
+    if node.maintenance and await node.formation.bootstrap.exclude_if_diverged(drive.index):
+        raise ClientError(f"{path} holds a diverged copy of this store: see `holdfast status`")
     if await _recover_damaged_slots(node, drive, rebuild=rebuild, force=force):
         return
     is_online = drive.state is DriveState.ONLINE

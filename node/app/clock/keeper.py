@@ -80,6 +80,8 @@ class ClockKeeper:
         self._state = new = rules.advance(old, elapsed_s, system_s)
         if abs(jump_s := new.time_s - old.time_s - elapsed_s) > rules.MAX_DRIFT_S:
             self._core.log.info("trusted time set to system clock", seconds=round(jump_s))
+        if new.held_gap_s and new.held_gap_s != old.held_gap_s:
+            self._core.log.warning("clock jump not followed", seconds=round(new.held_gap_s))
         self._core.trusted_clock.apply(ClockSetting(new.time_s - now, new.corrections))
         return new
 

@@ -27,6 +27,7 @@ what is missing and waits. Only a conflict between this node's drives and its co
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -73,6 +74,7 @@ from node.runtime.observe.log import Log
 
 BOOTSTRAP_RETRY_S = 0.5
 _AGREEMENT_TIMEOUT_S = 15.0  # for several rounds of writes to slow drives
+_STOP_TIMEOUT_S = 1.0
 _REMINDED_S = 12 * BOOTSTRAP_REPORT_S  # interval for repeating an unchanged report
 # A node that is waiting to be added is notified, so it polls this many times less often.
 _JOIN_POLL_FACTOR = 10
@@ -540,13 +542,7 @@ class ClusterBootstrap:
         self.finder.match(layout)
         if self.cluster is not None:
             self._adopt_format_and_notify(layout)  # unbinds the drives that are about to change
-        advance = partial(
-            self.finder.copies.advance_start, draw_id=partial(self._rng.bytes, START_ID_BYTES)
-        )
-        advance(layout, self.local)
-        await self.finder.store(layout)
-        if advance(layout, self.local):
-            await self.finder.store(layout)
+        await self._store_with_start(layout)
         self.finder.match(layout := layout.merge(self.cluster or layout))
         await self.enrollment.format_candidates(layout)
         self._adopt_format_and_notify(layout)
@@ -558,6 +554,34 @@ class ClusterBootstrap:
             f.drive for f in self.local if f.kind is DriveStartupState.EMPTY
         )
         self.waiting_for = self.enrollment.describe_problems(self.cluster, self.agreement_problem)
+
+    async def _store_with_start(self, layout: ClusterLayout) -> None:
+        draw_id = partial(self._rng.bytes, START_ID_BYTES)
+        self.finder.copies.advance_start(layout, self.local, draw_id)
+        await self.finder.store(layout)
+        if self.finder.copies.advance_start(layout, self.local, draw_id):
+            await self.finder.store(layout)
+
+    async def record_stop(self) -> None:
+        """Records it like a start, which tells these drives from snapshots that were taken while they ran."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(_STOP_TIMEOUT_S), self._lock:
+                if self.cluster is not None and self.finder.copies.is_start_confirmed:
+                    layout = await self.finder.probe(self.cluster)  # a drive may have just left
+                    self.finder.copies.forget_start()
+                    await self._store_with_start(layout)
+
+    async def exclude_if_diverged(self, index: int) -> bool:
+        """Checks a drive that may have been swapped since the last probe, and returns whether it is diverged."""
+        if self.cluster is None or not self.finder.copies.is_start_confirmed:
+            return False
+        if not (probe := self.local[index]).is_diverged:
+            (response,) = await self._formats.read([probe])
+            stored = classify_response(probe, response).format
+            if stored is None or not self.finder.copies.is_rival(self.cluster, stored, self.local):
+                return False
+            await self.recheck_drives()
+        return True
 
     async def _rewrite_outdated_format_files(self, cluster: ClusterLayout) -> tuple[str, ...]:
         """Writes the format to the local drives that are outdated. Returns the error messages."""

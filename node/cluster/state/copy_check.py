@@ -52,6 +52,10 @@ class CopyCheck:
     def is_start_confirmed(self) -> bool:
         return bool(self._start) and self.lineage.confirmed >= self._start
 
+    def forget_start(self) -> None:
+        """Makes `advance_start` record another."""
+        self._start = ""
+
     def learn(self, stored: ClusterLayout) -> None:
         if stored.node == self._node:
             self.lineage = self.lineage.merge(stored.lineage)

@@ -73,9 +73,10 @@ class RollbackCheck:
         members: Membership,
         clock: Clock,
         shake_hands: Callable[[str, float], Awaitable[tuple[str, ...]]] | None = None,
+        is_diverged: Callable[[bytes], Awaitable[bool]] | None = None,
     ) -> None:
         """`shake_hands(peer, deadline)` returns the reasons why the peer is incompatible."""
-        self._shake_hands = shake_hands
+        self._shake_hands, self._is_diverged = shake_hands, is_diverged
         self._compatible: dict[str, int] = {}  # by peer: the incarnation that is known to be
         self._me = me
         self._dispatcher = dispatcher
@@ -165,6 +166,8 @@ class RollbackCheck:
         self, drive: bytes, *, pass_rollback_check: bool = False
     ) -> None:
         first = drive not in self._kept
+        if first and self._is_diverged and await self._is_diverged(drive):
+            return
         kept = Marks() if first else self._kept[drive]
         slots = self._sets[drive].slots if drive in self._sets else ()
         unsent = self._known.newer_than(kept, (slot.slot_id for slot in slots))

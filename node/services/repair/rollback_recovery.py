@@ -110,7 +110,8 @@ class RollbackRecovery:
 
     async def _try_start_rebuild(self, drive: LocalDriveStatus) -> str:
         """Starts the rebuild if the drive was rolled back. Returns the reason if it cannot start, else ""."""
-        if drive.fault != DriveFault.ROLLED_BACK:
+        is_excluded = self._cluster.topology.has_layout and not drive.drive_id
+        if drive.fault != DriveFault.ROLLED_BACK or is_excluded:
             return ""
         why = self._reason_rebuild_is_blocked(drive)
         if not why:

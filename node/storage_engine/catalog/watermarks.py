@@ -51,6 +51,7 @@ class WatermarkStore:
         self._known = Watermarks(self._load_watermarks())
         self._was_salvaged = catalog.get(ROW_SALVAGED) is not None
         before = _decode_incarnation_history(catalog.get(ROW_INCARNATIONS))
+        self._is_other_copy = bool(before) and ack_record.detect_other_copy(before[-1][0])
         # A restarted drive process continues the incarnation.
         if ack_record.has_passed_rollback_check and before:
             self.incarnation = before[-1][0]
@@ -64,6 +65,7 @@ class WatermarkStore:
         catalog.put_with_checksum(ROW_INCARNATIONS, _encoder.encode(kept))
         catalog.write_pending_batch()
         catalog.engine.sync_wal()
+        ack_record.record_incarnation(self.incarnation)
 
     def _load_watermarks(self) -> tuple[Watermark, ...]:
         row = self._catalog.get(ROW_WATERMARKS)
@@ -76,6 +78,9 @@ class WatermarkStore:
 
     def store_watermarks(self, op: drive_ops.StoreWatermarks) -> tuple[drive_ops.Reply, bool]:
         """Handles StoreWatermarks. Raises DriveError(ROLLED_BACK) if a watermark is ahead of this drive."""
+        self._is_other_copy &= not op.include_others
+        if self._is_other_copy:  # the error makes the node begin again, as with a new drive
+            raise DriveError(DriveFault.REBUILDING, "another copy of the drive is at its path")
         others = [mark for mark in op.watermarks if mark.drive != self._drive_id]
         for mark in op.watermarks:
             if mark.drive == self._drive_id and self.checks_own:
