@@ -334,6 +334,11 @@ def _accept_drive(api: AdminApi, drive: Drive, force: ForceDataLoss = False) -> 
     body = {"node": node, "path": path} | ({"force": True} if force else {})
     api.request("POST", "/drives/accept", body)
     print_line(f"{node} accepted {path}; repair will restore its missing shards")
+    print_line(
+        "If it is a former or rolled-back drive, writes that it missed can be lost and deleted objects "
+        "can reappear. Keep any drive that replaced it, and run `holdfast heal unreadable --scan`.",
+        err=True,
+    )
 
 
 def _rebuild_drive(api: AdminApi, drive: Drive, force: ForceDataLoss = False) -> None:
