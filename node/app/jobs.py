@@ -148,7 +148,7 @@ def build_main_process_jobs(
         make_periodic_job(
             "scan", lambda: maintenance.completion_check.run_once(now() + REDUNDANCY_SCAN_RUN_S)
         ),
-        PeriodicJob("unreadable", maintenance.unreadable.refresh_count, has_suspects),
+        PeriodicJob("unreadable", maintenance.lost_documents.run_once, has_suspects),
         make_periodic_job("scrub", maintenance.scrubber.run_once),
         make_periodic_job(
             "rebalance",

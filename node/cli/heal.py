@@ -155,6 +155,14 @@ def _list_unreadable_objects(
 def _give_up_unreadable_objects(
     api: AdminApi,
     yes: Annotated[bool, typer.Option("--yes", help="Confirm the loss.")] = False,
+    records: Annotated[
+        bool,
+        typer.Option(
+            "--records",
+            help="Instead, replace lost internal records, such as a bucket's settings. "
+            "`holdfast heal unreadable` names the effect for each one.",
+        ),
+    ] = False,
 ) -> None:
     """Let unreadable versions that block a layout change move without their data.
 
@@ -162,10 +170,14 @@ def _give_up_unreadable_objects(
     never be repaired or read in part again. It applies to the running step, while no drive of their set is offline.
     """
     if not yes:
+        lost = "lost internal records" if records else "unreadable versions that are moving"
         raise RequestFailed(
-            "this permanently deletes what is left of the data of unreadable versions that are moving; "
-            "to confirm, add --yes"
+            f"this permanently deletes what is left of the data of {lost}; to confirm, add --yes"
         )
+    if records:
+        api.request("POST", "/heal/give-up", query=(("records", "true"),))
+        print_line("the lost internal records were replaced; `holdfast logs` names each one")
+        return
     api.request("POST", "/heal/give-up")
     print_line("unreadable versions now move without their data; `holdfast logs` names each one")
 

@@ -249,7 +249,7 @@ class FakeClusterView:
         self.asked.append(("restart" if restart else "stop", node))
         return await self.fetch_readiness(node, deadline=deadline)
 
-    async def give_up_unreadable(self, *, deadline: float) -> models.RepairStatus:
+    async def give_up_unreadable(self, *, records: bool, deadline: float) -> models.RepairStatus:
         return self.repair_status()
 
     async def set_repair_paused(self, paused: bool, *, deadline: float) -> models.RepairStatus:

@@ -150,7 +150,6 @@ def test_a_lost_drive_returns_by_itself_only_if_no_deletion_is_forgotten(
     async def scenario(world: SimulatedCluster) -> None:
         owner = Owner(world)
         await put(world, 1, "deleted", b"deleted")
-        await asyncio.sleep(70)  # until the jobs have stored their first documents
         await owner.take_out(leaves_blank=False)
         await world.change_layout(
             partial(changes.remove_drive, facts={}, drive_id=owner.id, lost=True)

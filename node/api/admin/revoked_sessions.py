@@ -21,6 +21,7 @@ from contextlib import suppress
 import msgspec
 
 from node.base.errors import HoldfastError, LockContended
+from node.base.limits import SESSION_S
 from node.runtime.interfaces import Clock
 from node.services.documents.store import DocumentConflict, DocumentStore
 from node.services.identity.callers import Caller
@@ -88,6 +89,11 @@ class RevokedSessions:
         self._revoked = {session_id: end_s for session_id, end_s in there.items() if end_s > now_s}
         self._read_at = self._clock.monotonic()
         return 0 if document is None else document.version
+
+
+def encode_revocation_of_all(now_s: float) -> bytes:
+    """Returns a document that ends every session that has begun."""
+    return msgspec.msgpack.encode({_ALL_UP_TO: int(now_s + SESSION_S)})
 
 
 def _get_account(caller: Caller) -> bytes:

@@ -33,9 +33,13 @@ class RepairAdmin:
         page = await finder.list_page(cursor, ADMIN_PAGE, deadline=deadline)
         return unreadable.describe_page(page, self._status.repair_status().census)
 
-    async def give_up_unreadable(self, *, deadline: float) -> models.RepairStatus:
-        path = require_maintenance(self._node).engine.data_path
-        await allow_moves_without_data(path.cluster, path.documents, deadline)
+    async def give_up_unreadable(self, *, records: bool, deadline: float) -> models.RepairStatus:
+        maintenance = require_maintenance(self._node)
+        if records:
+            await maintenance.lost_documents.give_up(deadline)
+        else:
+            path = maintenance.engine.data_path
+            await allow_moves_without_data(path.cluster, path.documents, deadline)
         return self._status.repair_status()
 
     async def run_redundancy_scan_and_wait(self, *, deadline: float) -> models.RedundancyScan:

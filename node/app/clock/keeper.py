@@ -24,9 +24,11 @@ from node.base.errors import ClientError, HoldfastError, LockContended
 from node.base.limits import COMMIT_ATTEMPTS
 from node.cluster.rpc.methods import RpcMethod
 from node.runtime.trusted_clock import ClockSetting
-from node.services.documents.store import DocumentConflict, DocumentCorrupt
+from node.services.documents.store import DocumentConflict
 
 DOCUMENT = "config/clock.json"
+# The state is an annotation, which every drive stores whole. So it survives with too few drives for any data.
+_STATE = "state"
 _READ_EVERY_S = 60.0
 _START_S = 10.0  # of quick attempts; after that, the job is enough
 _START_RETRY_S = 0.2
@@ -181,19 +183,18 @@ class ClockKeeper:
 
     async def _read_document(self, deadline: float) -> tuple[int, ClockState | None]:
         """Returns its version and content. A damaged document counts as missing, and is replaced."""
-        try:
-            document = await self._documents.read(DOCUMENT, deadline=deadline)
-        except DocumentCorrupt as error:
-            return error.version, None
+        document = await self._documents.read(DOCUMENT, deadline=deadline)
         if document is None:
             return 0, None
+        text = document.annotations.get(_STATE, "")
         try:
-            return document.version, msgspec.json.decode(document.data, type=ClockState)
+            return document.version, msgspec.json.decode(text, type=ClockState)
         except msgspec.DecodeError:
             return document.version, None
 
     async def _store(self, state: ClockState, deadline: float) -> None:
+        annotations = {_STATE: msgspec.json.encode(state).decode()}
         written = await self._documents.write(
-            DOCUMENT, msgspec.json.encode(state), expected=self._version, deadline=deadline
+            DOCUMENT, b"", expected=self._version, annotations=annotations, deadline=deadline
         )
         self._version, self._stored = written.version, state

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from node.api.admin import models
+from node.app.lost_documents import describe_remedy
 from node.base.errors import ClientError
 from node.base.model.versions import NULL, VERSION_PREFIX, client_visible_id
 from node.base.protocol.record import SYSTEM_BUCKET
@@ -47,6 +48,8 @@ def _describe_key(found: UnreadableKey) -> models.UnreadableObject:
 
 
 def _choose_remedy(bucket: str, key: str, reason: Reason) -> str:
+    if reason == "drives offline" and bucket == SYSTEM_BUCKET:
+        return "bring back the offline drives, which may have its data, or else replace them"
     if reason == "drives offline":
         return "do not delete it, because the offline drives may have its data"
     if bucket != SYSTEM_BUCKET:
@@ -56,4 +59,4 @@ def _choose_remedy(bucket: str, key: str, reason: Reason) -> str:
             "it is part of an incomplete upload (see `holdfast bucket uploads`); run "
             f"`holdfast bucket abort-upload {key.split('/')[1]}`, and start the upload again"
         )
-    return "it is an internal record, which clients cannot replace; see `holdfast logs` for its effects"
+    return describe_remedy(key)

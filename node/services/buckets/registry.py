@@ -24,7 +24,8 @@ from node.base.model.buckets import BucketInfo, BucketPage
 from node.base.model.names import check_dns_labels
 from node.base.protocol import bucket_labels
 from node.base.protocol.bucket_labels import DEFAULT_ACCOUNT, DOCUMENT_PREFIX, EVERY
-from node.base.protocol.epoch import placement_revision_of_number
+from node.base.protocol.epoch import epoch_number, placement_revision_of_number
+from node.base.protocol.record import Record
 from node.cluster.quorum.cluster import Cluster
 from node.runtime.guard.shares import Share
 from node.services.buckets.bucket_cache import BucketCache
@@ -149,6 +150,17 @@ class BucketRegistry:
             found = await self.get(name, fresh=True, deadline=deadline)
             if (found.created_s, found.owner) != (created_s, owner):
                 raise CodedError("ImportRefused", f"another bucket has the name {name}") from None
+
+    async def replace_lost(
+        self, name: str, lost: Record, settings: Mapping[str, str], *, deadline: float
+    ) -> None:
+        """Rewrites a bucket of whose document only the record is left. Raises DocumentConflict."""
+        created_s = bucket_labels.get_creation_time(lost.system) or lost.mtime_ns / 1e9
+        stored = StoredBucket(name, created_s, lost.owner, self._region, settings=dict(settings))
+        previous = SystemDocument(b"", epoch_number(lost.epoch), lost.mtime_ns, lost.system)
+        written = await self._write_bucket(stored, previous, deadline)
+        self.cache.add_bucket(decode_bucket(written))
+        await self.cache.invalidate_peer_caches(name, written.version, deadline)
 
     async def _write_bucket(
         self,

@@ -23,6 +23,7 @@ from node.cluster.shards import stripes
 from node.cluster.shards.inline_reader import read_inline_object
 from node.runtime.interfaces import Rng
 from node.services.documents.corruption_reports import log_corrupt_object
+from node.services.documents.loss_check import has_too_few_shards
 
 _MAX_WRITES_PER_STEP = 1 << 28  # of one document
 READ_BATCH_DOCUMENTS = 50  # per request to a drive
@@ -33,11 +34,11 @@ class DocumentConflict(PreconditionFailed):
 
 
 class DocumentCorrupt(QuorumLost):
-    """The data of the document's current version is damaged beyond what parity can repair."""
+    """The data of the document's current version is damaged or lost beyond what parity can repair."""
 
-    def __init__(self, name: str, version: int) -> None:
+    def __init__(self, name: str, version: int, record: Record | None = None) -> None:
         super().__init__(f"the document {name} is corrupt")
-        self.version = version
+        self.version, self.record = version, record
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,7 +122,11 @@ class DocumentStore:
         except DataCorrupt as error:
             # Callers keep their cached copy of a document that is unavailable, which is right here, too.
             log_corrupt_object(found.key, record, error)
-            raise DocumentCorrupt(name, ep.epoch_number(record.epoch)) from error
+            raise DocumentCorrupt(name, ep.epoch_number(record.epoch), record) from error
+        except QuorumLost as error:
+            if not await has_too_few_shards(self._cluster, found, deadline):
+                raise
+            raise DocumentCorrupt(name, ep.epoch_number(record.epoch), record) from error
         return SystemDocument(data, ep.epoch_number(record.epoch), record.mtime_ns, record.system)
 
     @follows_placement

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import msgspec
 
-from node.services.documents.store import DocumentStore
+from node.services.documents.store import DocumentCorrupt, DocumentStore
 
 _NAME = "config/repair.json"
 
@@ -29,7 +29,10 @@ class RepairPauseFlag:
 
     async def refresh(self, *, deadline: float) -> None:
         """Reads the switch. On Unavailable, the last known value stays in effect."""
-        document = await self._documents.read(_NAME, deadline=deadline)
+        try:
+            document = await self._documents.read(_NAME, deadline=deadline)
+        except DocumentCorrupt:
+            return  # only a running repair finds the document, so that it is replaced
         self.set_cached_value(document is not None and _decoder.decode(document.data).paused)
 
     async def save(self, paused: bool, *, deadline: float) -> None:

@@ -71,9 +71,10 @@ class UnreadableFinder:
         self._count_at = 0.0
         self.count = 0
 
-    async def refresh_count(self, deadline: float) -> None:
+    async def refresh_count(self, deadline: float) -> list[UnreadableKey]:
+        """Returns the keys that it counted, or none if no count is due."""
         if (began := self._clock.monotonic()) < self._count_at:
-            return
+            return []
         try:
             page = await self.list_page(b"", MAX_COUNTED, deadline=deadline)
         finally:
@@ -81,6 +82,7 @@ class UnreadableFinder:
         # Drives that cannot be asked do not make lost objects readable.
         self.count = max(len(page.keys), self.count if page.gaps else 0)
         self._observer.set_unreadable_objects(self.count)
+        return page.keys
 
     async def list_page(self, after: bytes, limit: int, *, deadline: float) -> UnreadablePage:
         """Returns up to `limit` keys after `after`, and fewer if half of the time has passed."""

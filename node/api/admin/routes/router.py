@@ -190,9 +190,14 @@ def _add_repair_routes(router: APIRouter, services: RouteServices, access: Acces
         return await admin.repair.list_unreadable(after, deadline=get_request_deadline(request))
 
     @router.post("/heal/give-up", dependencies=requires("RemoveDrive"))
-    async def give_up_unreadable(request: Request) -> models.RepairStatus:
-        """Lets the running step of a layout change move unreadable versions without what is left of their data."""
-        return await admin.repair.give_up_unreadable(deadline=get_request_deadline(request))
+    async def give_up_unreadable(request: Request, records: bool = False) -> models.RepairStatus:
+        """Lets the running step of a layout change move unreadable versions without what is left of their data.
+
+        With `records`, it instead replaces the internal records whose data is lost.
+        """
+        return await admin.repair.give_up_unreadable(
+            records=records, deadline=get_request_deadline(request)
+        )
 
     @router.post("/heal/scrub", dependencies=requires("StartScrub"))
     async def start_scrub(request: Request) -> models.ScrubStatus:
