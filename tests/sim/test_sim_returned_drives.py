@@ -74,7 +74,10 @@ class Owner:
         assert set(await self.list_remedies()) == {f"accept {self.name}{self.drive.path}"}
         await self.accept(204)
         await asyncio.sleep(15)
-        await self.accept(400)  # now the command would give up a needed drive
+        before, cluster = layout(self.world).drives, self.world.engine(1).cluster
+        is_rebuilt = len(cluster.voting_slots(cluster.views[0])) == 3
+        await self.accept(204 if is_rebuilt else 400)  # until then, the drive is needed
+        assert layout(self.world).drives == before and stored(self.drive).drive_id == self.id
 
     async def check_and_replace_dead_drive(self) -> None:
         assert {key: await get(self.world, 1, key) for key in await keys(self.world, 1)} == OBJECTS
