@@ -17,6 +17,7 @@ from node.app.builders.object_jobs import build_notification_job
 from node.app.core import ProcessCore
 from node.app.engine import NodeEngine
 from node.app.formation import ClusterFormation
+from node.app.lost_documents import LostDocuments
 from node.app.returned_drives import ReturnedDrives
 from node.base.errors import ClientError
 from node.base.protocol.drive_ops import DriveFault
@@ -118,6 +119,7 @@ class Maintenance:
             cluster, drives, path.repairer, job("in-doubt"), metrics.repair
         )
         self.unreadable = UnreadableFinder(cluster, path.lookup, metrics.repair)
+        self.lost_documents = LostDocuments(engine, self.unreadable)
         self.scrubber = Scrubber(
             cluster, drives, job("scrub"), metrics.integrity, get_logger("holdfast.scrub")
         )
