@@ -30,6 +30,7 @@ KNOWN = {
     "app/audit.py": 1,
     "app/joining/applicant.py": 1,
     "app/joining/inviter.py": 1,
+    "app/lost_documents.py": 1,
     "app/storage_node.py": 1,
     "cluster/quorum/group_commit.py": 1,
     "cluster/state/bootstrap.py": 1,

@@ -20,7 +20,7 @@ from tests.unit.services.backup.samples import BACKUP, DOCUMENT, GOLDEN, ROWS
 # A module appears once for each place where it writes a system document.
 DOCUMENT_WRITERS = {
     "in the backup": "buckets/registry identity/directory_committer identity/directory_store",
-    "repairs of what is in the backup": "identity/directory_repair",
+    "repairs of what is in the backup": "identity/directory_repair app/lost_documents",
     "replicated with the objects": "objects/object_lock",
     "ends with the cluster's sessions": "admin/revoked_sessions",
     "the trusted time, which a new cluster takes from its own clocks": "clock/keeper",
