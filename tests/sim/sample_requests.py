@@ -162,3 +162,10 @@ def _document(route: APIRoute) -> dict[str, Any] | None:
                 if found.is_required()
             }
     return None
+
+
+def call_iam(world, action):
+    form, body = "application/x-www-form-urlencoded", f"Action={action}&UserName=reader".encode()
+    return world.client.request(
+        1, "POST", "/", headers={"content-type": form}, body=body, service="iam"
+    )

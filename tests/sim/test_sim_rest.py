@@ -9,7 +9,7 @@ import pytest
 
 from node.cluster.drives.monitored_drive import DriveState
 from tests.sim.client import Client
-from tests.sim.sample_requests import CONSOLE_PORT
+from tests.sim.sample_requests import CONSOLE_PORT, call_iam
 from tests.sim.world import simulate
 
 BODY = bytes(range(256)) * 4096
@@ -60,9 +60,9 @@ def test_idle_drives_are_left_alone_until_a_request(nodes, drives):
         assert not any(c.file_space.released for c in world.drive(1, 1).catalogs.values())
         io = record_io(world)
         for box in world.boxes.values():
-            box.wall_offset_s += DAY_S
+            box.wall_offset_s += 2 * DAY_S
         await asyncio.sleep(400)
-        assert io == [] and list_alerts(world) == []
+        assert io == [] and set(list_alerts(world)) == {"ClockJumped"}
         assert world.boxes[1].node.core.guard.pacer.is_idle == (nodes == 1)
         world.boxes[1].wall_offset_s = 0.0  # as the client signs
         assert (await world.client.request(1, "GET", "/photos/a")).body == BODY
@@ -117,13 +117,6 @@ def test_a_drive_that_spins_up_fails_no_request_and_stays_online(nodes, drives, 
         await world.wait_healthy(60)
 
     assert simulate(scenario, seed=2, nodes=nodes, drives=drives, workers=workers).anomalies == []
-
-
-def call_iam(world, action):
-    form, body = "application/x-www-form-urlencoded", f"Action={action}&UserName=reader".encode()
-    return world.client.request(
-        1, "POST", "/", headers={"content-type": form}, body=body, service="iam"
-    )
 
 
 @pytest.mark.system

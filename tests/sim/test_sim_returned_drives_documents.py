@@ -16,11 +16,11 @@ from node.services.events import event_outbox
 from node.services.rebalance import source_drain
 from node.services.repair.tombstones import passes
 from node.services.replication import resync_progress
-from tests.sim import test_sim_trusted_clock as clock
+from tests.sim import timed_data as clock
 from tests.sim.drive_changes import node, run
 from tests.sim.drive_loss import fail_drive
-from tests.sim.test_sim_rest import call_iam
-from tests.sim.test_sim_returned_drives import SHAPES, Owner, on_each_shape
+from tests.sim.returned_drives import SHAPES, Owner, on_each_shape
+from tests.sim.sample_requests import call_iam
 from tests.sim.world import SimulatedCluster
 
 pytestmark = pytest.mark.system

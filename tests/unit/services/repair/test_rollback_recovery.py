@@ -29,6 +29,7 @@ def test_blocked_rollback_recovery_is_reported_after_a_delay():
             SimpleNamespace(index=index, geometry=SimpleNamespace(k=4), slots=[drive])
             for index, drive in enumerate([ROLLED_BACK, ROLLED_BACK, HEALTHY])
         ],
+        topology=SimpleNamespace(has_layout=True),
         voting_slots=lambda view: [{1, 2, 3, 4}, online, set()][view.index],
     )
     dispatcher = SimpleNamespace(local_drives=lambda: [ROLLED_BACK, HEALTHY])
