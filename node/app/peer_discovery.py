@@ -149,7 +149,7 @@ class PeerDiscovery:
         if not self._is_own_cluster(reply.cluster_id):
             return False
         if reply.layout:
-            if self._is_diverged(theirs := decode_format(reply.layout)):
+            if self._may_have_diverged(theirs := decode_format(reply.layout), reply.node):
                 if reply.node != self._me.node:
                     return False
             else:
@@ -167,10 +167,12 @@ class PeerDiscovery:
                 self._hints.append(at)
         return True
 
-    def _is_diverged(self, theirs: ClusterLayout) -> bool:
-        if self._bootstrap.cluster is None:
+    def _may_have_diverged(self, theirs: ClusterLayout, sender: str) -> bool:
+        if (mine := self._bootstrap.cluster) is None:
             return self._directory.may_lose_writes(theirs)
-        return self._bootstrap.refuses_peer_format(theirs)
+        if self._bootstrap.refuses_peer_format(theirs):
+            return True
+        return self._bootstrap.finder.copies.awaits_confirmation(mine, theirs, sender)
 
     def answer_probe(self, data: bytes) -> bytes:
         return probes.answer_probe(self._me.keys, data, self._build_reply)

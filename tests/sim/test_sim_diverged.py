@@ -6,6 +6,7 @@ import pytest
 
 from node.app.status.problems.copies import list_copy_problems
 from node.cluster.layout.changes import remove_nodes, set_code
+from node.cluster.state.copy_check import CONFIRM_WITHIN_S
 from tests.sim.drive_changes import layout, node, stored
 from tests.sim.growth import Operator
 from tests.sim.object_requests import get, keys, put
@@ -84,6 +85,36 @@ def test_node_of_an_abandoned_history_is_reported(nodes):
         await world.until(lambda: not list_reported(world), 100)
 
     run(story, nodes=nodes, drives=1)
+
+
+@pytest.mark.ci_cases("20")
+@pytest.mark.parametrize("delay_s", [0, 20, None])
+def test_restored_node_waits_for_its_peers_before_it_follows_a_newer_one(delay_s):
+    async def story(world, operator):
+        images = await take_snapshots(world)
+        await operator.add_node()
+        await operator.change(set_code, 2, 2)
+        newer = layout(world).revision
+        await restore(world, images, (1, 2, 3))
+        await work_on(world)
+        for number in (1, 2, 3):
+            world.power_off(number)
+        world.power_on(4)
+        await asyncio.sleep(10)
+        world.power_on(1)
+        if delay_s is None:  # they may have taken part in the move, and be dead now
+            await asyncio.sleep(CONFIRM_WITHIN_S + 10)
+            assert layout(world).revision == newer
+            return
+        await asyncio.sleep(delay_s)
+        world.power_on(2)
+        world.power_on(3)
+        await asyncio.sleep(CONFIRM_WITHIN_S)
+        assert all(stored(drive).revision < newer for drive in images)
+        await check_work(world)
+        assert list_reported(world) == [""]
+
+    run(story, nodes=3, drives=1)
 
 
 def test_drive_of_a_clone_is_not_rebuilt_as_an_outdated_one():

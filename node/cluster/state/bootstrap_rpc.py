@@ -52,6 +52,9 @@ _DIVERGED = (
     "drives or a mistaken --lost. Compare `holdfast layout` on both, stop the nodes with the wrong "
     "one, and start them with empty drives. Keep their old drives until all objects are healthy"
 )
+_UNCONFIRMED = (
+    "it has moved data while this node was away; waiting up to a minute for others to confirm that"
+)
 
 _encoder = msgspec.msgpack.Encoder()
 _request_decoder = msgspec.msgpack.Decoder(
@@ -206,6 +209,11 @@ class ClusterHandshake:
                     del self._met[peer]  # the result also depends on the other peers
                     revision = cluster.find_divergence(theirs) or cluster.revision + 1
                     raise FormatError(_DIVERGED.format(revision=revision))
+                if cluster and self._bootstrap.finder.copies.awaits_confirmation(
+                    cluster, theirs, peer
+                ):
+                    del self._met[peer]
+                    raise FormatError(_UNCONFIRMED)
                 self.on_peer_format(theirs)
             except FormatError as error:
                 self._differences[peer] = (f"{peer}: {error}",)

@@ -15,6 +15,7 @@ from node.cluster.drives.startup_classification import DriveClassification, Driv
 from node.runtime.interfaces import Clock
 
 RIVAL_PROBE_INTERVAL_S = 60.0
+CONFIRM_WITHIN_S = 60.0
 _REPORTED_S = 1.5 * RIVAL_PROBE_INTERVAL_S
 Probes = Sequence[DriveClassification]
 
@@ -45,6 +46,8 @@ class CopyCheck:
         self.lineage = origin.lineage  # what the node's drives should store
         self._start = ""
         self._refused: tuple[ClusterLayout, float] | None = None  # a peer's layout, and when
+        self._revisions: dict[str, int] = {}  # of the layout that each peer last sent
+        self._unconfirmed: tuple[int, float] | None = None  # the own revision, and since when
         self.list_peers_at_revision: Callable[[int], Collection[str]] = lambda _: ()
 
     # ---- recording this start ----
@@ -135,7 +138,24 @@ class CopyCheck:
         """Checks another node's layout, and remembers a refused one for `find_rival_cluster`."""
         if is_refused := self._is_rival_cluster(layout, other, probes):
             self._refused = other, self._clock.monotonic()
+            self._unconfirmed = None  # the peers that refute it may restart
         return is_refused
+
+    def awaits_confirmation(self, layout: ClusterLayout, other: ClusterLayout, sender: str) -> bool:
+        """Returns whether `other` has a finished move that peers which have not answered yet could refute.
+
+        The wait is limited, because they may have taken part in the move and be dead now.
+        """
+        if layout.cluster_id != other.cluster_id:
+            return False
+        self._revisions[sender] = other.revision
+        unheard = {d.id for d in other.drives if self._revisions.get(d.node, 0) <= layout.revision}
+        if not divergence.discards_writes(layout, other, unheard):
+            return False
+        now = self._clock.monotonic()
+        if self._unconfirmed is None or self._unconfirmed[0] != layout.revision:
+            self._unconfirmed = layout.revision, now
+        return now - self._unconfirmed[1] < CONFIRM_WITHIN_S
 
     def find_rival_cluster(self, layout: ClusterLayout, probes: Probes) -> ClusterLayout | None:
         if self._refused is None or self._clock.monotonic() - self._refused[1] > _REPORTED_S:

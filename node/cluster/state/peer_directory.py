@@ -72,11 +72,12 @@ class PeerDirectory:
         self.on_layout(cluster)
 
     def may_lose_writes(self, other: ClusterLayout) -> bool:
-        """Checks a peer's layout before the drives are open. If some are missing, a later check decides again."""
+        """Checks a peer's layout before the drives are open. Afterwards, a check with more evidence decides again."""
         if self.layout is None or not self._has_launch_layout:
             return False
-        own = [drive.id for drive in self.layout.drives_of(self._settings.node)]
-        return discards_writes(self.layout, other, own)
+        own = {drive.id for drive in self.layout.drives_of(self._settings.node)}
+        others = other.drives_by_id if self._settings.node in other.nodes else ()
+        return discards_writes(self.layout, other, own.union(others))
 
     def record_address(self, member: str, address: str) -> None:
         self._announced[member] = address
