@@ -158,7 +158,9 @@ def test_every_runbook_command_runs(cluster: ClusterHarness, tmp_path, monkeypat
         command = command.replace("jobs resume NAME", "jobs resume scrub")
         command = re.sub(r"NODE:PATH|node2:9002/data/disk3", drive, command)
         command = re.sub(r"--to \d\S+", f"--to {datetime.now(UTC).isoformat()}", command)
-        if command in ran or command.startswith("node "):  # see test_node_commands.py
+        # These stop a node or need a stopped one. See test_node_commands.py, test_salvage_mid_rebuild.py and
+        # tests/contract/recovery.
+        if command in ran or command.startswith(("node ", "drive salvage", "recover")):
             continue
         with world.client_network():
             done = run_cli(settings, *command.split())
