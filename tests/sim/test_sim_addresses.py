@@ -1,6 +1,7 @@
 """Tests nodes that join, leave and change their addresses (docs/decisions/0052)."""
 
 import asyncio
+import json
 import random
 from dataclasses import replace
 
@@ -11,6 +12,7 @@ from node.app.admin.pool_commands import PoolCommands
 from node.base.errors import ClientError, TargetDown
 from node.cluster.drives.layout_edits import drop_drives, put_node, set_drive_states
 from node.cluster.drives.members import MemberState
+from node.cluster.layout.controller import is_changing
 from node.cluster.rpc.methods import RpcMethod
 from node.cluster.state.node_identity import rename_volumes
 from tests.sim.object_requests import put
@@ -321,12 +323,18 @@ def test_sites_can_be_named_changed_and_dropped() -> None:
 @pytest.mark.full
 def test_moved_cluster_adds_a_pool_removes_it_and_adds_its_names_again() -> None:
     async def scenario(world: SimulatedCluster) -> None:
-        async def run(command: str, *arguments: object, **options: object) -> None:
-            call = getattr(world.maintenance(1).pools, command)
-            await world.on(1, call(*arguments, **options, deadline=world.now + 30))
-            await world.until(
-                lambda: not node.formation.bootstrap.cluster.is_placement_changing, 300
+        async def run(method: str, path: str, **body: object) -> dict:
+            response = await world.client.request(
+                1,
+                method,
+                f"/admin/v1/pools{path}",
+                headers={"content-type": "application/json"},
+                body=json.dumps(body).encode() if method == "POST" else b"",
+                port=9001,
             )
+            assert response.status == 200, response.body
+            await world.until(lambda: not is_changing(node.formation.bootstrap.cluster), 300)
+            return json.loads(response.body)
 
         await start_with_object(world)
         move(world, {1: "new1:9002", 2: "new2:9002"}, everywhere=True)
@@ -336,19 +344,19 @@ def test_moved_cluster_adds_a_pool_removes_it_and_adds_its_names_again() -> None
             box.volumes = listed
         await world.until(lambda: is_connected(world, 1, 2), 60)
         node = world.boxes[1].node
-        for pool in (1, 2):
+        for _ in range(2):
             for box in added:
                 box.drives[0].wipe()
                 world.power_on(box.number)
             await world.until(lambda: len(node.core.membership.online_peers()) == 3, 30)
             await world.until(lambda: node.health.check_write_ready()[0], 30)
-            await run("add", None)
+            pool = (await run("POST", ""))["pools"][-1]["number"]
             await check_every_node(world)
-            await run("drain", pool, force=True)
-            await run("remove", pool)
+            await run("POST", f"/{pool}/drain", force=True)
+            await run("DELETE", f"/{pool}")
             await world.until(lambda: not any(box.serving for box in added), 300)
             for box in added:
                 world.power_off(box.number)
             assert node.core.node_names == world.names[:2]
 
-    assert simulate(scenario, seed=10, nodes=2, drives=1).anomalies == []
+    assert simulate(scenario, seed=10, nodes=2, drives=1, console=True).anomalies == []

@@ -104,7 +104,7 @@ def test_half_of_the_drives_are_replaced_during_a_power_cut(
             world.power_on(number)
         await world.wait_healthy(120)
         layout = formation(world, nodes).bootstrap.cluster
-        assert layout.sets[0].view == emptied
+        assert sum(each.view for each in layout.sets) == emptied
         assert all(formation(world, number).agreement.has_intact_votes for number in world.boxes)
 
     assert simulate(scenario, seed=1, nodes=nodes, drives=drives).anomalies == []
