@@ -136,6 +136,11 @@ class OwnEntry:
             "`holdfast heal unreadable` lists nothing, empty its drives and add it with `holdfast node invite`. "
             "If the cluster needs their data, mount them on a member and run `holdfast drive accept NODE:PATH`"
         )
+        if own.state is MemberState.LOST:
+            remedy += (
+                ". If the other nodes were restored from snapshots, only these drives have the later "
+                "writes: first save them with `holdfast recover DRIVE... --to DIR`"
+            )
         self._formation.bootstrap.waiting_for = (remedy,)
         self._core.log.warning("node is no longer a member", remedy=remedy)
         while True:

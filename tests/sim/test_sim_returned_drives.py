@@ -13,6 +13,7 @@ from node.cluster.drives.set_edits import hand_over_slot
 from node.cluster.layout import changes
 from tests.sim.drive_changes import layout, run
 from tests.sim.drive_loss import fail_drive
+from tests.sim.growth import Operator
 from tests.sim.object_requests import put
 from tests.sim.returned_drives import SHAPES, Owner, on_each_shape
 from tests.sim.world import SimulatedCluster
@@ -107,3 +108,33 @@ def test_an_evicted_drive_serves_again(shape: str) -> None:
         await owner.check_and_replace_dead_drive()
 
     run(scenario, console=True, **SHAPES[shape])
+
+
+def test_the_drive_of_a_lost_node_returns_while_a_voter_has_only_an_empty_folder() -> None:
+    async def scenario(world: SimulatedCluster) -> None:
+        owner, machine = Owner(world), world.machine
+        world.machine = lambda *of: replace(machine(*of), may_be_taken=lambda _: False)
+        operator = Operator(world)
+        operator.switch_off(owner.number)
+        await asyncio.sleep(20)
+        await operator.begin(changes.remove_nodes, owner.name, lost=True)
+        owner.replace_dead_drive()
+        await asyncio.sleep(30)
+        await owner.call("layout")  # waits for the advice
+        assert set(await owner.list_remedies()) == {
+            "accept NODE:PATH",
+            "accept node3:9002/node3/disk1",
+        }
+
+        before, folder = layout(world).drives, {"node": "node3:9002", "path": owner.dead.path}
+        assert "lets its node vote" in str(await owner.call("drives/accept", folder, 400))
+        await asyncio.sleep(20)
+        assert layout(world).drives == before
+        path = world.add_drive(1)
+        world.room.drive_at(path).roll_back(owner.drive.snapshot())
+        del world.boxes[owner.number]
+        await owner.call("drives/accept", {"node": "node1:9002", "path": path}, 204)
+        await asyncio.sleep(30)
+        await owner.check_and_replace_dead_drive()
+
+    run(scenario, console=True, **SHAPES["3x1"])

@@ -13,6 +13,7 @@ from node.base.limits import BOOTSTRAP_TIMEOUT_S
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
 from node.cluster.drives.monitored_drive import DriveState, LocalDriveStatus
+from node.cluster.drives.startup_classification import DriveStartupState
 from node.cluster.quorum.cluster import Cluster
 
 
@@ -39,6 +40,12 @@ async def put_drive_into_service(
         cluster = node.require_engine(explain=True).cluster
         # The topology has the stored path, which differs until a majority has agreed on the new one.
         member = node.formation.bootstrap.local[drive.index].member
+        if not rebuild and _is_needed_to_vote(node, drive):
+            await node.formation.bootstrap.accept_empty_drive(drive.index, may_wait=True)
+            raise ClientError(
+                f"{path} now lets its node vote, but is not rebuilt yet, because too few other drives "
+                "are online. Bring drives back as `holdfast status` says; the rebuild then starts"
+            )
         await data_guards.require_data_elsewhere(
             cluster, cluster.me, member.path if member else path
         )
@@ -51,6 +58,19 @@ async def put_drive_into_service(
         except DriveFailed as error:
             raise ClientError(f"{path} cannot be rebuilt: {error}") from error
     await node.formation.bootstrap.accept_empty_drive(drive.index)
+
+
+def _is_needed_to_vote(node: NodeStatusSource, drive: LocalDriveStatus) -> bool:
+    """An empty folder must not replace a needed drive. But bringing back a former one may take this node's vote."""
+    bootstrap = node.formation.bootstrap
+    layout, probe = bootstrap.cluster, bootstrap.local[drive.index]
+    if layout is None or probe.member is None or probe.kind is not DriveStartupState.EMPTY:
+        return False
+    return (
+        not any(each.format for each in bootstrap.local)
+        and not layout.is_alone_in_set(probe.node, probe.member.number)
+        and bootstrap.enrollment.is_needed(probe.member.id)
+    )
 
 
 async def _recover_damaged_slots(

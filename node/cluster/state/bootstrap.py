@@ -377,14 +377,19 @@ class ClusterBootstrap:
         except HoldfastError as error:
             self.agreement_problem = str(error) or type(error).__name__
 
-    async def accept_empty_drive(self, drive: int) -> DriveClassification:
-        """Enrolls an empty local drive that is not a whole file system. Raises ClientError if that is impossible."""
+    async def accept_empty_drive(
+        self, drive: int, *, may_wait: bool = False
+    ) -> DriveClassification:
+        """Enrolls an empty local drive that is not a whole file system. Raises ClientError if that is impossible.
+
+        With `may_wait`, it stays a candidate for as long as the original is needed.
+        """
         if not 0 <= drive < (count := len(self.local or self._local_drives)):
             raise ClientError(f"this node has drives 1 to {count}")
         if self.cluster is None:
             raise ClientError("the cluster is not formed yet; its drives need no acceptance")
         self._accepted.add(drive)
-        if member := self.local[drive].member:
+        if (member := self.local[drive].member) and not may_wait:
             self.enrollment.approved.add(member.id)
         try:
             await self.recheck_drives()

@@ -145,9 +145,13 @@ def _compute_outlook(
     short = (each for each in others if not can_rebuild(layout, facts, each))
     if wanted := needed.intersection(drive for each in short for drive in each.drives):
         names = name_drives(layout, wanted)
-        missing.insert(
-            0, f"too few drives are left to read or rebuild some objects: bring back {names}"
-        )
+        remedy = f"too few drives are left to read or rebuild some objects: bring back {names}"
+        if any(d.id in wanted and d.node not in layout.nodes for d in layout.drives):
+            remedy += (
+                ". A removed node cannot rejoin: stop it, mount its drives on a member, and run "
+                "`holdfast drive accept NODE:PATH` for each"
+            )
+        missing.insert(0, remedy)
     return Outlook(
         recoverable=failed.difference(after.planned_drives, needed, *stuck), missing=tuple(missing)
     )
