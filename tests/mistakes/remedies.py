@@ -5,7 +5,7 @@ import re
 # The values are methods of tests.mistakes.owner.CarelessOwner.
 _BY_HAND = {
     r"mount (the|each|its?)\b|(bring|put) (\S+ ){0,3}back|restore its current": "put_back",
-    r"mount every drive|restore nodes or drives|an empty drive has replaced": "put_any_back",
+    r"mount every drive|put the original drives|restore nodes or drives|an empty drive has replaced": "put_any_back",
     r"check the disk|mount a new drive|replace (it|the d)": "check_disk",
     r"other programs' files|df -i": "delete_other_files",
     r"(correct|set|fix) (the|its|that) (\S+ )?clock": "correct_clock",
