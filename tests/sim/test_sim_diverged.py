@@ -117,6 +117,31 @@ def test_restored_node_waits_for_its_peers_before_it_follows_a_newer_one(delay_s
     run(story, nodes=3, drives=1)
 
 
+def test_writes_since_a_restore_survive_a_newer_node_with_the_same_layout():
+    async def story(world, _):
+        images = await take_snapshots(world)
+        del images[world.drive(3, 1)]
+        await put(world, 1, "abandoned", BODY)
+        await asyncio.sleep(2)
+        await restore(world, images, (1, 2))
+        await work_on(world)
+        world.power_on(3)
+        await asyncio.sleep(45)
+        (remedy,) = world.maintenance(1).rollback_recovery.stuck.values()
+        assert "first stop the nodes that were not restored" in remedy
+        world.power_off(3)
+        for number, drive in enumerate(images, 1):
+            accept = node(world, number).local_admin.put_drive_into_service
+            await world.on(number, accept(drive.path, rebuild=False))
+        world.drive(3, 1).wipe()
+        world.power_on(3)
+        await world.wait_healthy(90)
+        await check_work(world)
+        assert not any("lost acknowledged writes; rebuilding" in line for line in world.log)
+
+    run(story, nodes=3, drives=1)
+
+
 def test_drive_of_a_clone_is_not_rebuilt_as_an_outdated_one():
     async def story(world, _):
         images, third = await take_snapshots(world), world.drive(1, 3)

@@ -10,10 +10,10 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 
 from node.base.errors import HoldfastError
-from node.base.limits import ROLLBACK_WARN_AFTER_S
+from node.base.limits import ROLLBACK_WARN_AFTER_S, WATERMARK_INTERVAL_S
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
 from node.base.protocol.record import SYSTEM_BUCKET, catalog_key
@@ -25,8 +25,15 @@ from node.runtime.interfaces import Clock
 from node.runtime.observe.log import Log
 
 REMEDY = "restore its current contents, or accept it as it is with `holdfast drive accept`"
+# An accepted drive would join the other nodes' history, and its companions would be rebuilt without their writes.
+DIVERGED_REMEDY = (
+    ". If clients have written since a restore from snapshots, first stop the nodes that were not "
+    "restored, and later start them with empty drives"
+)
 _PROBE = drive_ops.Read(catalog_key(SYSTEM_BUCKET, "probe"))
 PROBE_TIMEOUT_S = 1.0  # another node may be waiting for the command
+# The watermarks that exposed one drive need this long to reach the others, which may have rolled back too.
+SPREAD_S = 3 * WATERMARK_INTERVAL_S
 JUST_RENEWED_S = 600.0  # an operator may still be following the remedy
 
 
@@ -63,14 +70,15 @@ class RollbackRecovery:
             if self._clock.monotonic() - since < ROLLBACK_WARN_AFTER_S:
                 # Other nodes may still be starting, so it is too early to advise the operator.
                 continue
+            remedy = REMEDY + (DIVERGED_REMEDY if self._cluster.nodes[1:] else "")
             if drive.path not in self.stuck:
                 self._log.warning(
                     "rebuild of rolled-back drive blocked",
                     drive=drive.path,
                     reason=why,
-                    remedy=REMEDY,
+                    remedy=remedy,
                 )
-            self.stuck[drive.path] = f"The rebuild is blocked because {why}: {REMEDY}"
+            self.stuck[drive.path] = f"The rebuild is blocked because {why}: {remedy}"
 
     def has_just_renewed(self, path: str) -> bool:
         """Accepting one drive can start the rebuild of the next one that the operator was told to accept."""
@@ -95,11 +103,8 @@ class RollbackRecovery:
 
     async def is_needed_by(self, view: SetView, drive_id: bytes) -> bool:
         # Heartbeats do not yet show a drive that was just accepted. It replies REBUILDING until its rollback check.
-        probes = {
-            slot: (_PROBE,) for slot in range(view.n) if view.slots[slot].drive_id != drive_id
-        }
-        deadline = self._clock.monotonic() + PROBE_TIMEOUT_S
-        replies = await run_ops_awaiting_slow_drives(self._cluster, view, probes, deadline=deadline)
+        others = (at for at, slot in enumerate(view.slots) if slot.drive_id != drive_id)
+        replies = await self._probe(view, others)
         serving = {
             slot
             for slot, (reply,) in replies.items()
@@ -108,12 +113,19 @@ class RollbackRecovery:
         intact = serving - self._cluster.rebuilding_slots(view)
         return len(serving) < view.geometry.write_quorum or len(intact) < view.geometry.k
 
+    async def _probe(self, view: SetView, slots: Iterable[int]) -> dict[int, list[drive_ops.Reply]]:
+        probes, deadline = (
+            dict.fromkeys(slots, (_PROBE,)),
+            self._clock.monotonic() + PROBE_TIMEOUT_S,
+        )
+        return await run_ops_awaiting_slow_drives(self._cluster, view, probes, deadline=deadline)
+
     async def _try_start_rebuild(self, drive: LocalDriveStatus) -> str:
         """Starts the rebuild if the drive was rolled back. Returns the reason if it cannot start, else ""."""
         is_excluded = self._cluster.topology.has_layout and not drive.drive_id
         if drive.fault != DriveFault.ROLLED_BACK or is_excluded:
             return ""
-        why = self._reason_rebuild_is_blocked(drive)
+        why = await self._reason_rebuild_is_blocked(drive)
         if not why:
             self._log.warning("drive lost acknowledged writes; rebuilding it", drive=drive.path)
             self._renewed_at[drive.path] = self._clock.monotonic()
@@ -123,12 +135,17 @@ class RollbackRecovery:
                 why = str(error)
         return why
 
-    def _reason_rebuild_is_blocked(self, drive: LocalDriveStatus) -> str:
+    async def _reason_rebuild_is_blocked(self, drive: LocalDriveStatus) -> str:
+        if self._clock.monotonic() < self._waits.get(drive.path, math.inf) + SPREAD_S:
+            return "the other drives are still being checked"
         views = self._list_sets(drive.drive_id)
         if not (views or self._is_member(drive.drive_id)):
             return "the drive belongs to no erasure set"
         for view in views:
-            if (intact := len(self._cluster.voting_slots(view))) < view.geometry.k:
+            # Heartbeats do not yet show a drive that has just stopped.
+            replies = await self._probe(view, self._cluster.voting_slots(view))
+            intact = sum(not isinstance(reply, drive_ops.Failed) for (reply,) in replies.values())
+            if intact < view.geometry.k:
                 return (
                     f"only {intact} drives of erasure set {view.index} hold all acknowledged writes"
                 )

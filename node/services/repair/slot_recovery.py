@@ -21,7 +21,7 @@ from node.cluster.layout.agreement import LayoutAgreement
 from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.slot_requests import run_ops_awaiting_slow_drives
 from node.runtime.observe.log import Log
-from node.services.repair.rollback_recovery import JUST_RENEWED_S, PROBE_TIMEOUT_S
+from node.services.repair.rollback_recovery import JUST_RENEWED_S, PROBE_TIMEOUT_S, SPREAD_S
 
 _CHANGE_TIMEOUT_S = 10.0
 
@@ -45,7 +45,10 @@ class SlotRecovery:
         self._found_at = {s.slot_id: self._found_at.get(s.slot_id, now) for s in slots}
         remedies = {}
         for slot in slots:
-            is_lasting = now - self._found_at[slot.slot_id] >= ROLLBACK_WARN_AFTER_S
+            known_s = now - self._found_at[slot.slot_id]
+            if slot.fault == DriveFault.ROLLED_BACK and known_s < SPREAD_S:
+                continue
+            is_lasting = known_s >= ROLLBACK_WARN_AFTER_S
             if slot.fault == DriveFault.IO and not is_lasting:
                 continue  # the drive may still open it
             try:

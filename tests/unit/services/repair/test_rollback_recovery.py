@@ -16,12 +16,17 @@ class Log:
         pass
 
 
-def test_blocked_rollback_recovery_is_reported_after_a_delay():
+def test_blocked_rollback_recovery_is_reported_after_a_delay(monkeypatch):
     online = {1, 2, 3}
     renewed = []
 
     async def renew(path):
         renewed.append(path)
+
+    async def probe(_cluster, view, ops, deadline):
+        return {slot: [None] for slot in ops if view.index == 0 or slot in online}
+
+    monkeypatch.setattr(f"{RollbackRecovery.__module__}.run_ops_awaiting_slow_drives", probe)
 
     # The drive shares sets 0 and 1. Only the second is short of drives, like a set that it is not in.
     cluster = SimpleNamespace(
@@ -29,8 +34,9 @@ def test_blocked_rollback_recovery_is_reported_after_a_delay():
             SimpleNamespace(index=index, geometry=SimpleNamespace(k=4), slots=[drive])
             for index, drive in enumerate([ROLLED_BACK, ROLLED_BACK, HEALTHY])
         ],
+        nodes=("node1",),
         topology=SimpleNamespace(has_layout=True),
-        voting_slots=lambda view: [{1, 2, 3, 4}, online, set()][view.index],
+        voting_slots=lambda view: {1, 2, 3, 4},  # by heartbeats, which are late
     )
     dispatcher = SimpleNamespace(local_drives=lambda: [ROLLED_BACK, HEALTHY])
 
