@@ -148,7 +148,7 @@ def _compute_outlook(
         remedy = f"too few drives are left to read or rebuild some objects: bring back {names}"
         if any(d.id in wanted and d.node not in layout.nodes for d in layout.drives):
             remedy += (
-                ". A removed node cannot rejoin: stop it, mount its drives on a member, and run "
+                ". A removed node cannot rejoin: stop it, mount its drives at new paths on a member, and run "
                 "`holdfast drive accept NODE:PATH` for each"
             )
         missing.insert(0, remedy)
