@@ -134,7 +134,8 @@ class OwnEntry:
         remedy = (
             f"this node was {how} from the cluster: stop it. To use the machine again, check that "
             "`holdfast heal unreadable` lists nothing, empty its drives and add it with `holdfast node invite`. "
-            "If the cluster needs their data, mount them at new paths on a member and run `holdfast drive accept NODE:PATH`"
+            "If the cluster needs their data, mount them at new paths on a member and run "
+            "`holdfast drive accept NODE:PATH`"
         )
         if own.state is MemberState.LOST:
             remedy += (

@@ -36,7 +36,7 @@ SCAN_STALL_TIMEOUT_S = 60.0  # the command gives up on a scan that makes no prog
 EXIT_DEGRADED = 1
 _RESTORE_ADVICE = (
     "First bring back any offline drives. After a rebuild, `holdfast drive salvage PATH --from OLD` "
-    "reads the old drive. Upload the remaining objects again from a backup, or "
+    "reads the old drive, or PATH/retired. Upload the remaining objects again from a backup, or "
     "delete them. In a versioned bucket, delete the listed version before you upload. One under "
     "Object Lock stays listed until it can be deleted. `holdfast status` follows within a minute."
 )
