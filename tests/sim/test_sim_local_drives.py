@@ -7,6 +7,7 @@ from functools import partial
 from unittest import mock
 
 import pytest
+from msgspec.structs import replace
 
 from node.base.errors import ClientError, Unavailable
 from node.cluster.drives import layout_edits
@@ -72,7 +73,9 @@ def test_added_drive_takes_over_and_the_lost_one_returns_as_a_spare(workers: int
             await put(world, 1, "mirrored", OBJECTS["large"])
             assert old.process is not None and not old.process.is_running
             assert node(world).core.dispatcher.online_drives_bitmask() == 0b110
-            assert stored(old) == last
+            seen = stored(old).lineage.later_revision  # all that a former drive is told
+            assert stored(old) == replace(last, lineage=replace(last.lineage, later_revision=seen))
+            assert seen > last.revision
         again = await add_spare(world, old.path)
         assert [drive.id for drive in layout(world).spares] == [again] != [before]
         await hand_over(world, spare, again)
