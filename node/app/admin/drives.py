@@ -11,6 +11,7 @@ from node.app.admin.peers import call_peer, require_configured_node
 from node.app.status.cluster_status import ClusterStatusReporter
 from node.app.status.exchange import StatusExchange
 from node.app.status.interfaces import NodeStatusSource, require_maintenance
+from node.base.errors import DeadlineExceeded
 
 
 class DriveAdmin:
@@ -32,9 +33,14 @@ class DriveAdmin:
             await self._local.put_drive_into_service(path, rebuild=rebuild, force=force)
             return
         require_configured_node(self._node, node)
-        await call_peer(
-            self._node, node, ActivateDriveRequest(path, rebuild, force), deadline=deadline
-        )
+        request = ActivateDriveRequest(path, rebuild, force)
+        try:
+            await call_peer(self._node, node, request, deadline=deadline)
+        except DeadlineExceeded as error:
+            raise DeadlineExceeded(
+                f"{node} has not answered in time. If `holdfast drive list` shows no change, "
+                "run the command on that node"
+            ) from error
 
     async def get_layout(self, *, deadline: float) -> models.Layout:
         await self._exchange.refresh_stale_reports(deadline)
