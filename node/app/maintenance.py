@@ -18,6 +18,7 @@ from node.app.core import ProcessCore
 from node.app.engine import NodeEngine
 from node.app.formation import ClusterFormation
 from node.app.lost_documents import LostDocuments
+from node.app.partial_restore import PartialRestoreCheck
 from node.app.returned_drives import ReturnedDrives
 from node.base.errors import ClientError
 from node.base.protocol.drive_ops import DriveFault
@@ -139,6 +140,9 @@ class Maintenance:
             formation.shake_hands,
             self._is_diverged,
         )
+        self.partial_restore = PartialRestoreCheck(
+            cluster, drives, core.membership, formation.bootstrap, self.rollback_check
+        )
         self.rollback_recovery = RollbackRecovery(cluster, drives, rebuild, clock, log)
         self.slot_recovery = SlotRecovery(cluster, drives, formation.agreement, log)
         self.returned_drives = ReturnedDrives(core, formation, cluster)
@@ -183,6 +187,7 @@ class Maintenance:
         for drive in (*self._drives.local_drives(), *self._drives.damaged_slots()):
             if drive.fault == DriveFault.ROLLED_BACK:
                 await self._bootstrap.exclude_if_diverged(drive.index)
+        await self.partial_restore.run_once()
         await self.rollback_recovery.run_once()
         await self.slot_recovery.run_once()
 

@@ -160,6 +160,8 @@ class PeerDiscovery:
             elif address == self._get_stored_address():
                 self._duplicate = DuplicateNodeError(reply.node, address)
             return False
+        if directory.layout and reply.node not in directory.layout.nodes:
+            self._bootstrap.finder.copies.record_former_member(reply.node)
         if reply.address:
             self._follow_member(reply.node, reply.incarnation, reply.address)
         for peer, at in sorted(reply.online.items()):
@@ -170,7 +172,7 @@ class PeerDiscovery:
     def _may_have_diverged(self, theirs: ClusterLayout, sender: str) -> bool:
         if (mine := self._bootstrap.cluster) is None:
             return self._directory.may_lose_writes(theirs)
-        if self._bootstrap.refuses_peer_format(theirs):
+        if self._bootstrap.refuses_peer_format(theirs, sender):
             return True
         return self._bootstrap.finder.copies.awaits_confirmation(mine, theirs, sender)
 

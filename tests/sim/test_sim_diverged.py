@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from node.app.status.problems.copies import list_copy_problems
+from node.base.errors import ClientError
 from node.cluster.layout.changes import remove_nodes, set_code
 from node.cluster.state.copy_check import CONFIRM_WITHIN_S
 from tests.sim.drive_changes import layout, node, stored
@@ -36,8 +37,9 @@ async def take_snapshots(world):
 
 
 async def restore(world, images, numbers=(1,)):
-    for number in world.boxes:
-        world.power_off(number)
+    for number, box in world.boxes.items():
+        if box.powered:
+            world.power_off(number)
     for drive, image in images.items():
         drive.roll_back(image)
     for number in numbers:
@@ -117,29 +119,105 @@ def test_restored_node_waits_for_its_peers_before_it_follows_a_newer_one(delay_s
     run(story, nodes=3, drives=1)
 
 
-def test_writes_since_a_restore_survive_a_newer_node_with_the_same_layout():
+def list_contested(world, number):
+    return [each.remedy for each in world.maintenance(number).partial_restore.list_problems()]
+
+
+async def accept(world, number, drive):
+    admin = node(world, number).local_admin
+    await world.on(number, admin.put_drive_into_service(drive.path, rebuild=False))
+
+
+async def restore_all_but_the_last_node(world):
+    """Returns the drives' data from before the restore. The abandoned history has the higher epochs."""
+    *restored, last = world.boxes
+    images = await take_snapshots(world)
+    for key in 3 * ("abandoned", "old", "new"):
+        await put(world, 1, key, b"abandoned")
+    await world.client.request(1, "DELETE", "/bucket/new")
+    newer = await take_snapshots(world)
+    for drive in world.boxes[last].drives:
+        del images[drive], newer[drive]
+    await restore(world, images, restored)
+    await work_on(world)
+    await put(world, 1, "small", b"inline")
+    return newer
+
+
+@pytest.mark.ci_cases("restart-3-1", "stop-3-1")
+@pytest.mark.parametrize(("nodes", "drives"), [(3, 1), (4, 1), (4, 2)])
+@pytest.mark.parametrize("then", ["start", "restart", "stop"])
+def test_writes_since_a_restore_survive_a_newer_node_with_the_same_layout(then, nodes, drives):
     async def story(world, _):
-        images = await take_snapshots(world)
-        del images[world.drive(3, 1)]
-        await put(world, 1, "abandoned", BODY)
-        await asyncio.sleep(2)
-        await restore(world, images, (1, 2))
-        await work_on(world)
-        world.power_on(3)
-        await asyncio.sleep(45)
-        (remedy,) = world.maintenance(1).rollback_recovery.stuck.values()
-        assert "first stop the nodes that were not restored" in remedy
-        world.power_off(3)
-        for number, drive in enumerate(images, 1):
-            accept = node(world, number).local_admin.put_drive_into_service
-            await world.on(number, accept(drive.path, rebuild=False))
-        world.drive(3, 1).wipe()
-        world.power_on(3)
-        await world.wait_healthy(90)
-        await check_work(world)
+        await restore_all_but_the_last_node(world)
+        if then == "restart":
+            await restore(world, {}, world.boxes)
+        else:
+            world.power_on(nodes)
+        await asyncio.sleep(10)
+        chosen = [(n, drive) for n in range(1, nodes) for drive in world.boxes[n].drives]
+        for number, drive in chosen:
+            command = f"`holdfast drive accept node{number}:9002{drive.path}`"
+            assert command in " ".join(list_contested(world, number))
+        if then == "stop":
+            world.power_off(nodes)
+        await accept(world, *chosen[0])
+        await asyncio.sleep(10)
         assert not any("lost acknowledged writes; rebuilding" in line for line in world.log)
+        if then != "stop":
+            assert "accept the remaining drives" in list_contested(world, nodes)[0]
+            with pytest.raises(ClientError, match="was not chosen"):
+                await accept(world, nodes, world.drive(nodes, 1))
+        for each in chosen[1:]:
+            await accept(world, *each)
+        if then == "stop":  # the choice outlasts a power cut
+            await restore(world, {}, world.boxes)
+        await asyncio.sleep(20)
+        await world.wait_healthy(90)
+        assert not any(list_contested(world, number) for number in world.boxes)
+        assert not stored(world.drive(1, 1)).lineage.unmet_peers
+        world.power_off(2)
+        assert await keys(world, 1) == ["new", "small"]
+        assert [await get(world, 1, key) for key in ("new", "small")] == [BODY, b"inline"]
+
+    run(story, nodes=nodes, drives=drives)
+
+
+def test_partial_restore_can_be_undone_after_the_copies_have_met():
+    async def story(world, _):
+        newer = await restore_all_but_the_last_node(world)
+        world.power_on(3)
+        await asyncio.sleep(10)
+        assert "put back this drive's data" in list_contested(world, 1)[0]
+        await restore(world, newer, world.boxes)
+        for number, drive in enumerate(newer, 1):
+            await accept(world, number, drive)
+        await world.wait_healthy(90)
+        assert await keys(world, 1) == ["abandoned", "old"]
+        assert await get(world, 1, "abandoned") == b"abandoned"
 
     run(story, nodes=3, drives=1)
+
+
+@pytest.mark.ci_cases("True")
+@pytest.mark.parametrize("is_restored", [True, False])
+def test_lost_node_is_reported_if_it_may_be_the_newer_one(is_restored):
+    async def story(world, operator):
+        images = await take_snapshots(world)
+        await put(world, 1, "later", BODY)
+        operator.switch_off(2)
+        if is_restored:
+            await restore(world, {world.drive(1, 1): images[world.drive(1, 1)]})
+        await asyncio.sleep(20)
+        await operator.begin(remove_nodes, "node2:9002", lost=True)
+        await operator.change(set_code, 1, 0)
+        await restore(world, {}, (1, 2))
+        await asyncio.sleep(70)
+        assert list_reported(world) == ["node2:9002"] * is_restored
+        world.power_off(2)
+        await world.until(lambda: not list_reported(world), 100)
+
+    run(story, nodes=2, drives=1)
 
 
 def test_drive_of_a_clone_is_not_rebuilt_as_an_outdated_one():

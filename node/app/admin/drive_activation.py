@@ -33,7 +33,7 @@ async def put_drive_into_service(
         return
     if rebuild and is_online:
         raise ClientError(f"{path} cannot be rebuilt: not a damaged drive: it can be opened")
-    if not rebuild and await _accept_rolled_back_drive(node, drive):
+    if not rebuild and await _accept_rolled_back_drive(node, drive, force=force):
         return
     known = node.formation.bootstrap.cluster
     if not force or known is None or known.is_alone_in_set(node.core.settings.node, drive.number):
@@ -91,7 +91,7 @@ async def _recover_damaged_slots(
                 and view.geometry.m
                 and await maintenance.rollback_recovery.is_needed_by(view, drive.drive_id)
             ):
-                await _accept_lost_writes(node, slot)
+                await _accept_lost_writes(node, slot, force=force)
             else:
                 await maintenance.slot_recovery.renew(slot, force=force)
         except ClientError as error:
@@ -102,7 +102,9 @@ async def _recover_damaged_slots(
     return bool(slots) or (is_online and maintenance.slot_recovery.has_just_renewed(drive.path))
 
 
-async def _accept_rolled_back_drive(node: NodeStatusSource, drive: LocalDriveStatus) -> bool:
+async def _accept_rolled_back_drive(
+    node: NodeStatusSource, drive: LocalDriveStatus, *, force: bool
+) -> bool:
     """Accepts a rolled-back drive with its current contents. Returns False if the drive was not rolled back."""
     if node.maintenance is None:
         return False
@@ -113,13 +115,16 @@ async def _accept_rolled_back_drive(node: NodeStatusSource, drive: LocalDriveSta
     is_needed = await recovery.is_needed_as_it_is(drive.drive_id)
     if not is_needed or recovery.has_just_renewed(drive.path):
         return True  # its rebuild starts automatically
-    await _accept_lost_writes(node, drive)
+    await _accept_lost_writes(node, drive, force=force)
     return True
 
 
-async def _accept_lost_writes(node: NodeStatusSource, drive: LocalDriveStatus) -> None:
+async def _accept_lost_writes(
+    node: NodeStatusSource, drive: LocalDriveStatus, *, force: bool
+) -> None:
     """Applies to one slot if `drive` names one."""
     assert node.maintenance is not None
+    await node.maintenance.partial_restore.prepare_to_accept(drive, force=force)
     op = drive_ops.AcceptRollback(node.maintenance.rollback_check.drive_watermarks(drive.drive_id))
     dispatcher, deadline = node.core.dispatcher, node.core.clock.monotonic() + BOOTSTRAP_TIMEOUT_S
     try:

@@ -20,6 +20,7 @@ class Lineage(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     folders: tuple[tuple[str, str], ...] = ()  # each path at the last start, and its folder's id
     originals: tuple[str, ...] = ()  # in a copy: the paths that it must not open
     later_revision: int = 0  # from a former drive, which keeps its old layout: one that it has seen
+    unmet_peers: tuple[str, ...] = ()  # those that the node has served without since a start
 
     def add_start(self, random_id: bytes) -> Lineage:
         last = self.starts[-1].partition("-")[0] if self.starts else ""
@@ -33,6 +34,7 @@ class Lineage(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
             starts=starts,
             confirmed=max(self.confirmed, other.confirmed),
             later_revision=max(self.later_revision, other.later_revision),
+            unmet_peers=tuple(sorted({*self.unmet_peers, *other.unmet_peers})),
         )
 
     def has_run_without(self, other: Lineage) -> bool:

@@ -424,10 +424,10 @@ class ClusterBootstrap:
             if merged.cluster_wide_fields != self.cluster.cluster_wide_fields:
                 self._adopt_format_and_notify(merged)
 
-    def refuses_peer_format(self, other: ClusterLayout) -> bool:
+    def refuses_peer_format(self, other: ClusterLayout, sender: str) -> bool:
         """Returns whether another node's layout is from a diverged copy of this cluster."""
         mine = self.cluster
-        return mine is not None and self.finder.copies.refuses_peer(mine, other, self.local)
+        return mine is not None and self.finder.copies.refuses_peer(mine, other, sender, self.local)
 
     @property
     def known_format_revision(self) -> int:

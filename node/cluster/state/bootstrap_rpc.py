@@ -205,7 +205,7 @@ class ClusterHandshake:
         if not found:
             try:
                 theirs = decode_format(hello.format)
-                if cluster and self._bootstrap.refuses_peer_format(theirs):
+                if cluster and self._bootstrap.refuses_peer_format(theirs, peer):
                     del self._met[peer]  # the result also depends on the other peers
                     revision = cluster.find_divergence(theirs) or cluster.revision + 1
                     raise FormatError(_DIVERGED.format(revision=revision))

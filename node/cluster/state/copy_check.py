@@ -45,7 +45,8 @@ class CopyCheck:
         self._rivals = origin.rivals
         self.lineage = origin.lineage  # what the node's drives should store
         self._start = ""
-        self._refused: tuple[ClusterLayout, float] | None = None  # a peer's layout, and when
+        self._refused: dict[str, tuple[ClusterLayout, float]] = {}  # by peer: its layout, and when
+        self._returned_at: dict[str, float] = {}  # by former member: its last reply
         self._revisions: dict[str, int] = {}  # of the layout that each peer last sent
         self._unconfirmed: tuple[int, float] | None = None  # the own revision, and since when
         self.list_peers_at_revision: Callable[[int], Collection[str]] = lambda _: ()
@@ -120,6 +121,21 @@ class CopyCheck:
         )
 
     # ---- other nodes ----
+    def record_unmet_peers(self, peers: Collection[str]) -> bool:
+        """Returns whether there is something to store."""
+        before = self.lineage
+        self.lineage = replace_fields(before, unmet_peers=tuple(sorted(peers)))
+        return self.lineage != before
+
+    def record_former_member(self, node: str) -> None:
+        if node in self.lineage.unmet_peers:
+            self._returned_at[node] = self._clock.monotonic()
+
+    def list_returned_nodes(self) -> list[str]:
+        """Returns the running nodes that were removed before they could show whether this one was restored."""
+        now = self._clock.monotonic()
+        return [node for node, at in self._returned_at.items() if now - at <= _REPORTED_S]
+
     def is_conflicting(self, layout: ClusterLayout, other: ClusterLayout, probes: Probes) -> bool:
         """Returns whether `other` does not continue this node's history, or would discard writes."""
         if layout.cluster_id != other.cluster_id:
@@ -134,10 +150,12 @@ class CopyCheck:
         unaware.update(each.drive_id for each in own if each.revision <= layout.revision)
         return divergence.discards_writes(layout, other, unaware)
 
-    def refuses_peer(self, layout: ClusterLayout, other: ClusterLayout, probes: Probes) -> bool:
-        """Checks another node's layout, and remembers a refused one for `find_rival_cluster`."""
+    def refuses_peer(
+        self, layout: ClusterLayout, other: ClusterLayout, sender: str, probes: Probes
+    ) -> bool:
+        """Checks another node's layout, and remembers a refused one for `list_rival_nodes`."""
         if is_refused := self._is_rival_cluster(layout, other, probes):
-            self._refused = other, self._clock.monotonic()
+            self._refused[sender] = other, self._clock.monotonic()
             self._unconfirmed = None  # the peers that refute it may restart
         return is_refused
 
@@ -157,11 +175,14 @@ class CopyCheck:
             self._unconfirmed = layout.revision, now
         return now - self._unconfirmed[1] < CONFIRM_WITHIN_S
 
-    def find_rival_cluster(self, layout: ClusterLayout, probes: Probes) -> ClusterLayout | None:
-        if self._refused is None or self._clock.monotonic() - self._refused[1] > _REPORTED_S:
-            return None
-        other = self._refused[0]
-        return other if self._is_rival_cluster(layout, other, probes) else None
+    def list_rival_nodes(self, layout: ClusterLayout, probes: Probes) -> list[str]:
+        """Returns their addresses."""
+        now = self._clock.monotonic()
+        return sorted(
+            other.nodes_by_id[peer].address if peer in other.nodes_by_id else peer
+            for peer, (other, at) in self._refused.items()
+            if now - at <= _REPORTED_S and self._is_rival_cluster(layout, other, probes)
+        )
 
     def _is_rival_cluster(
         self, layout: ClusterLayout, other: ClusterLayout, probes: Probes

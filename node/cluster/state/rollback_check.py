@@ -47,6 +47,8 @@ from node.runtime.system.scheduling import align_delay_to_tick
 
 WATERMARK_TIMEOUT_S = 1.0
 INCOMPATIBLE = "watermarks of an incompatible peer are refused"  # sent between nodes
+# A watermark of an incarnation that no drive has had, and so high that no real one displaces it.
+_REJECTED_INCARNATION, _REJECTED_NUMBER = 1, 1 << 62
 
 Marks = watermarks.Watermarks
 
@@ -96,6 +98,7 @@ class RollbackCheck:
         self._responded: set[str] = set()
         self._asked_at: dict[str, float] = {}  # time of the first request to each peer
         self._awaited: frozenset[str] = frozenset()
+        self.started_without: frozenset[str] | None = None  # peers, once the first slot has passed
 
     def apply_topology(self, topology: Topology) -> None:
         self._topology = topology
@@ -118,6 +121,15 @@ class RollbackCheck:
         """Returns the watermarks of all slots of a local drive."""
         slots = {s.slot_id for e in self._sets.values() for s in e.slots if s.drive_id == drive}
         return tuple(mark for mark in self._known if mark.drive in slots)
+
+    def reject_slots(self, slots: Iterable[bytes]) -> None:
+        """Makes other nodes' slots count as rolled back, now or whenever they return."""
+        for slot in slots:
+            self._known.add(Watermark(slot, _REJECTED_INCARNATION, _REJECTED_NUMBER))
+        self._next_at = self._clock.monotonic()
+
+    def is_rejected(self, slot: bytes) -> bool:
+        return Watermark(slot, _REJECTED_INCARNATION, _REJECTED_NUMBER) in self._known
 
     def is_due(self) -> bool:
         """Returns True while slots are waiting for the check, and otherwise every WATERMARK_INTERVAL_S."""
@@ -192,6 +204,8 @@ class RollbackCheck:
         elif drive in self._waiting:
             self._waiting.discard(drive)
             self._dispatcher.check_health_now(drive)
+            if self.started_without is None and drive in self._sets:
+                self.started_without = self._set_peers - self._responded
         if reply.rollback_checked:
             self._merge_watermarks((reply.mine,), self._me)
 

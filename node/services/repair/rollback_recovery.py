@@ -25,16 +25,27 @@ from node.runtime.interfaces import Clock
 from node.runtime.observe.log import Log
 
 REMEDY = "restore its current contents, or accept it as it is with `holdfast drive accept`"
-# An accepted drive would join the other nodes' history, and its companions would be rebuilt without their writes.
-DIVERGED_REMEDY = (
-    ". If clients have written since a restore from snapshots, first stop the nodes that were not "
-    "restored, and later start them with empty drives"
-)
 _PROBE = drive_ops.Read(catalog_key(SYSTEM_BUCKET, "probe"))
 PROBE_TIMEOUT_S = 1.0  # another node may be waiting for the command
 # The watermarks that exposed one drive need this long to reach the others, which may have rolled back too.
 SPREAD_S = 3 * WATERMARK_INTERVAL_S
 JUST_RENEWED_S = 600.0  # an operator may still be following the remedy
+
+
+async def find_serving_slots(cluster: Cluster, view: SetView, slots: Iterable[int]) -> set[int]:
+    """Heartbeats do not yet show a drive that was just accepted. It replies REBUILDING until its rollback check."""
+    return {
+        slot
+        for slot, (reply,) in (await _probe(cluster, view, slots)).items()
+        if not isinstance(reply, drive_ops.Failed) or reply.fault == DriveFault.REBUILDING
+    }
+
+
+async def _probe(
+    cluster: Cluster, view: SetView, slots: Iterable[int]
+) -> dict[int, list[drive_ops.Reply]]:
+    probes, deadline = dict.fromkeys(slots, (_PROBE,)), cluster.clock.monotonic() + PROBE_TIMEOUT_S
+    return await run_ops_awaiting_slow_drives(cluster, view, probes, deadline=deadline)
 
 
 class RollbackRecovery:
@@ -70,15 +81,14 @@ class RollbackRecovery:
             if self._clock.monotonic() - since < ROLLBACK_WARN_AFTER_S:
                 # Other nodes may still be starting, so it is too early to advise the operator.
                 continue
-            remedy = REMEDY + (DIVERGED_REMEDY if self._cluster.nodes[1:] else "")
             if drive.path not in self.stuck:
                 self._log.warning(
                     "rebuild of rolled-back drive blocked",
                     drive=drive.path,
                     reason=why,
-                    remedy=remedy,
+                    remedy=REMEDY,
                 )
-            self.stuck[drive.path] = f"The rebuild is blocked because {why}: {remedy}"
+            self.stuck[drive.path] = f"The rebuild is blocked because {why}: {REMEDY}"
 
     def has_just_renewed(self, path: str) -> bool:
         """Accepting one drive can start the rebuild of the next one that the operator was told to accept."""
@@ -102,23 +112,10 @@ class RollbackRecovery:
         return bool(drive_id) and self._cluster.topology.has_layout
 
     async def is_needed_by(self, view: SetView, drive_id: bytes) -> bool:
-        # Heartbeats do not yet show a drive that was just accepted. It replies REBUILDING until its rollback check.
         others = (at for at, slot in enumerate(view.slots) if slot.drive_id != drive_id)
-        replies = await self._probe(view, others)
-        serving = {
-            slot
-            for slot, (reply,) in replies.items()
-            if not isinstance(reply, drive_ops.Failed) or reply.fault == DriveFault.REBUILDING
-        }
+        serving = await find_serving_slots(self._cluster, view, others)
         intact = serving - self._cluster.rebuilding_slots(view)
         return len(serving) < view.geometry.write_quorum or len(intact) < view.geometry.k
-
-    async def _probe(self, view: SetView, slots: Iterable[int]) -> dict[int, list[drive_ops.Reply]]:
-        probes, deadline = (
-            dict.fromkeys(slots, (_PROBE,)),
-            self._clock.monotonic() + PROBE_TIMEOUT_S,
-        )
-        return await run_ops_awaiting_slow_drives(self._cluster, view, probes, deadline=deadline)
 
     async def _try_start_rebuild(self, drive: LocalDriveStatus) -> str:
         """Starts the rebuild if the drive was rolled back. Returns the reason if it cannot start, else ""."""
@@ -143,7 +140,7 @@ class RollbackRecovery:
             return "the drive belongs to no erasure set"
         for view in views:
             # Heartbeats do not yet show a drive that has just stopped.
-            replies = await self._probe(view, self._cluster.voting_slots(view))
+            replies = await _probe(self._cluster, view, self._cluster.voting_slots(view))
             intact = sum(not isinstance(reply, drive_ops.Failed) for (reply,) in replies.values())
             if intact < view.geometry.k:
                 return (

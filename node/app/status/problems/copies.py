@@ -35,7 +35,13 @@ def list_copy_problems(bootstrap: ClusterBootstrap) -> Iterator[Problem]:
         if serving and len(layout.nodes) == 1:
             remedy += f". To serve it instead, run `{format_choice(probe.path, serving)}` and restart the node"
         yield make_problem("CopiesDiverged", probe.node + probe.path, str(probe), remedy)
-    if other := bootstrap.finder.copies.find_rival_cluster(layout, bootstrap.local):
-        nodes = ", ".join(node.address for node in other.members if node.is_member)
-        summary = f"a diverged copy of this cluster is running on some of {nodes}"
+    if nodes := bootstrap.finder.copies.list_rival_nodes(layout, bootstrap.local):
+        summary = f"a diverged copy of this cluster is running on {', '.join(nodes)}"
         yield make_problem("CopiesDiverged", "", summary)
+    for node in bootstrap.finder.copies.list_returned_nodes():
+        summary = (
+            f"{node} was removed while it was away, and is running again. If the other nodes were "
+            "restored from snapshots, it has writes that they lack"
+        )
+        remedy = "stop that node. After a restore, save its objects with `holdfast recover` before you empty its drives"
+        yield make_problem("CopiesDiverged", node, summary, remedy)

@@ -30,6 +30,7 @@ def list_own_problems(node: NodeStatusSource) -> Iterator[Problem]:
         )
     yield from list_copy_problems(node.formation.bootstrap)
     if node.maintenance is not None:
+        yield from node.maintenance.partial_restore.list_problems()
         yield from node.maintenance.slot_verifier.list_problems()
     if node.audit is not None and (reason := node.audit.describe_problem()):
         yield make_problem("AuditLogBlocked", me, f"the audit log of {me} {reason}")

@@ -42,7 +42,7 @@ async def test_empty_drive_can_be_accepted_before_the_engine_exists() -> None:
     node.dispatcher = SimpleNamespace(local_drives=lambda: (drive,), damaged_slots=list)
     node.drive_paths = ("/a",)
     node.bootstrap = SimpleNamespace(cluster=None, left_empty={0}, accept_empty_drive=accept)
-    copies = SimpleNamespace(find_rival_cluster=lambda *_: None)
+    copies = SimpleNamespace(list_rival_nodes=lambda *_: [], list_returned_nodes=list)
     node.bootstrap.local, node.bootstrap.finder = (), SimpleNamespace(copies=copies)
     reporter = LocalReporter(node)
     reporter.setting_digests = {}

@@ -42,6 +42,7 @@ def test_blocked_rollback_recovery_is_reported_after_a_delay(monkeypatch):
 
     async def scenario():
         clock = LoopClock()
+        cluster.clock = clock
         rollback_recovery = RollbackRecovery(cluster, dispatcher, renew, clock, Log())
         await rollback_recovery.run_once()
         assert not rollback_recovery.stuck and not renewed
