@@ -29,11 +29,13 @@ _IDENTITIES = (folder_files.IDENTITY_NAME, folder_files.IDENTITY_LOG)
 class _Lineage(msgspec.Struct, frozen=True):
     starts: tuple[str, ...] = ()
     confirmed: str = ""
+    unmet_peers: tuple[str, ...] = ()
 
 
 class _Format(msgspec.Struct):
     drive_id: str
     cluster_id: str = ""
+    node: str = ""
     replaces: str | None = None
     lineage: _Lineage = _Lineage()
 
@@ -60,17 +62,19 @@ def check_reset(there: bytes, old_id: bytes, wanted: bytes) -> None:
 def release_contents(path: str, old_id: bytes, wanted: bytes) -> None:
     """Durably removes all slots of a closed drive that is about to get the format `wanted`. Raises DriveError."""
     origins = read_slot_record(path, old_id).origins | parse_origins(_read_format(path))
-    if _has_run_separately(_read_format(path), wanted):
-        origins = {}  # the peers of its slots were other copies with the same ids
+    if _may_have_run_separately(_read_format(path), wanted):
+        origins = {}  # the peers of its slots may have been other copies with the same ids
     slot_guard.forget_cleared_slots(path)
     for slot_id in (old_id, *folder_files.list_slot_folders(path)):
         origin = _check_origin(origins.get(slot_id), parse_slot_list(wanted))
         _release(path, old_id, slot_id, origin, (*_DATA, *_IDENTITIES))
 
 
-def _has_run_separately(there: bytes, wanted: bytes) -> bool:
-    old, new = (msgspec.json.decode(data, type=_Format).lineage for data in (there, wanted))
-    return old.confirmed > min(new.starts, default="") and old.confirmed not in new.starts
+def _may_have_run_separately(there: bytes, wanted: bytes) -> bool:
+    old, new = (msgspec.json.decode(data, type=_Format) for data in (there, wanted))
+    start, known = old.lineage.confirmed, new.lineage.starts
+    has_unknown_start = start > min(known, default="") and start not in known
+    return has_unknown_start or old.node in new.lineage.unmet_peers
 
 
 def discard_slot(path: str, drive_id: bytes, slot_id: bytes) -> None:

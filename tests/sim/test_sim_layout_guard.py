@@ -98,6 +98,36 @@ def test_a_drive_that_missed_deletions_frees_its_slot(set_is_dropped, seed):
     operate(story, seed=seed, nodes=3, drives=1)
 
 
+def test_half_of_a_mirror_is_kept_if_a_restored_cluster_has_moved_on_without_it():
+    async def story(operator, world):
+        await operator.add_node()
+        await operator.add_node()
+        await operator.change(set_code, 1, 1)
+        await asyncio.sleep(5)
+        images = {n: world.drive(n, 1).snapshot() for n in (2, 3, 4)}
+        await write(operator, range(8, 24))
+        operator.switch_off(1)
+        for number, image in images.items():
+            world.power_off(number)
+            world.drive(number, 1).roll_back(image)
+        for number in images:
+            world.power_on(number)
+        await asyncio.sleep(20)
+        for slot in operator.layout.slots_by_drive[operator.find_drive("/node1/disk1")]:
+            used = operator.layout.places_by_slot[slot.id][0].drives
+            spare = next(each.id for each in operator.layout.drives if each.id not in used)
+            await operator.change(
+                lambda layout, _, s=slot, d=spare: hand_over_slot(layout, s.id, d)
+            )
+        await operator.change(set_code, 2, 1)
+        world.power_on(1)
+        await world.until(lambda: world.all_serving() and list_reported(world), 120)
+        await asyncio.sleep(60)
+        assert list_reported(world)
+
+    operate(story, nodes=2, drives=1)
+
+
 @pytest.mark.parametrize("other_half", ["intact", "outdated", "corrupt"])
 def test_a_lost_half_of_a_mirror_is_added_again(other_half):
     async def story(operator, world):

@@ -166,9 +166,20 @@ class SlotVerifier:
                 raise _Unproven("the cluster cannot read one of its objects")
             return
         # A deletion leaves a higher epoch in its set, unless the witnesses come from an earlier snapshot.
-        is_unseen = found.view.index == origin.set_index and found.highest_epoch <= old.epoch
+        if found.view.index == origin.set_index:
+            is_unseen = found.highest_epoch <= old.epoch
+        else:
+            is_unseen = placed_by[0] != SYSTEM_BUCKET and self._may_be_only_copy(old, origin)
         if (is_unseen and live.is_committed) or not has_enough_witnesses(origin, self._witnesses):
             raise _Unproven("the cluster lacks one of its objects, and may never have had it")
+
+    def _may_be_only_copy(self, old: Record, origin: SlotOrigin) -> bool:
+        """Returns whether the slots besides the witnesses can hold a whole object, as half of a mirror does.
+
+        In a cluster, nothing shows whether the witnesses were restored before the key moved.
+        """
+        others = 1 + len(set(origin.peers) - self._witnesses)
+        return len(self._cluster.nodes) > 1 and not origin.was_rebuilt and others >= old.k
 
     async def _find(self, name: Name, placed_by: Name) -> LookupResult:
         view = self._cluster.set_for_key(*placed_by)

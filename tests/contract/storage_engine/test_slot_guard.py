@@ -108,6 +108,20 @@ def test_a_reset_clone_offers_neither_witnesses_nor_identities(tmp_path: Path, s
     assert list(tmp_path.rglob("identity")) == [tmp_path / "unverified" / name / "identity"]
 
 
+@pytest.mark.parametrize("unmet", ["own", "other"])
+def test_a_drive_of_an_unmet_node_has_no_witnesses(tmp_path: Path, unmet: str) -> None:
+    def add(data, **fields):
+        return json.dumps(json.loads(data) | fields).encode()
+
+    with prepare(tmp_path, [TOP]) as drive:
+        drive.ask(drive_ops.FormatWrite(add(build_layout(2, [TOP]), node="own")))
+    wanted = add(build_layout(3, []), lineage={"unmet_peers": [unmet]})
+    drive_reset.release_contents(str(tmp_path), DRIVE, wanted)
+    (name,), _ = slot_guard.list_slots(str(tmp_path))
+    origin = slot_guard.run_op(str(tmp_path), ListUnverified(name)).origin
+    assert bool(origin.peers) == (unmet == "other")
+
+
 def test_only_the_guard_deletes_slots() -> None:
     """A slot is a tree, so deleting it takes one of these names. The other users remove scratch or foreign folders."""
     allowed = {
