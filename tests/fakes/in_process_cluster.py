@@ -44,6 +44,7 @@ from node.cluster.quorum.epoch_cache import EpochCache
 from node.cluster.rpc.methods import RpcMethod
 from node.cluster.rpc.server import CallContext
 from node.cluster.shards.upload_bodies import BytesBody
+from node.cluster.state.copy_check import CopyCheck, Origin
 from node.cluster.state.heartbeat_fields import LEVEL
 from node.cluster.state.membership import PeerStatus
 from node.cluster.state.topology import DriveSlot, ErasureSet, Topology
@@ -459,7 +460,10 @@ class FakeNode:
         self.machine: Any = SimpleNamespace(http=http, files=None, utilization=lambda: 1.0)
         self.number, self.epochs = 0, EpochCache()
         self.bootstrap: Any = SimpleNamespace(
-            finish_rebalance=world.finish_rebalance, is_format_stored=True, cluster=world
+            finder=SimpleNamespace(copies=CopyCheck(name, Origin(), self.clock)),
+            finish_rebalance=world.finish_rebalance,
+            is_format_stored=True,
+            cluster=world,
         )
         self.status_exchange: Any = NullMetrics()
         self.guard = Guard(self.clock, self.rng, self.metrics)
