@@ -22,7 +22,11 @@ from node.storage_engine.catalog.reclaimer import choose_sizes_for_full_drive
 from node.storage_engine.catalog.rocksdb import CatalogLockedError, RocksDatabase
 from node.storage_engine.catalog.segment_store import choose_segment_size
 from node.storage_engine.catalog.synced_sequence import read_synced_sequence
-from node.storage_engine.catalog.watermarks import mark_rolled_back, rolled_back_error
+from node.storage_engine.catalog.watermarks import (
+    WatermarkStore,
+    mark_rolled_back,
+    rolled_back_error,
+)
 from node.storage_engine.drive_resources import DriveResources
 from node.storage_engine.errors import DriveError, from_os_error
 from node.storage_engine.salvage.journaled_database import prepare_journaled_database
@@ -53,8 +57,7 @@ class OpenedDrive:
 
     directory: int  # a descriptor, which holds the lock
     catalog: Catalog
-    is_new: bool  # the catalog was just created
-    found_sequence_number: int  # before this process wrote anything
+    watermarks: WatermarkStore
 
 
 def open_drive(
@@ -122,6 +125,10 @@ def open_drive(
                 log(f"verified after a failed sync; {failed} shard files quarantined")
             if options.starts_with_segments:
                 _start_with_segments(path, catalog)
+            # A new drive has acknowledged nothing. A new slot may have, if the drive was restored from a backup.
+            if (is_new and path == shared.path) or options.relaxed:
+                ack_record.mark_rollback_check_passed()
+            watermarks = WatermarkStore(catalog, drive_id, ack_record, found)
         except DriveError:
             with contextlib.suppress(Exception):  # RocksDB repeats the error of a failed write
                 engine.close()  # otherwise the next attempt would find it locked
@@ -129,12 +136,7 @@ def open_drive(
     except DriveError:
         os.close(directory)
         raise
-    return OpenedDrive(
-        directory=directory,
-        catalog=catalog,
-        is_new=is_new,
-        found_sequence_number=found,
-    )
+    return OpenedDrive(directory=directory, catalog=catalog, watermarks=watermarks)
 
 
 def _start_with_segments(path: str, catalog: Catalog) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import os
 import shlex
+import traceback
 
 from node.base.protocol.drive_ops import DriveFault, Failed
 
@@ -66,3 +67,10 @@ def from_os_error(error: OSError, action: str, *, writing: bool) -> DriveError:
     return DriveError(
         DriveFault.IO, detail, condemns=writing or error.errno in (errno.EROFS, errno.ENODEV)
     )
+
+
+def release_frames(error: BaseException | None) -> None:
+    """Call it on an error that is kept: a cursor in its traceback would keep a closed catalog locked."""
+    while error is not None:
+        traceback.clear_frames(error.__traceback__)
+        error = error.__context__

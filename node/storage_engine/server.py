@@ -32,7 +32,7 @@ from node.storage_engine.catalog.watermarks import accept_lost_writes
 from node.storage_engine.drive_health import check_drive
 from node.storage_engine.drive_opening import DriveOptions
 from node.storage_engine.drive_resources import DriveResources
-from node.storage_engine.errors import CATALOG_DAMAGE, DriveError, add_remedy
+from node.storage_engine.errors import CATALOG_DAMAGE, DriveError, add_remedy, release_frames
 from node.storage_engine.message_reader import HEAD, Message, MessageReader
 from node.storage_engine.rest import DriveRest, is_poll
 from node.storage_engine.slot_list import parse_slot_list
@@ -325,6 +325,7 @@ class DriveServer:
         damage = self.condemned if self._fault_to_report() in CATALOG_DAMAGE else None
         if self._drive is None or (damage := damage or self._drive.find_corruption()) is None:
             return
+        release_frames(damage)
         self._close_for_reopening()
         self._closed = damage if damage is self.condemned else self._add_remedy(damage)
         self.condemned = None

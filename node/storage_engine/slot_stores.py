@@ -22,7 +22,12 @@ from node.storage_engine.ack_record import AckRecord
 from node.storage_engine.catalog.rocksdb import CatalogLockedError
 from node.storage_engine.drive_opening import DriveOptions, hold_directory_lock
 from node.storage_engine.drive_resources import DriveResources
-from node.storage_engine.errors import CATALOG_DAMAGE, DriveError, UnsupportedCatalogError
+from node.storage_engine.errors import (
+    CATALOG_DAMAGE,
+    DriveError,
+    UnsupportedCatalogError,
+    release_frames,
+)
 from node.storage_engine.slot_list import SlotList, parse_slot_list
 from node.storage_engine.slot_record import SlotRecord, find_predecessor, read_slot_record
 from node.storage_engine.store import DriveStore, ReplyChannel, log_for_drive
@@ -283,6 +288,7 @@ class SlotStores:
                 fresh=fresh,
             )
         except DriveError as error:
+            release_frames(error)
             if not is_top:
                 error.detail = f"{folder_files.SLOTS}/{slot_id.hex()}: {error.detail}"
             raise

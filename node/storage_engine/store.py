@@ -27,7 +27,6 @@ from node.storage_engine.catalog.handlers import build_catalog_handlers
 from node.storage_engine.catalog.placement_gate import PlacementGate
 from node.storage_engine.catalog.reclaimer import CatalogReclaimer
 from node.storage_engine.catalog.wal_flusher import EncodedReply, WalFlusher
-from node.storage_engine.catalog.watermarks import WatermarkStore
 from node.storage_engine.drive_opening import DriveOptions, open_drive
 from node.storage_engine.drive_resources import DriveResources
 from node.storage_engine.errors import CATALOG_DAMAGE, DriveError, mentions_no_space
@@ -120,7 +119,7 @@ class DriveStore:
             fresh=fresh,
         )
         self.catalog = opened.catalog
-        self._directory = opened.directory
+        self._directory, self._watermarks = opened.directory, opened.watermarks
         self._journal_upkeep = get_journal_upkeep(self.catalog.engine)
         self._space = shared.space
         is_direct = options.direct_io and not options.relaxed
@@ -134,12 +133,6 @@ class DriveStore:
         )
         self.files.arenas = shared.worker_arenas
         self._flusher = WalFlusher(self.catalog, replies.send, self._on_sync_failure, ack_record)
-        # A new drive has acknowledged nothing. A new slot may have, if the drive was restored from a backup.
-        if (opened.is_new and options.path == shared.path) or options.relaxed:
-            ack_record.mark_rollback_check_passed()
-        self._watermarks = WatermarkStore(
-            self.catalog, drive_id, ack_record, opened.found_sequence_number
-        )
         self._accepts_all_ops = False
         self._gate = PlacementGate(self.catalog)
         handlers = build_catalog_handlers(self.catalog, self._space, time.monotonic)

@@ -6,19 +6,25 @@ names the remedy and keeps its files. Without parity, a salvage then restores ev
 
 from __future__ import annotations
 
+import contextlib
 import functools
+import itertools
 import random
 import re
 import shutil
+import threading
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
 from node.storage_engine import drive_opening
+from node.storage_engine.catalog.rocksdb import RocksDatabase
+from node.storage_engine.errors import DriveError
 from node.storage_engine.salvage.procedure import salvage_drive
 from tests.contract.storage_engine.damaged_drive import (
     DAMAGES,
@@ -176,6 +182,34 @@ def test_the_journal_stands_in_for_a_lost_sync_record(images: Images, tmp_path: 
     (tmp_path / "catalog/synced").unlink()
     damage_file(tmp_path / images().list_files("log")[-1], "flipped bit", random.Random(1))
     assert check_damaged_drive(images(), tmp_path, "log")
+
+
+@pytest.mark.parametrize("drives", [1, 2])
+@pytest.mark.ci_cases("1")
+def test_a_failed_opening_leaves_nothing_locked(
+    images: Images, tmp_path: Path, drives: int
+) -> None:
+    """Otherwise the next attempt would report the lock instead of the damage and its remedy."""
+    get, opener = RocksDatabase.get, threading.current_thread()
+
+    def read_until_damage(engine, row):
+        if threading.current_thread() is opener and next(reads) == failing:
+            _cursor = engine.open_cursor(b"\xff")  # as in a scan
+            raise DriveError(DriveFault.CORRUPT, "block checksum mismatch")
+        return get(engine, row)
+
+    copy_drive(images(drives, "stopped").path, tmp_path)
+    for failing in range(100):
+        drive, reads = LocalDrive(tmp_path), itertools.count()
+        with mock.patch.object(RocksDatabase, "get", read_until_damage):
+            drive.server.try_open_drive()
+        with contextlib.closing(drive.server):
+            assert isinstance(drive.ask(drive_ops.HealthCheck()), drive_ops.DriveHealthReport), (
+                failing
+            )
+        if next(reads) <= failing:
+            break
+    assert 5 < failing < 99
 
 
 def test_loss_of_the_whole_catalog(images: Images, tmp_path: Path) -> None:
