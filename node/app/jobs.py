@@ -36,6 +36,9 @@ def build_main_process_jobs(
     controls = engine.scheduler.controls
     rollback_check, pools = maintenance.rollback_check, maintenance.pools
     events, replication = maintenance.delivery, maintenance.replication
+    # A copy of the store has the original's rules, and must not change its remote data (decision 0068).
+    is_copy = node.formation.bootstrap.finder.copies.lineage.is_copy
+    engine.cold.may_delete = not is_copy
     voters = VoterChanger(
         me=engine.topology.me,
         get_layout=lambda: node.formation.bootstrap.cluster,
@@ -168,7 +171,9 @@ def build_main_process_jobs(
         make_periodic_job("inventory", engine.inventories.run_once, once_serving()),
         make_periodic_job("events", events.run_once, once_serving(events.should_poll_now)),
         make_periodic_job(
-            "replication", replication.run_once, once_serving(replication.should_poll_now)
+            "replication",
+            replication.run_once,
+            once_serving(lambda: not is_copy and replication.should_poll_now()),
         ),
         make_periodic_job("resync", maintenance.resync.run_once, once_serving()),
         make_periodic_job(

@@ -13,18 +13,19 @@ from node.cli.terminal_output import print_line
 def choose_drive(
     path: Annotated[Path, typer.Argument(help="A drive of the copy to serve.", show_default=False)],
     over: Annotated[
-        list[Path],
+        list[Path] | None,
         typer.Option("--over", metavar="PATH", help="A drive of another copy. Can be repeated."),
-    ],
+    ] = None,
 ) -> None:
-    """Choose which of several diverged copies of a store the node serves. Run it on the node's machine.
+    """Choose which copy of a store the node serves. Run it on the node's machine.
 
-    Nothing is deleted, and you can choose again. PATH must be one of the drives that the node is started with.
+    PATH must be one of the drives that the node is started with. Its copy also takes over the replication targets and
+    the data in cold storage, so stop the other copies. No drive is erased, and you can choose again.
     """
     from node.app.launch.copies import record_choice
 
-    record_choice(str(path), [str(each) for each in over])
+    record_choice(str(path), [str(each) for each in over or ()])
     print_line(
-        f"The copy on {path} is chosen. If the node does not serve it within a minute, restart the node "
-        "with this path among its drives."
+        f"The copy on {path} is chosen. A node that is waiting for this choice continues within a minute. "
+        "Restart any other, with this path among its drives."
     )

@@ -22,7 +22,7 @@ from node.base.errors import ConfigError
 from node.cluster.drives.divergence import Copy, describe_choice, find_live_copy, group_into_copies
 from node.cluster.drives.drive_matching import list_expected_drives
 from node.cluster.drives.format_file import encode_format
-from node.cluster.drives.lineage import NO_LINEAGE, Lineage
+from node.cluster.drives.lineage import Lineage
 from node.cluster.state.copy_check import Origin
 from node.storage_engine.folder_files import CHOICE_NAME, FORMAT_NAME
 
@@ -35,15 +35,16 @@ class Selection:
     added: Sequence[Folder]  # by `holdfast drive add`
     rivals: Sequence[Folder] = ()
     originals: tuple[str, ...] = ()
+    is_copy: bool = False
     question: str = ""
 
     def build_origin(self, *, is_single: bool) -> Origin:
         """Call it once the folders exist."""
         paths = [each.path for each in (*self.listed, *self.added) if not each.problem]
-        lineage = NO_LINEAGE
-        if is_single or self.originals:
-            ids = sorted(run_on_each_folder(paths, identify_folder).items())
-            lineage = Lineage(folders=tuple(ids), originals=self.originals)
+        ids = run_on_each_folder(paths, identify_folder) if is_single or self.originals else {}
+        lineage = Lineage(
+            folders=tuple(sorted(ids.items())), originals=self.originals, is_copy=self.is_copy
+        )
         return Origin(lineage=lineage, rivals=tuple(f.format for f in self.rivals if f.format))
 
 
@@ -69,6 +70,7 @@ def select_folders(listed: Sequence[Folder]) -> Selection:
         added=[each for each in added.values() if each not in rivals],
         rivals=rivals,
         originals=next(originals[path] for path in live.formats if path in originals),
+        is_copy=_is_unchosen_copy([f for f in folders if f.path in live.formats], folders),
     )
 
 
@@ -107,6 +109,20 @@ def _is_copy(folder: Folder, known: Sequence[Folder]) -> bool:
     return bool(was_seen) and folder.id not in ids.values()
 
 
+def _is_unchosen_copy(own: Sequence[Folder], known: Sequence[Folder]) -> bool:
+    """The original may still be in use, even if it is not mounted here. Only the owner knows."""
+    if any(_mark_place(each) in each.choice.split() for each in own):
+        return False
+    was_copy = any(each.format and each.format.lineage.is_copy for each in own)
+    return was_copy or all(_is_copy(each, known) for each in own)
+
+
+def _mark_place(folder: Folder) -> bytes:
+    """Differs in a copy of the folder, which must not inherit the choice."""
+    place = os.fsencode(os.path.realpath(folder.path)) + folder.id.encode()
+    return hashlib.sha256(place).hexdigest().encode()
+
+
 def _find_chosen_copy(copies: Sequence[Copy], folders: Sequence[Folder]) -> Copy | None:
     def is_preferred(one: Copy, two: Copy) -> bool:
         mine, theirs = one.formats.keys() - two.formats, two.formats.keys() - one.formats
@@ -124,7 +140,7 @@ def _fingerprint(folder: Folder) -> bytes:
 
 
 def record_choice(path: str, rivals: Sequence[str]) -> None:
-    """Makes later starts prefer one drive's copy. Writes only to that drive. Raises ConfigError."""
+    """Makes one drive's copy the store, in preference to `rivals`. Writes only to that drive. Raises ConfigError."""
     chosen, *others = inspect_folders([os.path.realpath(each) for each in (path, *rivals)])
     if len(others) < len(rivals):
         raise ConfigError("a folder is named twice: name one drive of each copy")
@@ -133,7 +149,8 @@ def record_choice(path: str, rivals: Sequence[str]) -> None:
             raise ConfigError(f"{each.path} has no readable {FORMAT_NAME}: name a mounted drive")
         if each.cluster_id != chosen.cluster_id:
             raise ConfigError(f"{each.path} and {chosen.path} belong to different stores")
-    data = b"\n".join(sorted({*chosen.choice.split(), *map(_fingerprint, others)})) + b"\n"
+    lines = {*chosen.choice.split(), _mark_place(chosen), *map(_fingerprint, others)}
+    data = b"\n".join(sorted(lines)) + b"\n"
     try:
         write_private_file(Path(chosen.path, CHOICE_NAME), data, Path(chosen.path, FORMAT_NAME))
     except OSError as error:

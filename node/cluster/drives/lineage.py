@@ -19,6 +19,7 @@ class Lineage(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     confirmed: str = ""
     folders: tuple[tuple[str, str], ...] = ()  # each path at the last start, and its folder's id
     originals: tuple[str, ...] = ()  # in a copy: the paths that it must not open
+    is_copy: bool = False  # until the owner chooses it, it shares the original's remote data
     later_revision: int = 0  # from a former drive, which keeps its old layout: one that it has seen
     unmet_peers: tuple[str, ...] = ()  # those that the node has served without since a start
 

@@ -24,7 +24,7 @@ Probes = Sequence[DriveClassification]
 class Origin:
     """What the launch has learned from the folders (node.app.launch.copies)."""
 
-    lineage: Lineage = NO_LINEAGE  # only its folders and originals
+    lineage: Lineage = NO_LINEAGE  # only `folders`, `originals` and `is_copy`
     rivals: tuple[ClusterLayout, ...] = ()  # the formats of the copies that were not chosen
 
 

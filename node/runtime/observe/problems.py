@@ -33,6 +33,7 @@ CODES = {
     "CopiesDiverged": Definition(
         "critical", "stop the nodes of the copy that you do not want, and keep their drives (docs/operate/copies.md)"
     ),
+    "ServingCopy": Definition("warning", "if it replaces the original, run `holdfast drive choose PATH` and restart"),
     "HardwareLost": Definition("warning", "see `holdfast layout`"),
     "DriveNeeded": Definition("critical", "put the original drive back, or bring back the other missing drives"),
     "DriveNotInUse": Definition(

@@ -148,6 +148,7 @@ class ColdStorageJob:
         self._has_moved = False  # since the last sweep began, so its counts are out of date
         self._recounts_at = self._retries_at = 0.0
         self.target_recovered_s = 0.0  # wall clock
+        self.may_delete = True  # not in a copy of the store, whose original needs the same objects
         self.status = ColdStorageStatus()
 
     def _new_deadline(self) -> float:
@@ -355,7 +356,7 @@ class ColdStorageJob:
                 size = link.size
                 self._seen_targets.add(link.target)
                 await self._expire_or_complete_restore(link, location, record)
-            elif self._trusted.measure_age_s(link.begun_s) >= COLD_GRACE_S:  # else still uploading
+            elif self.may_delete and self._trusted.measure_age_s(link.begun_s) >= COLD_GRACE_S:
                 await self._invalidate_stale_references(link, remote_name)
                 with self._unless_hung(link.target):
                     await self._delete_remote_object(link.target, remote_name)

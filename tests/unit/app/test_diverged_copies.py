@@ -107,12 +107,36 @@ async def test_copy_opens_no_original_until_that_is_listed(original):
     assert await start("copy", "b") == await start("copy") == ["b", "copy"]
 
 
+@pytest.mark.parametrize("drives", ["a", "ab"])
+async def test_copy_stays_a_copy_until_it_is_chosen(drives):
+    start = Start()
+
+    async def is_copy(*names):
+        await start(*names)
+        return start.bootstrap.finder.copies.lineage.is_copy
+
+    def clone(names):
+        return [shutil.copytree(name, f"{name}2") for name in names]
+
+    assert not await is_copy(*drives)
+    copies = clone(drives)
+    assert [await is_copy(*copies), await is_copy(*copies)] == [True, True]
+    assert not await is_copy(*drives)
+    for name in drives:
+        move(name, f"{name}-unmounted")
+    assert await is_copy(*copies)
+    record_choice(copies[-1], [])
+    assert [await is_copy(*copies), await is_copy(copies[0])] == [False, False]
+    assert await is_copy(*clone(copies))
+
+
 @pytest.mark.parametrize("how", ["rename", "link"])
 async def test_drive_at_another_path_still_finds_the_others(how):
     start = Start()
     await start("a", "b")
     move("a", "moved", how)
     assert len(await start("moved")) == 2
+    assert not start.bootstrap.finder.copies.lineage.is_copy
 
 
 @pytest.mark.parametrize("is_original_restarted", [False, True])

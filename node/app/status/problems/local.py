@@ -28,7 +28,9 @@ def list_own_problems(node: NodeStatusSource) -> Iterator[Problem]:
         yield make_problem(
             "SlotDamaged", me + slot.path, summary, remedies.get(slot.slot_id, ""), kind="drive"
         )
-    yield from list_copy_problems(node.formation.bootstrap)
+    yield from list_copy_problems(
+        node.formation.bootstrap, has_remote_targets=bool(node.core.settings.replication_targets)
+    )
     if node.maintenance is not None:
         yield from node.maintenance.partial_restore.list_problems()
         yield from node.maintenance.slot_verifier.list_problems()

@@ -201,6 +201,24 @@ def test_deleted_versions_are_removed_from_target() -> None:
     run(scenario)
 
 
+def test_a_copy_of_the_store_deletes_at_the_target_only_once_it_is_chosen() -> None:
+    async def scenario(world: ColdCluster) -> None:
+        await world.begin()
+        await world.write("k", LARGE)
+        await world.midnight()
+        await world.work()
+        await world.on(1, lambda o, d: o.delete("bucket", "k", deadline=d))
+        await asyncio.sleep(GRACE_S)
+        for is_chosen in (False, True):
+            for node in world.up():
+                node.engine.cold.may_delete = is_chosen
+            await world.midnight()
+            await world.work()
+            assert len(await world.keys(bucket=ARCHIVE)) == (0 if is_chosen else 1)
+
+    run(scenario)
+
+
 def test_deleted_bucket_is_removed_from_target() -> None:
     async def scenario(world: ColdCluster) -> None:
         await world.begin()
