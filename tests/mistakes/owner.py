@@ -97,7 +97,10 @@ class CarelessOwner:
     def _plan_recovery(self, disks, *, is_current=False):
         folder = self._folder / f"recovery{len(self.recoveries)}"
         self.note(f"{folder.name} has the disks {[*map(self.disks.index, disks)]}")
-        self.recoveries.append(Recovery(folder, disks, self.ledger, is_current))
+        is_partial = not is_current and len(disks) < len(self.intact)
+        self.recoveries.append(
+            Recovery(folder, disks, self.ledger, is_current=is_current, is_partial=is_partial)
+        )
 
     # ---- commands and status ----
     def run(self, *words):

@@ -3,6 +3,8 @@
 The disks are copied first and recovered after the sequence, because the simulation patches the storage engine.
 """
 
+import json
+
 from tests.cluster.dev_cluster import run_cli
 
 OTHER = "/_holdfast/other"
@@ -12,9 +14,15 @@ def _read_tree(folder):
     return {file: file.read_bytes() for file in folder.rglob("*") if file.is_file()}
 
 
+def _list_moved_away(target):
+    entries = map(json.loads, (target / "_holdfast/manifest.jsonl").read_text().splitlines())
+    return {f"/{e['bucket']}/{e['key']}" for e in entries if "has moved" in e.get("reason", "")}
+
+
 class Recovery:
-    def __init__(self, folder, disks, ledger, is_current):
-        """`is_current` means that these are exactly the disks of a healthy store."""
+    def __init__(self, folder, disks, ledger, *, is_current, is_partial):
+        """`is_current`: these are exactly the disks of a healthy store. `is_partial`: some are left out."""
+        self.is_partial = is_partial
         self.served = dict(ledger.served) if is_current else {}
         self.folder, complete = folder, ledger.counter.find_complete(disks)
         self.expected = {path: body for path, body in ledger.kept.items() if body in complete}
@@ -33,7 +41,10 @@ class Recovery:
             (str(file).removeprefix(str(target)).removeprefix(OTHER).partition("~")[0], body)
             for file, body in files.items()
         }
-        missed = [path for path, _ in self.expected.items() - found]
+        # After a move, the old shard's bytes stay until their space is reclaimed. The counter finds them, but no
+        # record names them: the object is on the disks that were left out.
+        moved = _list_moved_away(target) if self.is_partial and done.returncode == 1 else ()
+        missed = [path for path, _ in self.expected.items() - found if path not in moved]
         # Folders that were set aside have old records, so their deleted objects are reported as doubtful.
         is_certain = self.served and not [
             *drives.glob("*/retired/*"),
@@ -42,7 +53,8 @@ class Recovery:
         for path, bodies in self.served.items():
             if files.get(target / path[1:]) not in bodies and (is_certain or None not in bodies):
                 missed.append(f"the current state of {path}")
-        missed += ["a locked version" for _ in self.versions.difference(files.values())]
+        if "/locked/backup" not in moved:
+            missed += ["a locked version" for _ in self.versions.difference(files.values())]
         assert not missed, f"recover missed {missed} in {drives}\n{done.stdout}{done.stderr}"
         assert not (is_certain and done.returncode), done.stdout
         is_unchanged = _read_tree(drives) == before
