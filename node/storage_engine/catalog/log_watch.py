@@ -84,6 +84,7 @@ class LogWatch:
         self._logs: dict[int, _GrowingFile] = {}
         self._manifests: dict[int, _GrowingFile] = {}
         self._sequence = database.latest_sequence_number()  # no later write is in the known sizes
+        self._listed_at = self._sequence  # when `check_all` last looked for new logs
         self._repaired: set[str] = set()
         self._reported: set[str] = set()
         self._watch_new_files(self._logs, _LOG)
@@ -101,7 +102,10 @@ class LogWatch:
             if (database := self._database) is None:
                 return []
             self._check_manifest()
-            self._check_logs(database, database.latest_sequence_number())
+            # A log that has grown may also have been followed by another. An idle drive's folder is not read.
+            written = database.latest_sequence_number()
+            self._check_logs(database, written, may_have_new_log=written > self._listed_at)
+            self._listed_at = written
             # A flush does not replace an empty log, so that is found again until the next write.
             new = self._repaired - self._reported
             self._reported, self._repaired = self._repaired, set()
@@ -110,14 +114,17 @@ class LogWatch:
             for path in sorted(new)
         ]
 
-    def _check_logs(self, database: WatchedDatabase, written: int) -> None:
+    def _check_logs(
+        self, database: WatchedDatabase, written: int, *, may_have_new_log: bool = False
+    ) -> None:
         is_intact, has_grown = True, False
         for log in self._logs.values():
             size = log.size
             is_intact &= log.check()
             has_grown |= log.size > size
         lacks_writes = written > self._sequence and not has_grown
-        if lacks_writes or not is_intact:  # usually because RocksDB has begun another log
+        # The first two usually mean that RocksDB has begun another log.
+        if lacks_writes or not is_intact or may_have_new_log:
             self._follow_or_repair_logs(database, lacks_writes=lacks_writes)
         self._sequence = database.latest_sequence_number()
 

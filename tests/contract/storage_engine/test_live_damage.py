@@ -82,6 +82,7 @@ def run_drive(folder: Path, drives: int, rng: random.Random) -> Iterator[LocalDr
         write_each_size(drive, b"flushed", rng)
         drive.server.store.catalog.engine.row_files.flush()
         write_each_size(drive, b"early", rng)
+        drive.server.store.catalog.engine.sync_wal()  # first, so that the check sees the whole log
         assert not check_health(drive)
         drive.server.store.catalog.engine.sync_wal()
         yield drive
@@ -152,7 +153,7 @@ def test_damage_between_writes(tmp_path: Path, capsys: Output, kind: str, damage
     check_damage(tmp_path, capsys, kind, damage, drives=drives, is_idle=False)
 
 
-@pytest.mark.full
+@pytest.mark.ci_cases("log-shortened")
 @pytest.mark.parametrize(("kind", "damage"), CASES)
 def test_damage_to_an_idle_drive(tmp_path: Path, capsys: Output, kind: str, damage: str) -> None:
     check_damage(tmp_path, capsys, kind, damage, drives=1, is_idle=True)
@@ -172,6 +173,16 @@ def test_a_truncation_within_unsynced_changes_is_found_at_the_next_start(tmp_pat
         drive.write(b"bucket\0early", EMBEDDED, rng)  # its commit flag is not synced
         DAMAGES["shortened"](max(drive.path.glob(FILES["log"])))
         write_each_size(drive, b"late", rng)
+        copy_drive(drive.path, tmp_path / "killed")
+    assert not restart(tmp_path / "killed", drive, may_salvage=True)
+
+
+def test_the_journal_restores_a_truncation_since_the_last_health_check(tmp_path: Path) -> None:
+    with run_drive(tmp_path, 1, rng := random.Random(1)) as drive:
+        drive.write(b"bucket\0late", EMBEDDED, rng)
+        drive.server.store.catalog.engine.sync_wal()
+        DAMAGES["shortened"](max(drive.path.glob(FILES["log"])))
+        check_health(drive)
         copy_drive(drive.path, tmp_path / "killed")
     assert not restart(tmp_path / "killed", drive, may_salvage=True)
 
