@@ -11,9 +11,7 @@ from node.cluster.state.bootstrap import ClusterBootstrap
 from node.runtime.observe.problems import Problem, make_problem
 
 
-def list_copy_problems(
-    bootstrap: ClusterBootstrap, *, has_remote_targets: bool
-) -> Iterator[Problem]:
+def list_copy_problems(bootstrap: ClusterBootstrap) -> Iterator[Problem]:
     if (layout := bootstrap.cluster) is None:
         return
     serving = [probe.path for probe in bootstrap.local if probe.kind is DriveStartupState.OURS]
@@ -25,14 +23,6 @@ def list_copy_problems(
             f"`holdfast drive accept {shlex.quote(name)}`"
         )
         yield make_problem("DriveNeeded", name, summary, remedy, kind="drive")
-    if serving and has_remote_targets and bootstrap.finder.copies.lineage.is_copy:
-        name = bootstrap.local[0].node + serving[0]
-        summary = f"{name} is a copy of another drive, so its node neither replicates nor deletes data in cold storage"
-        remedy = (
-            "if the original is still in use, stop this copy when you have finished with it. If the copy replaces "
-            f"it, run `holdfast drive choose {shlex.quote(serving[0])}` and restart the node"
-        )
-        yield make_problem("ServingCopy", name, summary, remedy)
     rivals = [probe for probe in bootstrap.local if probe.is_diverged]
     for probe in rivals:
         reuse = "move its contents away"
@@ -55,3 +45,17 @@ def list_copy_problems(
         )
         remedy = "stop that node. After a restore, save its objects with `holdfast recover` before you empty its drives"
         yield make_problem("CopiesDiverged", node, summary, remedy)
+
+
+def list_remote_target_problems(bootstrap: ClusterBootstrap) -> Iterator[Problem]:
+    """Applies to a node that has remote targets."""
+    drive = next((each for each in bootstrap.local if each.kind is DriveStartupState.OURS), None)
+    if drive is None or not bootstrap.finder.copies.lineage.is_copy:
+        return
+    name = drive.node + drive.path
+    summary = f"{name} is a copy of another drive, so its node neither replicates nor deletes data in cold storage"
+    remedy = (
+        "if the original is still in use, stop this copy when you have finished with it. If the copy replaces "
+        f"it, run `holdfast drive choose {shlex.quote(drive.path)}` and restart the node"
+    )
+    yield make_problem("ServingCopy", name, summary, remedy)

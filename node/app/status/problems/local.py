@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from node.app.status.interfaces import NodeStatusSource
 from node.app.status.problems.clock import list_clock_problems
-from node.app.status.problems.copies import list_copy_problems
+from node.app.status.problems.copies import list_copy_problems, list_remote_target_problems
 from node.app.takeover_start import list_takeover_problems
 from node.base.limits import IDENTITY_CATCH_UP_TIMEOUT_S
 from node.cluster.drives.startup_classification import find_node_replacements
@@ -28,9 +28,9 @@ def list_own_problems(node: NodeStatusSource) -> Iterator[Problem]:
         yield make_problem(
             "SlotDamaged", me + slot.path, summary, remedies.get(slot.slot_id, ""), kind="drive"
         )
-    yield from list_copy_problems(
-        node.formation.bootstrap, has_remote_targets=bool(node.core.settings.replication_targets)
-    )
+    yield from list_copy_problems(node.formation.bootstrap)
+    if node.core.settings.replication_targets:
+        yield from list_remote_target_problems(node.formation.bootstrap)
     if node.maintenance is not None:
         yield from node.maintenance.partial_restore.list_problems()
         yield from node.maintenance.slot_verifier.list_problems()
