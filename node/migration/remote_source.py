@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from functools import partial
 
 from node.api.s3.messages.codec import unquote_etag
+from node.api.s3.messages.headers import INCOMPLETE_METADATA
 from node.base.errors import CodedError, TargetFailed
 from node.base.limits import MIB
 from node.base.protocol import record as records
@@ -167,6 +168,8 @@ class SourceBucket(Source):
         raise SourceChanged() if response.status in _GONE else error
 
     async def _build_record(self, version: SourceVersion, headers: Mapping[str, str]) -> Record:
+        if INCOMPLETE_METADATA in headers:
+            raise TargetFailed("the source could not read the version's tags or retention in time")
         tags: dict[str, str] = {}
         if headers.get("x-amz-tagging-count", "0") != "0":
             response = await self._send_request(version, "GET", (("tagging", ""),), {})

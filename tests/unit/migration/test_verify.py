@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
+from dataclasses import replace
 
 import pytest
 
 from node.base.limits import MAX_MIGRATION_REPORT_LINES
-from node.base.model.objects import Conditions
+from node.base.model.object_lock_rules import OBJECT_LOCK
+from node.base.model.objects import Conditions, Subresource
 from node.migration import job as jobs
 from node.migration.job import (
     ListingCheckResult,
@@ -18,6 +21,7 @@ from node.migration.job import (
     reason_not_verified,
 )
 from node.runtime.network.http_client import HttpResponse
+from node.services.objects.object_lock import ObjectLockManager
 from tests.fakes.in_process_cluster import simulate_with
 from tests.fakes.migrating_cluster import HERE, SOURCE, MigratingCluster, is_copied
 
@@ -67,6 +71,42 @@ def test_a_version_that_failed_once_is_copied_before_it_is_compared():
         world.fault = lambda method, url: None
         assert reason_not_verified(await world.task(TaskKind.VERIFY)) == ""
 
+    simulate_with(MigratingCluster, scenario)
+
+
+@pytest.mark.parametrize("stalled", [TaskKind.COPY, TaskKind.VERIFY])
+def test_a_stalled_source_loses_no_legal_hold(stalled, monkeypatch):
+    """It still serves the object, but without its Object Lock headers."""
+    stalls, read = [], ObjectLockManager.read_lock_state
+
+    async def read_slowly(self, bucket, *args, **more):
+        if bucket == SOURCE and stalls:
+            await asyncio.sleep(stalls.pop())
+        return await read(self, bucket, *args, **more)
+
+    async def scenario(world):
+        settings = {"versioning": "Enabled", OBJECT_LOCK: ""}
+        await world.source(**settings)
+        await world.write("a", to=SOURCE)
+        await world.on(
+            1,
+            lambda o, d: o.update_object_lock_state(
+                SOURCE,
+                "a",
+                lambda state: replace(state, legal_hold=True),
+                aspect=Subresource.LEGAL_HOLD,
+                deadline=d,
+            ),
+        )
+        await world.begin(**settings)
+        stalls.extend([3.0] * (stalled is TaskKind.COPY))
+        await world.work(is_copied)
+        stalls.extend([3.0] * (stalled is TaskKind.VERIFY))
+        job = await world.task(TaskKind.VERIFY)
+        assert not stalls and job.reports[TaskKind.VERIFY].named == ()
+        assert reason_not_verified(job) == ""
+
+    monkeypatch.setattr(ObjectLockManager, "read_lock_state", read_slowly)
     simulate_with(MigratingCluster, scenario)
 
 

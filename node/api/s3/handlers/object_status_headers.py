@@ -10,6 +10,7 @@ from iam.errors import AuthError
 from node.api.http.asgi import Headers
 from node.api.s3.handlers import object_lock
 from node.api.s3.messages import codec
+from node.api.s3.messages.headers import INCOMPLETE_METADATA
 from node.api.s3.types import Request
 from node.base.errors import ClientError, Unavailable
 from node.base.model.buckets import BucketInfo
@@ -26,12 +27,12 @@ async def build_object_status_headers(
 ) -> Headers:
     """Returns the expiration header and, for GET and HEAD (`read`), the other status headers.
 
-    If the bucket's settings are unavailable, the object is served without these headers.
+    If their values are unavailable, the object is served without them, and INCOMPLETE_METADATA says so.
     """
     found: Headers = []
     clock = request.services.clock
     until = min(request.deadline, clock.monotonic() + HEADERS_TIMEOUT_S)
-    with suppress(Unavailable, ClientError, TimeoutError):
+    try:
         info = request.cached_bucket or await request.store.get_cached_bucket(
             request.bucket, deadline=until
         )
@@ -46,6 +47,11 @@ async def build_object_status_headers(
                     found += await _permitted_tag_count_header(request, record)
                 if OBJECT_LOCK in info.settings:
                     found += await _permitted_object_lock_headers(request, record)
+    except (Unavailable, TimeoutError):
+        if read:
+            found.append((INCOMPLETE_METADATA.encode(), b"true"))
+    except ClientError:
+        pass  # the bucket was deleted meanwhile
     return found
 
 

@@ -16,6 +16,8 @@ from node.base.model.objects import NO_CONDITIONS, ByteRange, Conditions
 CHECKSUM_HEADERS = {f"x-amz-checksum-{name.lower()}": name for name in ALGORITHMS}
 
 REDIRECT_LOCATION = "x-amz-website-redirect-location"
+# In a response that may lack the tag count and the Object Lock headers, so that no copy is made without them.
+INCOMPLETE_METADATA = "x-holdfast-incomplete-metadata"
 STORED_HEADERS = (
     "content-type",
     "cache-control",
