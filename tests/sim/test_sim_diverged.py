@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from msgspec.structs import replace
 
 from node.app.status.problems.copies import list_copy_problems
 from node.base.errors import ClientError
@@ -82,7 +83,8 @@ def test_node_of_an_abandoned_history_is_reported(nodes):
         before = stored(world.drive(nodes + 1, 1))
         world.power_on(nodes + 1)
         await check_work(world)
-        assert list_reported(world) == [""] and stored(world.drive(nodes + 1, 1)) == before
+        after = stored(world.drive(nodes + 1, 1))  # its node notes whom it has served without
+        assert list_reported(world) == [""] and replace(after, lineage=before.lineage) == before
         world.power_off(nodes + 1)
         await world.until(lambda: not list_reported(world), 100)
 
