@@ -1,14 +1,17 @@
 """Copies of a store that were used separately meet again, and neither replaces the other."""
 
 import asyncio
+from functools import partial
 
 import pytest
 from msgspec.structs import replace
 
+from node.app.launch.prepare import Launch
 from node.app.status.problems.copies import list_copy_problems
 from node.base.errors import ClientError
+from node.cluster.drives.lineage import Lineage
 from node.cluster.layout.changes import remove_nodes, set_code
-from node.cluster.state.copy_check import CONFIRM_WITHIN_S
+from node.cluster.state.copy_check import CONFIRM_WITHIN_S, Origin
 from tests.sim.drive_changes import layout, node, stored
 from tests.sim.growth import Operator
 from tests.sim.object_requests import get, keys, put
@@ -310,3 +313,15 @@ def test_halves_that_declared_each_other_lost_both_keep_serving():
             assert list_reported(world, number) == [""]
 
     run(story, nodes=2, drives=1)
+
+
+@pytest.mark.parametrize("is_copy", [False, True])
+def test_only_the_original_deletes_cold_data(monkeypatch, is_copy):
+    """The simulation has no folders to compare, so the test supplies what a launch would find."""
+    origin = Origin(lineage=Lineage(is_copy=is_copy))
+    monkeypatch.setattr("tests.sim.world.Launch", partial(Launch, origin=origin))
+
+    async def story(world, _operator):
+        assert node(world).maintenance.engine.cold.may_delete is not is_copy
+
+    run(story, nodes=1, drives=1)
