@@ -62,7 +62,11 @@ def test_running_cluster_with_allow_chaos_is_tested_and_left_running(tmp_path: P
     holdfast, home = [sys.executable, "-m", "node.cli"], tmp_path / "cluster"
     options = ["--dir", str(home), "--base-port", str(free_base_port(4)), "--allow-chaos"]
     dev = subprocess.Popen(
-        [*holdfast, "dev", *options], cwd=ROOT, env=environ, stdout=subprocess.PIPE, text=True
+        [*holdfast, "dev", "--drives", "1", *options],
+        cwd=ROOT,
+        env=environ,
+        stdout=subprocess.PIPE,
+        text=True,
     )
     try:
         assert dev.stdout is not None

@@ -16,10 +16,14 @@ import yaml
 
 from tests.cluster import release as released
 from tests.compat.chart import CHART, LOCAL, SITES, TOPOLOGIES, is_custom
+from tests.runner.passed_inputs import is_unchanged
 from tests.servers.kubernetes import Kubernetes
 from tests.servers.process import until
 
-pytestmark = pytest.mark.timeout(400)
+pytestmark = [pytest.mark.timeout(400)]
+# No node runs here, so only a change to the chart, the servers or these tests can affect the results.
+if is_unchanged(Path(__file__).with_name("helm_passed.sha256"), CHART):
+    pytestmark.append(pytest.mark.full)
 
 DENIED = "would remove or reshape a pool"
 _numbers = itertools.count()

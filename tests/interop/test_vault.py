@@ -155,7 +155,9 @@ def snapshot(node, bucket):
     return [described(version) for version in listed]
 
 
-def test_after_a_rewrap_the_old_version_can_be_destroyed(node, vault, archive):
+# The larger count is more than one page, which ends among a key's versions.
+@pytest.mark.parametrize("count", [21, pytest.param(1050, marks=pytest.mark.full)])
+def test_after_a_rewrap_the_old_version_can_be_destroyed(node, vault, archive, count):
     name, other, s3 = vault.new_key(), vault.new_key(), node.s3
     plain, cold = new_bucket(node), new_bucket(node)
     locked = new_bucket(node, ObjectLockEnabledForBucket=True)
@@ -181,8 +183,8 @@ def test_after_a_rewrap_the_old_version_can_be_destroyed(node, vault, archive):
     }
     for body in (LARGE, b"second", b"third"):
         put(locked, "locked", body, **retained)
-    with ThreadPoolExecutor(8) as pool:  # more than one page, which ends among a key's versions
-        list(pool.map(lambda n: put(locked, f"many/{n // 7}", b"%d" % n), range(1050)))
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(lambda n: put(locked, f"many/{n // 7}", b"%d" % n), range(count)))
     Upload(node, plain, "parts", **under(name)).complete()
     open_upload = Upload(node, locked, "open", **under(name))
     s3.put_object(Bucket=plain, Key="other key", Body=b"x", **under(other))

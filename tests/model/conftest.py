@@ -1,10 +1,11 @@
 import gc
-import hashlib
 from pathlib import Path
 
 import pytest
 
-FOLDER = Path(__file__).parent
+from tests.runner.passed_inputs import is_unchanged, read_passed
+
+RECORD = Path(__file__).with_name("passed.sha256")
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -13,10 +14,8 @@ def pytest_collection_modifyitems(items):
 
     They import no product code, so no other change can affect their results.
     """
-    lines = (FOLDER / "passed.sha256").read_text().splitlines()
-    passed = {FOLDER / name: digest for digest, name in map(str.split, lines)}
-    current = {path: hashlib.sha256(path.read_bytes()).hexdigest() for path in FOLDER.glob("*.py")}
-    if passed.items() <= current.items():
+    if is_unchanged(RECORD):
+        passed = read_passed(RECORD)
         for item in items:
             if item.path in passed:
                 item.add_marker("full")

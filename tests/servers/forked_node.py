@@ -115,6 +115,8 @@ def _preload(tree: Path) -> None:
         for name in _PRELOADED:
             importlib.import_module(name)
         sys.modules["node.api.console.pages.rendering"].PageRenderer(None, None, ())  # templates
+        sys.modules["erasure.codec"].backend_name()  # caches its check of ISA-L
+        sys.modules["node.runtime.observe.alerts"].load_alert_rules()
     else:
         for name in _PRELOADED_OF_RELEASES:
             if (tree / f"{name.replace('.', '/')}.py").exists():

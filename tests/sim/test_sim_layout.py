@@ -98,9 +98,8 @@ def test_planned_changes_fail_no_request():
     operate(grow_and_shrink, nodes=1, drives=1, workers=2)
 
 
-@pytest.mark.parametrize(
-    "seed", [1, *(pytest.param(seed, marks=pytest.mark.full) for seed in range(2, 21))]
-)
+@pytest.mark.ci_cases("cancel_a_fourth_node-1", "grow_when_full-1")
+@pytest.mark.parametrize("seed", range(1, 21))
 @pytest.mark.parametrize("story", [grow_and_shrink, cancel_a_fourth_node, grow_when_full])
 def test_nodes_freeze_and_lose_power_at_each_revision(story, seed, monkeypatch):
     options = {"nodes": 1 if story is grow_and_shrink else 3, "workers": 2 if seed % 4 == 3 else 1}

@@ -2,11 +2,13 @@
 
 import argparse
 import ast
+import hashlib
 import sys
 
 import pytest
 
 from tests.runner.areas import AREAS, TESTS, find_areas, list_test_files, matches, parse_areas
+from tests.runner.passed_inputs import is_unchanged
 from tests.unit.project import documents
 
 
@@ -27,6 +29,20 @@ def test_an_unknown_area_is_refused():
     assert parse_areas("S3, repair layout") == {"s3", "repair", "layout"}
     with pytest.raises(argparse.ArgumentTypeError, match="repairs"):
         parse_areas("s3 repairs")
+
+
+@pytest.mark.parametrize("change", ["edited", "added", "deleted"])
+def test_any_change_to_their_inputs_returns_tests_to_ci(tmp_path, change):
+    (folder := tmp_path / "chart").mkdir()
+    (folder / "values").write_text("a")
+    record = tmp_path / "passed.sha256"
+    record.write_text(f"{hashlib.sha256(b'a').hexdigest()}  chart/values\n")
+    assert is_unchanged(record, folder)
+    if change == "deleted":
+        (folder / "values").unlink()
+    else:
+        (folder / ("values" if change == "edited" else "new")).write_text("b")
+    assert not is_unchanged(record, folder)
 
 
 def test_models_that_run_only_after_a_change_import_only_each_other():
