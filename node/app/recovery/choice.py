@@ -7,6 +7,7 @@ only decide which content gets the key's file name, because every other readable
 from __future__ import annotations
 
 from dataclasses import dataclass
+from itertools import permutations
 
 import msgspec
 
@@ -22,6 +23,7 @@ UNCONFIRMED = "a write or deletion was under way, and the missing drives know wh
 ONLY_FORMER = "only former drives or folders that were set aside have it: it may have been deleted"
 SUPERSEDED = "other drives have another content for this key, or have deleted it"
 UNACKNOWLEDGED = "its upload was never acknowledged"
+FORKED = "copies of the store that were used separately have different contents for this key"
 MOVED = "it has moved to an erasure set whose drives are missing"
 
 
@@ -65,8 +67,9 @@ def choose(store: Store, rows: Rows, bucket: str, key: str) -> Choice:
         return Choice([])
     owner = store.find_set_of_key(bucket, key)
     has_quorum = owner is not None and store.has_quorum(owner)
+    is_forked = len(writes) > 1 and _is_forked(store, writes)
     if len(writes) > 1:
-        writes = _rank(store, writes, has_quorum)
+        writes = _rank(writes, has_quorum, store.is_diverged or is_forked)
     # The tombstone of a move deletes only the old copy.
     has_left = writes[0].record.bucket_generation == MOVED_GENERATION
     contents: dict[tuple[object, ...], Content] = {}
@@ -86,7 +89,9 @@ def choose(store: Store, rows: Rows, bucket: str, key: str) -> Choice:
         )
     best = choice.contents[0].writes[0]
     current = [slot for slot in best.holders if slot.is_current]
-    if owner is None:
+    if is_forked and not store.is_diverged:
+        choice.doubt = FORKED
+    elif owner is None:
         if has_left or 2 * len({slot.id for slot in current}) < best.record.n:
             choice.doubt = NO_QUORUM
     elif not has_quorum:
@@ -145,10 +150,23 @@ def _count_votes(store: Store, write: Write) -> None:
         write.is_refuted = geometry.n - len(against) < geometry.write_quorum
 
 
-def _rank(store: Store, writes: list[Write], has_quorum: bool) -> list[Write]:
+def _is_forked(store: Store, writes: list[Write]) -> bool:
+    """Finds copies that have the same layout: in one history, a write never skips a committed one of its set."""
+    current = [
+        (write.record, store.find_set_of_slot(slot))
+        for write in writes
+        if write.is_committed and (slot := next((s for s in write.holders if s.is_current), None))
+    ]
+    return any(
+        here is not None and here is there and one.base < other.epoch < one.epoch
+        for (one, here), (other, there) in permutations(current, 2)
+    )
+
+
+def _rank(writes: list[Write], has_quorum: bool, is_diverged: bool) -> list[Write]:
     committed = [write for write in writes if write.is_committed]
     for write in writes:
-        if not (write.is_committed or store.is_diverged):  # no drive accepts two rivals
+        if not (write.is_committed or is_diverged):  # no drive accepts two rivals
             base, epoch = write.record.base, write.record.epoch
             write.is_refuted |= any(base < rival.record.epoch < epoch for rival in committed)
 
@@ -161,8 +179,8 @@ def _rank(store: Store, writes: list[Write], has_quorum: bool) -> list[Write]:
         return (
             not write.is_refuted,
             has_quorum and any(slot.is_current for slot in write.holders),
-            not (store.is_diverged and is_replaced),
-            record.mtime_ns if store.is_diverged else 0,  # epochs order only one history
+            not (is_diverged and is_replaced),
+            record.mtime_ns if is_diverged else 0,  # epochs order only one history
             record.epoch,
         )
 

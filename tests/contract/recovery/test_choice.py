@@ -89,6 +89,20 @@ def test_an_outdated_drive_undoes_no_write_or_deletion(was_replaced, tmp_path):
     assert result.summary.is_complete
 
 
+@pytest.mark.parametrize("higher_epoch", [0, 1])
+def test_of_two_histories_with_one_layout_the_later_upload_wins(higher_epoch, tmp_path):
+    built = BuiltSet(tmp_path, 1, 2)
+    built.put("k", b"common")
+    common = dict(built.epochs)
+    for number, data in enumerate((b"earlier", b"later")):
+        built.epochs = dict(common)
+        for _ in range(1 + (number == higher_epoch)):
+            built.put("k", data, on=[number], base=next(iter(common.values())))
+    result = recover(built.save(), tmp_path / "out")
+    assert result.outcomes() == {("k", "uncertain", b"later"), ("k", "other", b"earlier")}
+    assert not result.summary.is_complete
+
+
 def test_an_outdated_drive_lends_its_shards_to_a_rewritten_record(tmp_path):
     built = BuiltSet(tmp_path, 2, 4)
     first = built.put("copied", b"data")
