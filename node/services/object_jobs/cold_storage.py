@@ -148,7 +148,8 @@ class ColdStorageJob:
         self._has_moved = False  # since the last sweep began, so its counts are out of date
         self._recounts_at = self._retries_at = 0.0
         self.target_recovered_s = 0.0  # wall clock
-        self.may_delete = True  # not in a copy of the store, whose original needs the same objects
+        # Not in a copy of the store. Its original needs the same objects, and would never delete new ones.
+        self.may_change_targets = True
         self.status = ColdStorageStatus()
 
     def _new_deadline(self) -> float:
@@ -164,7 +165,7 @@ class ColdStorageJob:
             raise TargetFailed(
                 f"the storage class {storage_class} is not in HOLDFAST_STORAGE_CLASSES of this node"
             )
-        if not self._cluster.supports_feature_level(COLD):
+        if not (self.may_change_targets and self._cluster.supports_feature_level(COLD)):
             return False
         failures = self._failures.setdefault(target, _UploadBackoff())
         if self._clock.monotonic() < failures.pause_until:
@@ -356,7 +357,10 @@ class ColdStorageJob:
                 size = link.size
                 self._seen_targets.add(link.target)
                 await self._expire_or_complete_restore(link, location, record)
-            elif self.may_delete and self._trusted.measure_age_s(link.begun_s) >= COLD_GRACE_S:
+            elif (
+                self.may_change_targets
+                and self._trusted.measure_age_s(link.begun_s) >= COLD_GRACE_S
+            ):
                 await self._invalidate_stale_references(link, remote_name)
                 with self._unless_hung(link.target):
                     await self._delete_remote_object(link.target, remote_name)

@@ -53,7 +53,7 @@ def list_remote_target_problems(bootstrap: ClusterBootstrap) -> Iterator[Problem
     if drive is None or not bootstrap.finder.copies.lineage.is_copy:
         return
     name = drive.node + drive.path
-    summary = f"{name} is a copy of another drive, so its node neither replicates nor deletes data in cold storage"
+    summary = f"{name} is a copy of another drive, so its node neither replicates nor changes data in cold storage"
     remedy = (
         "if the original is still in use, stop this copy when you have finished with it. If the copy replaces "
         f"it, run `holdfast drive choose {shlex.quote(drive.path)}` and restart the node"

@@ -211,10 +211,24 @@ def test_a_copy_of_the_store_deletes_at_the_target_only_once_it_is_chosen() -> N
         await asyncio.sleep(GRACE_S)
         for is_chosen in (False, True):
             for node in world.up():
-                node.engine.cold.may_delete = is_chosen
+                node.engine.cold.may_change_targets = is_chosen
             await world.midnight()
             await world.work()
             assert len(await world.keys(bucket=ARCHIVE)) == (0 if is_chosen else 1)
+
+    run(scenario)
+
+
+def test_a_copy_of_the_store_uploads_to_the_target_only_once_it_is_chosen() -> None:
+    async def scenario(world: ColdCluster) -> None:
+        await world.begin()
+        await world.write("k", LARGE)
+        for is_chosen in (False, True):
+            for node in world.up():
+                node.engine.cold.may_change_targets = is_chosen
+            await world.midnight()
+            await world.work()
+            assert len(await world.keys(bucket=ARCHIVE)) == (1 if is_chosen else 0)
 
     run(scenario)
 
