@@ -143,8 +143,12 @@ class Maintenance:
         self.partial_restore = PartialRestoreCheck(
             cluster, drives, core.membership, formation.bootstrap, self.rollback_check
         )
-        self.rollback_recovery = RollbackRecovery(cluster, drives, rebuild, clock, log)
-        self.slot_recovery = SlotRecovery(cluster, drives, formation.agreement, log)
+        self.rollback_check.return_review = self.partial_restore
+        is_contested = self.partial_restore.is_contested
+        self.rollback_recovery = RollbackRecovery(
+            cluster, drives, rebuild, is_contested, clock, log
+        )
+        self.slot_recovery = SlotRecovery(cluster, drives, formation.agreement, is_contested, log)
         self.returned_drives = ReturnedDrives(core, formation, cluster)
 
         self.collector = TombstoneCollector(

@@ -6,6 +6,7 @@ each side may have writes that the other lacks, and their epochs cannot be compa
 
 from __future__ import annotations
 
+import asyncio
 import shlex
 from collections.abc import Iterator
 
@@ -18,14 +19,23 @@ from node.cluster.state.bootstrap import ClusterBootstrap
 from node.cluster.state.membership import Membership
 from node.cluster.state.rollback_check import RollbackCheck
 from node.runtime.observe.problems import Problem, make_problem
-from node.services.repair.rollback_recovery import SPREAD_S, find_serving_slots
+from node.services.repair.rollback_recovery import (
+    SPREAD_S,
+    find_rolled_back_slots,
+    find_serving_slots,
+    read_backlogs,
+)
 
 _STOP_TIMEOUT_S = 1.5  # another node may be waiting for the command
 _POLL_S = 0.1
+_KEEP_THIS_COPY = (
+    "stop all nodes, set aside the other nodes' drive contents, put back the restored drives' data from "
+    "before the restore, start the nodes, and accept with --force each drive that stops"
+)
 
 
 class PartialRestoreCheck:
-    """A *rival* is a slot that still serves on a node which this node's rolled-back drives have served without."""
+    """A *rival* is a slot with the other history, on a node that the local rolled-back drives have served without."""
 
     def __init__(
         self,
@@ -43,6 +53,7 @@ class PartialRestoreCheck:
         self._met: set[str] = set()
         # The node of each rival, by local path. They are remembered, because the owner may stop them before choosing.
         self._rivals: dict[str, dict[bytes, str]] = {}
+        self._stopped_mirrors: set[str] = set()  # local paths
 
     async def run_once(self) -> None:
         stopped = self._list_rolled_back()
@@ -50,28 +61,48 @@ class PartialRestoreCheck:
         for drive in stopped:
             self._serving_since = {}
             await self._find_rivals(drive)
+        self._stopped_mirrors = {
+            each.path for each in stopped if await self._is_mirror_stopped(each)
+        }
         if not stopped:
             await self._store_unmet_peers()
 
     def list_problems(self) -> Iterator[Problem]:
         for drive in self._list_rolled_back():
             name = self._cluster.me + drive.path
+            accept = f"holdfast drive accept {shlex.quote(name)}"
             if self._was_rejected(drive):
                 summary = f"{name} belongs to the copy of this cluster that was not chosen"
                 remedy = (
                     "accept the remaining drives of the chosen copy; this drive is then rebuilt"
                 )
+            elif self._is_suspended(drive):
+                summary = f"{name} has writes that a restored copy of this cluster lacks, and waits for your choice"
+                remedy = f"to keep the restored copy, accept its drives. To keep this one, {_KEEP_THIS_COPY}"
             elif rivals := self._rivals.get(drive.path):
-                accept = f"holdfast drive accept {shlex.quote(name)}"
                 nodes = ", ".join(sorted(set(rivals.values())))
                 summary = f"{name} was used after a return to an older state, and {nodes} has writes that it lacks"
                 remedy = (
                     f"to keep the restored copy and give up those writes, run `{accept}`. "
-                    "To keep the other copy, first put back this drive's data from before the restore"
+                    "To keep the other copy, first put back this drive's data from before the restore, "
+                    "and follow the runbook"
+                )
+            elif drive.path in self._stopped_mirrors:
+                summary = f"{name} and the other half of its mirror may each have writes that the other lacks"
+                remedy = (
+                    "stop the nodes, and save the objects of each half with `holdfast recover`. Then start them, and "
+                    f"to keep this half, run `{accept}`: the other half is rebuilt from it, and loses its own writes"
                 )
             else:
                 continue
             yield make_problem("CopiesDiverged", name, summary, remedy)
+
+    async def is_contested(self, drive: LocalDriveStatus) -> bool:
+        """Returns whether the owner must choose a copy before the drive or slot may be rebuilt."""
+        if self._was_rejected(drive):
+            return False
+        rivals = await self._find_rivals(drive)
+        return self._is_suspended(drive) or any(map(self._rollback_check.is_suspended, rivals))
 
     async def prepare_to_accept(self, drive: LocalDriveStatus, *, force: bool) -> None:
         """Stops the rivals of a drive or slot, also after a return. Raises ClientError if it must not serve."""
@@ -79,6 +110,10 @@ class PartialRestoreCheck:
             raise ClientError(
                 f"{drive.path} belongs to the copy that was not chosen: accept the chosen copy's drives. "
                 "If they are lost, --force mixes both copies, which can lose writes of each"
+            )
+        if self._is_suspended(drive) and not force:
+            raise ClientError(
+                f"accepting {drive.path} would mix two copies. To keep its copy, {_KEEP_THIS_COPY}"
             )
         if not (rivals := await self._find_rivals(drive)):
             return
@@ -101,22 +136,68 @@ class PartialRestoreCheck:
     def _list_sets(self, drive: LocalDriveStatus) -> list[SetView]:
         return [view for view in self._cluster.views if _list_own_slots(view, drive)]
 
+    def _list_slots(self, drive: LocalDriveStatus) -> list[bytes]:
+        return [slot for view in self._cluster.views for slot in _list_own_slots(view, drive)]
+
     def _was_rejected(self, drive: LocalDriveStatus) -> bool:
-        slots = (slot for view in self._cluster.views for slot in _list_own_slots(view, drive))
-        return any(map(self._rollback_check.is_rejected, slots))
+        return any(map(self._rollback_check.is_rejected, self._list_slots(drive)))
+
+    def _is_suspended(self, drive: LocalDriveStatus) -> bool:
+        return any(map(self._rollback_check.is_suspended, self._list_slots(drive)))
+
+    async def _is_mirror_stopped(self, drive: LocalDriveStatus) -> bool:
+        """Each half has then exposed the other, and accepting one is enough to start the other's rebuild."""
+        for view in self._list_sets(drive):
+            is_mirror = view.geometry.k == 1 < view.n
+            if (
+                is_mirror
+                and len(await find_rolled_back_slots(self._cluster, view, view.occupied)) == view.n
+            ):
+                return True
+        return False
 
     async def _find_rivals(self, drive: LocalDriveStatus) -> dict[bytes, str]:
         rivals = self._rivals.setdefault(drive.path, {})
         unmet = self._list_unmet_peers()
         companions = {self._cluster.me, *self._members.online_peers()} - unmet
+        is_suspended = self._rollback_check.is_suspended
         for view in self._list_sets(drive) if unmet else ():
+            await self._suspend_in_set(view)
+            others = {at: slot for at, slot in enumerate(view.slots) if slot.node in unmet}
+            rivals.update({s.slot_id: s.node for s in others.values() if is_suspended(s.slot_id)})
             if sum(slot.node in companions for slot in view.slots) < view.geometry.write_quorum:
                 continue
             serving = await find_serving_slots(self._cluster, view, view.occupied)
-            if len(serving) < view.geometry.k:  # otherwise they know every acknowledged write
-                slots = (view.slots[at] for at in serving)
-                rivals.update({each.slot_id: each.node for each in slots if each.node in unmet})
+            if len(serving) < view.geometry.k:
+                rivals.update({s.slot_id: s.node for at, s in others.items() if at in serving})
         return rivals
+
+    def is_unmet(self, peer: str) -> bool:
+        return peer in self._list_unmet_peers()
+
+    async def suspend_other_history(self) -> None:
+        await asyncio.gather(*map(self._suspend_in_set, self._cluster.views))
+
+    async def _suspend_in_set(self, view: SetView) -> None:
+        """Stops the unmet slots if they have writes of their own, and could serve with those that missed them."""
+        cluster, peers = self._cluster, self._list_unmet_peers()
+        unmet = {at for at in view.occupied if view.slots[at].node in peers}
+        companions = set(view.occupied) - unmet
+        own = {at for at in companions if view.slots[at].node == cluster.me}
+        if not unmet or len(companions) < view.geometry.write_quorum:
+            return
+        if not own or not await find_rolled_back_slots(cluster, view, own):
+            return
+        # A probe of an offline node would make the starting peer wait for too long.
+        online = {cluster.me, *self._members.online_peers()}
+        asked = {at for at in view.occupied if view.slots[at].node in online}
+        intact = companions - await find_rolled_back_slots(cluster, view, companions & asked)
+        if not intact:  # the unmet slots are too few to serve
+            return
+        backlogs = await read_backlogs(cluster, view, unmet & asked, is_unchecked=True)
+        groups = (group for each in backlogs.values() for group in each.groups if group.count)
+        if any(intact <= set(group.missed) for group in groups):
+            self._rollback_check.suspend_slots(view.slots[at].slot_id for at in unmet)
 
     def _list_unmet_peers(self) -> set[str]:
         missed = self._rollback_check.started_without or ()

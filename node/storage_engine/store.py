@@ -186,6 +186,8 @@ class DriveStore:
             if not self.serves_keys and not isinstance(op, _ALLOWED_WITHOUT_SET):
                 raise DriveError(DriveFault.WRONG_DRIVE, "the slot is in no erasure set")
             if not self._ack_record.has_passed_rollback_check:
+                if function and isinstance(op, drive_ops.ReadBacklog) and op.is_unchecked:
+                    return function(op)
                 raise DriveError(DriveFault.REBUILDING, "the rollback check has not finished")
             self._accepts_all_ops = self.serves_keys
         if self.catalog.placement:

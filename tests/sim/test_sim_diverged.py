@@ -128,9 +128,9 @@ def list_contested(world, number):
     return [each.remedy for each in world.maintenance(number).partial_restore.list_problems()]
 
 
-async def accept(world, number, drive):
+async def accept(world, number, drive, **options):
     admin = node(world, number).local_admin
-    await world.on(number, admin.put_drive_into_service(drive.path, rebuild=False))
+    await world.on(number, admin.put_drive_into_service(drive.path, rebuild=False, **options))
 
 
 async def restore_all_but_the_last_node(world):
@@ -202,6 +202,90 @@ def test_partial_restore_can_be_undone_after_the_copies_have_met():
         assert await get(world, 1, "abandoned") == b"abandoned"
 
     run(story, nodes=3, drives=1)
+
+
+async def restore_beside_an_outdated_node(world):
+    """The last node and the restored ones write one history. Those and the second last then write another."""
+    *restored, outdated, last = world.boxes
+    images = await take_snapshots(world)
+    world.power_off(outdated)
+    await asyncio.sleep(20)
+    for key in 3 * ("abandoned", "new", "small"):
+        await put(world, 1, key, b"abandoned")
+    await world.client.request(1, "DELETE", "/bucket/small")
+    newer = await take_snapshots(world)
+    drives = [drive for number in restored for drive in world.boxes[number].drives]
+    await restore(world, {drive: images[drive] for drive in drives}, (*restored, outdated))
+    await work_on(world)
+    await put(world, 1, "small", b"inline")
+    world.power_on(last)
+    await asyncio.sleep(30)
+    assert not any("lost acknowledged writes; rebuilding" in line for line in world.log)
+    return {drive: newer[drive] for drive in drives}
+
+
+@pytest.mark.ci_cases("False-3-1")
+@pytest.mark.parametrize(("nodes", "drives"), [(3, 1), (3, 2), (4, 1)])
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_restored_node_and_an_outdated_one_are_a_copy_too(is_restarted, nodes, drives):
+    async def story(world, _):
+        await restore_beside_an_outdated_node(world)
+        if is_restarted:
+            await restore(world, {}, world.boxes)
+        assert "to keep the restored copy, accept" in list_contested(world, nodes)[0]
+        with pytest.raises(ClientError, match="would mix two copies"):
+            await accept(world, nodes, world.drive(nodes, 1))
+        for number in range(1, nodes - 1):
+            for drive in world.boxes[number].drives:
+                command = f"`holdfast drive accept node{number}:9002{drive.path}`"
+                assert command in " ".join(list_contested(world, number))
+                await accept(world, number, drive)
+        await asyncio.sleep(20)
+        await world.wait_healthy(90)
+        assert not any(list_contested(world, number) for number in world.boxes)
+        world.power_off(1)
+        assert await keys(world, nodes) == ["new", "small"]
+        assert [await get(world, nodes, key) for key in ("new", "small")] == [BODY, b"inline"]
+
+    run(story, nodes=nodes, drives=drives)
+
+
+def test_copy_of_a_suspended_node_can_be_kept():
+    async def story(world, _):
+        newer = await restore_beside_an_outdated_node(world)
+        assert "accept with --force each drive that stops" in list_contested(world, 3)[0]
+        world.power_off(2)
+        world.drive(2, 1).wipe()
+        await restore(world, newer, world.boxes)
+        for number in (3, 1):  # the first exposes the second
+            await accept(world, number, world.drive(number, 1), force=True)
+            await asyncio.sleep(10)
+        await world.wait_healthy(120)
+        assert await keys(world, 1) == ["abandoned", "new", "old"]
+        assert await get(world, 2, "new") == b"abandoned"
+
+    run(story, nodes=3, drives=1)
+
+
+@pytest.mark.ci_cases("2-1")
+@pytest.mark.parametrize(("nodes", "drives"), [(2, 1), (1, 2)])
+def test_mirror_halves_that_expose_each_other_are_reported_as_copies(nodes, drives):
+    async def story(world, _):
+        images, other = await take_snapshots(world), world.drive(nodes, drives)
+        await put(world, 1, "abandoned", BODY)
+        newer = await take_snapshots(world)
+        await restore(world, images, world.boxes)
+        await work_on(world)
+        await asyncio.sleep(5)
+        await restore(world, {other: newer[other]}, world.boxes)
+        remedies = [each for number in world.boxes for each in list_contested(world, number)]
+        assert len(remedies) == 2 and all("`holdfast recover`" in each for each in remedies)
+        await accept(world, 1, world.drive(1, 1))
+        await world.wait_healthy(90)
+        await check_work(world)
+        assert not any(list_contested(world, number) for number in world.boxes)
+
+    run(story, nodes=nodes, drives=drives)
 
 
 @pytest.mark.ci_cases("True")
@@ -316,12 +400,12 @@ def test_halves_that_declared_each_other_lost_both_keep_serving():
 
 
 @pytest.mark.parametrize("is_copy", [False, True])
-def test_only_the_original_deletes_cold_data(monkeypatch, is_copy):
+def test_only_the_original_changes_cold_data(monkeypatch, is_copy):
     """The simulation has no folders to compare, so the test supplies what a launch would find."""
     origin = Origin(lineage=Lineage(is_copy=is_copy))
     monkeypatch.setattr("tests.sim.world.Launch", partial(Launch, origin=origin))
 
     async def story(world, _operator):
-        assert node(world).maintenance.engine.cold.may_delete is not is_copy
+        assert node(world).maintenance.engine.cold.may_change_targets is not is_copy
 
     run(story, nodes=1, drives=1)

@@ -319,6 +319,7 @@ class ReadBacklog(msgspec.Struct, array_like=True, frozen=True, tag=55):
     """
 
     continue_count: bool = False
+    is_unchecked: bool = False  # also answer before the rollback check has passed
 
 
 class ListRepairs(msgspec.Struct, array_like=True, frozen=True, tag=56):

@@ -27,7 +27,8 @@ from node.cluster.drives.format_file import (
 from node.cluster.drives.members import LayoutDrive
 
 REPLACED_REASON = (
-    "was already replaced by another drive: mount that one. Once all objects are healthy, "
+    "was already replaced by another drive: mount that one. If the store was restored from a snapshot, "
+    "this one may have later objects, so save them with `holdfast recover`. Once all objects are healthy, "
     "move this one's contents away to use it as a new drive"
 )
 

@@ -9,6 +9,7 @@ their own drives of that set. After a start, a node's drives serve no key until 
                 again, because it may have sent them something. Requests carry the sender's watermarks too.
                 An online node that is not ready within WATERMARK_PEER_TIMEOUT_S is skipped: it may never be.
     quorum      The responders and this node hold a read quorum of the set. Until then no read can need its drives.
+    review      A node that has served without a peer is not ready for it until it knows that they share one history.
     second-hand A node that learns of a higher watermark from a third party queries the drive's own node again.
 
 Diverged copies of a cluster exchange nothing, because each would make the other's drives look rolled back. So a node
@@ -24,6 +25,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
+from typing import Protocol
 
 import msgspec
 
@@ -49,6 +51,7 @@ WATERMARK_TIMEOUT_S = 1.0
 INCOMPATIBLE = "watermarks of an incompatible peer are refused"  # sent between nodes
 # A watermark of an incarnation that no drive has had, and so high that no real one displaces it.
 _REJECTED_INCARNATION, _REJECTED_NUMBER = 1, 1 << 62
+_SUSPENDED_NUMBER = _REJECTED_NUMBER - 1  # a later rejection replaces it
 
 Marks = watermarks.Watermarks
 
@@ -58,6 +61,14 @@ class WatermarkMessage(msgspec.Struct, array_like=True, frozen=True, tag=4):
 
     watermarks: tuple[Watermark, ...]
     ready: bool | None  # None in an update, whose response lists no watermarks
+
+
+class ReturnReview(Protocol):
+    """Examines a starting peer that this node has served without, before that peer may serve."""
+
+    def is_unmet(self, peer: str) -> bool: ...
+
+    async def suspend_other_history(self) -> None: ...
 
 
 _encoder = msgspec.msgpack.Encoder()
@@ -99,6 +110,9 @@ class RollbackCheck:
         self._asked_at: dict[str, float] = {}  # time of the first request to each peer
         self._awaited: frozenset[str] = frozenset()
         self.started_without: frozenset[str] | None = None  # peers, once the first slot has passed
+        self.return_review: ReturnReview | None = None
+        self._held: dict[str, int] = {}  # the incarnation of each peer that awaits the review
+        self._reviewed: dict[str, int] = {}
 
     def apply_topology(self, topology: Topology) -> None:
         self._topology = topology
@@ -124,16 +138,25 @@ class RollbackCheck:
 
     def reject_slots(self, slots: Iterable[bytes]) -> None:
         """Makes other nodes' slots count as rolled back, now or whenever they return."""
-        for slot in slots:
-            self._known.add(Watermark(slot, _REJECTED_INCARNATION, _REJECTED_NUMBER))
-        self._next_at = self._clock.monotonic()
+        self._stop_slots(slots, _REJECTED_NUMBER)
+
+    def suspend_slots(self, slots: Iterable[bytes]) -> None:
+        """Stops them in the same way, while the owner has not chosen a copy."""
+        self._stop_slots(slots, _SUSPENDED_NUMBER)
+
+    def _stop_slots(self, slots: Iterable[bytes], number: int) -> None:
+        if self._known.add_all([Watermark(slot, _REJECTED_INCARNATION, number) for slot in slots]):
+            self._next_at = self._clock.monotonic()
 
     def is_rejected(self, slot: bytes) -> bool:
         return Watermark(slot, _REJECTED_INCARNATION, _REJECTED_NUMBER) in self._known
 
+    def is_suspended(self, slot: bytes) -> bool:
+        return Watermark(slot, _REJECTED_INCARNATION, _SUSPENDED_NUMBER) in self._known
+
     def is_due(self) -> bool:
         """Returns True while slots are waiting for the check, and otherwise every WATERMARK_INTERVAL_S."""
-        return bool(self._waiting) or self._clock.monotonic() >= self._next_at
+        return bool(self._waiting or self._held) or self._clock.monotonic() >= self._next_at
 
     async def run_once(self) -> None:
         """Exchanges watermarks with local drives and peers, and runs the check on waiting drives when allowed."""
@@ -142,7 +165,11 @@ class RollbackCheck:
         self._next_at = now + align_delay_to_tick(now, WATERMARK_INTERVAL_S) - BACKGROUND_TICK_S / 2
         drives = self._list_local_stores()
         self._kept = {drive: self._kept[drive] for drive in drives if drive in self._kept}
+        held, self._held = self._held, {}
         await asyncio.gather(*(self._exchange_watermarks_with_drive(drive) for drive in drives))
+        if held and self.return_review and self._has_read_local_watermarks():
+            await self.return_review.suspend_other_history()
+            self._reviewed |= held
         set_peers = self._set_peers
         self._discard_responses_if_peer_lost(set_peers)
         peers = self._peers_to_contact(set_peers)
@@ -275,9 +302,19 @@ class RollbackCheck:
     def handle_peer_watermarks(self, peer: str, received: WatermarkMessage) -> WatermarkMessage:
         answer = WatermarkMessage((), False)
         if received.ready is not None:
-            answer = WatermarkMessage(tuple(self._known), self._has_read_local_watermarks())
+            is_ready = self._review_peer(peer, received.ready) and self._has_read_local_watermarks()
+            answer = WatermarkMessage(tuple(self._known), is_ready)
         self._merge_watermarks(received.watermarks, peer)
         return answer
+
+    def _review_peer(self, peer: str, has_sent_all: bool) -> bool:
+        """Returns whether the peer needs no further review, and otherwise requests one once it has sent everything."""
+        incarnation = self._members.peer_state(peer).incarnation
+        if not (self.return_review and self.return_review.is_unmet(peer)):
+            return True
+        if has_sent_all and self._reviewed.get(peer) != incarnation:
+            self._held[peer] = incarnation
+        return self._reviewed.get(peer) == incarnation
 
     def _has_read_local_watermarks(self) -> bool:
         """Returns whether every starting local slot has reported the watermarks that it stores."""

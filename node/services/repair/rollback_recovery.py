@@ -30,6 +30,9 @@ PROBE_TIMEOUT_S = 1.0  # another node may be waiting for the command
 # The watermarks that exposed one drive need this long to reach the others, which may have rolled back too.
 SPREAD_S = 3 * WATERMARK_INTERVAL_S
 JUST_RENEWED_S = 600.0  # an operator may still be following the remedy
+CONTESTED = "other drives may belong to another copy of the store (see CopiesDiverged)"
+
+IsContested = Callable[[LocalDriveStatus], Awaitable[bool]]
 
 
 async def find_serving_slots(cluster: Cluster, view: SetView, slots: Iterable[int]) -> set[int]:
@@ -39,6 +42,24 @@ async def find_serving_slots(cluster: Cluster, view: SetView, slots: Iterable[in
         for slot, (reply,) in (await _probe(cluster, view, slots)).items()
         if not isinstance(reply, drive_ops.Failed) or reply.fault == DriveFault.REBUILDING
     }
+
+
+async def find_rolled_back_slots(cluster: Cluster, view: SetView, slots: Iterable[int]) -> set[int]:
+    return {
+        slot
+        for slot, (reply,) in (await _probe(cluster, view, slots)).items()
+        if isinstance(reply, drive_ops.Failed) and reply.fault == DriveFault.ROLLED_BACK
+    }
+
+
+async def read_backlogs(
+    cluster: Cluster, view: SetView, slots: Iterable[int], *, is_unchecked: bool = False
+) -> dict[int, drive_ops.BacklogSummary]:
+    """Returns those of the slots that serve, by position. With `is_unchecked`, starting slots count too."""
+    ops = dict.fromkeys(slots, (drive_ops.ReadBacklog(is_unchecked=is_unchecked),))
+    deadline = cluster.clock.monotonic() + PROBE_TIMEOUT_S
+    replies = await run_ops_awaiting_slow_drives(cluster, view, ops, deadline=deadline)
+    return {at: r for at, (r,) in replies.items() if isinstance(r, drive_ops.BacklogSummary)}
 
 
 async def _probe(
@@ -56,6 +77,7 @@ class RollbackRecovery:
         cluster: Cluster,
         dispatcher: DriveDispatcher,
         renew: Callable[[str], Awaitable[None]],
+        is_contested: IsContested,
         clock: Clock,
         log: Log,
     ) -> None:
@@ -63,6 +85,7 @@ class RollbackRecovery:
         self._cluster = cluster
         self._drives = dispatcher
         self._renew = renew
+        self._is_contested = is_contested
         self._clock = clock
         self._log = log
         self._waits: dict[str, float] = {}  # by path: when the rebuild was first blocked
@@ -146,4 +169,5 @@ class RollbackRecovery:
                 return (
                     f"only {intact} drives of erasure set {view.index} hold all acknowledged writes"
                 )
-        return ""
+        # This comes last, because a drive of the other copy may have only just begun to serve.
+        return CONTESTED if await self._is_contested(drive) else ""

@@ -11,7 +11,6 @@ import shlex
 
 from node.base.errors import ClientError, HoldfastError
 from node.base.limits import ROLLBACK_WARN_AFTER_S
-from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault
 from node.cluster.drives.dispatcher import DriveDispatcher
 from node.cluster.drives.format_file import ClusterLayout
@@ -19,9 +18,14 @@ from node.cluster.drives.monitored_drive import LocalDriveStatus
 from node.cluster.drives.set_edits import hand_over_slot
 from node.cluster.layout.agreement import LayoutAgreement
 from node.cluster.quorum.cluster import Cluster, SetView
-from node.cluster.quorum.slot_requests import run_ops_awaiting_slow_drives
 from node.runtime.observe.log import Log
-from node.services.repair.rollback_recovery import JUST_RENEWED_S, PROBE_TIMEOUT_S, SPREAD_S
+from node.services.repair.rollback_recovery import (
+    CONTESTED,
+    JUST_RENEWED_S,
+    SPREAD_S,
+    IsContested,
+    read_backlogs,
+)
 
 _CHANGE_TIMEOUT_S = 10.0
 
@@ -30,11 +34,17 @@ class SlotRecovery:
     """Replaces this node's damaged slots, and explains why it cannot."""
 
     def __init__(
-        self, cluster: Cluster, dispatcher: DriveDispatcher, agreement: LayoutAgreement, log: Log
+        self,
+        cluster: Cluster,
+        dispatcher: DriveDispatcher,
+        agreement: LayoutAgreement,
+        is_contested: IsContested,
+        log: Log,
     ) -> None:
         self._cluster, self._clock = cluster, cluster.clock
         self._drives = dispatcher
         self._agreement = agreement
+        self._is_contested = is_contested
         self._log = log
         self._found_at: dict[bytes, float] = {}
         self._renewed_at: dict[str, float] = {}  # by path
@@ -90,7 +100,9 @@ class SlotRecovery:
         name, path = shlex.quote(self._cluster.me + slot.path), shlex.quote(slot.path)
         if not view.geometry.m:
             return f"the slot has no parity: keep its files, stop the node and run `holdfast drive salvage {path}`"
-        backlogs, k = await self._read_other_backlogs(view, slot), view.geometry.k
+        # Heartbeats alone would not show a slot that was damaged at the same time.
+        others = self._cluster.voting_slots(view) - {view.slot_ids.index(slot.slot_id)}
+        backlogs, k = await read_backlogs(self._cluster, view, others), view.geometry.k
         is_rolled_back = slot.fault == DriveFault.ROLLED_BACK
         if len(backlogs) < k:  # even with `force`, because the rebuild could never end
             last_resort = (
@@ -102,6 +114,8 @@ class SlotRecovery:
                 f"a rebuild needs {k} of the other drives in erasure set {view.index}, and has {len(backlogs)}: "
                 f"bring them back. If they are lost or damaged too, {last_resort}"
             )
+        if is_rolled_back and await self._is_contested(slot):
+            return CONTESTED
         groups = (group for each in backlogs.values() for group in each.groups if group.count)
         is_needed = any(len(backlogs.keys() - group.missed) < k for group in groups)
         if is_needed and not (force or is_rolled_back):
@@ -110,13 +124,3 @@ class SlotRecovery:
                 f"any missing drives, or rebuild the rest with `holdfast drive rebuild {name} --force`"
             )
         return ""
-
-    async def _read_other_backlogs(
-        self, view: SetView, slot: LocalDriveStatus
-    ) -> dict[int, drive_ops.BacklogSummary]:
-        """Returns them by position. Heartbeats alone would not show a slot that was damaged at the same time."""
-        others = self._cluster.voting_slots(view) - {view.slot_ids.index(slot.slot_id)}
-        ops = dict.fromkeys(others, (drive_ops.ReadBacklog(),))
-        deadline = self._clock.monotonic() + PROBE_TIMEOUT_S
-        replies = await run_ops_awaiting_slow_drives(self._cluster, view, ops, deadline=deadline)
-        return {at: r for at, (r,) in replies.items() if isinstance(r, drive_ops.BacklogSummary)}

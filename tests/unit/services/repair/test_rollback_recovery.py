@@ -1,6 +1,7 @@
 """Tests of when a rolled-back drive is rebuilt automatically and when it is reported as blocked."""
 
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 from node.base.limits import ROLLBACK_WARN_AFTER_S
 from node.base.protocol.drive_ops import DriveFault
@@ -43,7 +44,9 @@ def test_blocked_rollback_recovery_is_reported_after_a_delay(monkeypatch):
     async def scenario():
         clock = LoopClock()
         cluster.clock = clock
-        rollback_recovery = RollbackRecovery(cluster, dispatcher, renew, clock, Log())
+        rollback_recovery = RollbackRecovery(
+            cluster, dispatcher, renew, AsyncMock(return_value=False), clock, Log()
+        )
         await rollback_recovery.run_once()
         assert not rollback_recovery.stuck and not renewed
         await clock.sleep(ROLLBACK_WARN_AFTER_S)
