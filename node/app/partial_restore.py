@@ -148,12 +148,10 @@ class PartialRestoreCheck:
     async def _is_mirror_stopped(self, drive: LocalDriveStatus) -> bool:
         """Each half has then exposed the other, and accepting one is enough to start the other's rebuild."""
         for view in self._list_sets(drive):
-            is_mirror = view.geometry.k == 1 < view.n
-            if (
-                is_mirror
-                and len(await find_rolled_back_slots(self._cluster, view, view.occupied)) == view.n
-            ):
-                return True
+            if view.geometry.k == 1 < view.n:
+                stopped = await find_rolled_back_slots(self._cluster, view, view.occupied)
+                if len(stopped) == view.n:
+                    return True
         return False
 
     async def _find_rivals(self, drive: LocalDriveStatus) -> dict[bytes, str]:

@@ -18,7 +18,9 @@ from node.base.model.encryption import SEALS
 from node.base.protocol import record as records
 from node.base.protocol.record import MOVED_GENERATION, Record, RecordKind
 
-NO_QUORUM = "too few drives of its erasure set were read: it may have been replaced or deleted"
+NO_QUORUM = (
+    "too few intact drives of its erasure set were read: it may have been replaced or deleted"
+)
 UNCONFIRMED = "a write or deletion was under way, and the missing drives know whether it succeeded"
 ONLY_FORMER = "only former drives or folders that were set aside have it: it may have been deleted"
 SUPERSEDED = "other drives have another content for this key, or have deleted it"

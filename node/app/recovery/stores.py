@@ -112,7 +112,7 @@ class Store:
                 )
                 count = f"{len(absent)} of the {len(each.slots)} drives of erasure set {each.index}"
                 yield (
-                    f"missing, damaged or not yet rebuilt: {count}: {names}",
+                    f"missing, damaged, rolled back or not yet rebuilt: {count}: {names}",
                     self.has_quorum(each),
                 )
 
