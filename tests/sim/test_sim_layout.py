@@ -30,7 +30,9 @@ def operate(story, *, seed=1, has_faults=False, capacity_bytes=8 * GIB, **cluste
         async with operator.clients.run_clients("client"):
             await story(operator)
         await operator.check_objects()
-        await world.until(lambda: not list_kept(world), 60)
+        # A drive that has left is closed, and keeps what its node had not verified by then.
+        members = tuple(f"{drive.path}/" for drive in operator.layout.drives)
+        await world.until(lambda: not any(p.startswith(members) for p in list_kept(world)), 60)
 
     assert simulate(scenario, seed=seed, **cluster).anomalies == []
 
