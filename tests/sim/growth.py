@@ -78,6 +78,9 @@ class Operator:
         await world.join(number, via=self.running[0])
         self.running.append(number)
         await world.until(lambda: self._is_ready(number), 120)
+        # A node can serve before the layout lists its drives, and until then no change is pending.
+        name = world.boxes[number].name
+        await world.until(lambda: len(self.layout.drives_of(name)) == drives, 120)
         self.clients.nodes.append(number)
 
     def fail_drive(self, number: int, disk: int) -> None:
