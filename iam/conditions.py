@@ -37,6 +37,7 @@ from .patterns import (
     Pattern,
     Token,
     Variable,
+    any_unverified,
     normalize_condition_key,
     parse_tokens,
 )
@@ -298,7 +299,7 @@ class CompiledCondition:
     def holds(self, context: Context, allow: bool) -> bool:
         """Evaluates the condition. ``allow`` is whether its statement is an Allow (see the module docstring)."""
         unverified = context.get(UNVERIFIED)
-        if unverified and (self.key in unverified or not self.variables.isdisjoint(unverified)):
+        if unverified and any_unverified((self.key, *self.variables), unverified):
             return not allow
         values = context.get(self.key)
         if self.test is None:

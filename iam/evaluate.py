@@ -149,6 +149,9 @@ class CompiledStatement:
             return False
         return all(condition.holds(context, self._allow) for condition in self._conditions)
 
+    def list_tested_keys(self) -> list[str]:
+        return [key for each in self._conditions for key in (each.key, *each.variables)]
+
     def _matches_resource(self, resource: str, context: Context) -> bool:
         found = resource in self._resources
         if not found:
@@ -190,6 +193,11 @@ class CompiledPolicy:
 
     def allows(self, action: str, request: Request, context: Context) -> bool:
         return any(statement.applies(action, request, context) for statement in self._allows)
+
+    def list_tested_keys(self) -> list[str]:
+        """Returns the normalized keys that its conditions read, also as variables."""
+        statements = (*self._allows, *self._denies)
+        return [key for statement in statements for key in statement.list_tested_keys()]
 
 
 @sized_cache(COMPILED_KEPT, lambda document: estimate_policy_bytes(document.text))

@@ -7,7 +7,7 @@ to right. The worst case is proportional to the pattern's length times the value
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
 from typing import TypeAlias
@@ -56,7 +56,13 @@ OBJECT_TAGS = "s3:existingobjecttag/"
 
 # The values of this key are the normalised names of the keys whose values the caller chose and no
 # issuer has verified. A statement that depends on such a key never allows, and always denies.
+# A name that ends with a slash, such as "aws:principaltag/", stands for all tags of that kind.
 UNVERIFIED = "holdfast:unverified"
+
+
+def any_unverified(keys: Iterable[str], unverified: Sequence[str]) -> bool:
+    """Returns whether the values of UNVERIFIED cover one of the normalised `keys`."""
+    return any(key in unverified or key[: key.find("/") + 1] in unverified for key in keys)
 
 
 class ObjectTagsNeeded(Exception):
@@ -276,7 +282,7 @@ class Pattern:
 
     def might_match(self, value: str, context: Context) -> bool:
         """Returns whether `value` matches with variables as wildcards; False unless a variable is unverified."""
-        if set(self.variables).isdisjoint(context.get(UNVERIFIED)):
+        if not any_unverified(self.variables, context.get(UNVERIFIED)):
             return False
         tokens = (Wildcard.ANY if isinstance(token, Variable) else token for token in self._tokens)
         return _resolved_glob(tuple(tokens))(value)
@@ -286,11 +292,12 @@ class Pattern:
         if self._static is not None:
             return self._static
         tokens: list[str | Wildcard] = []
+        unverified = context.get(UNVERIFIED)
         for token in self._tokens:
             if not isinstance(token, Variable):
                 tokens.append(token)
                 continue
-            if token.key in context.get(UNVERIFIED):
+            if unverified and any_unverified((token.key,), unverified):
                 return None
             values = context.get(token.key)
             if len(values) == 1:

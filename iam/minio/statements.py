@@ -16,6 +16,7 @@ from ..patterns import (
     Context,
     Matcher,
     Wildcard,
+    any_unverified,
     compile_glob,
     estimate_matching_steps,
     normalize_condition_key,
@@ -82,12 +83,15 @@ class MinioStatement:
         resource = self._resource_to_match(request.permission, request)
         if resource is None:
             return False
-        if not self._keys.isdisjoint(context.get(UNVERIFIED)):
+        if (unverified := context.get(UNVERIFIED)) and any_unverified(self._keys, unverified):
             return not self._allow
         values = MinioContext(request, context)
         if resource and not self._matches_resource(resource, values):
             return False
         return all(condition.is_satisfied(values) for condition in self._conditions)
+
+    def list_tested_keys(self) -> list[str]:
+        return list(self._keys)
 
     def _resource_to_match(self, permission: Permission, request: Request) -> str | None:
         """Returns None if the statement is about other actions, and "" if its resources do not matter."""

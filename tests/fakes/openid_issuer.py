@@ -16,20 +16,31 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 
 class FakeIssuer:
-    """An OpenID provider that exchanges every code for `id_token`. While `broken`, every response is a 500."""
+    """An OpenID provider that exchanges every code for `id_token`. While `broken`, every response is a 500.
+
+    It has a UserInfo endpoint unless `userinfo` is None. That is the endpoint's JSON, or a status for it to return.
+    """
 
     def __init__(self) -> None:
         self.keys = {"one": rsa.generate_private_key(public_exponent=65537, key_size=2048)}
         self.asked: list[str] = []
         self.broken = False
         self.id_token = ""
+        self.access_token = "opaque"
+        self.userinfo: object = None
         issuer = self
 
         class Handler(BaseHTTPRequestHandler):
             def do_GET(self) -> None:
                 self.rfile.read(int(self.headers.get("content-length", 0)))
                 issuer.asked.append(self.path)
-                self.send_response(500 if issuer.broken else 200)
+                status = 500 if issuer.broken else 200
+                if self.path == "/realm/userinfo":
+                    if self.headers["authorization"] != "Bearer opaque":
+                        status = 401
+                    elif isinstance(issuer.userinfo, int):
+                        status = issuer.userinfo
+                self.send_response(status)
                 self.end_headers()
                 self.wfile.write(json.dumps(issuer.document(self.path)).encode())
 
@@ -52,7 +63,9 @@ class FakeIssuer:
 
     def document(self, path: str) -> object:
         if path == "/realm/token":
-            return {"id_token": self.id_token}
+            return {"id_token": self.id_token, "access_token": self.access_token}
+        if path == "/realm/userinfo":
+            return self.userinfo
         if path == "/realm/keys":
             keys = [
                 json.loads(jwt.algorithms.RSAAlgorithm.to_jwk(key.public_key())) | {"kid": name}
@@ -64,6 +77,7 @@ class FakeIssuer:
             "authorization_endpoint": f"{self.url}/authorize",
             "token_endpoint": f"{self.url}/token",
             "jwks_uri": f"{self.url}/keys",
+            **({} if self.userinfo is None else {"userinfo_endpoint": f"{self.url}/userinfo"}),
         }
 
     def token(self, key: Any = None, kid: str = "one", alg: str = "RS256", **claims: Any) -> str:

@@ -1,15 +1,17 @@
-"""STS and the console's login with the tokens of a real Vault, and of a real Kubernetes API server."""
+"""STS and the console's login with the tokens of real providers: Vault, oidc-provider and Kubernetes."""
 
 from __future__ import annotations
 
 import json
 import os
+import re
 import shlex
 import ssl
 import uuid
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
-from urllib.parse import parse_qs, urlencode, urlsplit
+from urllib.parse import parse_qs, quote, urlencode, urlsplit
 
 import httpx
 import jwt
@@ -20,11 +22,13 @@ from botocore.exceptions import ClientError
 from tests.cluster.dev_cluster import wait_for_console
 from tests.servers.holdfast import PROGRAM, Holdfast
 from tests.servers.kubernetes import Kubernetes
+from tests.servers.openid_provider import SECRET, OpenIdProvider
 from tests.servers.process import Servers, request, until
 from tests.servers.vault import PROVIDER, Vault
 from tests.unit.project import documents
 
 ACCOUNT = "arn:aws:iam::000000000000"
+MANUAL = Path(__file__).parents[2] / "docs/deploy/openid.md"
 GUIDS = [str(uuid.uuid5(uuid.NAMESPACE_DNS, str(number))) for number in range(200)]
 LOGINS = {  # their settings after "?role="
     "corp": "admins",
@@ -46,8 +50,10 @@ class Provider:
         scopes = ["groups", "email", "extra"]
         self.vault(f"identity/oidc/provider/{PROVIDER}", scopes_supported=scopes)
         self.address = f"https://{self.client}:{self.secret}@{self.name}"
-        logins = " ".join(f"{name}={self.address}?role={rest}" for name, rest in LOGINS.items())
-        self.node.restart(HOLDFAST_OPENID_LOGINS=logins, SSL_CERT_FILE=self.vault.ca)
+        self.logins = " ".join(
+            f"{name}={self.address}?role={rest}" for name, rest in LOGINS.items()
+        )
+        self.node.restart(HOLDFAST_OPENID_LOGINS=self.logins, SSL_CERT_FILE=self.vault.ca)
         wait_for_console(self.node.console)
         self.node.iam.create_open_id_connect_provider(Url=self.issuer, ClientIDList=[self.client])
         self.node.s3.create_bucket(Bucket="data")
@@ -311,6 +317,41 @@ def test_a_user_gets_the_first_role_that_trusts_them(
     assert again.status_code == 400 and "not started in this browser" in again.text
     browser.get(answer_of_vault(provider, browser, ann, "first"))
     assert "boss/ann@example.com" in browser.get("/buckets").text
+
+
+@pytest.mark.full
+def test_a_deny_holds_if_only_userinfo_has_the_groups(provider: Provider, servers: Servers) -> None:
+    """Also follows the manual's advice for STS, which cannot read UserInfo."""
+    node = provider.node
+    back = f"{node.console}/login/openid/strict/back"
+    idp = OpenIdProvider(servers, ["store"], [back], only_userinfo=True)
+    name = idp.issuer.removeprefix("http://")
+    login = f"strict=http://store:{quote(SECRET, safe='')}@{name}?role=guarded"
+    node.restart(HOLDFAST_OPENID_LOGINS=f"{provider.logins} {login}")
+    wait_for_console(node.console)
+    node.iam.create_open_id_connect_provider(Url=idp.issuer, ClientIDList=["store"])
+    (advice,) = re.findall(r"```json\n([^`]*contractors[^`]*)```", MANUAL.read_text())
+    trust = advice.replace("id.example.com/realm", name).replace("CLIENT", "store")
+    node.iam.create_role(RoleName="guarded", AssumeRolePolicyDocument=trust)
+
+    for groups, status in ((["staff"], 200), (["staff", "contractors"], 403), ([], 403)):
+        token = idp.token("store", "jo", groups=groups)
+        assert "groups" not in jwt.decode(token, options={"verify_signature": False})
+        with httpx.Client(base_url=node.console, trust_env=False, timeout=60) as browser:
+            address = browser.get("/login/openid/strict").headers["location"]
+            assert browser.get(idp.authorize(address, "jo")).status_code == status
+        assert denied(assume, node, "guarded", token)
+
+    # The same policy admits a bare token that has the groups.
+    trust = advice.replace("id.example.com/realm", provider.name).replace("CLIENT", provider.client)
+    node.iam.update_assume_role_policy(RoleName="guarded", PolicyDocument=trust)
+    for group, scope, is_denied in (
+        ("employees", "groups", False),
+        ("contractors", "groups", True),
+        ("interns", "email", True),
+    ):
+        token = provider.token(provider.vault.person(f"one-of-{group}", [group]), scope)
+        assert denied(assume, node, "guarded", token) is is_denied
 
 
 def test_long_names_that_begin_alike_get_different_session_names(

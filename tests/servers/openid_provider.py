@@ -25,7 +25,10 @@ SECRET = "client secret:/@+%"
 
 
 class OpenIdProvider:
-    """A provider whose issuer URL ends with `path`. All of its `clients` have the secret SECRET."""
+    """A provider whose issuer URL ends with `path`. All of its `clients` have the secret SECRET.
+
+    With `only_userinfo`, its ID tokens lack the claims of scopes such as `groups`.
+    """
 
     def __init__(
         self,
@@ -33,6 +36,7 @@ class OpenIdProvider:
         clients: Iterable[str],
         redirect_uris: Iterable[str] = (),
         path: str = "/realms/corp",
+        only_userinfo: bool = False,
     ) -> None:
         if not _MODULES.exists():
             report_missing("oidc-provider")
@@ -45,6 +49,7 @@ class OpenIdProvider:
             "issuer": self.issuer,
             "clients": [{"client_id": client, **common} for client in clients],
             "claims": _CLAIMS,
+            "only_userinfo": only_userinfo,
             "people": {},
         }
         self._file.write_text(json.dumps(self._settings))

@@ -34,6 +34,7 @@ _STATUS = {
     "NotAllCarried": 409,
     "NotProven": 409,
     "OperationAborted": 409,
+    "IDPCommunicationError": 503,
     "PlanChanged": 409,
     "StorageClassNotKept": 409,
     "MissingContentLength": 411,

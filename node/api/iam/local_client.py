@@ -16,7 +16,7 @@ from iam.model import AccessKey, Directory, User, iam_arn
 from node.api.http.asgi import Scope
 from node.api.iam import authorization, responses
 from node.api.iam.actions import ACTIONS
-from node.api.iam.handlers import sign_on, users
+from node.api.iam.handlers import sessions, sign_on, users
 from node.api.iam.types import ActionSpec, IamRequest, find_identity
 from node.base import limits
 from node.base.config.openid_providers import SignOnProvider
@@ -154,19 +154,19 @@ class LocalIamClient:
         return await row.handler(replace(call, params=given)) or {}
 
     async def assume_role(
-        self, scope: Scope, token: str, role: str, session: str, *, deadline: float
+        self, scope: Scope, login: LoginResult, role: str, session: str, *, deadline: float
     ) -> tuple[Credential, str]:
         """Assumes a role with an OpenID Connect token for as long as allowed. Returns the credential and its token."""
         call = await self._build_request(scope, ANONYMOUS_CALLER, deadline)
         found = call.account_directory.role_index.get(role)
         given = {
             "RoleArn": _identity_arn(call.account_directory, "role", role),
-            "WebIdentityToken": token,
+            "WebIdentityToken": login.token,
             "RoleSessionName": session,
             **({} if found is None else {"DurationSeconds": found.max_session_s}),
         }
-        result = await ACTIONS["AssumeRoleWithWebIdentity"].handler(replace(call, params=given))
-        assert result is not None
+        call = replace(call, params=given)
+        result = await sessions.assume_role_with_web_identity(call, login.userinfo)
         return await self._open_session(result, deadline)
 
     async def sign_in(

@@ -33,6 +33,7 @@ from node.runtime.interfaces import Clock
 from node.runtime.network.http_client import HttpResponse
 
 MAX_CACHED_ISSUERS = 1000  # issuers whose keys are cached
+SESSION_TAGS = "aws:principaltag/"  # as a value of UNVERIFIED: a session whose tags are unknown
 OPENID_SKEW_S = 60.0  # how far an issuer's clock may be ahead
 
 # Asymmetric algorithms only: with a shared secret, every client could issue tokens.
@@ -53,6 +54,7 @@ _Jwk: TypeAlias = dict[str, Any]  # as published, because `jwt.PyJWK` assumes a 
 
 _TAGS = "https://aws.amazon.com/tags"  # the claim that holds session tags
 _EMAIL_VERIFIED = ("email_verified", "xms_edov")  # the second is Entra ID's
+_TOKEN_ONLY = ("iss", "sub", "aud", "oaud", "azp", "exp", "nbf", "iat")  # never from UserInfo
 _NOT_PUBLIC = (
     "it must be readable without credentials; in Kubernetes, bind the cluster role "
     "system:service-account-issuer-discovery to the group system:unauthenticated"
@@ -89,6 +91,17 @@ class Issuer(NamedTuple):
         return self.url or strip_url_credentials(self.config_url)
 
 
+@dataclass(frozen=True, slots=True)
+class UserInfo:
+    """The claims of a UserInfo endpoint. After a `failure`, the claims that the ID token lacks are unknown."""
+
+    claims: Mapping[str, Any] = field(default_factory=dict)
+    failure: str = ""
+
+
+NO_USERINFO = UserInfo()
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WebIdentity:
     """The identity in a verified token. `conditions` holds its claims as condition keys, `tags` its session tags."""
@@ -99,6 +112,7 @@ class WebIdentity:
     conditions: Claims
     tags: Claims
     transitive: tuple[str, ...]  # names of tags that persist through role chaining
+    unknown: tuple[str, ...]  # normalized condition keys that only the failed UserInfo could supply
 
 
 @dataclass(slots=True)
@@ -123,7 +137,12 @@ class IdTokenVerifier:
         self._keys: dict[Issuer, _CachedSigningKeys] = {}
 
     async def verify(
-        self, token: str, providers: Mapping[str, Provider], *, deadline: float
+        self,
+        token: str,
+        providers: Mapping[str, Provider],
+        userinfo: UserInfo = NO_USERINFO,
+        *,
+        deadline: float,
     ) -> WebIdentity:
         """Verifies a token. Raises AuthError: InvalidIdentityToken, ExpiredTokenException or IDPCommunicationError."""
         header, claimed = decode_unverified(token)
@@ -133,7 +152,7 @@ class IdTokenVerifier:
         if provider is None or provider.url != str(issuer).rstrip("/"):
             raise _invalid_token_error("its issuer is not an identity provider of this account")
         claims, _ = await self._verify_token(token, header, Issuer(provider.url), deadline)
-        return _parse_identity(provider, claims)
+        return _parse_identity(provider, claims, userinfo)
 
     async def verify_for_provider(
         self, token: str, access_token: str, provider: SignOnProvider, deadline: float
@@ -149,30 +168,19 @@ class IdTokenVerifier:
             return claims
         if not _BEARER_TOKEN.fullmatch(access_token):
             raise _invalid_token_error("this provider needs a WebIdentityAccessToken with it")
+        send = self._send
+        assert send is not None
         try:
             url = get_discovered_endpoint(discovery, issuer.location, "userinfo_endpoint")
             more = await self._guard.run_with_retries(
                 "admin", "issuer_keys", ADMIN["issuer_keys"], None,
-                lambda until: self._fetch_userinfo(url, access_token), deadline=deadline, server=issuer.location,
+                lambda until: fetch_userinfo(send, url, access_token), deadline=deadline, server=issuer.location,
             )  # fmt: skip
         except HoldfastError as error:
             raise _unreachable_error(str(error)) from None
         if more.get("sub") != parse_subject(claims):
             raise _invalid_token_error("its access token is invalid, or belongs to another user")
-        return {name: more[name] for name in more.keys() - {"iat", "nbf"}} | claims
-
-    async def _fetch_userinfo(self, url: str, access_token: str) -> dict[str, Any]:
-        """Returns no claims if the provider refuses the access token, which is no failure of the provider."""
-        assert self._send is not None
-        headers = {"authorization": f"Bearer {access_token}", "accept": "application/json"}
-        response = await self._send(
-            "GET", url, headers, b"", max_bytes=limits.OPENID_DOCUMENT_BYTES
-        )
-        if response.status in (400, 401, 403):
-            return {}
-        if response.status != 200:
-            raise Unavailable(f"{url} returned status {response.status}")
-        return _parse_json_object(url, response.body)
+        return merge_userinfo(claims, more)
 
     async def _verify_token(
         self, token: str, header: Mapping[str, Any], issuer: Issuer, deadline: float
@@ -274,6 +282,33 @@ class IdTokenVerifier:
         return _parse_json_object(url, data)
 
 
+async def fetch_userinfo(send: HttpSender, url: str, access_token: str) -> dict[str, Any]:
+    """Returns no claims if the provider refuses the access token, which is no failure of the provider."""
+    if not _BEARER_TOKEN.fullmatch(access_token):
+        return {}
+    headers = {"authorization": f"Bearer {access_token}", "accept": "application/json"}
+    response = await send("GET", url, headers, b"", max_bytes=limits.OPENID_DOCUMENT_BYTES)
+    if response.status in (400, 401, 403):
+        return {}
+    if response.status != 200:
+        raise Unavailable(f"{url} returned status {response.status}")
+    return _parse_json_object(url, response.body)
+
+
+def merge_userinfo(token: Mapping[str, Any], userinfo: Mapping[str, Any]) -> dict[str, Any]:
+    """Adds UserInfo's claims to the token's, which take precedence unless that would hide a reason to deny."""
+    merged = dict(token)
+    for name, value in userinfo.items():
+        if name not in _TOKEN_ONLY and token.get(name) in (None, "", [], {}):
+            merged[name] = value
+    if token.get("groups") and userinfo.get("groups"):
+        lists = (parse_claim_values("claim groups", each["groups"]) for each in (token, userinfo))
+        merged["groups"] = list(dict.fromkeys(group for each in lists for group in each))
+    if email_is_unverified(token) or email_is_unverified(userinfo):
+        merged["email_verified"] = False
+    return merged
+
+
 def _parse_json_object(url: str, data: bytes) -> dict[str, Any]:
     try:
         found = json.loads(data)
@@ -342,7 +377,10 @@ def parse_subject(claims: Mapping[str, Any]) -> str:
     return parse_claim_values("claim sub", subject)[0]
 
 
-def _parse_identity(provider: Provider, claims: Mapping[str, Any]) -> WebIdentity:
+def _parse_identity(
+    provider: Provider, token: Mapping[str, Any], userinfo: UserInfo
+) -> WebIdentity:
+    claims = merge_userinfo(token, userinfo.claims)
     reject_distributed_claims(claims)
     values = {name: parse_claim_values(f"claim {name}", claims.get(name)) for name in CLAIMS}
     if not values["aud"]:
@@ -356,9 +394,17 @@ def _parse_identity(provider: Provider, claims: Mapping[str, Any]) -> WebIdentit
         for name, texts in values.items()
         if texts
     }
-    if values["email"] and email_is_unverified(claims):
-        conditions[UNVERIFIED] = normalize_condition_key(f"{provider.name}:email")
     tags = _parse_session_tags(claims.get(_TAGS))
+    unknown: list[str] = []
+    if userinfo.failure:
+        absent = (name for name in CLAIMS if not values[name] and name not in _TOKEN_ONLY)
+        unknown = [normalize_condition_key(f"{provider.name}:{name}") for name in absent]
+        unknown += [] if tags else [SESSION_TAGS]
+    unverified = list(unknown)
+    if values["email"] and email_is_unverified(claims):
+        unverified.append(normalize_condition_key(f"{provider.name}:email"))
+    if unverified:
+        conditions[UNVERIFIED] = _unwrap_single_value(tuple(unverified))
     return WebIdentity(
         provider=provider,
         subject=subject,
@@ -366,6 +412,7 @@ def _parse_identity(provider: Provider, claims: Mapping[str, Any]) -> WebIdentit
         conditions=conditions,
         tags=tags,
         transitive=_parse_transitive_tag_keys(claims.get(_TAGS), tags),
+        unknown=tuple(unknown),
     )
 
 

@@ -30,10 +30,13 @@ from node.runtime.guard.guard import Guard
 from node.runtime.guard.policy import ADMIN
 from node.runtime.interfaces import Clock, Rng
 from node.services.identity.openid import (
+    NO_USERINFO,
     HttpSender,
     IdTokenVerifier,
     Issuer,
+    UserInfo,
     email_is_unverified,
+    fetch_userinfo,
     get_discovered_endpoint,
     is_same_issuer,
 )
@@ -41,6 +44,7 @@ from node.services.identity.openid import (
 PURPOSE = "openid login"  # key derivation label
 T = TypeVar("T")
 _DEFAULT_SCOPES = ("openid", "profile", "email")
+_AFTER_USERINFO_S = 1.0  # of the request's time, to finish a login whose UserInfo hangs
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -74,6 +78,7 @@ class LoginResult:
     """The ID token that the issuer returned for this login. STS verifies its signature.
 
     `name` is the issuer's name for the user and becomes the session name. `then` is the page to open next.
+    `userinfo` is read only for a login with `roles`.
     """
 
     token: str
@@ -81,6 +86,7 @@ class LoginResult:
     roles: tuple[str, ...]
     then: str
     access_token: str
+    userinfo: UserInfo
 
 
 class OpenIdLoginFlow:
@@ -200,9 +206,37 @@ class OpenIdLoginFlow:
             raise _login_error("the token was issued to another client")
         if not is_same_issuer(claims.get("iss"), issuer):
             raise _login_error("the token comes from another issuer")
-        email = None if email_is_unverified(claims) else claims.get("email")
+        userinfo = NO_USERINFO
+        if login.roles:
+            userinfo = await self._read_userinfo(login, access_token, claims.get("sub"), deadline)
+        # UserInfo supplies no name: it is part of `aws:userid`, which must not change while UserInfo fails.
+        is_unverified = email_is_unverified(claims) or email_is_unverified(userinfo.claims)
+        email = None if is_unverified else claims.get("email")
         who = email or claims.get("preferred_username") or claims.get("sub")
-        return LoginResult(token, str(who), login.roles, started.then, access_token)
+        return LoginResult(token, str(who), login.roles, started.then, access_token, userinfo)
+
+    async def _read_userinfo(
+        self, login: _Client, access_token: str, subject: object, deadline: float
+    ) -> UserInfo:
+        """Returns a failure instead of raising it, because a role may test no claim that the token lacks."""
+        discovery = await self._get_discovery_document(login.issuer, deadline)
+        if not discovery.get("userinfo_endpoint"):
+            return NO_USERINFO
+        try:
+            url = get_discovered_endpoint(discovery, login.issuer.location, "userinfo_endpoint")
+            # It has its own permits, so that requests which hang here do not block the token endpoint.
+            claims = await self._guard.run_with_retries(
+                "admin", "issuer_keys", ADMIN["issuer_keys"], None,
+                lambda until: fetch_userinfo(self._send, url, access_token),
+                deadline=deadline - _AFTER_USERINFO_S, server=f"{login.issuer.location} UserInfo",
+            )  # fmt: skip
+        except HoldfastError as error:
+            return UserInfo(failure=str(error) or type(error).__name__)
+        if not claims:
+            return UserInfo(failure="it refused the access token")
+        if claims.get("sub") != subject:
+            return UserInfo(failure="it describes another user")
+        return UserInfo(claims)
 
     def _get_login_settings(self, name: str) -> _Client:
         login = self._logins.get(name)

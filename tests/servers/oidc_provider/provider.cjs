@@ -5,7 +5,7 @@ const { createServer } = require("node:http");
 const { Provider } = require("oidc-provider");
 
 const read = () => JSON.parse(readFileSync(process.argv[2], "utf8"));
-const { issuer, clients, claims } = read();
+const { issuer, clients, claims, only_userinfo } = read();
 const url = new URL(issuer);
 const mount = url.pathname.replace(/\/$/, "");
 const { privateKey } = generateKeyPairSync("rsa", { modulusLength: 2048 });
@@ -14,7 +14,7 @@ const provider = new Provider(issuer, {
   clients,
   claims,
   jwks: { keys: [privateKey.export({ format: "jwk" })] },
-  conformIdTokenClaims: false, // puts the claims into the ID token, as Keycloak does
+  conformIdTokenClaims: only_userinfo, // false puts the claims into the ID token, as Keycloak does
   features: { devInteractions: { enabled: false } },
   pkce: { required: () => false }, // MinIO's console does not use it
   interactions: { url: (_, { uid }) => `${mount}/interaction/${uid}` },

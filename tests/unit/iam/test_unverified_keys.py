@@ -61,6 +61,16 @@ def test_not_resource_with_an_unverified_variable_makes_no_exception() -> None:
     assert decide(allow, verified=False, key="home/b@x.org/1") is Decision.IMPLICIT_DENY
 
 
+def test_a_prefix_stands_for_all_tags() -> None:
+    home = ANYTHING | {"Resource": "arn:aws:s3:::home/${aws:PrincipalTag/team, 'all'}/*"}
+    for statements in ([home], [ANYTHING, home | {"Effect": "Deny"}]):
+        policy = load_policy(json.dumps({"Version": "2012-10-17", "Statement": statements}))
+        key = "arn:aws:s3:::home/all/1" if statements == [home] else "arn:aws:s3:::home/blue/1"
+        assert evaluate([policy], Request("s3:GetObject", key, {})) is Decision.ALLOW
+        unknown = {UNVERIFIED: "aws:principaltag/"}
+        assert evaluate([policy], Request("s3:GetObject", key, unknown)) is not Decision.ALLOW
+
+
 def test_statements_independent_of_the_value_are_unaffected() -> None:
     deny = {"Effect": "Deny", "Action": "s3:*", "Resource": HOME}
     assert decide(ANYTHING, deny, verified=False, key="shared/1") is Decision.ALLOW

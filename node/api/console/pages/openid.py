@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import re
+from dataclasses import replace
 
 from fastapi import Request
 from fastapi.responses import RedirectResponse, Response
@@ -22,6 +23,7 @@ from node.base import limits
 from node.base.config.openid_providers import DEFAULT_NAME
 from node.base.errors import ClientError, CodedError, Unavailable
 from node.services.identity.callers import Credential
+from node.services.identity.openid import UserInfo
 from node.services.identity.openid_login import (
     PURPOSE,
     LoginResult,
@@ -33,6 +35,7 @@ _PATH = "/login/openid"
 _CALLBACK = "/oauth_callback"  # MinIO's, which is already registered at the provider
 _COOKIE = "holdfast_login"
 _SESSION_NAME_CHARS = 64
+_UNUSABLE_CLAIMS = ("InvalidIdentityToken", "PackedPolicyTooLarge")
 _NEXT_BYTES = 2560  # a longer address would not fit into the ticket's cookie
 
 
@@ -123,13 +126,20 @@ async def _assume_login_role(
     request: Request, services: RouteServices, login: LoginResult
 ) -> tuple[Credential, str]:
     """Assumes the first of the login's roles whose trust policy allows the user."""
+    if login.userinfo.failure:
+        services.log.warning("OpenID UserInfo unusable", reason=login.userinfo.failure)
     name = _make_role_session_name(login.name)
     for role in login.roles:
         try:
             return await services.authorizer.assume_role(
-                request.scope, login.token, role, name, deadline=get_request_deadline(request)
+                request.scope, login, role, name, deadline=get_request_deadline(request)
             )
         except (AuthError, ClientError) as error:
+            if error.code in _UNUSABLE_CLAIMS and login.userinfo.claims:
+                # UserInfo may list more groups than a session holds, for a role that tests none.
+                reason = error.message if isinstance(error, AuthError) else str(error)
+                without = replace(login, userinfo=UserInfo(failure=reason))
+                return await _assume_login_role(request, services, without)
             if error.code != "AccessDenied":
                 raise
     raise CodedError(

@@ -6,8 +6,10 @@ import msgspec
 
 from iam import decide
 from iam.document import PolicyKind
+from iam.errors import AuthError
 from iam.evaluate import Decision, Request, evaluate, load_policy
 from iam.model import Directory, PrincipalKind, Role, iam_arn, principal_id
+from iam.patterns import UNVERIFIED, any_unverified
 from iam.session import MAX_TOKEN_BYTES, Session
 from iam.strict_validation import parse_submitted_policy
 from node.api.iam import responses
@@ -17,12 +19,14 @@ from node.api.iam.handlers.oidc_providers import provider_arn
 from node.api.iam.handlers.policies import policy_by_arn
 from node.api.iam.responses import Element
 from node.api.iam.types import IamRequest, request_tag_condition_keys, resource_tag_condition_keys
-from node.services.identity.openid import Claims
+from node.services.identity.openid import NO_USERINFO, SESSION_TAGS, Claims, UserInfo
 from node.services.identity.sessions import assumed_role_arn
 
 _HOUR_S = 3600  # maximum session duration for root and for role chaining
 _TAG = "aws:PrincipalTag/"
 _DEFAULT_TOKEN_S = 12 * _HOUR_S
+# The keys, normalized, through which a trust policy sees the session tags of a token.
+_REQUESTED_TAGS = ("aws:requesttag/", "aws:tagkeys", "sts:transitivetagkeys")
 
 
 async def get_caller_identity(call: IamRequest) -> Element:
@@ -74,21 +78,29 @@ async def assume_role(call: IamRequest) -> Element:
         )
     longest_s = _HOUR_S if principal.session else role.max_session_s
     claims = _principal_tag_condition_keys(tags)
+    if principal.session and SESSION_TAGS in principal.session.claims.get(UNVERIFIED, ()):
+        claims[UNVERIFIED] = (SESSION_TAGS,)  # any of the unknown tags may be transitive
     return _issue_role_session(call, account, role, longest_s, claims, mfa_s, transitive)
 
 
-async def assume_role_with_web_identity(call: IamRequest) -> Element:
+async def assume_role_with_web_identity(
+    call: IamRequest, userinfo: UserInfo = NO_USERINFO
+) -> Element:
+    """Only the console has `userinfo`: an STS request carries no access token with which to read it."""
     account, role = find_role(call.directory, call["RoleArn"])
     identities = call.directory.directories_by_account.get(account)
     token = await call.issuers.verify(
         call["WebIdentityToken"],
         identities.provider_index if identities is not None else {},
+        userinfo,
         deadline=call.deadline,
     )
     provider = provider_arn(account, token.provider)
     claims = {**token.conditions, "aws:FederatedProvider": provider}
     context = {**call.context, **claims, "sts:RoleSessionName": _get_session_name(call)}
     context |= _assume_role_condition_keys(role, token.tags, token.transitive)
+    if role is not None and token.unknown:
+        _require_tested_claims(role, token.unknown, userinfo.failure)
     if role is None or not all(
         evaluate(
             [load_policy(role.trust, PolicyKind.TRUST)],
@@ -119,6 +131,18 @@ def find_role(directory: Directory, arn: str) -> tuple[str, Role | None]:
     if role is not None and iam_arn(account, "role", role.name, role.path) != arn:
         role = None
     return account, role
+
+
+def _require_tested_claims(role: Role, unknown: tuple[str, ...], failure: str) -> None:
+    """Raises another error than AccessDenied, so that the console does not try a role meant for other users."""
+    if SESSION_TAGS in unknown:
+        unknown += _REQUESTED_TAGS
+    if any_unverified(load_policy(role.trust, PolicyKind.TRUST).list_tested_keys(), unknown):
+        raise AuthError(
+            "IDPCommunicationError",
+            f"The role {role.name} tests a claim that the ID token lacks, and the identity "
+            f"provider's UserInfo endpoint could not supply it: {failure}",
+        )
 
 
 def _assume_role_condition_keys(
