@@ -15,7 +15,7 @@ from node import cli
 from node.cli import client, terminal_output
 from node.cli.admin_requests import print_rows
 from node.cli.mc import __main__ as mc
-from tests.unit.cli.hostile_text import ESCAPED, HOSTILE, assert_harmless
+from tests.unit.cli.hostile_text import ESCAPED, HIDDEN, HOSTILE, ORDINARY, assert_harmless
 
 
 def test_only_terminal_output_prints():
@@ -39,13 +39,20 @@ def test_only_terminal_output_prints():
 
 
 def test_lines_and_tables_are_escaped_and_other_text_is_kept(capsys):
-    kept = "Töne 写真 Auf\u200clage :smile:"
+    kept = "Töne 写真 می\u200cشود :smile:"
     terminal_output.print_line(HOSTILE + kept)
     terminal_output.make_plain_console().print(HOSTILE + kept)
     terminal_output.make_plain_console().print(terminal_output.make_text(HOSTILE + kept, "red"))
     print_rows(("name",), [(HOSTILE + kept,)])
     lines = [line.strip() for line in capsys.readouterr().out.splitlines()]
     assert lines == [*[ESCAPED + kept] * 3, "name", ESCAPED + kept]
+
+
+def test_invisible_characters_are_escaped_unless_ordinary_writing_needs_them(capsys):
+    for name in (*HIDDEN, *ORDINARY):
+        terminal_output.print_line(name)
+    escaped = [ascii(name)[1:-1] for name in HIDDEN]
+    assert capsys.readouterr().out.splitlines() == [*escaped, *ORDINARY]
 
 
 @pytest.mark.parametrize(
