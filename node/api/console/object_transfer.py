@@ -14,6 +14,7 @@ from node.api.http.asgi import Receive, Scope, Send
 from node.api.s3.pipeline import transfer_timeout_s
 from node.base import limits
 from node.base.errors import CodedError, DeadlineExceeded, HoldfastError
+from node.base.escaping import replace_hidden
 from node.base.model.objects import ObjectReader
 from node.runtime.interfaces import Clock
 from node.services.identity.revocation import Check, while_authorized
@@ -33,8 +34,14 @@ def require_content_length(request: Request) -> int:
     return size
 
 
+def make_file_name(name: str) -> str:
+    """Replaces the characters with which a saved file could hide its extension in a file manager."""
+    return replace_hidden(name, lambda each: each if each in "\t\n\r" else "_")
+
+
 def format_content_disposition(name: str) -> str:
     """Returns a Content-Disposition value that saves the response under `name`, which may be any text."""
+    name = make_file_name(name)
     ascii_name = "".join(c if (c.isascii() and c.isalnum()) or c in "._- " else "_" for c in name)
     return f"attachment; filename=\"{ascii_name}\"; filename*=UTF-8''{quote(name, safe='')}"
 

@@ -12,7 +12,7 @@ from fastapi.responses import Response
 
 from iam.errors import AuthError
 from node.api.admin.errors import translate_error
-from node.api.console.object_transfer import format_content_disposition
+from node.api.console.object_transfer import format_content_disposition, make_file_name
 from node.api.http.asgi import Receive, Scope, Send
 from node.api.s3.pipeline import transfer_timeout_s
 from node.base import limits
@@ -135,7 +135,7 @@ def assign_archive_paths(keys: list[str], prefix: str) -> dict[str, str]:
     found: dict[str, str] = {}
     taken: set[str] = set()
     for key in keys:
-        parts = key.removeprefix(prefix).replace("\\", "_").replace("\0", "_").split("/")
+        parts = make_file_name(key.removeprefix(prefix)).replace("\\", "_").split("/")
         path = "/".join("_" if part in (".", "..") else part for part in parts if part) or "_"
         name, number = path, 2
         while name in taken:

@@ -28,6 +28,7 @@ from node.api.admin.services import RouteServices
 from node.api.console.middleware import REQUEST_ID, build_csp_header
 from node.base import limits
 from node.base.errors import CodedError
+from node.base.escaping import escape_line, replace_hidden
 from node.base.model.quantities import format_duration, format_size
 
 _CONSOLE = Path(__file__).parents[1]
@@ -75,6 +76,19 @@ def url_with_query(path: str, **values: str) -> str:
     return f"{path}?{urlencode(values, quote_via=quote)}"
 
 
+def _escape_hidden(value: object) -> object:
+    """Runs on every value that a template prints. Markup, such as the result of `exact` or a macro, is left alone."""
+    return (
+        escape_line(value) if isinstance(value, str) and not hasattr(value, "__html__") else value
+    )
+
+
+def _format_json(document: object) -> str:
+    """Returns JSON for display and editing. Its own escapes show hidden characters without changing its meaning."""
+    lines = json.dumps(document, indent=2, ensure_ascii=False).split("\n")
+    return "\n".join(replace_hidden(line, lambda each: json.dumps(each)[1:-1]) for line in lines)
+
+
 @cache
 def _compile_templates(base: str) -> jinja2.Environment:
     """Compiles every template while the console loads in its thread, so that no request does it on the event loop."""
@@ -84,19 +98,22 @@ def _compile_templates(base: str) -> jinja2.Environment:
     templates = jinja2.Environment(
         loader=jinja2.DictLoader(sources),
         autoescape=True,
+        finalize=_escape_hidden,
         undefined=jinja2.StrictUndefined,
         auto_reload=False,
         trim_blocks=True,
         lstrip_blocks=True,
     )
+    exact = templates.filters["escape"]  # for data that a script reads, and for several lines
     templates.filters |= {
+        "exact": exact,
         "duration": format_duration,
         "size": format_size,
         "time": format_utc_time,
         "iso": lambda seconds: format_utc_time(seconds).replace(" ", "T") + "Z",
         "segment": lambda text: quote(text, safe=""),
         "warnings": lambda document: policy_text_warnings(json.dumps(document)),
-        "pretty": lambda document: json.dumps(document, indent=2, ensure_ascii=False),
+        "pretty": lambda document: exact(_format_json(document)),
     }
     templates.globals |= {"query": url_with_query, "admin_page": limits.ADMIN_PAGE, "base": base}
     for name in sources:

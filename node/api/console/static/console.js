@@ -18,6 +18,7 @@ HOW TO ADD A PAGE
      <time datetime="2026-12-22T18:00:00Z">                   is shown in the user's time zone
 4. Page scripts use these helpers, which treat strings as text and never as HTML:
      dom.js       h("tr", {class: "x"}, "text", element), icon("trash")
+     escaping.js  visible(text) escapes control characters; h() does it itself, and so do templates, except with `| exact`
      http.js      call("GET", "/api/…") returns JSON or throws an ApiError; it adds the CSRF token and a timeout
      base.js      consoleUrl("/buckets") for links and navigation, as `base` in templates
      messages.js  showError(error), toast("Saved"), confirmAction({...}), dialog(title, content)

@@ -3,6 +3,7 @@ import { consoleUrl } from "./base.js";
 import { copyField } from "./clipboard.js";
 import { remove, undelete } from "./deleting.js";
 import { button, h, icon, tracked } from "./dom.js";
+import { visible } from "./escaping.js";
 import { bytes, local, when } from "./format.js";
 import { call, checkCurrent, ApiError, errorOf } from "./http.js";
 import { showError, dialog, clearErrors, confirmAction, toast, unchanged } from "./messages.js";
@@ -62,7 +63,7 @@ async function draw(object, inside) {
     ["Last modified", when(Date.parse(head["last-modified"]) / 1000)],
     ["Type", head["content-type"]],
     ["ETag", h("code", {}, (head.etag ?? "").replaceAll('"', ""))],
-    ["Key", h("code", {}, key)],
+    ["Key", visible(key) === key ? h("code", {}, key) : copyField("Key", key)],
     ["Encryption", head["x-amz-server-side-encryption"] ?? "None"],
     ["Master key", head["x-amz-server-side-encryption-aws-kms-key-id"]],
     ["Storage class", head["x-amz-storage-class"]],

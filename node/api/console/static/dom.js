@@ -1,5 +1,9 @@
 // Builds DOM elements. Strings always become text nodes, so an object key can never inject markup.
+// Control characters in text and labels are shown as escapes. Values, links and data attributes stay exact.
 import { consoleUrl } from "./base.js";
+import { restoreHidden, visible } from "./escaping.js";
+
+const LABELS = new Set(["title", "aria-label", "alt"]);
 
 /** h("a", {href: "/", class: "x", onclick: f}, "text", element, null) */
 export function h(name, properties = {}, ...children) {
@@ -8,9 +12,11 @@ export function h(name, properties = {}, ...children) {
     if (value === undefined || value === null || value === false) continue;
     if (key.startsWith("on")) element.addEventListener(key.slice(2), value);
     else if (key === "value" || key === "checked") element[key] = value;
+    else if (LABELS.has(key)) element.setAttribute(key, visible(String(value)));
     else element.setAttribute(key, value === true ? "" : value);
   }
-  element.append(...children.flat(Infinity).filter((child) => child !== null && child !== undefined && child !== false));
+  const present = children.flat(Infinity).filter((child) => child !== null && child !== undefined && child !== false);
+  element.append(...present.map((child) => (typeof child === "string" ? visible(child, name === "pre") : child)));
   return element;
 }
 
@@ -33,8 +39,12 @@ export function button(label, onclick, { kind = "quiet", symbol = "", alone = fa
   return h("button", { type: "button", class: kind, onclick, ...labels, ...more }, symbol && icon(symbol), alone ? null : label);
 }
 
-/** Returns a function that reads an input. An untouched input yields `stored`, even if it cannot hold that text (a line break). */
+/** Escapes an input's control characters, and returns a function that reads its exact text. An untouched input yields `stored`. */
 export function tracked(input, stored) {
+  const multiline = input.type === "textarea";
+  // An input drops the line breaks of its value, so `stored` is the better source.
+  const original = multiline || input.type === "text" ? String(stored ?? input.value) : "";
+  if (visible(original, multiline) !== original) input.value = visible(original, multiline);
   const shown = input.value;
-  return () => (input.value === shown ? stored : input.value);
+  return () => (input.value === shown ? stored : restoreHidden(input.value, original, multiline));
 }

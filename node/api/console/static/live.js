@@ -1,5 +1,6 @@
 // Refreshes part of a page periodically, and marks it as stale when a refresh fails.
 import { h } from "./dom.js";
+import { visible } from "./escaping.js";
 import { duration } from "./format.js";
 
 /** Calls `read`, which renders into `element`, every `everyMs` while the page is visible and on a "refresh" event.
@@ -22,7 +23,7 @@ export function autoRefresh(element, read, everyMs = 2000) {
         age.hidden = true;
       } catch (error) {
         element.classList.add("stale");
-        age.textContent = `${error.message} Last updated ${duration((Date.now() - asOf) / 1000)} ago. ${error.advice ?? ""}`;
+        age.textContent = visible(`${error.message} Last updated ${duration((Date.now() - asOf) / 1000)} ago. ${error.advice ?? ""}`);
         age.hidden = false;
       }
       reading = false;

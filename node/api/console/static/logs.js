@@ -30,7 +30,7 @@ function lineRow(node, line) {
   const more = Object.entries(line).filter(([name]) => !FIRST.has(name));
   const fields = more.map(([name, value]) => `${name}=${typeof value === "string" ? value : JSON.stringify(value)}`).join(" ");
   const at = new Date(line.timestamp);
-  return [at.getTime(), h("tr", {}, clock(at), level(line.level), h("td", {}, node), h("td", { class: "what" }, line.event, " ", h("span", { class: "fields" }, fields, line.exception ? `\n${line.exception}` : "")))];
+  return [at.getTime(), h("tr", {}, clock(at), level(line.level), h("td", {}, node), h("td", { class: "what" }, line.event, " ", h("span", { class: "fields" }, fields, line.exception && line.exception.split("\n").map((text) => [h("br"), text]))))];
 }
 
 function requestRow(node, one) {

@@ -3,6 +3,7 @@ import { consoleUrl } from "./base.js";
 import { remove, undelete } from "./deleting.js";
 import { showDetails } from "./details.js";
 import { button, h, icon } from "./dom.js";
+import { visible } from "./escaping.js";
 import { bytes, count, local } from "./format.js";
 import { call, ApiError, csrfHeaders } from "./http.js";
 import { showError, dialog, clearErrors, toast } from "./messages.js";
@@ -69,7 +70,7 @@ function drawHead() {
   const parts = levels.map((name, at) => link(name || "(empty)", `${levels.slice(0, at + 1).join("/")}/`, at === levels.length - 1));
   const crumbs = [h("a", { href: consoleUrl("/buckets") }, "Buckets"), link(bucket, "", !levels.length), ...parts];
   $("crumbs").replaceChildren(...crumbs.flatMap((each, at) => (at ? [h("span", { "aria-hidden": "true" }, "/"), each] : [each])));
-  document.title = `${levels.at(-1) || bucket} · Holdfast`;
+  document.title = `${visible(levels.at(-1) || bucket)} · Holdfast`;
   $("search").elements.begin.value = view.begin;
   $("deleted").checked = view.deleted;
   markHeaders(sortButtons, view.sort);
