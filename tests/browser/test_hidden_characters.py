@@ -88,6 +88,7 @@ def test_an_object_is_shown_escaped_and_handled_exactly(console: Page, s3: Any) 
     assert left == {f"{NAME}/{name}" for name in ORDINARY}
 
 
+@pytest.mark.full
 def test_pages_that_the_server_renders_are_escaped(console: Page, s3: Any, iam: Any) -> None:
     bucket = new_bucket(s3, "hidden-pages")
     s3.put_object(Bucket=bucket, Key=NAME)
