@@ -11,9 +11,11 @@ from tests.fakes.console_server import Console
 NAME, SHOWN = "invoice\u202efdp.exe", r"invoice\u202efdp.exe"
 
 
-async def test_an_error_page_escapes_the_name_that_it_quotes() -> None:
+async def test_a_page_escapes_the_names_that_it_prints() -> None:
     client = await Console().logged_in()
-    page = (await client.get(f"/users/{NAME}")).text
+    await client.post("/admin/v1/users", json={"name": "ann"})
+    await client.post("/admin/v1/users/ann/keys", json={"name": NAME})
+    page = (await client.get("/users/ann")).text
     assert SHOWN in page and NAME not in page
 
 
