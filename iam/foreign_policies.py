@@ -34,6 +34,9 @@ GENERAL_DIFFERENCES = (
     "every request with x-amz-bypass-governance-retention needs s3:BypassGovernanceRetention, and one that "
     "changes a retention also needs s3:PutObjectRetention",
     "GetObjectTagging of a missing key and DeleteBucketWebsite need a permission; MinIO answers them for anyone",
+    "a condition must also hold for what a request really reads, stores or deletes; MinIO does not test the tags "
+    "that a copy reads and keeps, the fields of a form, the versions in DeleteObjects, the status in "
+    "PutObjectLegalHold, or the days of an upload's retention",
     "users need a permission to see their own user and to manage their own service accounts",
 )
 

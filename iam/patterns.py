@@ -52,6 +52,8 @@ def normalize_condition_key(key: str) -> str:
 
 # Present without a tag name if the object's tags have not been read yet.
 OBJECT_TAGS = "s3:existingobjecttag/"
+# The value of a key that has not been read yet. Under a prefix such as "s3:RequestObjectTag/", it stands for all tags.
+UNREAD: tuple[str, ...] = ("unread",)
 
 
 # The values of this key are the normalised names of the keys whose values the caller chose and no
@@ -65,14 +67,21 @@ def any_unverified(keys: Iterable[str], unverified: Sequence[str]) -> bool:
     return any(key in unverified or key[: key.find("/") + 1] in unverified for key in keys)
 
 
-class ObjectTagsNeeded(Exception):
-    """A condition needs the object's tags, which have not been read. The caller must read them and retry."""
+class KeyNotRead(Exception):
+    """A condition needs a key, such as a tag of the object, that has not been read. Read it and retry."""
+
+    def __init__(self, key: str = OBJECT_TAGS) -> None:
+        super().__init__(key)
+        self.key = key  # normalized
+
+
+ObjectTagsNeeded = KeyNotRead  # its former name, kept for code that imports it
 
 
 class Context:
     """The condition keys of one request, normalized on first use.
 
-    Looking up an object tag raises ObjectTagsNeeded if the context contains the OBJECT_TAGS marker.
+    Looking up a key raises KeyNotRead if it is UNREAD, or if it is a tag and the context has its bare prefix.
     """
 
     __slots__ = ("_given", "_steps", "_values")
@@ -100,11 +109,12 @@ class Context:
                 for name, value in self._given.items()
             }
         found = values.get(key)
-        if found is not None:
-            return found
-        if OBJECT_TAGS in values and key.startswith(OBJECT_TAGS):
-            raise ObjectTagsNeeded
-        return ()
+        if found is None:
+            head, slash, _ = key.partition("/")
+            found = UNREAD if slash and head.startswith("s3:") and head + slash in values else ()
+        if found is UNREAD:
+            raise KeyNotRead(key)
+        return found
 
 
 def parse_tokens(text: str, *, wildcards: bool, variables: bool) -> tuple[Token, ...]:

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import NamedTuple, Protocol
 from urllib.parse import parse_qs
 
-from ..patterns import OBJECT_TAGS, Context, ContextValue
+from ..patterns import OBJECT_TAGS, Context, ContextValue, normalize_condition_key
 from .actions import CALLS, S3_ACTIONS
 
 # Request details that an API adds to the context. They are not condition keys, so no policy can name them.
@@ -17,8 +17,18 @@ DEFAULT_ENCRYPTION = "holdfast:default-encryption"  # of the bucket, when a writ
 STORED_TAG_KEYS = "holdfast:stored-tag-keys"
 # present for every key but the one with its user's name
 SERVICE_ACCOUNT = "holdfast:service-account"
+# The keys of the request's headers as they are written, from `pair_keys`. MinIO tests these instead of the effect.
+STATED_KEYS = "holdfast:stated-keys"
 REQUEST_DETAILS = frozenset(
-    {OPERATION, MAIN_ACTION, COPY_SOURCE, DEFAULT_ENCRYPTION, STORED_TAG_KEYS, SERVICE_ACCOUNT}
+    {
+        OPERATION,
+        MAIN_ACTION,
+        COPY_SOURCE,
+        DEFAULT_ENCRYPTION,
+        STORED_TAG_KEYS,
+        SERVICE_ACCOUNT,
+        STATED_KEYS,
+    }
 )
 
 S3_ARN = "arn:aws:s3:::"
@@ -41,11 +51,15 @@ class Request(Protocol):
 
 
 class Permission(NamedTuple):
-    """A MinIO action on a resource. A Deny of the action `veto` also denies it."""
+    """A MinIO action on a resource. A Deny of the action `veto` also denies it.
+
+    With `by_effect`, conditions test what the request does, also where MinIO tests something else.
+    """
 
     action: str
     resource: str
     veto: str = ""
+    by_effect: bool = False
 
 
 # The caller needs all permissions of any one of the alternatives.
@@ -78,9 +92,26 @@ _INCLUDED = {
 }
 
 
+def pair_keys(keys: Mapping[str, ContextValue]) -> tuple[str, ...]:
+    """Returns condition keys as one value, in which normalized names and values alternate."""
+    return tuple(
+        text
+        for name, values in keys.items()
+        for value in ((values,) if isinstance(values, str) else values)
+        for text in (normalize_condition_key(name), value)
+    )
+
+
 def required_permissions(request: Request) -> Alternatives:
     if request.action.startswith("s3:"):
-        return _required_s3_permissions(request)
+        alternatives = _required_s3_permissions(request)
+        if STATED_KEYS not in request.context and not _is_bulk_deletion(request):
+            return alternatives
+        # MinIO's values alone would let a copy, a form or a bulk deletion avoid a condition.
+        return tuple(
+            (*permissions, *(each._replace(by_effect=True) for each in permissions))
+            for permissions in alternatives
+        )
     call = _context_value(request, OPERATION)
     if (call, request.action) == ("list-access-keys-bulk", "iam:ListUsers"):
         call = "list-users"
@@ -105,7 +136,7 @@ def _required_s3_permissions(request: Request) -> Alternatives:
         resource = bucket
 
     if main == "s3:GetObjectAttributes":
-        read = "s3:GetObjectVersion" if _context_value(request, "s3:VersionId") else _GET
+        read = "s3:GetObjectVersion" if request.context.get("s3:VersionId") else _GET
         return ((Permission(read, resource), Permission(f"{read}Attributes", resource)),)
     if action == "s3:ListBucketVersions":
         return (Permission(action, resource),), (Permission(_LIST, resource),)
@@ -132,6 +163,10 @@ def _is_existence_check(request: Request) -> bool:
     return request.action == _LIST and main not in ("", _LIST, "s3:ListAllMyBuckets")
 
 
+def _is_bulk_deletion(request: Request) -> bool:
+    return _context_value(request, OPERATION) == "DeleteObjects"
+
+
 def _context_value(request: Request, name: str) -> str:
     value = request.context.get(name, "")
     return value if isinstance(value, str) else ""
@@ -142,16 +177,19 @@ _EMPTY_WHEN_MISSING = ("aws:referer", "aws:useragent", "s3:signatureversion")
 _REQUEST_TAGS, _TAG_KEYS = "s3:requestobjecttag/", "s3:requestobjecttagkeys"
 _READS_STORED_TAGS = (_GET, "s3:GetObjectTagging", "s3:DeleteObjectTagging")
 _WRITES_TAGS = (_PUT, "s3:PutObjectTagging")
+_OF_HEADERS = ("s3:x-amz-", "s3:object-lock-", "s3:requestobj", "s3:if-")
+_KEYS_IN_BODY = ("PutObjectTagging", "PutObjectRetention")
 
 
 class MinioContext(Context):
     """A request's condition keys with the values that MinIO gives them."""
 
-    __slots__ = ("_inner", "_request")
+    __slots__ = ("_by_effect", "_inner", "_request")
 
     def __init__(self, request: Request, inner: Context) -> None:
         super().__init__({})
         self._request, self._inner = request, inner
+        self._by_effect = request.permission is not None and request.permission.by_effect
 
     def charge(self, steps: int) -> None:
         self._inner.charge(steps)
@@ -167,6 +205,8 @@ class MinioContext(Context):
         if key == "s3:authtype" and not request.principal:
             return ("Anonymous",)
         if key == "s3:versionid":
+            if _is_bulk_deletion(request) and not self._by_effect:
+                return ("",)
             source = parse_qs(_context_value(request, COPY_SOURCE).partition("?")[2])
             return inner.get(key) or tuple(source.get("versionId", ("",)))
         if key == "s3:x-amz-copy-source":
@@ -175,15 +215,32 @@ class MinioContext(Context):
             return ()
         if key == "s3:x-amz-server-side-encryption":
             # MinIO has applied the bucket's default by the time it authorizes the retention of a write.
-            return inner.get(key) or inner.get(DEFAULT_ENCRYPTION)
+            return self._get_request_key(key) or inner.get(DEFAULT_ENCRYPTION)
         if key == _TAG_KEYS or key.startswith((OBJECT_TAGS, _REQUEST_TAGS)):
             return self._get_tag_values(key)
-        return inner.get(key)
+        return self._get_request_key(key)
+
+    def _get_request_key(self, key: str) -> tuple[str, ...]:
+        request = self._request
+        if (
+            self._by_effect
+            or STATED_KEYS not in request.context
+            or not key.startswith(_OF_HEADERS)
+            or key == "s3:x-amz-content-sha256"
+            or _context_value(request, OPERATION) in _KEYS_IN_BODY
+        ):
+            return self._inner.get(key)
+        pairs = request.context[STATED_KEYS]
+        return tuple(
+            value for name, value in zip(pairs[::2], pairs[1::2], strict=True) if name == key
+        )
 
     def _is_unset_in_minio(self, key: str) -> bool:
         operation = _context_value(self._request, OPERATION)
         if key == "s3:prefix":
             return _is_existence_check(self._request)
+        if self._by_effect:
+            return False
         if key == "s3:object-lock-remaining-retention-days":
             return _context_value(self._request, MAIN_ACTION) == _PUT
         if operation == "PostObject":  # the fields of a form are not headers
@@ -194,9 +251,10 @@ class MinioContext(Context):
         """MinIO has one set of tags under both names: the stored tags in a read, the new tags in a write."""
         main, inner = _context_value(self._request, MAIN_ACTION), self._inner
         name = key.partition("/")[2]
-        if main in _READS_STORED_TAGS:
+        reads_source = self._by_effect and self._request.action.startswith(_GET)
+        if main in _READS_STORED_TAGS or (main == _PUT and reads_source):
             stored = inner.get(OBJECT_TAGS + (name or "*"))  # raises until the tags have been read
             return inner.get(STORED_TAG_KEYS) if key == _TAG_KEYS else stored
         if main in _WRITES_TAGS:
-            return inner.get(key if key == _TAG_KEYS else _REQUEST_TAGS + name)
+            return self._get_request_key(key if key == _TAG_KEYS else _REQUEST_TAGS + name)
         return () if main else inner.get(key)

@@ -47,6 +47,14 @@ NAMED = {
     "DeleteObject with a needless bypass": "x-amz-bypass-governance-retention needs",
     "PutObjectRetention with a bypass": "also needs s3:PutObjectRetention",
 }
+# The requests in which MinIO does not test a key against the effect. Only a policy with that key may differ.
+BY_EFFECT = {
+    "CopyObject|UploadPartCopy": "ObjectTag",
+    "PostObject with encryption": "s3:x-amz-server-side-encryption",
+    "DeleteObjects (by version|with a bypass)": "s3:versionid",
+    "PutObjectLegalHold": "s3:object-lock-legal-hold",
+    ".* with a retention": "s3:object-lock-remaining-retention-days",
+}
 
 
 def examples():
@@ -135,12 +143,20 @@ class Pair:
             if there[0] == DENIED and here[0] == ALLOWED:
                 wrong.append(("WIDENED", probe.name, *place, here[1]))
             elif there[0] == ALLOWED and here[0] == DENIED:
-                if probe.name not in named or named[probe.name] not in self.output:
+                words = named.get(probe.name) or self.name_stricter_condition(key, probe)
+                if not words or words not in self.output:
                     wrong.append(("NOT NAMED", probe.name, *place, there[1]))
             elif probe.name == "ListBuckets" and bucket_names(there[2]) != bucket_names(here[2]):
                 wrong.append(("OTHER BUCKETS", bucket_names(there[2]), bucket_names(here[2])))
         assert not wrong, "\n".join(map(str, (key, *wrong, self.policies_of(key))))
         return [each[0] for each in old]
+
+    def name_stricter_condition(self, key, probe):
+        policies = self.policies_of(key)
+        applies = any(
+            re.match(name, probe.name) and tested in policies for name, tested in BY_EFFECT.items()
+        )
+        return applies and "a condition must also hold for what a request really"
 
     def policies_of(self, key):
         found = self.identities

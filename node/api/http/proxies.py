@@ -8,6 +8,7 @@ from sys import getsizeof
 from typing import Any, NamedTuple
 
 from iam.sized_cache import sized_cache
+from node.api.http.asgi import TLS, Scope
 
 
 class ClientOrigin(NamedTuple):
@@ -56,3 +57,10 @@ def _split_header_values(scope: Mapping[str, Any], header: bytes) -> list[str]:
         if name == header
         for part in value.decode("latin-1").split(",")
     ]
+
+
+def resolve_tls_version(scope: Scope, client_ip: str) -> str:
+    """Returns the client's TLS version, or "" if the client uses none or connects through a proxy."""
+    address = scope.get("client")
+    direct = address is not None and address[0] == client_ip
+    return str(scope.get("extensions", {}).get(TLS, "")) if direct else ""

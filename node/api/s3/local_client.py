@@ -15,7 +15,7 @@ from typing import NamedTuple, TypeVar
 from iam.claim import Authentication, AuthKind
 from iam.errors import AuthError
 from node.api.http.asgi import Message, Receive, Scope, with_receive_timeout
-from node.api.http.proxies import resolve_client_origin
+from node.api.http.proxies import resolve_client_origin, resolve_tls_version
 from node.api.s3 import errors
 from node.api.s3.access_log import format_log_line
 from node.api.s3.authorization import acl
@@ -369,6 +369,7 @@ class LocalS3Client:
             request_id=request_ids.get() or services.rng.bytes(8).hex().upper(),
             client_ip=client_ip,
             scheme=scheme,
+            tls_version=resolve_tls_version(scope, client_ip),
             headers={header: given[header] for header in _SAME_HEADERS if header in given},
             bucket=bucket,
             key=key,

@@ -29,7 +29,7 @@ from node.api.http.asgi import (
     Send,
     with_receive_timeout,
 )
-from node.api.http.proxies import resolve_client_origin
+from node.api.http.proxies import resolve_client_origin, resolve_tls_version
 from node.api.s3 import errors, key_spellings
 from node.api.s3.access_log import format_log_line
 from node.api.s3.admission import (
@@ -50,6 +50,7 @@ from node.api.s3.handlers.steps.run_handler import authorize_operation, run_hand
 from node.api.s3.messages import codec
 from node.api.s3.messages.body import open_body
 from node.api.s3.messages.codec import encode_header
+from node.api.s3.messages.header_support import require_signed_extensions
 from node.api.s3.messages.headers import CHECKSUM_HEADERS, parse_checksum_algorithm
 from node.api.s3.request_trace import describe_request
 from node.api.s3.response_stream import send_stream
@@ -136,7 +137,7 @@ class S3Pipeline:
             request_id=services.rng.bytes(8).hex().upper(),
             client_ip=client_ip,
             scheme=scheme,
-            tls_version=_tls_version(scope, client_ip) if TLS in extensions else "",
+            tls_version=resolve_tls_version(scope, client_ip) if TLS in extensions else "",
             receive_into=extensions.get(RECEIVE_INTO),
         )
         request.common_headers = [
@@ -272,6 +273,7 @@ class S3Pipeline:
             deadline=request.deadline,
             scope=self._signing_scope,
         )
+        require_signed_extensions(request.headers, request.auth.auth)
         caller = request.caller = request.auth.caller
         if not caller.is_root and (share := get_caller_share(self._services.identity, caller)):
             await self.admission.charge_to_share(client, share)
@@ -500,13 +502,6 @@ class S3Pipeline:
             request_id=request.request_id,
             client=request.client_ip,
         )
-
-
-def _tls_version(scope: Scope, client_ip: str) -> str:
-    """Returns the client's TLS version, or "" if the client uses none or connects through a proxy."""
-    address = scope.get("client")
-    direct = address is not None and address[0] == client_ip
-    return str(scope.get("extensions", {}).get(TLS, "")) if direct else ""
 
 
 def _declared_body_size(request: Request) -> int:

@@ -136,7 +136,11 @@ class Request:
     caller: Caller | None = None
     key_actions: tuple[str, ...] = ()  # allowed on `key`; an open upload continues to need them
     document: bytes = b""
-    context: dict[str, Any] = field(default_factory=dict)
+    context: dict[str, Any] = field(default_factory=dict)  # condition keys of the whole request
+    effect_keys: dict[str, Any] = field(default_factory=dict)  # those of what it does to `key`
+    unread_keys: tuple[str, ...] = ()  # further effect keys, which are read when a policy tests one
+    # The action, bucket, key and version of each decision that depended on a stored record.
+    decided_by_record: tuple[tuple[str, str, str, str], ...] = ()
     common_headers: Headers = field(default_factory=list)  # for any response, including errors
     is_recheck: bool = False  # of an open request; a delay would postpone its revocation
 

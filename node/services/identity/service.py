@@ -246,7 +246,7 @@ class IdentityService:
         owner: str = "",
     ) -> Decision:
         """Evaluates the policies for an action on a resource that belongs to `owner`.
-        Raises ObjectTagsNeeded if a condition needs tags that the context does not have yet.
+        Raises KeyNotRead if a condition needs a key that the context does not have yet.
         """
         if caller.is_root and caller.principal.session is None:
             return Decision.ALLOW

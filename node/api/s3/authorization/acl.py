@@ -29,7 +29,7 @@ GRAMMAR = {
     "Grant": "Grantee? Permission?",
     "Grantee": "DisplayName? EmailAddress? ID? URI?",
 }
-_CANNED: Mapping[str, tuple[tuple[str, str], ...]] = {
+CANNED: Mapping[str, tuple[tuple[str, str], ...]] = {
     "private": (),
     "public-read": (("READ", ALL_USERS),),
     "public-read-write": (("READ", ALL_USERS), ("WRITE", ALL_USERS)),
@@ -37,7 +37,7 @@ _CANNED: Mapping[str, tuple[tuple[str, str], ...]] = {
     "log-delivery-write": (("WRITE", LOG_DELIVERY), ("READ_ACP", LOG_DELIVERY)),
     "aws-exec-read": (),
 }
-_GRANT_HEADERS = {
+GRANT_HEADERS = {
     f"x-amz-grant-{permission.lower().replace('_', '-')}": permission for permission in PERMISSIONS
 }
 # Possessive, because three of its parts match spaces and backtracking would take cubic time.
@@ -72,7 +72,7 @@ def parse_acl_headers(
     headers: Mapping[str, str], owner_id: str, bucket_owner_id: str
 ) -> str | None:
     canned = headers.get("x-amz-acl")
-    granted = [name for name in _GRANT_HEADERS if name in headers]
+    granted = [name for name in GRANT_HEADERS if name in headers]
     if canned is not None and granted:
         raise CodedError(
             "InvalidRequest", "Specifying both Canned ACLs and Header Grants is not allowed"
@@ -82,7 +82,7 @@ def parse_acl_headers(
     if not granted:
         return None
     grants = [
-        Grant(_GRANT_HEADERS[name], _parse_header_grantee(item))
+        Grant(GRANT_HEADERS[name], _parse_header_grantee(item))
         for name in granted
         for item in headers[name].split(",")
     ]
@@ -95,9 +95,9 @@ def _expand_canned_acl(name: str, owner_id: str, bucket_owner_id: str) -> tuple[
         permission = "READ" if name == "bucket-owner-read" else "FULL_CONTROL"
         theirs = Grant(permission, bucket_owner_id)
         return (mine,) if owner_id == bucket_owner_id else (mine, theirs)
-    if name not in _CANNED:
+    if name not in CANNED:
         raise CodedError("InvalidArgument", "", ArgumentName="x-amz-acl", ArgumentValue=name[:100])
-    return (mine, *(Grant(*grant) for grant in _CANNED[name]))
+    return (mine, *(Grant(*grant) for grant in CANNED[name]))
 
 
 def _parse_header_grantee(item: str) -> str:

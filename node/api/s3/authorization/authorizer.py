@@ -18,18 +18,20 @@ from iam.document import PolicyKind, parse
 from iam.errors import AuthError, MalformedPolicy
 from iam.evaluate import CompiledPolicy, Decision, compile_policy, load_policy
 from iam.ids import bind_principal_ids
-from iam.minio.requests import DEFAULT_ENCRYPTION, STORED_TAG_KEYS
+from iam.minio.requests import DEFAULT_ENCRYPTION
 from iam.model import canonical_id, owner_display_name
-from iam.patterns import OBJECT_TAGS, ObjectTagsNeeded
+from iam.patterns import OBJECT_TAGS, UNREAD, KeyNotRead
 from iam.public import is_public
 from iam.sized_cache import SizedDict, estimate_policy_bytes
 from node.api.s3 import cors
 from node.api.s3.authorization import acl, principal_ids, requester_pays
+from node.api.s3.authorization.condition_keys import as_listing_of, get_requested_version
+from node.api.s3.authorization.effect_keys import VERSION_ID, existing_tag_keys, spell_version
 from node.api.s3.authorization.evaluation_pacer import EXPENSIVE_S, EvaluationPacer, Parties
+from node.api.s3.authorization.inherited_keys import read_inherited_keys
 from node.api.s3.authorization.principal_ids import POLICY
 from node.api.s3.bucket_access_rules import NO_RULES, WRITER, BucketAccessRules
 from node.api.s3.messages import xml_bodies
-from node.api.s3.response_fields import parse_version_id
 from node.api.s3.types import Request
 from node.base import limits
 from node.base.errors import CodedError, IsDeleteMarker, NoSuchKey, NoSuchVersion, Unavailable
@@ -166,7 +168,7 @@ class S3Authorizer:
         if caller.is_root:
             return
         if version is None:
-            version = parse_version_id(request.query.get("versionId"))
+            version = get_requested_version(request)
         target = TargetResource(bucket, key, version)
         rules = NO_RULES
         if action not in _WITHOUT_BUCKET:
@@ -196,8 +198,8 @@ class S3Authorizer:
             return
         if action in _BY_OBJECT_ACL and target.key is not None and not _is_object_write(request):
             # A caller who may list the key may learn that it does not exist.
-            request.context = {**request.context, "s3:prefix": target.key}
-            if await self._is_allowed(request, rules, "s3:ListBucket", TargetResource(bucket)):
+            listing = as_listing_of(request, target.key)
+            if await self._is_allowed(listing, rules, "s3:ListBucket", TargetResource(bucket)):
                 await self._head_object(target, request.deadline)  # raises NoSuchKey
         raise AuthError("AccessDenied", "Access Denied")
 
@@ -270,7 +272,7 @@ class S3Authorizer:
             )
         acls_enabled = rules.acls_enabled
         if acls_enabled and action in _BY_OBJECT_ACL and not _describes_new_object(request, action):
-            record = await self._find_object_record(target, request.deadline)
+            record = await self._find_object_record(request, action, target)
             if record is not None:
                 owner, target = record.owner or owner, replace(target, record=record)
         decision = await self._evaluate_policies(request, rules, action, target, owner)
@@ -346,7 +348,9 @@ class S3Authorizer:
             account = self._identity.get_account_id(rules.owner)
             context |= {"aws:ResourceAccount": account, "s3:ResourceAccount": account}
         if target.key is not None:
-            context[OBJECT_TAGS] = ""
+            context[OBJECT_TAGS] = UNREAD
+            if target.version:
+                context[VERSION_ID] = UNREAD
         if action == "s3:PutObjectRetention" and _is_object_write(request):
             default = default_encryption(await request.load_bucket_info())
             context[DEFAULT_ENCRYPTION] = () if default is None else default.method
@@ -356,24 +360,35 @@ class S3Authorizer:
         now = request.services.clock.monotonic
 
         def evaluate() -> Decision:
+            keys = context | request.effect_keys | dict.fromkeys(request.unread_keys, UNREAD)
             began = now()
             try:
                 return self._identity.evaluate_policies(
-                    caller, action, arn, context, resource_policy=policy, owner=owner
+                    caller, action, arn, keys, resource_policy=policy, owner=owner
                 )
             finally:
                 if (spent_s := now() - began) > EXPENSIVE_S:
                     self._pacer.charge(self._get_parties(caller, rules.owner), spent_s, now())
 
-        try:
-            return evaluate()
-        except ObjectTagsNeeded:
-            del context[OBJECT_TAGS]
-            record = await self._find_object_record(target, request.deadline)
-            tags = {} if record is None else record.tags
-            context |= {f"s3:ExistingObjectTag/{name}": value for name, value in tags.items()}
-            context[STORED_TAG_KEYS] = list(tags)
-        return evaluate()
+        while True:  # each round reads one of three groups of keys
+            try:
+                return evaluate()
+            except KeyNotRead as needed:
+                if needed.key.startswith(OBJECT_TAGS):
+                    del context[OBJECT_TAGS]
+                    context |= existing_tag_keys(
+                        await self._find_object_record(request, action, target)
+                    )
+                elif needed.key == VERSION_ID.lower():
+                    context[VERSION_ID] = await self._find_version_ids(target, request.deadline)
+                else:
+                    await read_inherited_keys(request)
+
+    async def _find_version_ids(self, target: TargetResource, deadline: float) -> tuple[str, ...]:
+        record = target.record or await self._store.find_version(
+            target.bucket, target.key or "", target.version, deadline=deadline
+        )
+        return spell_version(target.version, record)
 
     async def _is_granted_by_acl(
         self,
@@ -393,15 +408,22 @@ class S3Authorizer:
             return acl.grants_permission(rules.acl, owner_id, permission, callers)
         if target.key is None or action not in _BY_OBJECT_ACL:
             return False
-        record = await self._find_object_record(target, request.deadline)
+        record = await self._find_object_record(request, action, target)
         if record is None:
             return False
         text, owner = record.system.get(ACL, ""), record.owner or rules.owner
         return acl.grants_permission(text, canonical_id(owner), _BY_OBJECT_ACL[action], callers)
 
-    async def _find_object_record(self, target: TargetResource, deadline: float) -> Record | None:
+    async def _find_object_record(
+        self, request: Request, action: str, target: TargetResource
+    ) -> Record | None:
+        if target.record is not None:
+            return target.record
+        permission = action, target.bucket, target.key or "", target.version
+        if permission not in request.decided_by_record:
+            request.decided_by_record += (permission,)
         try:
-            return target.record or await self._head_object(target, deadline)
+            return await self._head_object(target, request.deadline)
         except (NoSuchKey, NoSuchVersion, IsDeleteMarker):
             return None
 

@@ -1,119 +1,96 @@
-"""Builds the IAM condition keys of an S3 request."""
+"""Sets the IAM condition keys of an S3 request. The identity service adds those that describe the caller."""
 
 from __future__ import annotations
 
-import math
 from collections.abc import Mapping
-from contextlib import suppress
+from copy import copy
 from typing import Any
 
-from iam.conditions import parse_date
-from iam.minio.requests import COPY_SOURCE, MAIN_ACTION, OPERATION
+from iam.minio.requests import COPY_SOURCE, MAIN_ACTION, OPERATION, STATED_KEYS, pair_keys
 from iam.sigv4 import AuthKind
+from node.api.s3.authorization import effect_keys, inherited_keys
 from node.api.s3.messages import codec
-from node.api.s3.messages import headers as wire
+from node.api.s3.messages.header_support import are_all_basic
+from node.api.s3.response_fields import parse_version_id
 from node.api.s3.types import Request
-from node.base.errors import CodedError
 
-# Condition keys taken from headers of the same name.
-_HEADER_KEYS = (
-    "x-amz-acl",
-    "x-amz-grant-full-control",
-    "x-amz-grant-read",
-    "x-amz-grant-read-acp",
-    "x-amz-grant-write",
-    "x-amz-grant-write-acp",
-    "x-amz-object-ownership",
-    "x-amz-content-sha256",
-    "x-amz-metadata-directive",
-    "x-amz-storage-class",
-    "x-amz-website-redirect-location",
-    "x-amz-server-side-encryption",
-    "x-amz-server-side-encryption-aws-kms-key-id",
-    "x-amz-server-side-encryption-customer-algorithm",
-    "if-match",
-    "if-none-match",
-)
-_COPY_SOURCE = "x-amz-copy-source"
-_LOCK = ("mode", "retain-until-date", "legal-hold")
-_DAY_S = 86_400
 _AUTH_TYPES = {
     AuthKind.HEADER: "REST-HEADER",
     AuthKind.PRESIGNED: "REST-QUERY-STRING",
     AuthKind.POST_POLICY: "POST",
 }
-_QUERY_KEYS = (
-    ("prefix", "s3:prefix"),
-    ("delimiter", "s3:delimiter"),
-    ("max-keys", "s3:max-keys"),
-    ("versionId", "s3:VersionId"),
-)
+_LISTING_PARAMETERS = ("prefix", "delimiter", "max-keys")
+_PAYLOAD_HASH = "x-amz-content-sha256"
 
 
-def build_condition_keys(request: Request) -> dict[str, Any]:
-    """Returns the request's condition keys. The identity service adds those that describe the caller."""
+def set_condition_keys(request: Request) -> None:
+    """Sets the keys that describe the request and its effect. The authorizer adds those of each object."""
+    operation, headers = request.operation, request.headers
+    assert operation is not None
     now_s = request.services.clock.now()
-    headers = request.headers
+    request.context = _describe_request(request, now_s)
+    is_basic = are_all_basic(headers)
+    request.effect_keys = {} if is_basic else effect_keys.build_effect_keys(request)
+    inherited_keys.mark_unread(request)
+    if operation.conditions is not None:
+        request.effect_keys |= operation.conditions(request)
+    if not is_basic or request.effect_keys or request.unread_keys:
+        request.context[STATED_KEYS] = pair_keys(effect_keys.literal_keys(headers, now_s))
+
+
+def with_effect(request: Request, keys: Mapping[str, Any]) -> Request:
+    """Returns a copy of the request for authorizing another of its effects, such as reading a copy's source."""
+    other = copy(request)
+    other.effect_keys, other.unread_keys, other.decided_by_record = dict(keys), (), ()
+    return other
+
+
+def as_listing_of(request: Request, key: str) -> Request:
+    """Returns a copy of the request for deciding whether the caller may learn that a key is missing."""
+    listing = copy(request)
+    listing.context = {**request.context, "s3:prefix": key}
+    if version := get_requested_version(request):  # MinIO's dialect repeats the request's own check
+        listing.context[effect_keys.VERSION_ID] = version
+    return listing
+
+
+def get_requested_version(request: Request) -> str:
+    """Returns the version in the query, or "" if there is none or the operation ignores it."""
+    applies = request.operation is not None and "versionId" in request.operation.optional
+    return parse_version_id(request.query.get("versionId")) if applies else ""
+
+
+def _describe_request(request: Request, now_s: float) -> dict[str, Any]:
+    operation, headers = request.operation, request.headers
+    assert operation is not None
     context: dict[str, Any] = {
         "aws:SourceIp": request.client_ip,
         "aws:SecureTransport": "true" if request.scheme == "https" else "false",
         "aws:EpochTime": str(int(now_s)),
         "aws:CurrentTime": codec.format_iso_date(int(now_s) * 1_000_000_000),
         "aws:RequestedRegion": request.services.region,
+        OPERATION: operation.name,
+        MAIN_ACTION: operation.action,
     }
-    if request.operation is not None:
-        context |= {OPERATION: request.operation.name, MAIN_ACTION: request.operation.action}
     if "user-agent" in headers:
         context["aws:UserAgent"] = headers["user-agent"]
     if "referer" in headers:
         context["aws:Referer"] = headers["referer"]
-    for name in _HEADER_KEYS:
-        if name in headers:
-            context[f"s3:{name}"] = headers[name]
-    if _COPY_SOURCE in headers:
-        context[f"s3:{_COPY_SOURCE}"] = _normalize_copy_source(headers[_COPY_SOURCE])
-        context[COPY_SOURCE] = headers[_COPY_SOURCE]
-    mode, until, hold = (headers.get(f"x-amz-object-lock-{name}", "") for name in _LOCK)
-    if mode or until or hold:
-        context.update(object_lock_condition_keys(mode, until, hold, now_s))
+    if _PAYLOAD_HASH in headers and operation.name != "PostObject":  # a form's hash is not verified
+        context[f"s3:{_PAYLOAD_HASH}"] = headers[_PAYLOAD_HASH]
+    if effect_keys.COPY_SOURCE in operation.headers:
+        context[COPY_SOURCE] = headers.get(effect_keys.COPY_SOURCE, "")
     if request.tls_version:
         context["s3:TlsVersion"] = request.tls_version
     if request.query:
-        for name, key in _QUERY_KEYS:
-            if name in request.query:
-                context[key] = request.query[name]
-    if headers.get("x-amz-tagging"):
-        context.update(tag_condition_keys(wire.parse_tagging_header(headers["x-amz-tagging"])))
-    context.update(_signature_condition_keys(request, now_s))
+        for name in _LISTING_PARAMETERS:
+            if name in request.query and name in operation.optional:
+                context[f"s3:{name}"] = request.query[name]
+    context.update(_describe_signature(request, now_s))
     return context
 
 
-def _normalize_copy_source(text: str) -> str:
-    """Normalizes a copy source to BUCKET/KEY, so that a condition on it covers all its versions."""
-    try:
-        bucket, key, _ = wire.parse_copy_source(text)
-    except CodedError:  # the handler reports the error
-        return text
-    return f"{bucket}/{key}"
-
-
-def object_lock_condition_keys(mode: str, until: str, hold: str, now_s: float) -> dict[str, str]:
-    """Returns the condition keys for the retention and legal hold that a request sets. "" means not set."""
-    names = (f"s3:object-lock-{name}" for name in _LOCK)
-    found = dict(zip(names, (mode, until, hold), strict=True))
-    with suppress(ValueError, OverflowError):  # the handler reports the error
-        # Round up, so that a period does not lose a day while the request is in transit.
-        days = math.ceil((parse_date(until.strip()) - now_s) / _DAY_S)
-        found["s3:object-lock-remaining-retention-days"] = str(days)
-    return {name: value for name, value in found.items() if value}
-
-
-def tag_condition_keys(tags: Mapping[str, str]) -> dict[str, Any]:
-    named = {f"s3:RequestObjectTag/{name}": value for name, value in tags.items()}
-    return {"s3:RequestObjectTagKeys": list(tags), **named}
-
-
-def _signature_condition_keys(request: Request, now_s: float) -> Mapping[str, str]:
+def _describe_signature(request: Request, now_s: float) -> Mapping[str, str]:
     if request.auth is None or request.auth.auth.kind not in _AUTH_TYPES:
         return {}
     claim = request.auth.auth

@@ -11,7 +11,7 @@ from node.api.s3.types import Request
 from node.base.errors import NoSuchBucket
 from node.base.protocol.record import Record
 
-_LISTING_KEYS = ("s3:prefix", "s3:delimiter", "s3:max-keys", "s3:VersionId")
+_LISTING_KEYS = ("s3:prefix", "s3:delimiter", "s3:max-keys")
 
 
 async def may_watch_names(request: Request, bucket: str, prefix: str) -> bool:
@@ -34,7 +34,7 @@ async def may_watch_names(request: Request, bucket: str, prefix: str) -> bool:
             caller, action, arn, asked.context, resource_policy=rules.policy, owner=rules.owner
         )
 
-    listing = _as_direct_request(request, "ListObjectsV2", "s3:ListBucket", "")
+    listing = _as_direct_request(request, "ListObjectsV2", "s3:ListBucket")
     listing.context["s3:prefix"] = prefix
     listen, to_list = request.operation.action, evaluate(listing, "s3:ListBucket")
     if to_list is Decision.EXPLICIT_DENY:
@@ -51,7 +51,7 @@ async def may_read_metadata(
     request: Request, bucket: str, key: str, version: str, record: Record | None = None
 ) -> bool:
     action = "s3:GetObjectVersion" if version else "s3:GetObject"
-    direct = _as_direct_request(request, "HeadObject", "s3:GetObject", version)
+    direct = _as_direct_request(request, "HeadObject", "s3:GetObject")
     authorizer = request.services.authorizer
     return await authorizer.may_read_object(direct, action, bucket, key, version, record)
 
@@ -60,15 +60,13 @@ async def may_read_tags(
     request: Request, bucket: str, key: str, version: str, record: Record
 ) -> bool:
     action = "s3:GetObjectVersionTagging" if version else "s3:GetObjectTagging"
-    direct = _as_direct_request(request, "GetObjectTagging", "s3:GetObjectTagging", version)
+    direct = _as_direct_request(request, "GetObjectTagging", "s3:GetObjectTagging")
     authorizer = request.services.authorizer
     return await authorizer.may_read_object(direct, action, bucket, key, version, record)
 
 
-def _as_direct_request(request: Request, operation: str, action: str, version: str) -> Request:
+def _as_direct_request(request: Request, operation: str, action: str) -> Request:
     direct = copy(request)
     direct.context = {k: v for k, v in request.context.items() if k not in _LISTING_KEYS}
     direct.context |= {OPERATION: operation, MAIN_ACTION: action}
-    if version:
-        direct.context["s3:VersionId"] = version
     return direct

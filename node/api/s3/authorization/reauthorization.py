@@ -1,4 +1,4 @@
-"""Authorizes an upload or download again while it runs, as a check for node.services.identity.revocation.
+"""Authorizes a request again: for the object that it found, and while its upload or download runs.
 
 The condition keys stay those of the request's start, so the passing of time alone ends no transfer.
 """
@@ -31,6 +31,14 @@ def refresh_request(original: Request, deadline: float, *, is_transfer: bool) ->
     request.deadline, request.cached_bucket, request.is_recheck = deadline, None, True
     request.common_headers = []  # authorization may add to them
     return request
+
+
+async def check_found_object(request: Request, key: str, found: Record) -> None:
+    """Raises AuthError if the caller may not read `found`, which can be newer than the record that was authorized."""
+    may_read = request.services.authorizer.may_read_object
+    for action, bucket, decided, version in request.decided_by_record:
+        if decided == key and not await may_read(request, action, bucket, key, version, found):
+            raise AuthError("AccessDenied", "Access Denied")
 
 
 async def check_upload(original: Request, deadline: float) -> None:

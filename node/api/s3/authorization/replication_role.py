@@ -7,9 +7,16 @@ from typing import Any
 
 from iam.evaluate import Decision
 from node.api.s3.authorization.authorizer import S3Authorizer
+from node.api.s3.authorization.effect_keys import (
+    VERSION_ID,
+    existing_tag_keys,
+    spell_version,
+    tag_keys,
+)
 from node.api.s3.authorization.principal_ids import document_digest
 from node.api.s3.messages import codec
 from node.base.model.replication import REPLICATION
+from node.base.model.versions import client_visible_id
 from node.base.protocol.record import Record, RecordKind
 from node.runtime.interfaces import Clock
 from node.services.identity.service import IdentityService
@@ -56,16 +63,19 @@ class ReplicationRoleAuthorizer:
             "aws:EpochTime": str(int(now_s)),
             "aws:CurrentTime": codec.format_iso_date(int(now_s) * 1_000_000_000),
             "aws:SecureTransport": "true",
-            **{f"s3:ExistingObjectTag/{name}": value for name, value in record.tags.items()},
+            **existing_tag_keys(record),
         }
 
-        def may(action: str, where: str, **more: Any) -> bool:
+        def may(action: str, where: str, keys: Mapping[str, Any], **more: Any) -> bool:
             arn = f"arn:aws:s3:::{where}/{key}"
-            decision = self._identity.evaluate_policies(caller, action, arn, context, **more)
+            decision = self._identity.evaluate_policies(
+                caller, action, arn, {**context, **keys}, **more
+            )
             return decision is Decision.ALLOW
 
         if record.kind == RecordKind.MARKER:
-            return may("s3:ReplicateDelete", destination)
+            return may("s3:ReplicateDelete", destination, {})
         here = {"resource_policy": rules.policy, "owner": info.owner}
-        reads = any(may(action, bucket, **here) for action in _READING)
-        return reads and may("s3:ReplicateObject", destination)
+        version = {VERSION_ID: spell_version(client_visible_id(record), record)}
+        reads = any(may(action, bucket, version, **here) for action in _READING)
+        return reads and may("s3:ReplicateObject", destination, tag_keys(record.tags))

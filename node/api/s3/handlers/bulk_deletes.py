@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from iam.errors import AuthError
 from node.api.s3 import errors
+from node.api.s3.authorization.condition_keys import with_effect
+from node.api.s3.authorization.effect_keys import spell_etag
 from node.api.s3.handlers import object_lock
 from node.api.s3.handlers.steps.events import queue_removal_events
 from node.api.s3.key_spellings import find_meant_key
@@ -54,12 +56,13 @@ async def _authorize_deletion(
     action = "s3:DeleteObjectVersion" if entry.version_id else "s3:DeleteObject"
     version = parse_version_id(entry.version_id or None)
     key = await find_meant_key(request, request.bucket, entry.key)
-    await request.authorize(action, request.bucket, key, version)
+    single = with_effect(request, {"s3:if-match": spell_etag(entry.etag)} if entry.etag else {})
+    await single.authorize(action, request.bucket, key, version)
     return DeleteRequest(
         key=key,
         version=version,
         conditions=Conditions(if_match=(entry.etag,) if entry.etag else ()),
-        bypass_governance=await object_lock.bypasses_governance(request, key),
+        bypass_governance=await object_lock.bypasses_governance(single, key, version),
     )
 
 

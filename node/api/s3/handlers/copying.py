@@ -7,20 +7,19 @@ from dataclasses import replace
 from node.api.http.asgi import Headers
 from node.api.s3.handlers.object_status_headers import build_object_status_headers
 from node.api.s3.handlers.objects import parse_new_object_attributes
+from node.api.s3.handlers.steps.copy_sources import CopySource
 from node.api.s3.handlers.steps.events import queue_event_notification
 from node.api.s3.handlers.steps.object_records import require_list_permission
 from node.api.s3.messages import codec, encryption
 from node.api.s3.messages import headers as wire
 from node.api.s3.response_fields import (
     etag_header,
-    parse_version_id,
     render_checksum_values,
     version_and_encryption_headers,
 )
 from node.api.s3.types import Reply, Request, xml_reply
 from node.base import limits
 from node.base.errors import CodedError, IsDeleteMarker, NoSuchKey, NoSuchVersion
-from node.base.model import names
 from node.base.model.objects import NewObjectMetadata
 from node.base.model.versions import client_visible_id
 from node.base.protocol.record import CLASS_HEADER, Record
@@ -37,19 +36,6 @@ _STORAGE_HEADERS = frozenset(
         wire.REDIRECT_LOCATION,
     }
 )
-
-
-async def _authorize_copy_source(request: Request) -> tuple[str, str, str]:
-    """Authorizes reading the copy source, and returns its bucket, key and version ("" for the current one)."""
-    bucket, key, version = wire.parse_copy_source(request.headers["x-amz-copy-source"])
-    names.check_bucket_name(bucket)
-    names.check_object_key(key)
-    version = parse_version_id(version or None)
-    action = "s3:GetObjectVersion" if version else "s3:GetObject"
-    await request.authorize(action, bucket, key, version)
-    if expected := request.headers.get("x-amz-source-expected-bucket-owner"):
-        await request.services.authorizer.check_expected_owner(request, bucket, expected)
-    return bucket, key, version
 
 
 def _source_is_delete_marker_error() -> CodedError:
@@ -73,7 +59,9 @@ def _is_replace_directive(request: Request, header: str) -> bool:
 
 
 async def copy_object(request: Request) -> Reply:
-    bucket, key, asked_version = await _authorize_copy_source(request)
+    origin = CopySource(request)
+    await origin.authorize()
+    bucket, key, asked_version = origin.bucket, origin.key, origin.version
     version = asked_version
     replace_metadata = _is_replace_directive(request, "x-amz-metadata-directive")
     replace_tags = _is_replace_directive(request, "x-amz-tagging-directive")
@@ -99,11 +87,9 @@ async def copy_object(request: Request) -> Reply:
             headers |= {n: v for n, v in given.headers.items() if n in _NEVER_COPIED}
             new = replace(new, headers=headers, metadata=dict(source.metadata))
         if not replace_tags:
-            if source.tags:
-                action = "s3:GetObjectVersionTagging" if asked_version else "s3:GetObjectTagging"
-                await request.authorize(action, bucket, key, asked_version)
-                await request.authorize("s3:PutObjectTagging", request.bucket, request.key)
+            await origin.authorize_copied_tags(source)
             new = replace(new, tags=dict(source.tags))
+        await origin.check_found(source)
         return new
 
     try:
@@ -138,7 +124,9 @@ async def copy_object(request: Request) -> Reply:
 async def copy_part(request: Request) -> Reply:
     query = request.query
     number = codec.parse_integer(query["partNumber"], "partNumber", 1, limits.MAX_PARTS)
-    bucket, key, version = await _authorize_copy_source(request)
+    origin = CopySource(request)
+    await origin.authorize()
+    bucket, key, version = origin.bucket, origin.key, origin.version
     info = await request.load_bucket_info()
     encryption.reject_blocked_customer_key(request.headers, info.settings)
     text = request.headers.get("x-amz-copy-source-range")
@@ -156,6 +144,7 @@ async def copy_part(request: Request) -> Reply:
             source_version=version,
             source_customer_key=encryption.parse_copy_source_customer_key(request.headers),
             source_conditions=conditions,
+            check_source=origin.check_found,
             deadline=request.deadline,
         )
     except (NoSuchKey, NoSuchVersion):

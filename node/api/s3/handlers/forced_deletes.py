@@ -8,11 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from iam.errors import AuthError
+from node.api.s3.authorization.condition_keys import with_effect
 from node.api.s3.handlers import buckets
 from node.api.s3.handlers.steps.events import queue_removal_events
 from node.api.s3.key_spellings import drops_slashes
-from node.api.s3.messages.header_support import FORCE_DELETE
 from node.api.s3.types import Reply, Request
 from node.base import limits
 from node.base.errors import BucketNotEmpty, CodedError, HoldfastError
@@ -25,14 +24,13 @@ from node.base.protocol.record import Record
 from node.runtime.guard.time_slice import iter_in_slices
 
 _VERSIONS_PER_PAGE = 100  # of one key; the rest of such a page is other keys, which are not needed
-_VERSION_ID = "s3:VersionId"
 _AMBIGUOUS = "Nothing is stored with this leading slash. Omit it to delete the other spelling."
 _LOCKED = "Forced deletion is not allowed in a bucket with Object Lock."
 
 
 async def force_delete_object(request: Request) -> Reply:
     """Deletes all versions of the key, and of every key in the folder of that name."""
-    _check_headers(request)
+    _reject_condition(request)
     info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
     if OBJECT_LOCK in info.settings:
         raise CodedError("InvalidRequest", _LOCKED)
@@ -48,7 +46,7 @@ async def force_delete_object(request: Request) -> Reply:
 
 
 async def force_delete_bucket(request: Request) -> Reply:
-    _check_headers(request)
+    _reject_condition(request)
     await request.authorize("s3:DeleteBucket", request.bucket)
     info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
     if OBJECT_LOCK in info.settings:
@@ -60,12 +58,7 @@ async def force_delete_bucket(request: Request) -> Reply:
     return await buckets.delete_bucket(request)
 
 
-def _check_headers(request: Request) -> None:
-    assert request.auth is not None
-    claim = request.auth.auth
-    # Otherwise a presigned URL for one object would delete a whole folder.
-    if claim.signed and FORCE_DELETE not in claim.signed_headers:
-        raise AuthError("AccessDenied", f"The signature must cover the header {FORCE_DELETE}.")
+def _reject_condition(request: Request) -> None:
     if "if-match" in request.headers:
         message = "A forced deletion cannot be conditional."
         raise CodedError("NotImplemented", message, Header="If-Match")
@@ -108,12 +101,8 @@ async def _delete_versions(
     deletions = [
         DeleteRequest(key=one.key, version=one.version_id if versioned else "") for one in versions
     ]
-    # A condition on the version must see each deleted version, and not the one in the query.
-    context = {name: value for name, value in request.context.items() if name != _VERSION_ID}
     async for one in iter_in_slices(deletions, request.services.clock.monotonic):
-        request.context = context | {_VERSION_ID: one.version} if versioned else context
-        await request.authorize(action, request.bucket, one.key, one.version)
-    request.context = context
+        await with_effect(request, {}).authorize(action, request.bucket, one.key, one.version)
     outcomes = await request.store.delete_batch(
         request.bucket, deletions, deadline=request.deadline
     )

@@ -11,7 +11,7 @@ from urllib.parse import parse_qs
 
 from iam.errors import AuthError
 from node.api.s3.authorization import disclosure
-from node.api.s3.authorization.condition_keys import build_condition_keys
+from node.api.s3.authorization.condition_keys import set_condition_keys
 from node.api.s3.authorization.reauthorization import refresh_request
 from node.api.s3.messages import codec
 from node.api.s3.types import Reply, Request, Write
@@ -92,7 +92,7 @@ async def _authorize_again(original: Request, deadline: float) -> Request:
     assert request.caller is not None
     if request.caller.is_root:
         return request
-    request.context = build_condition_keys(request)
+    set_condition_keys(request)
     try:
         await _authorize(request)
     except NoSuchBucket:  # its last events may still be under way

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from functools import lru_cache
 
+from node.api.s3.authorization.inherited_keys import annotate_upload
 from node.api.s3.handlers.listing import parse_list_query
 from node.api.s3.handlers.object_status_headers import build_object_status_headers
 from node.api.s3.handlers.objects import parse_new_object_attributes
@@ -31,7 +32,8 @@ from node.base.xml_writer import EMPTY, Xml, elements, join, render_rows
 async def create_upload(request: Request) -> Reply:
     algorithm, kind = wire.parse_multipart_checksum(request.headers)
     given = await parse_new_object_attributes(request)
-    new = replace(given, checksum_algorithm=algorithm, checksum_type=kind)
+    system = {**given.system, **annotate_upload(request.headers)}
+    new = replace(given, checksum_algorithm=algorithm, checksum_type=kind, system=system)
     upload = await request.store.create_upload(
         request.bucket, request.key, new, deadline=request.deadline
     )

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import replace
-from datetime import UTC, datetime
 
 from node.api.s3.handlers.steps.object_records import read_object_record
 from node.api.s3.messages import codec, xml_schema
@@ -191,11 +190,11 @@ def _no_lock_configuration_error() -> CodedError:
     )
 
 
-async def bypasses_governance(request: Request, key: str) -> bool:
+async def bypasses_governance(request: Request, key: str, version: str | None = None) -> bool:
     """Returns whether the request bypasses GOVERNANCE retention. Raises AuthError if it may not."""
     if request.headers.get("x-amz-bypass-governance-retention", "").lower() != "true":
         return False
-    await request.authorize("s3:BypassGovernanceRetention", request.bucket, key)
+    await request.authorize("s3:BypassGovernanceRetention", request.bucket, key, version)
     return True
 
 
@@ -238,13 +237,11 @@ def _parse_retention_mode(text: str) -> RetentionMode:
 
 def _parse_retain_until(text: str, now_ns: int) -> int:
     try:
-        when = datetime.fromisoformat(text.strip())
-        seconds = (when if when.tzinfo else when.replace(tzinfo=UTC)).timestamp()
+        until_ns = codec.parse_iso_date(text)
     except (ValueError, OverflowError):
         raise malformed_xml_error(
             "The retain until date must be provided in ISO 8601 format"
         ) from None
-    until_ns = round(seconds * 1000) * 1_000_000
     if until_ns <= now_ns:
         raise CodedError("InvalidArgument", "The retain until date must be in the future!")
     return until_ns

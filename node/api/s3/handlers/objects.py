@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from node.api.http.asgi import Headers
+from node.api.s3.authorization.reauthorization import check_found_object
 from node.api.s3.handlers import acl, object_lock, sosapi
 from node.api.s3.handlers.object_status_headers import build_object_status_headers
 from node.api.s3.handlers.steps.events import publish_read_event, queue_event_notification
@@ -127,6 +128,8 @@ async def get_object(request: Request) -> Reply:
     )
     try:
         record = reading.record
+        if request.decided_by_record:
+            await check_found_object(request, request.key, record)
         length = reading.end - reading.start
         partial = (part_number is not None or byte_range is not None) and length > 0
         headers = build_object_headers(request, record)
@@ -204,6 +207,7 @@ async def head_object(request: Request) -> Reply:
         conditions=wire.parse_conditional_headers(request.headers),
         deadline=request.deadline,
     )
+    await check_found_object(request, request.key, record)
     check_customer_key(record, encryption.parse_customer_key(request.headers))
     start, end = 0, record.size
     if part_number is not None:

@@ -15,7 +15,7 @@ from functools import partial
 from urllib.parse import parse_qsl, quote, urlencode, urlsplit
 
 from iam.post_policy import PostPolicy
-from node.api.s3.authorization.condition_keys import build_condition_keys
+from node.api.s3.authorization.condition_keys import set_condition_keys
 from node.api.s3.authorization.reauthorization import check_upload
 from node.api.s3.handlers.bucket_configuration import TAGGING_GRAMMAR, parse_tags
 from node.api.s3.handlers.objects import parse_new_object_attributes
@@ -98,7 +98,7 @@ async def _authorize_form(
     header_support.reject_unsupported_headers(request.headers)
     await resolve_key(request)
     if not request.caller.is_root:
-        request.context = build_condition_keys(request)
+        set_condition_keys(request)
     await request.authorize("s3:PutObject", request.bucket, request.key)
     return policy
 

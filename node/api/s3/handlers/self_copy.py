@@ -14,6 +14,7 @@ from dataclasses import replace
 from iam.model import canonical_id
 from node.api.s3.handlers import object_lock
 from node.api.s3.handlers.objects import parse_new_object_attributes
+from node.api.s3.handlers.steps.copy_sources import CopySource
 from node.api.s3.handlers.steps.events import queue_event_notification
 from node.api.s3.messages import codec
 from node.api.s3.types import Request
@@ -69,10 +70,7 @@ async def copy_onto_itself(request: Request, source: Record, version: str) -> Re
     async def describe(found: Record) -> NewObjectMetadata:
         if (found.mtime_ns, found.etag) != (source.mtime_ns, source.etag):
             raise PreconditionFailed()
-        if found.tags:
-            action = "s3:GetObjectVersionTagging" if version else "s3:GetObjectTagging"
-            await request.authorize(action, bucket, key, version)
-            await request.authorize("s3:PutObjectTagging", bucket, key)
+        await CopySource(request).authorize_copied_tags(found)
         return replace(
             given, headers=headers, tags=dict(found.tags), owner=source.owner, system=system
         )

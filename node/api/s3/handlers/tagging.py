@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from node.api.s3.authorization.condition_keys import tag_condition_keys
 from node.api.s3.handlers.bucket_configuration import (
     TAGGING_GRAMMAR,
     parse_tags,
@@ -24,13 +23,13 @@ async def get_tagging(request: Request) -> Reply:
     return reply
 
 
-async def put_tagging(request: Request) -> Reply:
-    """Sets the tags. Authorizes after parsing, because policy conditions may refer to the new tags."""
+def parse_new_tags(request: Request) -> dict[str, str]:
     document = xml_schema.parse_and_validate(request.document, "Tagging", TAGGING_GRAMMAR)
-    tags = parse_tags(document, limits.MAX_TAGS)
-    request.context.update(tag_condition_keys(tags))
-    version = "Version" if "versionId" in request.query else ""
-    await request.authorize(f"s3:PutObject{version}Tagging", request.bucket, request.key)
+    return parse_tags(document, limits.MAX_TAGS)
+
+
+async def put_tagging(request: Request) -> Reply:
+    tags = parse_new_tags(request)
     record = await update_object_record(request, lambda record: records.replace(record, tags=tags))
     return Reply(headers=version_header(record))
 

@@ -50,6 +50,13 @@ def format_iso_date(time_ns: int) -> str:
     return _format_iso_second(time_ns // 1_000_000_000) + _MILLISECONDS[time_ns // 1_000_000 % 1000]
 
 
+def parse_iso_date(text: str) -> int:
+    """Returns Unix nanoseconds in whole milliseconds, by default in UTC. Raises ValueError or OverflowError."""
+    when = datetime.fromisoformat(text.strip())
+    seconds = (when if when.tzinfo else when.replace(tzinfo=UTC)).timestamp()
+    return round(seconds * 1000) * 1_000_000
+
+
 @lru_cache(maxsize=4096)
 def format_http_date(second: int) -> str:
     """Formats a time like Wed, 12 Oct 2009 17:50:00 GMT."""

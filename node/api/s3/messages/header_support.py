@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from iam.claim import Authentication
+from iam.errors import AuthError
 from node.api.s3.messages.headers import CHECKSUM_HEADERS
 from node.base.errors import CodedError
 
@@ -94,6 +96,19 @@ _ROUTINE = frozenset(
 )
 # True if the headers request no feature (condition, metadata, tag, grant, lock, key) and none is unknown.
 are_all_basic = _ROUTINE.issuperset
+
+
+def require_signed_extensions(headers: Mapping[str, str], claim: Authentication) -> None:
+    """Raises AuthError if the signature omits a header that changes the request's meaning.
+
+    Signatures always cover x-amz-* headers. Without this check, the holder of a presigned URL could add the others.
+    """
+    if not claim.signed or _PASSED.issuperset(headers):
+        return
+    for name in headers:
+        is_extension = name == FORCE_DELETE or name.startswith("x-holdfast-")
+        if is_extension and name not in claim.signed_headers:
+            raise AuthError("AccessDenied", f"The signature must cover the header {name[:100]}.")
 
 
 def reject_unsupported_headers(headers: Mapping[str, str], used: tuple[str, ...] = ()) -> None:

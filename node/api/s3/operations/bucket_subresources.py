@@ -12,6 +12,7 @@ from node.api.s3.handlers import (
     replication,
     website,
 )
+from node.api.s3.operations.condition_keys import acl_condition_keys
 from node.api.s3.operations.entry_builders import (
     ACL_NOTE,
     define_get_put_delete,
@@ -47,7 +48,13 @@ BUCKET_SUBRESOURCES: tuple[Operation, ...] = (
         "the ACL `private`",
     ),
     define_subresource("GetBucketAcl", "GET /bucket?acl", acl.get_bucket_acl),
-    define_subresource("PutBucketAcl", "PUT /bucket?acl", acl.put_bucket_acl, note=ACL_NOTE),
+    define_subresource(
+        "PutBucketAcl",
+        "PUT /bucket?acl",
+        acl.put_bucket_acl,
+        note=ACL_NOTE,
+        conditions=acl_condition_keys,
+    ),
     *define_get_put_delete(
         "BucketCors", "cors", "s3:%sBucketCORS", *bucket_configuration.CORS.get_put_delete_handlers
     ),

@@ -5,12 +5,21 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from node.api.s3.authorization.condition_keys import object_lock_condition_keys
-from node.api.s3.handlers import object_lock
+from node.api.s3.authorization.acl_keys import describe_acl_document
+from node.api.s3.authorization.effect_keys import object_lock_keys, tag_keys
+from node.api.s3.handlers import object_lock, tagging
 from node.api.s3.handlers.bucket_configuration import parse_tags
 from node.api.s3.messages import xml_bodies, xml_schema
 from node.api.s3.types import Request
 from node.base import limits
+
+
+def tagging_condition_keys(request: Request) -> Mapping[str, Any]:
+    return tag_keys(tagging.parse_new_tags(request))
+
+
+def acl_condition_keys(request: Request) -> Mapping[str, Any]:
+    return describe_acl_document(request.document) if request.document else {}
 
 
 def retention_condition_keys(request: Request) -> Mapping[str, Any]:
@@ -20,7 +29,7 @@ def retention_condition_keys(request: Request) -> Mapping[str, Any]:
         request.document, "Retention", object_lock.RETENTION_GRAMMAR
     )
     mode, until = (xml_schema.first_child_text(found, name) for name in ("Mode", "RetainUntilDate"))
-    return object_lock_condition_keys(mode, until, "", request.services.clock.now())
+    return object_lock_keys(mode, until, "", request.services.clock.now())
 
 
 def legal_hold_condition_keys(request: Request) -> Mapping[str, Any]:
@@ -29,7 +38,7 @@ def legal_hold_condition_keys(request: Request) -> Mapping[str, Any]:
     found = xml_schema.parse_and_validate(
         request.document, "LegalHold", object_lock.LEGAL_HOLD_GRAMMAR
     )
-    return object_lock_condition_keys("", "", xml_schema.first_child_text(found, "Status"), 0.0)
+    return object_lock_keys("", "", xml_schema.first_child_text(found, "Status"), 0.0)
 
 
 def create_bucket_condition_keys(request: Request) -> Mapping[str, Any]:

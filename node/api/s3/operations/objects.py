@@ -78,7 +78,7 @@ OBJECTS: tuple[Operation, ...] = (
         "PUT /bucket/key?tagging",
         tagging.put_tagging,
         version_action="s3:PutObjectVersionTagging",
-        authorizes_itself=True,
+        conditions=condition_keys.tagging_condition_keys,
     ),
     define_subresource(
         "DeleteObjectTagging",
@@ -104,6 +104,7 @@ OBJECTS: tuple[Operation, ...] = (
         acl.put_object_acl,
         version_action="s3:PutObjectVersionAcl",
         note=ACL_NOTE,
+        conditions=condition_keys.acl_condition_keys,
     ),
     define_subresource(
         "GetObjectRetention", "GET /bucket/key?retention", object_lock.get_retention

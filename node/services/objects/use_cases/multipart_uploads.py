@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from functools import partial
 
@@ -78,11 +78,14 @@ class MultipartOperations(StoreOperations):
         source_version: str = "",
         source_customer_key: bytes = b"",
         source_conditions: Conditions = NO_CONDITIONS,
+        check_source: Callable[[Record], Awaitable[None]] | None = None,
         deadline: float,
     ) -> PartInfo:
         found = await self._find_copy_source(source_bucket, source_key, source_version, deadline)
         source = found.record
         assert source is not None
+        if check_source is not None:
+            await check_source(source)
         check_copy_preconditions(source, source_conditions)
         if byte_range is not None and (byte_range.last is None or byte_range.last >= source.size):
             raise CodedError(

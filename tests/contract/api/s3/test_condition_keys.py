@@ -12,6 +12,7 @@ from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
+from uuid import uuid4
 
 import boto3
 import httpx
@@ -27,6 +28,9 @@ from iam.evaluate import Decision
 from iam.evaluate import Request as Asked
 from iam.patterns import normalize_condition_key
 from iam.strict_validation import parse_submitted_policy
+from node.api.s3.authorization.authorizer import S3Authorizer
+from node.base.model.versions import SOURCE_ID
+from node.base.protocol import record as records
 from node.runtime.network.tls import CertificateStore
 from tests.fakes.certificate_authority import CertAuthority
 from tests.fakes.s3_server import ROOT, ROOT_SECRET, S3TestServer, error_of, serve_s3
@@ -252,3 +256,46 @@ def test_copy_source_condition_is_normalized(clients: Clients) -> None:
     ):
         found = error_of(clients.s3.copy_object, Bucket="sources", Key="k", CopySource=source)
         assert found == DENIED, source
+
+
+@pytest.mark.parametrize("way", ["get", "head", "attributes", "copy", "part copy"])
+def test_object_that_is_replaced_after_authorization_is_judged_itself(clients, way, monkeypatch):
+    root, store = clients.client("s3", ROOT, ROOT_SECRET), clients.world.store
+    name, copy = {"Bucket": "raced", "Key": "k"}, {"Bucket": "raced", "Key": "copy"}
+    root.create_bucket(Bucket="raced")
+    root.put_object(**name, Body=b"open")
+    deny(root, "raced", {"StringEquals": {"s3:ExistingObjectTag/secret": "yes"}})
+    upload = {"UploadId": root.create_multipart_upload(**copy)["UploadId"], "PartNumber": 1}
+    read = {
+        "get": lambda: clients.s3.get_object(**name),
+        "head": lambda: clients.s3.head_object(**name),
+        "attributes": lambda: clients.s3.get_object_attributes(**name, ObjectAttributes=["ETag"]),
+        "copy": lambda: clients.s3.copy_object(**copy, CopySource=name, TaggingDirective="REPLACE"),
+        "part copy": lambda: clients.s3.upload_part_copy(**copy, **upload, CopySource=name),
+    }[way]
+    read()
+    before = clients.world.in_loop(store.head("raced", "k", deadline=clients.world.deadline()))
+    root.put_object(**name, Body=b"withheld", Tagging="secret=yes")
+
+    async def head_before_the_write(*_):
+        return before
+
+    monkeypatch.setattr(S3Authorizer, "_head_object", head_before_the_write)
+    assert error_of(read)[1] == 403
+
+
+def test_deny_on_one_id_of_a_migrated_version_covers_the_others(clients):
+    root, world, source_id = clients.client("s3", ROOT, ROOT_SECRET), clients.world, str(uuid4())
+    name = {"Bucket": "migrated", "Key": "k"}
+    root.create_bucket(Bucket="migrated", ObjectLockEnabledForBucket=True)
+    own_id = root.put_object(**name, Body=b"x")["VersionId"]
+
+    def mark(record):
+        return records.replace(record, system={**record.system, SOURCE_ID: source_id})
+
+    world.in_loop(world.store.update_metadata("migrated", "k", mark, deadline=world.deadline()))
+    for denied, asked in ((source_id, own_id), (own_id, source_id), (source_id, source_id.upper())):
+        deny(root, "migrated", {"StringEquals": {"s3:VersionId": denied}})
+        assert error_of(clients.s3.delete_object, **name, VersionId=asked) == DENIED
+    deny(root, "migrated", {"StringNotEquals": {"s3:VersionId": source_id}})
+    clients.s3.get_object(**name, VersionId=own_id)

@@ -99,7 +99,24 @@ def test_role_permissions_are_enforced(world: S3TestServer, role: str) -> None:
     )  # fmt: skip
     s3.put_bucket_policy(**at, Policy=denied)
     assert not may_copy(world, "enforced")
-    s3.delete_bucket_policy(**at)
+    for action, resource, condition in (
+        (
+            "s3:GetObjectVersion*",
+            "enforced",
+            {"s3:VersionId": s3.head_object(**at, Key="k")["VersionId"]},
+        ),
+        ("s3:ReplicateObject", "mirror", {"s3:RequestObjectTag/open": "yes"}),
+    ):
+        s3.delete_bucket_policy(**at)
+        denied = text(
+            Effect="Deny",
+            Action=action,
+            Resource=f"arn:aws:s3:::{resource}/*",
+            Condition={"StringEquals": condition},
+        )
+        iam.put_role_policy(RoleName="copier", PolicyName="deny", PolicyDocument=denied)
+        assert not may_copy(world, "enforced"), condition
+    iam.delete_role_policy(RoleName="copier", PolicyName="deny")
     iam.update_assume_role_policy(
         RoleName="copier", PolicyDocument=text(**(BY_S3 | {"Principal": {"AWS": f"{HOME}:root"}}))
     )

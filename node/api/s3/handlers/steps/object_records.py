@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from node.api.s3.authorization.condition_keys import as_listing_of
+from node.api.s3.authorization.reauthorization import check_found_object
 from node.api.s3.response_fields import parse_version_id
 from node.api.s3.types import Request
 from node.base.protocol.record import Record
@@ -11,15 +13,17 @@ from node.base.protocol.record import Record
 
 async def require_list_permission(request: Request, bucket: str = "", key: str = "") -> None:
     """Raises AuthError unless the caller may list the missing key, which defaults to the request's."""
-    request.context = {**request.context, "s3:prefix": key or request.key}
-    await request.authorize("s3:ListBucket", bucket or request.bucket)
+    listing = as_listing_of(request, key or request.key)
+    await listing.authorize("s3:ListBucket", bucket or request.bucket)
 
 
 async def read_object_record(request: Request) -> Record:
     version = parse_version_id(request.query.get("versionId"))
-    return await request.store.head(
+    record = await request.store.head(
         request.bucket, request.key, version=version, deadline=request.deadline
     )
+    await check_found_object(request, request.key, record)
+    return record
 
 
 async def update_object_record(request: Request, change: Callable[[Record], Record]) -> Record:

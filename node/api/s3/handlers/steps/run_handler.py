@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
-from node.api.s3.authorization.condition_keys import build_condition_keys
+from node.api.s3.authorization.condition_keys import set_condition_keys
 from node.api.s3.handlers.steps.object_records import require_list_permission
 from node.api.s3.types import Operation, Request
 from node.base.errors import NoSuchKey, NoSuchVersion
@@ -17,9 +17,7 @@ async def authorize_operation(request: Request, operation: Operation) -> None:
     assert request.caller is not None, "authentication comes first"
     if request.caller.is_root:  # root bypasses policies
         return
-    request.context = build_condition_keys(request)
-    if operation.conditions is not None:
-        request.context |= operation.conditions(request)
+    set_condition_keys(request)
     if operation.authorizes_itself:
         return
     action = operation.action
