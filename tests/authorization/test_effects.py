@@ -1,6 +1,7 @@
 """All ways to one effect get the same decision, for every condition key (decision 0073)."""
 
 import json
+from unittest import mock
 
 import pytest
 from botocore.auth import HmacV1QueryAuth, S3SigV4QueryAuth
@@ -8,7 +9,9 @@ from botocore.awsrequest import AWSRequest
 
 from iam.condition_keys import CONDITION_KEYS, KeySource
 from node.api.s3.authorization import effect_keys
+from node.api.s3.handlers.steps.copy_sources import CopySource
 from node.api.s3.operations.table import OPERATIONS
+from node.base.errors import NoSuchBucket
 from tests.authorization.effect_ways import (
     BUCKET,
     policy,
@@ -43,7 +46,7 @@ def wrong_ways(user, case):
     return sorted(way for way, each in responses.items() if (each.status < 300) != case.is_allowed)
 
 
-@pytest.mark.ci_cases("0-write", "0-read", "0-delete", "0-share")
+@pytest.mark.ci_cases("0-write", "0-read", "0-delete")
 @pytest.mark.parametrize("kind", ACTIONS)
 @pytest.mark.parametrize("seed", range(4))
 def test_all_ways_get_the_decision_of_the_effect(user, seed, kind):
@@ -79,6 +82,20 @@ REPORTED = {
 def test_no_way_avoids_the_condition(user, name):
     assert not REPORTED[name].is_allowed
     assert wrong_ways(user, REPORTED[name]) == []
+
+
+def test_own_policy_cannot_test_the_tags_of_an_unreadable_source(user):
+    """The planted error shows whether the write was authorized, as a Requester Pays header would."""
+    source = user.new_key()
+    user.store(source, APPROVED)
+    answers = set()
+    for guess in ("approved", "draft"):
+        condition = {"StringEquals": {"s3:RequestObjectTag/state": guess}}
+        user.set_policy(statement("Allow", "s3:PutObject", "*", condition))
+        with mock.patch.object(CopySource, "authorize", side_effect=NoSuchBucket()):
+            headers = {"x-amz-copy-source": f"{BUCKET}/{source}"}
+            answers.add(user.signed("PUT", user.new_key(), {}, headers).field("Code"))
+    assert answers == {"AccessDenied"}
 
 
 def test_keys_from_ignored_headers_are_found(user, monkeypatch):

@@ -370,7 +370,7 @@ class S3Authorizer:
                 if (spent_s := now() - began) > EXPENSIVE_S:
                     self._pacer.charge(self._get_parties(caller, rules.owner), spent_s, now())
 
-        while True:  # each round reads one of three groups of keys
+        for _ in range(3):  # the stored tags, the version's ids and the inherited keys
             try:
                 return evaluate()
             except KeyNotRead as needed:
@@ -383,6 +383,7 @@ class S3Authorizer:
                     context[VERSION_ID] = await self._find_version_ids(target, request.deadline)
                 else:
                     await read_inherited_keys(request)
+        return evaluate()
 
     async def _find_version_ids(self, target: TargetResource, deadline: float) -> tuple[str, ...]:
         record = target.record or await self._store.find_version(

@@ -38,13 +38,6 @@ def set_condition_keys(request: Request) -> None:
         request.context[STATED_KEYS] = pair_keys(effect_keys.literal_keys(headers, now_s))
 
 
-def with_effect(request: Request, keys: Mapping[str, Any]) -> Request:
-    """Returns a copy of the request for authorizing another of its effects, such as reading a copy's source."""
-    other = copy(request)
-    other.effect_keys, other.unread_keys, other.decided_by_record = dict(keys), (), ()
-    return other
-
-
 def as_listing_of(request: Request, key: str) -> Request:
     """Returns a copy of the request for deciding whether the caller may learn that a key is missing."""
     listing = copy(request)

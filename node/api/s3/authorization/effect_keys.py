@@ -10,6 +10,7 @@ import math
 import re
 from collections.abc import Mapping
 from contextlib import suppress
+from copy import copy
 from typing import Any
 from uuid import UUID
 
@@ -84,14 +85,21 @@ def build_effect_keys(request: Request) -> dict[str, Any]:
     return describe_headers(request, headers, owner, request.services.clock.now())
 
 
-def build_source_keys(request: Request) -> dict[str, Any]:
-    """Returns the keys that a GetObject of a copy's source would have."""
+def with_effect(request: Request, keys: Mapping[str, Any]) -> Request:
+    """Returns a copy of the request for authorizing another of its effects, such as one key of a bulk deletion."""
+    other = copy(request)
+    other.effect_keys, other.unread_keys, other.decided_by_record = dict(keys), (), ()
+    return other
+
+
+def as_source_read(request: Request) -> Request:
+    """Returns a copy of the request with the keys that a GetObject of its source would have."""
     headers = {
         name: value
         for name in (*_CONDITIONS, _CUSTOMER_KEY)
         if (value := request.headers.get(f"{COPY_SOURCE}-{name.removeprefix('x-amz-')}"))
     }
-    return describe_headers(request, headers, "", 0.0)
+    return with_effect(request, describe_headers(request, headers, "", 0.0))
 
 
 def describe_headers(

@@ -61,7 +61,7 @@ async def read_inherited_keys(request: Request) -> None:
             )
             keys |= effect_keys.tag_keys(upload.tags)
         else:
-            keys = effect_keys.tag_keys((await _find_source(request)).tags)
+            keys = effect_keys.tag_keys(await _read_source_tags(request))
     set_inherited_keys(request, keys)
 
 
@@ -86,10 +86,14 @@ async def _find_upload(request: Request) -> Record:
         return current
 
 
-async def _find_source(request: Request) -> Record:
-    bucket, key, version = wire.parse_copy_source(request.headers.get(effect_keys.COPY_SOURCE, ""))
+async def _read_source_tags(request: Request) -> Mapping[str, str]:
+    """Returns no tags to a caller who may not read them, whose own policy could otherwise test for them."""
+    bucket, key, text = wire.parse_copy_source(request.headers.get(effect_keys.COPY_SOURCE, ""))
     names.check_bucket_name(bucket)
     names.check_object_key(key)
-    return await request.store.head(
-        bucket, key, version=parse_version_id(version or None), deadline=request.deadline
-    )
+    version = parse_version_id(text or None)
+    action = "s3:GetObjectVersionTagging" if version else "s3:GetObjectTagging"
+    reading, authorizer = effect_keys.as_source_read(request), request.services.authorizer
+    if not await authorizer.may_read_object(reading, action, bucket, key, version, None):
+        return {}
+    return (await request.store.head(bucket, key, version=version, deadline=request.deadline)).tags

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from iam.errors import AuthError
 from node.api.s3 import errors
-from node.api.s3.authorization.condition_keys import with_effect
-from node.api.s3.authorization.effect_keys import spell_etag
+from node.api.s3.authorization.effect_keys import spell_etag, with_effect
 from node.api.s3.handlers import object_lock
 from node.api.s3.handlers.steps.events import queue_removal_events
 from node.api.s3.key_spellings import find_meant_key

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from node.api.s3.authorization.condition_keys import with_effect
+from node.api.s3.authorization.effect_keys import with_effect
 from node.api.s3.handlers import buckets
 from node.api.s3.handlers.steps.events import queue_removal_events
 from node.api.s3.key_spellings import drops_slashes

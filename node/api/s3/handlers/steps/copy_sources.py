@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from node.api.s3.authorization import effect_keys
-from node.api.s3.authorization.condition_keys import with_effect
 from node.api.s3.authorization.inherited_keys import set_inherited_keys
 from node.api.s3.authorization.reauthorization import check_found_object
 from node.api.s3.messages import headers as wire
@@ -23,7 +22,7 @@ class CopySource:
         names.check_object_key(self.key)
         self.version = parse_version_id(version or None)
         self._writing = request
-        self._reading = with_effect(request, effect_keys.build_source_keys(request))
+        self._reading = effect_keys.as_source_read(request)
         self._action = "s3:GetObjectVersion" if self.version else "s3:GetObject"
 
     async def authorize(self) -> None:
