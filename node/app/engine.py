@@ -22,6 +22,7 @@ from node.app.builders.data_path import (
 from node.app.builders.object_jobs import build_inventory_job, build_lifecycle_jobs
 from node.app.builders.object_store import (
     build_object_store,
+    build_remote_owners,
     build_remote_targets,
     build_vault_key_ring,
 )
@@ -91,8 +92,17 @@ class NodeEngine:
         own_keys = MasterKeyRing(lambda: self.identity, core.clock, core.rng)
         self.vault_keys, self.vault_client = build_vault_key_ring(core, cluster, own_keys)
         self.remote_targets = endpoints = build_remote_targets(core)
+        self.remote_owners = owners = build_remote_owners(
+            core, path, endpoints, lambda: self.identity
+        )
         self.objects = objects = build_object_store(
-            core, path, self.vault_keys or own_keys, endpoints, listeners, topology.cluster_id
+            core,
+            path,
+            self.vault_keys or own_keys,
+            endpoints,
+            owners,
+            listeners,
+            topology.cluster_id,
         )
         self.usages = objects.usage_reader
 

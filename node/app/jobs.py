@@ -36,6 +36,7 @@ def build_main_process_jobs(
     controls = engine.scheduler.controls
     rollback_check, pools = maintenance.rollback_check, maintenance.pools
     events, replication = maintenance.delivery, maintenance.replication
+    collisions = maintenance.collisions
     # A copy of the store has the original's rules, and must not change its remote data (decision 0068).
     is_copy = node.formation.bootstrap.finder.copies.lineage.is_copy
     engine.cold.may_change_targets = not is_copy
@@ -175,6 +176,7 @@ def build_main_process_jobs(
             replication.run_once,
             once_serving(lambda: not is_copy and replication.should_poll_now()),
         ),
+        make_periodic_job("remote-owners", collisions.run_once, once_serving(collisions.is_due)),
         make_periodic_job("resync", maintenance.resync.run_once, once_serving()),
         make_periodic_job(
             "migration",

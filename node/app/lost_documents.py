@@ -48,6 +48,8 @@ _EFFECTS = {
     "events/": "The notifications in it are never sent",
     "migration/jobs/": "Then start the bucket's migration again",
     "replication/events/": _RESYNC,
+    "replication/owners/": "The remote bucket goes to an account that has a rule for it, or to the next one. "
+    "To prevent that, set HOLDFAST_REMOTE_BUCKET_OWNERS first",
     "replication/walks/": _RESYNC,
 }
 

@@ -52,6 +52,7 @@ from node.services.repair.tombstones.collector import TombstoneCollector
 from node.services.repair.unreadable import UnreadableFinder
 from node.services.repair.usage_recount import UsageRecounter
 from node.services.replication.backlog import ReplicationBacklogCounter
+from node.services.replication.collisions import CollisionGuard
 from node.services.replication.replicator import Replicator
 from node.services.replication.resync import ResyncJob
 
@@ -164,8 +165,10 @@ class Maintenance:
 
         objects, log = engine.objects, get_logger("holdfast.replication")
         may_copy = ReplicationRoleAuthorizer(objects, engine.identity, clock).may_replicate
+        targets = engine.remote_targets
+        self.collisions = CollisionGuard(cluster, path.buckets, engine.remote_owners, targets.names)
         self.replicator = sender = Replicator(
-            objects, engine.remote_targets, core.guard, clock, closest_canned_acl, may_copy
+            objects, targets, core.guard, clock, closest_canned_acl, may_copy, self.collisions
         )
         outbox, handle = event_outbox.REPLICATION, job("replication")
         self.replication = DeliveryJob(

@@ -446,6 +446,7 @@ class FakeNode:
             webhook_tokens={},
             replication_targets=world.replication_targets,
             replication_targets_file=None,
+            remote_bucket_owners=world.remote_bucket_owners,
             storage_classes=world.storage_classes,
             local_drive_paths=(),
             minio_has_random_etags=False,
@@ -528,6 +529,7 @@ class InProcessCluster:
     webhooks: Mapping[str, Any] = {}
 
     replication_targets: Mapping[str, RemoteTargetConfig] = {}
+    remote_bucket_owners: Mapping[str, tuple[str, ...]] = {}
     storage_classes: Mapping[str, str] = {}
 
     async def request(self, *_: Any, **__: Any) -> HttpResponse:

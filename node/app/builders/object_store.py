@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from node.app.builders.data_path import DataPath
 from node.app.core import ProcessCore
 from node.base.model.minio_events import MinioEventFormat
@@ -18,6 +20,7 @@ from node.services.events.event_listeners import EventListeners
 from node.services.events.notification_outbox import NotificationOutbox
 from node.services.identity.kms.client import VaultTransitClient
 from node.services.identity.kms.keys import VaultKeyRing
+from node.services.identity.service import IdentityService
 from node.services.object_jobs.cold_transfer import ColdRangeReader
 from node.services.objects.batch_delete import BatchDeleter
 from node.services.objects.batch_delete_versions import VersionBatchDeleter
@@ -34,8 +37,10 @@ from node.services.objects.versions import VersionStore
 from node.services.remote_s3.client import RemoteTargets
 from node.services.remote_s3.credential_reload import CredentialReloader
 from node.services.repair.multipart_repair import PartRepairer
+from node.services.replication.claim_store import ClaimStore
 from node.services.replication.outbox import ReplicationOutbox
 from node.services.replication.queue import ReplicationQueue
+from node.services.replication.remote_owners import RemoteBucketOwners
 from node.services.replication.resync_progress import ResyncScanStore
 
 
@@ -45,6 +50,23 @@ def build_remote_targets(core: ProcessCore) -> RemoteTargets:
     reloader = CredentialReloader(file, core.clock, log) if file else None
     return RemoteTargets(
         core.settings.replication_targets, core.machine.http.send, core.guard, core.clock, reloader
+    )
+
+
+def build_remote_owners(
+    core: ProcessCore,
+    path: DataPath,
+    endpoints: RemoteTargets,
+    get_identity: Callable[[], IdentityService],
+) -> RemoteBucketOwners:
+    return RemoteBucketOwners(
+        ClaimStore(path.documents, path.lister, core.clock),
+        path.buckets,
+        get_identity,
+        endpoints,
+        core.settings.remote_bucket_owners,
+        core.settings.storage_classes.values(),
+        core.clock,
     )
 
 
@@ -67,6 +89,7 @@ def build_object_store(
     path: DataPath,
     keys: KeyRing,
     endpoints: RemoteTargets,
+    remote_owners: RemoteBucketOwners,
     listeners: EventListeners,
     cluster_id: bytes,
 ) -> ObjectStore:
@@ -144,6 +167,7 @@ def build_object_store(
             ReplicationOutbox(cluster, path.documents, core.rng),
             ResyncScanStore(path.documents, core.clock),
         ),
+        remote_owners=remote_owners,
         access_log=AccessLog(
             deliver, core.clock, core.rng, core.metrics.buckets, log, buckets.get_share
         ),

@@ -345,6 +345,13 @@ class DeclaredSettings:
         help="remote S3 targets for replication, cold storage and migration, such as "
         "backup=https://ACCESSKEY:SECRET@host:port",
     )
+    remote_bucket_owners: Mapping[str, tuple[str, ...]] = setting(
+        parsers.parse_remote_bucket_owners,
+        Scope.EQUAL,
+        default="",
+        help="accounts that may replicate into a remote bucket, in place of the first one that did, such as "
+        "backup/shared=root backup/shared=acme",
+    )
     minio_has_random_etags: bool = setting(
         parsers.make_switch_parser(md5=False, random=True),
         Scope.LOCAL,

@@ -269,12 +269,13 @@ def parse_path(text: str) -> str:
     return text
 
 
+_REMOTE_BUCKET = r"[A-Za-z0-9_-]{1,80}/[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]"
+
+
 def parse_storage_classes(text: str) -> dict[str, str]:
     found = {}
     for item in text.split():
-        match = re.fullmatch(
-            r"([A-Z][A-Z0-9_]{0,49})=([A-Za-z0-9_-]{1,80}/[a-z0-9][a-z0-9.-]{1,61}[a-z0-9])", item
-        )
+        match = re.fullmatch(rf"([A-Z][A-Z0-9_]{{0,49}})=({_REMOTE_BUCKET})", item)
         if match is None or match[1] == "STANDARD":
             raise ValueError(
                 "use NAME=TARGET/BUCKET for each storage class, separated by spaces; NAME "
@@ -284,6 +285,19 @@ def parse_storage_classes(text: str) -> dict[str, str]:
             raise ValueError(f"the storage class {match[1]} is listed twice")
         found[match[1]] = match[2]
     return found
+
+
+def parse_remote_bucket_owners(text: str) -> dict[str, tuple[str, ...]]:
+    """Returns the accounts by TARGET/BUCKET. An entry has only one, because a name may contain commas."""
+    found: dict[str, set[str]] = {}
+    for item in text.split():
+        match = re.fullmatch(rf"({_REMOTE_BUCKET})=([A-Za-z0-9_+=,.@-]{{1,64}})", item)
+        if match is None:
+            raise ValueError(
+                "use TARGET/BUCKET=ACCOUNT for each owner, separated by spaces; the default account is root"
+            )
+        found.setdefault(match[1], set()).add(match[2])
+    return {bucket: tuple(sorted(accounts)) for bucket, accounts in found.items()}
 
 
 def parse_openid_logins(text: str) -> dict[str, OpenIdProviderConfig]:

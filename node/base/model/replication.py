@@ -94,6 +94,13 @@ def parse_stored_rules(text: str) -> tuple[ReplicationRule, ...]:
     return parse_rules(fromstring(text))
 
 
+@parsed_text_cache(256)
+def parse_stored_destinations(text: str) -> tuple[str, ...]:
+    """Returns the destinations of a stored configuration, including those of disabled rules."""
+    rules = (_parse_rule(element)[1] for element in fromstring(text).findall("{*}Rule"))
+    return tuple(sorted({rule.destination for rule in rules}))
+
+
 def parse_rules(document: Element) -> tuple[ReplicationRule, ...]:
     """Validates and parses a configuration. Raises CodedError if a rule is invalid or unsupported."""
     elements = document.findall("{*}Rule")

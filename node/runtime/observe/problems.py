@@ -58,6 +58,11 @@ CODES = {
     "ClockJumped": Definition("warning", "set the clock if it is wrong; if it is right, run `holdfast clock confirm`"),
     "JobBlocked": Definition("warning", "remove that cause, and the job continues; see `holdfast jobs`"),
     "JobFailing": Definition("warning", "remove that cause; `holdfast logs` on that node has the full error"),
+    "ReplicationCollision": Definition(
+        "warning",
+        "give the rule another destination or delete it; or list each account that may write there in "
+        "HOLDFAST_REMOTE_BUCKET_OWNERS, as TARGET/BUCKET=ACCOUNT, and restart the nodes",
+    ),
     "AuditLogBlocked": Definition("warning", "restore its receiver or its disk before the buffer is full"),
     "AlertTargetFailing": Definition(
         "warning", "check the target's URL, its server and any proxy, and run `holdfast alerts test` on that node"

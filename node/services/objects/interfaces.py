@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection, Iterable
 from typing import Protocol
 
+from node.base.model.remote_buckets import RemoteClaim
 from node.base.model.replication import ResyncProgress
 from node.base.protocol.record import Record
 
@@ -19,3 +21,24 @@ class ReplicationRequests(Protocol):
     async def add_best_effort(self, bucket: str, key: str, record: Record) -> None: ...
 
     async def start_resync(self, bucket: str, *, deadline: float) -> ResyncProgress: ...
+
+
+class RemoteClaims(Protocol):
+    """Implemented by node.services.replication.claim_store."""
+
+    async def export_page(
+        self, after: str, limit: int, *, deadline: float
+    ) -> tuple[list[RemoteClaim], str | None]: ...
+
+    async def restore(self, claims: Iterable[RemoteClaim], *, deadline: float) -> None: ...
+
+
+class RemoteOwners(Protocol):
+    """Implemented by node.services.replication.remote_owners."""
+
+    @property
+    def claims(self) -> RemoteClaims: ...
+
+    async def claim_destinations(
+        self, owner: str, destinations: Collection[str], *, deadline: float
+    ) -> None: ...

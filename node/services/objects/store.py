@@ -12,6 +12,7 @@ from node.base.errors import CodedError
 from node.base.model.buckets import BucketInfo
 from node.runtime.trusted_clock import TrustedClock
 from node.services.buckets.access_log import AccessLog
+from node.services.objects.interfaces import RemoteOwners
 from node.services.objects.use_cases.buckets import BucketOperations
 from node.services.objects.use_cases.cold_storage import ColdStorageOperations
 from node.services.objects.use_cases.deleting import DeleteOperations
@@ -41,6 +42,7 @@ class ObjectStore(
     """
 
     access_log: AccessLog
+    remote_owners: RemoteOwners
 
     def supports_feature_level(self, level: int) -> bool:
         return self.cluster.supports_feature_level(level)

@@ -21,6 +21,7 @@ from node.base.config.options import RemoteTargetConfig
 from node.base.errors import CodedError, DeadlineExceeded, TargetDown, TargetFailed, Unavailable
 from node.base.limits import KIB
 from node.base.model.objects import Subresource
+from node.base.model.remote_buckets import identify_server
 from node.runtime.guard.guard import Guard
 from node.runtime.guard.policy import BACKGROUND_CALLS
 from node.runtime.guard.remote_waits import RemoteWaits
@@ -338,11 +339,18 @@ class RemoteTargets:
         """`file` is the file that `remotes` were read from, if any."""
         self._file = file
         self.names = frozenset(remotes)
+        self.servers = {name: identify_server(each.endpoint) for name, each in remotes.items()}
         self._remotes = remotes
         self._waits = {name: RemoteWaits(f"the target {name}") for name in remotes}
         self._send = send
         self._guard = guard
         self._clock = clock
+
+    async def get_current_config(self, name: str) -> RemoteTargetConfig | None:
+        remote = self._remotes.get(name)
+        if remote is None or self._file is None:
+            return remote
+        return await self._file.with_current_credentials(name, remote)
 
     def open_bucket(self, name: str, bucket: str = "", *, row: str = "") -> RemoteBucket:
         """Returns a bucket client. Raises UnknownRemoteTarget. `row` names the job policy for each request, if any."""

@@ -65,6 +65,7 @@ from node.services.remote_s3.object_metadata import (
     build_put_headers,
     without_expired_retention,
 )
+from node.services.replication.collisions import CollisionGuard
 from node.services.replication.late_deliveries import LateDeliveryCheck
 
 REPLICATION_PART_TRIES = 3
@@ -103,9 +104,11 @@ class Replicator:
         clock: Clock,
         canned: Canned,
         may_copy: ReplicationAuthorizer,
+        collisions: CollisionGuard,
     ) -> None:
         self.targets = endpoints.names
         self.may_copy = may_copy
+        self._collisions = collisions
         self._objects = objects
         self._endpoints = endpoints
         self._guard = guard
@@ -186,7 +189,10 @@ class Replicator:
         ):
             return
         bucket = event.target.partition("/")[2]
-        if not await self.may_copy(
+        is_admitted = await self._collisions.admit_delivery(
+            event.bucket, event.target, deadline=self._new_deadline()
+        )
+        if not is_admitted or not await self.may_copy(
             event.bucket, event.key, record, bucket, deadline=self._new_deadline()
         ):
             await self.mark_undeliverable(event)

@@ -18,7 +18,7 @@ _MAKING = ("iam:CreateRole", "iam:PutRolePolicy")
 
 
 async def put_replication(request: Request) -> Reply:
-    """Stores the configuration. Every destination must be at a configured remote target."""
+    """Stores the configuration. Every destination must be at a configured remote target, and open to the account."""
     document = xml_schema.parse_and_validate(
         request.document, REPLICATION.root, REPLICATION.grammar
     )
@@ -32,6 +32,11 @@ async def put_replication(request: Request) -> Reply:
                 "destination as arn:aws:s3:TARGET::BUCKET",
             )
     role = await _authorize_pass_role(request, xml_schema.first_child_text(document, "Role"))
+    info = await request.store.head_bucket(request.bucket, deadline=request.deadline)
+    REPLICATION.check_conflicts(info.settings)  # before the claim, which is permanent
+    await request.store.remote_owners.claim_destinations(
+        info.owner, {rule.destination for rule in rules}, deadline=request.deadline
+    )
     setting = {ROLE: encode_role_id_setting(xml_schema.serialize_document(document), role)}
     reply = await replace(REPLICATION, derived=lambda _: setting).put(request)
     if any(rule.existing for rule in rules):

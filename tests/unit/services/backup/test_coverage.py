@@ -19,7 +19,7 @@ from tests.unit.services.backup.samples import BACKUP, DOCUMENT, GOLDEN, ROWS
 
 # A module appears once for each place where it writes a system document.
 DOCUMENT_WRITERS = {
-    "in the backup": "buckets/registry identity/directory_committer identity/directory_store",
+    "in the backup": "buckets/registry identity/directory_committer identity/directory_store replication/claim_store",
     "repairs of what is in the backup": "identity/directory_repair app/lost_documents",
     "replicated with the objects": "objects/object_lock",
     "ends with the cluster's sessions": "admin/revoked_sessions",
