@@ -96,12 +96,13 @@ def restore_backup(
 def _fetch_backup(api: AdminApi) -> Backup:
     """Reads the buckets first, so that the identities include the owners and principals that they name."""
     created_s = time.time()
-    buckets = [each for page in _fetch_pages(api, "buckets") for each in page.buckets]
+    bucket_pages = list(_fetch_pages(api, "buckets"))
     pages = list(_fetch_pages(api, "identities"))
     return Backup(
         created_s=created_s,
         identities=[each for page in pages for each in page.identities],
-        buckets=buckets,
+        buckets=[each for page in bucket_pages for each in page.buckets],
+        remote_claims=[each for page in bucket_pages for each in page.remote_claims],
         node_settings=pages[0].node_settings,
     )
 

@@ -56,6 +56,7 @@ from node.services.identity.callers import AuthenticatedRequest, Caller, Credent
 from node.services.identity.directory_backup import DirectoryBackup
 from node.services.identity.key_usage import KeyUsageTracker
 from node.services.identity.policy_audit import PolicyAuditor
+from node.services.objects.interfaces import RemoteOwners
 
 
 # ---- authentication and cluster-wide settings -------------------------------------------------------
@@ -110,6 +111,8 @@ class IdentityAccess(Protocol):
 class BucketAdmin(Protocol):
     """Bucket administration without access to objects. A subset of `ObjectStore`."""
 
+    @property
+    def remote_owners(self) -> RemoteOwners: ...
     async def head_bucket(self, bucket: str, *, deadline: float) -> BucketInfo: ...
     async def list_bucket_page(
         self, after: str, limit: int, *, setting: str = "", deadline: float

@@ -11,6 +11,7 @@ from iam.row_map import RowMap
 from node.base.config.settings import Settings
 from node.base.errors import CodedError
 from node.base.model.names import is_valid_bucket_name
+from node.base.model.remote_buckets import RemoteClaim
 
 # Increase it with each new field of an identity and each new bucket setting: a release that ignored one could grant
 # additional rights.
@@ -37,6 +38,8 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True):
     created_s: float = 0.0
     identities: list[IdentityRecord] = []
     buckets: list[BucketRecord] = []
+    # Added within format 2: a release that ignores them lets every account use every remote bucket anyway.
+    remote_claims: list[RemoteClaim] = []
     node_settings: list[str] = []  # see `describe_node_settings`
     next_cursor: str = ""  # of a page that is not the last
 

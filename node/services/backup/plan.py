@@ -11,6 +11,7 @@ import msgspec
 from iam.backup_records import IdentityRecord, is_restored, list_access_key_ids, sort_records
 from node.base.limits import KIB
 from node.base.model.buckets import MIGRATION, RESTORING
+from node.base.model.remote_buckets import RemoteClaim
 from node.services.backup.contents import Backup, BucketRecord
 
 # For each request of a restore.
@@ -24,12 +25,17 @@ class RestorePlan:
 
     identities: list[IdentityRecord] = field(default_factory=list)
     buckets: list[BucketRecord] = field(default_factory=list)
+    remote_claims: list[RemoteClaim] = field(default_factory=list)
     conflicts: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
 
     def iter_pages(self) -> Iterator[Backup]:
-        """Buckets come last, because the rights to a bucket depend on its owner's account."""
+        """Buckets come last, because the rights to a bucket depend on its owner's account.
+
+        Their rules would also claim the remote buckets that have no owner yet.
+        """
         yield from (Backup(identities=some) for some in _split(self.identities, PAGE_IDENTITIES))
+        yield from (Backup(remote_claims=some) for some in _split(self.remote_claims, PAGE_BUCKETS))
         yield from (Backup(buckets=some) for some in _split(self.buckets, PAGE_BUCKETS))
 
 
@@ -44,6 +50,7 @@ def plan_restore(backup: Backup, cluster: Backup, root_user: str) -> RestorePlan
         plan.conflicts.append(f"the root user {root_user} is also an access key in the backup")
     _plan_identities(plan, backup, cluster)
     _plan_buckets(plan, backup, cluster)
+    _plan_remote_claims(plan, backup, cluster)
     return plan
 
 
@@ -92,6 +99,19 @@ def _plan_buckets(plan: RestorePlan, backup: Backup, cluster: Backup) -> None:
         plan.warnings.append(
             f"the restored policies also apply to this cluster's other buckets, such as {min(existing)}"
         )
+
+
+def _plan_remote_claims(plan: RestorePlan, backup: Backup, cluster: Backup) -> None:
+    owners = {(each.server, each.bucket): each.owner for each in cluster.remote_claims}
+    for claim in backup.remote_claims:
+        owner = owners.get((claim.server, claim.bucket))
+        if owner is None:
+            plan.remote_claims.append(claim)
+        elif owner != claim.owner:
+            plan.warnings.append(
+                f"the remote bucket {claim.target}/{claim.bucket} stays with the account {owner}, "
+                f"although it belonged to {claim.owner}"
+            )
 
 
 def _without_migration(settings: Mapping[str, str]) -> dict[str, str]:

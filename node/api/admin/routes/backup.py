@@ -20,6 +20,8 @@ from node.services.backup.contents import (
 )
 
 EXPORT_PAGE_BUCKETS = 200
+# Begins the cursors of the owners of remote buckets. It sorts after every bucket, so a node of 0.3.0 ends the list.
+_CLAIMS = "~"
 
 
 class BackupPage(ApiModel):
@@ -48,23 +50,32 @@ def add_backup_routes(router: APIRouter, services: RouteServices, access: Access
     @router.post("/backup/buckets", dependencies=may_create)
     async def back_up_buckets(request: Request, cursor: str = "") -> BackupPage:
         """Returns a page of the buckets of all accounts with their settings. Only root may call it."""
-        page = await services.store.list_bucket_page(
-            cursor, EXPORT_PAGE_BUCKETS, deadline=get_request_deadline(request)
-        )
+        deadline = get_request_deadline(request)
+        if cursor.startswith(_CLAIMS):
+            claims, after = await services.store.remote_owners.claims.export_page(
+                cursor.removeprefix(_CLAIMS), EXPORT_PAGE_BUCKETS, deadline=deadline
+            )
+            return encrypt(
+                Backup(remote_claims=claims, next_cursor=_CLAIMS + after if after else "")
+            )
+        page = await services.store.list_bucket_page(cursor, EXPORT_PAGE_BUCKETS, deadline=deadline)
         records = [BucketRecord(b.name, b.created_s, b.owner, b.settings) for b in page.buckets]
-        return encrypt(Backup(buckets=records, next_cursor=page.next_after or ""))
+        return encrypt(Backup(buckets=records, next_cursor=page.next_after or _CLAIMS))
 
     @router.post("/backup/restore", status_code=204, dependencies=may_restore)
     async def restore_backup(request: Request) -> None:
         """Adds the records of an encrypted page (the body), and replaces nothing. Only root may call it."""
         password, deadline = services.settings.root_password.value, get_request_deadline(request)
         page = encryption.decrypt_page(await request.body(), password, "the cluster")
-        if len(page.identities) > plan.PAGE_IDENTITIES or len(page.buckets) > plan.PAGE_BUCKETS:
+        documents = len(page.buckets) + len(page.remote_claims)
+        if len(page.identities) > plan.PAGE_IDENTITIES or documents > plan.PAGE_BUCKETS:
             raise InvalidBackup("the page has too many records")
         for bucket in page.buckets:
             check_bucket_name(bucket.name)
         # Even without records, this loads the accounts that the buckets' labels depend on.
         await services.identity.backup.restore_page(page.identities, deadline=deadline)
+        if page.remote_claims:
+            await services.store.remote_owners.claims.restore(page.remote_claims, deadline=deadline)
         restore = services.store.restore_bucket
         writes = (
             restore(b.name, b.created_s, b.owner, b.settings, deadline=deadline)

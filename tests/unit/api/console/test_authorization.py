@@ -144,6 +144,7 @@ def test_console_ports_offer_no_way_to_bypass_authorization() -> None:
                 "get_usage",
                 "configure_bucket",
                 "restore_bucket",
+                "remote_owners",
                 "start_replication_resync",
             },
         ),
