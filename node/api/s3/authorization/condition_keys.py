@@ -30,7 +30,7 @@ def set_condition_keys(request: Request) -> None:
     now_s = request.services.clock.now()
     request.context = _describe_request(request, now_s)
     is_basic = are_all_basic(headers)
-    request.effect_keys = {} if is_basic else effect_keys.build_effect_keys(request)
+    request.effect_keys = {} if is_basic else effect_keys.build_effect_keys(request, now_s)
     inherited_keys.mark_unread(request)
     if operation.conditions is not None:
         request.effect_keys |= operation.conditions(request)

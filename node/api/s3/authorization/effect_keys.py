@@ -64,7 +64,7 @@ APPLIED_HEADERS: Mapping[str, tuple[str, ...]] = {
 _ALL_HEADERS = frozenset().union(*APPLIED_HEADERS.values())
 
 
-def build_effect_keys(request: Request) -> dict[str, Any]:
+def build_effect_keys(request: Request, now_s: float) -> dict[str, Any]:
     """Returns the keys of the headers that the request's operation applies."""
     assert request.operation is not None
     operation, given = request.operation, request.headers
@@ -82,7 +82,7 @@ def build_effect_keys(request: Request) -> dict[str, Any]:
         headers.pop("if-none-match", None)
     creates = is_write or operation.name == "CreateBucket"
     owner = request.owner if creates else ""
-    return describe_headers(request, headers, owner, request.services.clock.now())
+    return describe_headers(request, headers, owner, now_s)
 
 
 def with_effect(request: Request, keys: Mapping[str, Any]) -> Request:
