@@ -95,3 +95,27 @@ def may_be_spared(box: SimMachine) -> bool:
 @pytest.mark.parametrize("seed", SEEDS)
 def test_no_request_fails_during_rolling_node_loss(seed: int) -> None:
     assert failures_while_nodes_take_turns(seed) == []
+
+
+def test_read_does_not_split_the_votes_of_a_write_while_a_node_is_off() -> None:
+    """A fence that overtook the commit on one node would leave the write in doubt until the other node returns."""
+    statuses = []
+
+    async def scenario(world: SimulatedCluster) -> None:
+        await world.start()
+        request = world.client.request
+        assert (await request(1, "PUT", "/bucket")).status == 200
+        world.power_off(3)
+        await asyncio.sleep(10.0)
+        first, second, _, fourth = world.names
+        world.network.clog[fourth, first], world.network.clog[fourth, second] = 0.04, 0.005
+        world.network.clog[first, second] = 0.008  # so that the reader prefers the writer's node
+        for delay_ms in range(0, 100, 4):
+            path = f"/bucket/{delay_ms}"
+            writing = asyncio.ensure_future(request(4, "PUT", path, body=b"data"))
+            await asyncio.sleep(delay_ms / 1000)
+            read = await request(2, "GET", path)
+            statuses.append(((await writing).status, read.status))
+
+    assert simulate(scenario, seed=0).anomalies == []
+    assert set(statuses) == {(200, 404), (200, 200)}

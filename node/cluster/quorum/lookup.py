@@ -44,6 +44,7 @@ _highest = attrgetter("highest")
 
 _RESOLVE_ROUNDS = 6
 _IN_FLIGHT_PAUSE_S = 0.02  # it grows with each round, to 0.3 s in all
+_BEFORE_FENCE_S = 0.1  # for a commit in flight to reach the other nodes
 _ROUNDS_BEFORE_WAITING = 2  # evaluations without stragglers before waiting for them again
 _MAX_RETRIES = 3  # retries of unresponsive drives when the others do not suffice
 _RETRY_TIMEOUT_S = 1.0  # timeout of each retry
@@ -629,6 +630,20 @@ class QuorumLookup:
             read = drive_ops.Read(collected.key, True)
             await self._query_slots(collected, sorted(collected.states), read, deadline)
 
+    async def _has_write_advanced(
+        self, collected: _Responses, verdict: ReadResult, deadline: float
+    ) -> bool:
+        """Pauses, reads the drives again, and returns whether their verdict has changed.
+
+        A fence that overtakes a commit on only some nodes splits the votes. While other drives are offline, that
+        fails the write and leaves the key in doubt until they return.
+        """
+        pause_s = self._cluster.backpressure.extend(_BEFORE_FENCE_S)
+        await self._clock.sleep(min(pause_s, (deadline - self._clock.monotonic()) / 4))
+        read = drive_ops.Read(collected.key, True)
+        await self._query_slots(collected, sorted(collected.states), read, deadline)
+        return collected.determine_read_result() != verdict
+
     async def resolve_in_doubt(
         self, collected: _Responses, verdict: ReadResult, forwarded: set[bytes], deadline: float
     ) -> None:
@@ -668,6 +683,8 @@ class QuorumLookup:
             held + verdict.unanswered < quorum
             and len(collected.states) >= collected.view.read_quorum
         ):
+            if verdict.unanswered and await self._has_write_advanced(collected, verdict, deadline):
+                return
             slots = sorted(collected.states)
             collected.states.clear()
             fence = drive_ops.Fence(collected.key, verdict.epoch)
