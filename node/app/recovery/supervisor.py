@@ -124,8 +124,10 @@ def _run_attempt(request: Request, timeout_s: float, show: Callable[[str], None]
         with contextlib.suppress(BrokenPipeError), process.stdin:
             process.stdin.write(msgspec.json.encode(request))
         rest, last, since = b"", None, time.monotonic()
+        poller = select.poll()  # `select.select` fails for descriptors above 1023
+        poller.register(output, select.POLLIN)
         while True:
-            if select.select([output], [], [], _POLL_S)[0]:
+            if poller.poll(_POLL_S * 1000):
                 if not (data := os.read(output, 65536)):
                     break
                 *lines, rest = (rest + data).split(b"\n")
