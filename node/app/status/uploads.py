@@ -10,13 +10,13 @@ import contextlib
 
 from node.api.admin import models
 from node.base.errors import DeadlineExceeded, HoldfastError
+from node.base.limits import STALL_TIMEOUT_S
 from node.base.protocol.drive_ops import ListingEntry
 from node.cluster.quorum.cluster import SYSTEM_BUCKET, Cluster
 from node.services.buckets.listing import KeyLister
 from node.services.objects.upload_records import PART_PREFIX, UPLOAD_PREFIX
 
 PAGE_UPLOADS = 100
-PAGE_TIMEOUT_S = 30.0
 COUNT_PAGE_RECORDS = 1000
 COUNT_TIMEOUT_S = 600.0
 COUNT_WAIT_S = 0.3  # a longer count serves later requests
@@ -85,7 +85,7 @@ class IncompleteUploads:
             prefix=prefix.encode(),
             after=after,
             limit=COUNT_PAGE_RECORDS,
-            deadline=now + PAGE_TIMEOUT_S,
+            deadline=now + self._cluster.backpressure.extend(STALL_TIMEOUT_S),
         )
 
     async def list_page(self, after: bytes, *, deadline: float) -> models.IncompleteUploads:
