@@ -38,7 +38,7 @@ def _start_resync(api: AdminApi, bucket: Bucket, as_json: AsJson = False) -> Non
         status = decode_response(responses.ReplicationStatus, response)
         progressed_at = time.monotonic()
         with terminal.status("", spinner="line") as line:
-            while not status.resync.finished_s or _count_pending_versions(status):
+            while _is_resync_busy(status):
                 line.update(make_text(_format_resync_progress(status)))
                 time.sleep(RESYNC_POLL_S)
                 response = api.request("GET", _replication_url_path(bucket))
@@ -48,6 +48,12 @@ def _start_resync(api: AdminApi, bucket: Bucket, as_json: AsJson = False) -> Non
                 elif time.monotonic() - progressed_at > RESYNC_STALL_TIMEOUT_S:
                     break  # the resync continues when the remote target recovers
     _print_status(response, as_json)
+
+
+def _is_resync_busy(status: responses.ReplicationStatus) -> bool:
+    """During a migration, a resync lasts until the operator finishes that."""
+    is_done = status.resync.finished_s and not _count_pending_versions(status)
+    return not (is_done or status.migrating)
 
 
 def _count_pending_versions(status: responses.ReplicationStatus) -> int:
@@ -79,6 +85,15 @@ def _print_status(response: object, as_json: bool) -> None:
         state = "finished" if resync.finished_s else "in progress"
         terminal.print(
             f"{what} {state}: {resync.seen:,} versions scanned, {resync.lined_up:,} queued"
+        )
+    if status.migrating:
+        terminal.print(
+            "The bucket is being migrated, and what is not copied yet is not counted. "
+            + (
+                "The resync repeats until the migration is finished."
+                if resync.everything and not resync.finished_s
+                else f"To replicate the copies, run `holdfast replication resync {status.bucket}`."
+            )
         )
 
 

@@ -627,6 +627,7 @@ class ReplicationStatus(Struct, frozen=True, kw_only=True):
     bucket: str
     destinations: tuple[DestinationBacklog, ...] = ()
     problem: str = ""
+    migrating: bool = False
     resync: ResyncProgress = field(default_factory=ResyncProgress)
 
 

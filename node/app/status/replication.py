@@ -10,6 +10,7 @@ from node.app.status.exchange import StatusExchange
 from node.app.status.interfaces import NodeStatusSource, require_maintenance
 from node.app.status.reports import NodeReport
 from node.base.errors import CodedError
+from node.base.model.buckets import MIGRATION
 from node.base.model.replication import REPLICATION, parse_stored_rules
 
 
@@ -48,6 +49,7 @@ async def fetch_replication_status(
         bucket=bucket,
         destinations=tuple(destinations),
         problem=problem if queued else "",
+        migrating=MIGRATION in info.settings,
         resync=models.ResyncProgress(
             begun_s=scan.begun_s or None,
             everything=scan.everything,

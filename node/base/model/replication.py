@@ -354,7 +354,8 @@ class ResyncProgress(msgspec.Struct, frozen=True):
     """The stored progress of a resync scan of one bucket, which resumes after `version` of `key`.
 
     Times are wall-clock, and 0 until reached. `everything` includes failed versions and those that predate the
-    rules. `seen` and `lined_up` count the versions scanned and queued.
+    rules. `seen` and `lined_up` count the versions scanned and queued. `repeats` means that a migration may have
+    copied versions behind the cursor.
     """
 
     begun_s: float = 0.0
@@ -364,6 +365,7 @@ class ResyncProgress(msgspec.Struct, frozen=True):
     seen: int = 0
     lined_up: int = 0
     finished_s: float = 0.0
+    repeats: bool = False
 
     @property
     def is_running(self) -> bool:

@@ -5,6 +5,9 @@ crash lost. A scan runs every RESYNC_INTERVAL_S and after each rejection. An ope
 failed versions and those that predate the rules. All nodes search key ranges for candidates. The leader node queues
 them, and stores the cursor, so another node can resume the scan. It waits while one of the bucket's targets has a long
 backlog, which leaves capacity for client writes. The scans of other buckets continue.
+
+A scan sees only the versions that are stored here. While a migration fills the bucket, a requested scan therefore
+repeats, and it ends with a pass that began after the migration.
 """
 
 from __future__ import annotations
@@ -19,7 +22,7 @@ import msgspec
 
 from node.base.errors import HoldfastError, NoSuchBucket, QuorumLost, Shed, Undecided
 from node.base.limits import REPLICATION_OPEN_S, RESYNC_POLL_INTERVAL_S
-from node.base.model.buckets import BucketInfo
+from node.base.model.buckets import MIGRATION, BucketInfo
 from node.base.model.listings import ListedVersion
 from node.base.model.replication import (
     NOT_REPLICATED,
@@ -55,6 +58,8 @@ RESYNC_RUN_S = 40.0
 RESYNC_CONCURRENCY = 8
 RESYNC_BATCH_KEYS = 250  # a result ends with the page that reaches this many candidates
 RESYNC_WAIT_S = 0.5  # between checks of a long backlog
+# The pause between passes grows with the bucket, so that a migration of weeks is not scanned all the time.
+RESYNC_REPEAT_S, RESYNC_REPEAT_VERSIONS_PER_S = 60.0, 200
 _QUEUE_IS_LONG = "waiting for queued versions to be delivered"
 
 
@@ -78,6 +83,10 @@ _decode_result = msgspec.msgpack.Decoder(_SearchResult).decode
 
 class _ScanInterrupted(HoldfastError):
     """Ends a run of ranges, which the next run continues."""
+
+
+class _AwaitsMigration(HoldfastError):
+    """The scan has passed all that is copied so far."""
 
 
 @dataclass(slots=True)
@@ -142,6 +151,7 @@ class ResyncJob:
         self._request_count = -1  # when the scans were last listed
         self._finished: dict[str, tuple[int, float]] = {}  # document version and time, by bucket
         self._running: dict[str, None] = {}  # buckets, in turn
+        self._repeats_at: dict[str, float] = {}  # by migrating bucket
         self._next_due_s = 0.0  # wall clock
 
     def _new_deadline(self) -> float:
@@ -174,6 +184,7 @@ class ResyncJob:
 
     def _drop_running_scan(self, bucket: str) -> None:
         del self._running[bucket]
+        self._repeats_at.pop(bucket, None)
         self._track(bucket).finish()
 
     async def _start_initial_scans(self) -> None:
@@ -223,6 +234,8 @@ class ResyncJob:
                     self._next_due_s = min(self._next_due_s, self._clock.now() + RESYNC_INTERVAL_S)
             except _ScanInterrupted:
                 continue
+            except _AwaitsMigration:
+                blocked += 1
             except Shed as error:
                 self._track(bucket).blocked = str(error)
                 blocked += 1
@@ -234,6 +247,9 @@ class ResyncJob:
         if info is None:
             await self._scans.delete(bucket, deadline=self._new_deadline())
             return True
+        is_migrating = MIGRATION in info.settings
+        if is_migrating and self._clock.monotonic() < self._repeats_at.get(bucket, 0):
+            raise _AwaitsMigration()
         if not self._has_queue_capacity(info):
             raise Shed(_QUEUE_IS_LONG)
         scan = await self._scans.read(bucket, deadline=self._new_deadline())
@@ -242,12 +258,22 @@ class ResyncJob:
                 return True
             deadline = self._new_deadline()
             scan = await self._scans.start_scan(bucket, everything=False, deadline=deadline)
+        if is_migrating and scan.everything:
+            scan = msgspec.structs.replace(scan, repeats=True)
+        if not (scan.key or scan.version):
+            scan = msgspec.structs.replace(scan, seen=0)
         progress = self._track(bucket)
         progress.done, progress.blocked = scan.seen, ""
         enqueue = partial(self._enqueue_candidates, info, scan.everything, until)
         ranges = _ScanRanges(self._cluster, self._scans, bucket, scan, progress, enqueue)
         start = BucketRange(bucket, after=scan.key, after_version=scan.version)
         if not await self._job.run_ranges(ranges, start, until=until):
+            return False
+        if scan.repeats:
+            await ranges.store_scan(key="", version="", repeats=False)
+            pause_s = RESYNC_REPEAT_S + ranges.scan.seen / RESYNC_REPEAT_VERSIONS_PER_S
+            self._repeats_at[bucket] = self._clock.monotonic() + pause_s
+            progress.finish()
             return False
         await ranges.store_scan(key="", version="", finished_s=self._clock.now())
         return True

@@ -24,9 +24,13 @@ class ResyncProgress(ApiModel):
 
 
 class ReplicationStatus(ApiModel):
-    """The replication status of one bucket. `problem` is set while replication is blocked."""
+    """The replication status of one bucket. `problem` is set while replication is blocked.
+
+    While `migrating`, the backlog omits the versions that a migration, takeover or restore has yet to copy.
+    """
 
     bucket: str
     destinations: tuple[DestinationBacklog, ...] = ()
     problem: str = ""
+    migrating: bool = False
     resync: ResyncProgress = ResyncProgress()

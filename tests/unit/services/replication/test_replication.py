@@ -14,13 +14,16 @@ import pytest
 from node.app.status.replication import fetch_replication_status
 from node.base import limits
 from node.base.errors import LatestIsDeleteMarker, Unavailable, Undecided
+from node.base.model.buckets import MIGRATION
 from node.base.model.listings import CompletedPart
 from node.base.model.notifications import RequestOrigin
 from node.base.model.objects import NewObjectMetadata
 from node.base.model.replication import REPLICATION, replication_status
+from node.base.protocol import record as records
 from node.base.protocol.record import Record
 from node.cluster.shards.upload_bodies import BytesBody
 from node.runtime.network.http_client import HttpResponse
+from node.services.replication.resync import RESYNC_REPEAT_S
 from tests.fakes.in_process_cluster import make_data
 from tests.unit.services.replication.replicating_cluster import (
     TO_COPY,
@@ -229,6 +232,40 @@ def test_resync_replicates_existing_versions() -> None:
         asked = len(world.requests)
         await world.on(3, lambda o, d: o.start_replication_resync("here", deadline=d))
         assert (await run_resync(world)).lined_up == 0 and len(world.requests) == asked
+
+    run(scenario)
+
+
+def test_a_resync_covers_what_a_migration_copies_later() -> None:
+    async def copy(world: ReplicatingCluster, key: str) -> None:
+        await put(world, key)
+
+        def unmark(record: Record) -> Record:  # a migration marks nothing as pending
+            return records.replace(record, system={})
+
+        await world.on(
+            1, lambda o, d: o.update_replication_metadata("here", key, "", unmark, deadline=d)
+        )
+
+    async def scenario(world: ReplicatingCluster) -> None:
+        await bucket(world, "there")
+        await bucket(world, "here", to="there", **{MIGRATION: "old/here"})
+        await world.on(3, lambda o, d: o.start_replication_resync("here", deadline=d))
+        assert (await run_resync(world)).is_running
+        await copy(world, "early")
+        await asyncio.sleep(RESYNC_REPEAT_S)
+        assert (await run_resync(world)).is_running
+        assert [each[0] for each in await versions(world, "there")] == ["early"]
+        await copy(world, "a last one")
+        await world.on(
+            1,
+            lambda o, d: o.configure_bucket(
+                "here", lambda settings: settings.pop(MIGRATION), at_once=True, deadline=d
+            ),
+        )
+        scan = await run_resync(world)
+        assert (scan.is_running, scan.seen, scan.lined_up) == (False, 2, 2)
+        assert await versions(world, "there") == await versions(world, "here")
 
     run(scenario)
 
