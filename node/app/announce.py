@@ -12,8 +12,8 @@ from pathlib import Path
 
 from iam.entities import ROOT
 from node.app.launch.banner import describe_tolerance, format_banner
-from node.app.launch.folders import list_bucket_folders
 from node.app.launch.local_credentials import serve_credential_location
+from node.app.launch.minio_folders import find_bucket_folders
 from node.app.launch.prepare import Launch
 from node.app.storage_node import Node
 from node.base.config.options import build_local_url
@@ -101,12 +101,13 @@ async def _create_buckets_from_folders(node: Node) -> None:
     store = node.require_engine().objects
     for path in node.core.settings.local_drive_paths:
         try:
-            for name in await node.core.machine.files.run(list_bucket_folders, path):
+            for folder in await node.core.machine.files.run(find_bucket_folders, path):
+                name = os.path.basename(folder)
                 deadline = node.core.clock.monotonic() + _CREATE_BUCKET_S
                 with contextlib.suppress(BucketAlreadyExists):
                     await store.create_bucket(name, ROOT.owner, deadline=deadline)
                     node.core.log.info("bucket created from an empty folder", bucket=name)
-                await node.core.machine.files.run(os.rmdir, os.path.join(path, name))
+                await node.core.machine.files.run(os.rmdir, folder)
         except (OSError, HoldfastError) as error:
             node.core.log.warning(
                 "folders were not turned into buckets", drive=path, reason=str(error)
