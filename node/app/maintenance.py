@@ -20,6 +20,7 @@ from node.app.formation import ClusterFormation
 from node.app.lost_documents import LostDocuments
 from node.app.partial_restore import PartialRestoreCheck
 from node.app.returned_drives import ReturnedDrives
+from node.app.takeover_drives import explain_held_drives
 from node.base.errors import ClientError
 from node.base.protocol.drive_ops import DriveFault
 from node.cluster.drives.slot_masks import SLOT_FIELDS
@@ -98,6 +99,7 @@ class Maintenance:
             collect_refused_bytes=self.rebalancer.collect_refused_bytes,
             is_rebuild_paused=partial(engine.scheduler.controls.is_paused, "rebuild"),
             require_data_elsewhere=admin.require_data_elsewhere,
+            explain_held_drives=partial(explain_held_drives, core),
         )
         self.layout = LayoutController(
             core.settings, cluster, formation.bootstrap, formation.agreement, observations, core.cpu

@@ -18,6 +18,7 @@ from node.app.joining.protocol import Invitation, JoinRequest, JoinResponse, Pro
 from node.app.launch.secrets_file import PASSWORD_KEK
 from node.app.launch.stored_secrets import MINIO_DEFAULT
 from node.app.machine import PeerListener
+from node.app.takeover_drives import END_TAKEOVER, explain_held_drives
 from node.base.config.declarations import BY_NAME
 from node.base.config.options import Address
 from node.base.config.settings import SINGLE_NODE_PEER_LISTEN, Settings
@@ -55,6 +56,7 @@ class Inviter:
         is_alone = len(layout.nodes) == 1
         if problem := describe_unsafe_secrets(settings, is_alone=is_alone):
             raise ClientError(problem)
+        await self._refuse_during_takeover(layout)
         has_peer_tls = bool(settings.tls and settings.tls.ca)
         if is_alone and not settings.configured_address:
             known = "" if current.startswith(f"{LOCAL_HOST}:") else current
@@ -66,6 +68,12 @@ class Inviter:
         cluster = layout.cluster_id[: protocol.CLUSTER_PREFIX]
         token = protocol.JoinToken(invitation, cluster, current, has_peer_tls)
         return protocol.encode_token(token), current
+
+    async def _refuse_during_takeover(self, layout: ClusterLayout) -> None:
+        if await explain_held_drives(self._core, layout):
+            raise ClientError(
+                f"nodes can join only after the takeover, because they cannot read MinIO's files: {END_TAKEOVER}"
+            )
 
     async def _open_peer_port(self, given: str, has_tls: bool, deadline: float) -> str:
         """Listens first, so that the layout never names a port that would keep the node from starting."""
@@ -144,6 +152,7 @@ class Inviter:
             )
         if problems:
             raise ClientError("\n".join(problems))
+        await self._refuse_during_takeover(layout)  # 0.3.0 issued tokens during one
         await self._probe(invitation, request)
         stream.mark_authenticated()  # only the probe shows that the request is no replay
         layout = await self._formation.agreement.change(edit, deadline=deadline)

@@ -116,15 +116,17 @@ def replace_drive(layout: ClusterLayout, old: str, new: str, path: str) -> Clust
     return put_drive(drop_drives(layout, [old]), successor)
 
 
-def drop_departed_members(layout: ClusterLayout) -> ClusterLayout:
+def drop_departed_members(layout: ClusterLayout, held: Collection[str] = ()) -> ClusterLayout:
     """Removes the leaving and lost drives without a slot, and such nodes without a slot or a vote.
 
-    A leaving node keeps its drives to the end, because they store its votes. Returns `layout` itself if none is due.
+    A leaving node keeps its drives to the end, because they store its votes. `held` drives are needed for other
+    files, and stay unless they are lost. Returns `layout` itself if none is due.
     """
     # The change may still be cancelled.
     needed = layout.planned_drives.union(
         layout.slots_by_drive, *(p.drives for p in layout.undo_plan)
     )
+    needed |= {d.id for d in layout.drives if d.id in held and d.state is not MemberState.LOST}
     for node in layout.members:
         if node.state in (MemberState.LEAVING, MemberState.LOST) and node.id not in layout.voters:
             ids = {drive.id for drive in layout.drives_of(node.id)}

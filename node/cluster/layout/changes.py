@@ -53,15 +53,22 @@ def set_code(layout: ClusterLayout, facts: Facts, k: int, m: int) -> ClusterLayo
 
 
 def remove_drive(
-    layout: ClusterLayout, facts: Facts, drive_id: str, *, lost: bool = False, force: bool = False
+    layout: ClusterLayout,
+    facts: Facts,
+    drive_id: str,
+    *,
+    lost: bool = False,
+    force: bool = False,
+    held: Collection[str] = (),
 ) -> ClusterLayout:
+    """A drive in `held` is emptied, but stays in the layout as leaving."""
     if (drive := layout.drives_by_id.get(drive_id)) is None:
         return layout
     others = [d for d in layout.drives_of(drive.node) if d is not drive]
     if not lost and not any(d.state is MemberState.ACTIVE for d in others):
         remedy = f", or run `holdfast node remove {drive.node}`" if layout.nodes[1:] else ""
         raise ClientError(f"{drive} is the last drive of its node: add another one first{remedy}")
-    return _remove_drives(layout, facts, {drive_id}, lost, force)
+    return _remove_drives(layout, facts, {drive_id}, lost, force, held)
 
 
 def remove_nodes(
@@ -118,10 +125,15 @@ def _require_code(k: int, m: int) -> Geometry:
 
 
 def _remove_drives(
-    layout: ClusterLayout, facts: Facts, ids: set[str], lost: bool, force: bool
+    layout: ClusterLayout,
+    facts: Facts,
+    ids: set[str],
+    lost: bool,
+    force: bool,
+    held: Collection[str] = (),
 ) -> ClusterLayout:
     return drop_departed_members(
-        _give_up(layout, facts, ids, force) if lost else _evacuate(layout, facts, ids)
+        _give_up(layout, facts, ids, force) if lost else _evacuate(layout, facts, ids), held
     )
 
 

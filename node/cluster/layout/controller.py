@@ -12,7 +12,7 @@ the revision that it was made for.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import dataclass
 from typing import TypeVar
 
@@ -58,6 +58,8 @@ class Observations:
     collect_refused_bytes: Callable[[], dict[int, int]]  # by target of the running step
     is_rebuild_paused: Callable[[], bool]
     require_data_elsewhere: Callable[[str, str], Awaitable[None]]  # takes a node and a path
+    # By drive id, why an emptied drive must not leave yet.
+    explain_held_drives: Callable[[ClusterLayout], Awaitable[Mapping[str, str]]]
 
 
 class LayoutController:
@@ -79,6 +81,7 @@ class LayoutController:
         self._idle_revision = -1
         self._next_recovery_at = 0.0
         self._blocked_since = (-1, 0.0)  # a revision and a time
+        self._held: Mapping[str, str] = {}
         self.watch = DriveWatch(settings, cluster)
         self.awaited: tuple[str, ...] = ()  # what keeps the running change from its next step
         self.takeover_problems: tuple[str, ...] = ()  # why a recovery that is due does not begin
@@ -102,6 +105,8 @@ class LayoutController:
         self.watch.update(layout)
         reported = self._observations.collect_facts()
         facts = {drive: each for drive, each in reported.items() if self.watch.is_online(drive)}
+        is_shrinking = any(drive.state is MemberState.LEAVING for drive in layout.drives)
+        self._held = await self._observations.explain_held_drives(layout) if is_shrinking else {}
         for decide in (self._use_drives, self._clean_up, self._take_step):
             event, changed = await decide(layout, facts)
             if changed != layout:
@@ -193,13 +198,14 @@ class LayoutController:
         if self._observations.have_old_requests_ended():
             unused += steps.list_unused_sets(layout)
         if unused:
-            return "empty erasure sets dropped", drop_departed_members(drop_sets(layout, unused))
+            layout = drop_sets(layout, unused)
+            return "empty erasure sets dropped", drop_departed_members(layout, self._held)
         for each in layout.sets:
             if each.superseded and _is_rebuilt(each, facts):
                 return f"erasure set {each.index} rebuilt", put_set(
                     layout, replace(each, superseded=())
                 )
-        return "members removed", drop_departed_members(layout)
+        return "members removed", drop_departed_members(layout, self._held)
 
     async def _take_step(self, layout: ClusterLayout, facts: Facts) -> Decision:
         if layout.former_ranges:
@@ -209,6 +215,9 @@ class LayoutController:
         if not layout.plan:
             if absent := [d for d in layout.spares if d.is_new and d.id not in facts]:
                 return f"{absent[0]} is not online yet", layout
+            for drive in layout.drives:
+                if drive.state is MemberState.LEAVING and drive.id in self._held:
+                    return self._held[drive.id], layout
             leaving = _list_leaving_voters(layout)
             return f"{leaving[0]} still counts as a lock server" if leaving else "", layout
         members = self._cluster.membership

@@ -13,6 +13,7 @@ import msgspec
 from msgspec.structs import replace
 
 from node.api.admin import models
+from node.app import takeover_drives
 from node.app.admin import data_guards
 from node.app.admin.layout import large_objects, names, plans
 from node.app.admin.messages import NewDrivesRequest
@@ -136,15 +137,28 @@ class LayoutChanger:
     # ---- removals --------------------------------------------------------------------------------
     async def _remove_drive(self, wanted: models.RemoveDriveRequest) -> models.LayoutPlan:
         drive = names.find_drive(self._layout, wanted.drive)
+        held = await takeover_drives.explain_held_drives(self._core, self._layout)
+        if wanted.lost and not wanted.force and drive.id in held and drive.id in self._facts:
+            raise ClientError(
+                f"{drive} is online, and the takeover still needs MinIO's files beside it: remove it without --lost"
+            )
         edit = partial(
             changes.remove_drive,
             facts=self._facts,
             drive_id=drive.id,
             lost=wanted.lost,
             force=wanted.force,
+            held=held,
         )
         planned = await self._run_edit(edit)
         warnings = await self._check_data_loss(wanted, planned, drive.path)
+        if drive.id in held and not wanted.lost:
+            warnings.append(f"the drive is emptied now, but leaves later, because {held[drive.id]}")
+        elif drive in takeover_drives.list_drives_beside_minio(self._layout):
+            warnings.append(
+                "objects that are not taken over exist only in MinIO's bucket folders beside this drive: "
+                "do not erase the disk while it has any"
+            )
         warnings.append(
             f"if the command line or HOLDFAST_VOLUMES of {drive.node} names {drive.path}, make sure "
             "before you unmount it that it also names a drive that stays, or the next start finds no store"

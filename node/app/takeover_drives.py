@@ -1,0 +1,48 @@
+"""Finds the drives whose disks a takeover still needs for MinIO's files, which no layout change moves."""
+
+from __future__ import annotations
+
+import os
+
+from node.app.core import ProcessCore
+from node.app.launch.folders import run_on_each_folder
+from node.base.config.minio_names import BESIDE_MINIO
+from node.cluster.drives.format_file import ClusterLayout
+from node.cluster.drives.members import LayoutDrive
+from node.migration.minio_drives.state import has_minio_data, read_state
+from node.storage_engine.folder_files import FORMAT_NAME
+
+END_TAKEOVER = (
+    'when `holdfast migrate status` says "fully copied", run `holdfast migrate finish --all`'
+)
+
+
+def list_drives_beside_minio(layout: ClusterLayout) -> list[LayoutDrive]:
+    return [drive for drive in layout.drives if os.path.basename(drive.path) == BESIDE_MINIO]
+
+
+async def explain_held_drives(core: ProcessCore, layout: ClusterLayout) -> dict[str, str]:
+    """Returns the reason and the remedy by drive id. Reads the drives, because the command line may name none."""
+    own = [d for d in list_drives_beside_minio(layout) if d.node == core.settings.node]
+    folders = tuple(os.path.dirname(drive.path) for drive in own)
+    if not own or await core.machine.files.run(_has_ended, folders):
+        return {}
+    return {
+        d.id: f"the takeover still needs MinIO's files in {os.path.dirname(d.path)}: {END_TAKEOVER}"
+        for d in own
+    }
+
+
+def _has_ended(folders: tuple[str, ...]) -> bool:
+    """A folder that does not respond, or is not mounted, proves nothing."""
+
+    def check(folder: str) -> bool:
+        return bool((state := read_state([folder])) and state.has_ended)
+
+    def is_unrelated(folder: str) -> bool:
+        is_mounted = os.path.exists(os.path.join(folder, BESIDE_MINIO, FORMAT_NAME))
+        return is_mounted and not has_minio_data(folder) and read_state([folder]) is None
+
+    if any(run_on_each_folder(folders, check).values()):
+        return True
+    return sum(run_on_each_folder(folders, is_unrelated).values()) == len(folders)
