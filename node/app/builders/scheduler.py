@@ -66,6 +66,7 @@ def register_range_handlers(
         path.relocator,
         repairer,
         path.documents,
+        objects.versions,
         job,
     )
     job.handle_ranges(mover.run_range)

@@ -7,6 +7,7 @@ import re
 from typing import TypeGuard
 from uuid import UUID
 
+from node.base.model.encryption import SEALS
 from node.base.protocol import record as records
 from node.base.protocol.record import Record, RecordKind
 
@@ -103,3 +104,9 @@ def sort_key_of(record: Record) -> str:
 
 def oldest_first_sort_key(record: Record) -> str:
     return f"{sort_key_timestamp_us(sort_key_of(record)):016x}{sort_key_of(record)[16:]}"
+
+
+def identify_data(record: Record) -> object:
+    """Returns the fields that neither a move nor a change of metadata alters."""
+    parts = [(part.number, part.size, part.etag) for part in record.parts]
+    return record.version_id, record.mtime_ns, record.etag, parts, record.system.get(SEALS)

@@ -59,7 +59,9 @@ class VersionRecords:
         ):
             return found
         name, placed_by = records.split_catalog_key(key), (placed.bucket, placed.key)
-        await self.relocator.relocate(name, placed.view, previous_set, placed_by, deadline=deadline)
+        await self.relocator.relocate(
+            name, placed.view, previous_set, placed_by, may_defer=True, deadline=deadline
+        )
         return await self.lookup.find(placed.view, key, inline=True, deadline=deadline)
 
     async def take_token(self, current: LookupResult, *, exclusive: bool) -> bytes:

@@ -17,7 +17,7 @@ from itertools import compress
 import msgspec
 
 from erasure.errors import NotEnoughShards
-from node.base.errors import DataCorrupt, HoldfastError, QuorumLost, Unavailable
+from node.base.errors import DataCorrupt, HoldfastError, NoSuchBucket, QuorumLost, Unavailable
 from node.base.limits import REPAIR_DEADLINE_S, REPAIR_GROUP_KEYS
 from node.base.model.versions import (
     VERSION_PREFIX,
@@ -34,14 +34,17 @@ from node.services.buckets.listing import KeyLister
 from node.services.buckets.registry import BucketRegistry
 from node.services.documents.store import DocumentStore
 from node.services.jobs.job import JobHandle
+from node.services.jobs.step import get_current_step
 from node.services.objects.upload_records import (
     PART_PREFIX,
     UPLOAD_PREFIX,
     parse_upload_record_name,
 )
-from node.services.objects.version_names import parse_noncurrent_record_name
+from node.services.objects.version_names import KeyLocation, parse_noncurrent_record_name
+from node.services.objects.versions import VersionStore
 from node.services.rebalance.move_check import MoveChecker, describe_obstacle, suggest_another_drive
 from node.services.rebalance.page_mover import PageMover
+from node.services.rebalance.placeholders import PlaceholderFiller
 from node.services.rebalance.unreadable_moves import UnreadableMover
 from node.services.repair.key_repair import KeyRepairer
 from node.services.repair.relocate import KeyRelocator
@@ -132,6 +135,7 @@ class KeyMover:
         relocator: KeyRelocator,
         repairer: KeyRepairer,
         documents: DocumentStore,
+        versions: VersionStore,
         job: JobHandle,
     ) -> None:
         self._cluster = cluster
@@ -140,9 +144,11 @@ class KeyMover:
         self._group_committer = GroupCommitter(cluster, lookup, writer)
         self._lister = lister
         self._pages = PageMover(cluster, self._group_committer, writer.locks, buckets)
-        self._checker = MoveChecker(cluster, buckets, repairer, relocator)
+        self._lookup = lookup
+        self._placeholders = filler = PlaceholderFiller(cluster, lookup, writer, buckets, versions)
+        self._checker = MoveChecker(cluster, buckets, repairer, relocator, filler)
         self._relocator = relocator
-        self._unreadable = UnreadableMover(cluster, lookup, writer, buckets, documents)
+        self._unreadable = UnreadableMover(cluster, lookup, writer, buckets, documents, filler)
         self._job = job
         self._permits = asyncio.Semaphore(MAX_MOVE_RANGES)
         self._uploads: dict[str, Name] = {}  # by upload id
@@ -221,6 +227,8 @@ class KeyMover:
                     is_background=True,
                     deadline=self._new_deadline(),
                 )
+                if sizes[one.key] and not copied:
+                    copied = await self._fill_placeholder(one, view, owning_set)
             except HoldfastError as error:  # one key must not hold up the others
                 with suppress(HoldfastError):
                     if _is_unreadable(error) and await self._unreadable.move_if_allowed(
@@ -244,6 +252,22 @@ class KeyMover:
             result.seen = 0
             result.rest_after = singles[len(done) - 1].key if done else request.after
         return result
+
+    async def _fill_placeholder(self, one: MisplacedKey, source: SetView, target: SetView) -> int:
+        """Returns the bytes copied."""
+        deadline = self._new_deadline()
+        old = await self._lookup.find(source, one.key, everywhere=True, deadline=deadline)
+        if old.record is None:
+            return 0
+        stage = partial(
+            self._relocator.stage, old, target, one.placed_by, get_current_step(), deadline=deadline
+        )
+        with suppress(NoSuchBucket):
+            if await self._placeholders.fill(
+                old.record, KeyLocation(target, *one.placed_by), stage
+            ):
+                return old.record.size
+        return 0
 
     def _split_into_pages(self, keys: Iterable[MisplacedKey]) -> list[dict[bytes, Name]]:
         """Returns the versions among `keys` in pages that each have one target set."""

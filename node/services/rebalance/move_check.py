@@ -16,6 +16,7 @@ from node.base.limits import REPAIR_DEADLINE_S
 from node.base.model.versions import VERSION_PREFIX, is_object_or_delete_marker, sort_key_of
 from node.base.protocol import drive_ops
 from node.base.protocol import record as records
+from node.base.protocol.placeholder import is_placeholder, is_placeholder_of
 from node.base.protocol.record import SYSTEM_BUCKET, Record
 from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.group_commit import Name
@@ -24,7 +25,8 @@ from node.cluster.quorum.lost_votes import count_holders_needed
 from node.cluster.quorum.slot_requests import run_ops_on_slots
 from node.cluster.shards.inline_reader import is_given_up
 from node.services.buckets.registry import BucketRegistry
-from node.services.objects.version_names import noncurrent_record_name
+from node.services.objects.version_names import KeyLocation, noncurrent_record_name
+from node.services.rebalance.placeholders import PlaceholderFiller
 from node.services.repair.key_repair import KeyRepairer
 from node.services.repair.relocate import KeyRelocator
 from node.services.repair.shard_reuse import find_shared_drives, verify_moved_version
@@ -51,6 +53,10 @@ def _count_tolerated_failures(copy: LookupResult, intact: set[int]) -> list[int]
         sizes = sorted((len(intact.intersection(slots)) for slots in domains), reverse=True)
         counts.append(sum(lost <= spare for lost in accumulate(sizes)))
     return counts
+
+
+def _is_same_version(old: Record, new: Record | None) -> bool:
+    return is_object_or_delete_marker(new) and sort_key_of(new) == sort_key_of(old)
 
 
 def describe_obstacle(cluster: Cluster, view: SetView, slots: Collection[int]) -> str:
@@ -84,11 +90,13 @@ class MoveChecker:
         buckets: BucketRegistry,
         repairer: KeyRepairer,
         relocator: KeyRelocator,
+        placeholders: PlaceholderFiller,
     ) -> None:
         self._cluster = cluster
         self._buckets = buckets
         self._repairer = repairer
         self._relocator = relocator
+        self._placeholders = placeholders
 
     def _new_deadline(self) -> float:
         return self._cluster.clock.monotonic() + REPAIR_DEADLINE_S
@@ -107,10 +115,18 @@ class MoveChecker:
                 return True
             return False
         old = await self._find(source, key)
-        if is_object_or_delete_marker(old.record):
-            for copy in (new, await self._find_renamed_version(old.record, new, placed_by)):
-                if copy is not None and is_object_or_delete_marker(copy.record):
-                    await self._complete_copy(old, copy, placed_by)
+        if not is_object_or_delete_marker(old.record):
+            return True
+        if is_placeholder(new.record) or not _is_same_version(old.record, new.record):
+            if await self._placeholders.is_awaited(old.record, KeyLocation(new.view, *placed_by)):
+                return False
+            new = await self._find(new.view, key)  # it may have been filled meanwhile
+        for copy in (new, await self._find_renamed_version(old.record, new, placed_by)):
+            if copy is None or not is_object_or_delete_marker(copy.record):
+                continue
+            # Another version's placeholder keeps that version's old copy.
+            if not is_placeholder(copy.record) or is_placeholder_of(copy.record, old.record):
+                await self._complete_copy(old, copy, placed_by)
         return True
 
     async def _find_renamed_version(
@@ -118,7 +134,7 @@ class MoveChecker:
     ) -> LookupResult | None:
         """Returns the other record of a version that a client has made noncurrent, or current, since it was copied."""
         sort_key, name = sort_key_of(old), records.split_catalog_key(new.key)
-        if is_object_or_delete_marker(new.record) and sort_key_of(new.record) == sort_key:
+        if _is_same_version(old, new.record):
             return None
         if name[0] != SYSTEM_BUCKET:
             other = SYSTEM_BUCKET, noncurrent_record_name(*name, sort_key)

@@ -10,7 +10,7 @@ from node.base.errors import ClientError
 from node.base.limits import REPAIR_DEADLINE_S
 from node.base.model.conditions import never_written_condition
 from node.base.protocol import record as records
-from node.base.protocol.record import SYSTEM_BUCKET, Record
+from node.base.protocol.record import SYSTEM_BUCKET
 from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.coordinator import WriteCoordinator
 from node.cluster.quorum.group_commit import Name
@@ -20,6 +20,9 @@ from node.runtime.observe.log import get_logger
 from node.services.buckets.registry import BucketRegistry
 from node.services.buckets.stale_bucket_retry import write_retrying_stale_bucket
 from node.services.documents.store import DocumentStore
+from node.services.objects.version_names import KeyLocation
+from node.services.rebalance.placeholders import PlaceholderFiller
+from node.services.repair.staged_copy import StagedCopy
 from node.services.repair.verify import verify_part
 
 _PERMISSION = "rebalance/give-up"  # a document with the placement that it applies to
@@ -42,12 +45,14 @@ class UnreadableMover:
         writer: WriteCoordinator,
         buckets: BucketRegistry,
         documents: DocumentStore,
+        placeholders: PlaceholderFiller,
     ) -> None:
         self._cluster = cluster
         self._lookup = lookup
         self._writer = writer
         self._buckets = buckets
         self._documents = documents
+        self._placeholders = placeholders
 
     def _new_deadline(self) -> float:
         return self._cluster.clock.monotonic() + REPAIR_DEADLINE_S
@@ -66,26 +71,28 @@ class UnreadableMover:
         ):
             return False
         rotation = self._cluster.shard_rotation(target, *placed_by)
-        copy = records.replace(
-            record, k=target.geometry.k, n=target.n, rotation=rotation, inline=True
-        )
+        shards = dict.fromkeys(range(target.n), GIVEN_UP_SHARD)
+        copy = StagedCopy(target.geometry, rotation, list(record.parts), inline_shards=shards)
 
-        def make(epoch: bytes, base: bytes) -> Record:
-            return records.replace(copy, epoch=epoch, base=base)
+        async def stage() -> StagedCopy:
+            return copy
 
-        (bucket, name), deadline = records.split_catalog_key(key), self._new_deadline()
-        await write_retrying_stale_bucket(
-            self._writer,
-            self._buckets,
-            target,
-            await self._buckets.get(bucket, deadline=deadline),
-            name,
-            make,
-            shards=dict.fromkeys(range(target.n), GIVEN_UP_SHARD),
-            condition=never_written_condition,
-            former=source,
-            deadline=deadline,
-        )
+        if not await self._placeholders.fill(record, KeyLocation(target, *placed_by), stage):
+            (bucket, name), deadline = records.split_catalog_key(key), self._new_deadline()
+            await write_retrying_stale_bucket(
+                self._writer,
+                self._buckets,
+                target,
+                await self._buckets.get(bucket, deadline=deadline),
+                name,
+                lambda epoch, base: copy.build_record(
+                    record, epoch, base, record.bucket_generation
+                ),
+                shards=shards,
+                condition=never_written_condition,
+                former=source,
+                deadline=deadline,
+            )
         get_logger("holdfast.rebalance").warning(
             "unreadable version moved without its data", bucket=placed_by[0], key=placed_by[1]
         )

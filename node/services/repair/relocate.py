@@ -4,14 +4,17 @@ The key is first fenced in the previous set, so it cannot change there. Its shar
 (node.services.repair.shard_reuse). Otherwise its data is read, encoded for the new geometry and compared with its
 digest. The copy is committed only if the key was never written in the new set, so a client's concurrent write or
 delete wins. The old copy stays until no request can still be reading both sets (node.services.rebalance.job).
-tests/model/move_model.py checks these rules.
+tests/model/move_model.py checks these rules. A request that changes only the record moves only that (decision 0076).
 """
 
 from __future__ import annotations
 
-from erasure.geometry import Geometry
+from contextlib import suppress
+
+from node.base.config.feature_levels import PLACEHOLDERS
 from node.base.errors import HoldfastError, NoSuchBucket, TargetFailed
 from node.base.limits import SYNC_BUDGET_S
+from node.base.model.buckets import BucketInfo
 from node.base.model.cold_storage import cold_location_of
 from node.base.model.conditions import (
     ConcurrentWrite,
@@ -22,7 +25,9 @@ from node.base.model.conditions import (
 )
 from node.base.model.encryption import SEALS
 from node.base.model.objects import ObjectReader
+from node.base.model.versions import identify_data
 from node.base.protocol import record as records
+from node.base.protocol.placeholder import PLACEHOLDER_SHARD, mark_as_placeholder
 from node.base.protocol.record import Record, RecordKind
 from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.coordinator import WriteCoordinator
@@ -74,18 +79,20 @@ class KeyRelocator:
         placed_by: tuple[str, str] | None = None,
         *,
         is_background: bool = False,
+        may_defer: bool = False,
         deadline: float,
     ) -> int:
         """Relocates a key and returns the bytes copied (0 if none were needed). Retry later on Unavailable.
 
         `placed_by` is the (bucket, key) that determines this name's placement, as for the parts of an upload.
         `is_background` means that the caller holds no lock, so its job's step may be renewed between pieces.
+        `may_defer` leaves a version's shard files where they are, and writes a placeholder (decision 0076).
         """
         catalog_key = records.catalog_key(*name)
         found = await self._lookup.fence_and_find_in_previous_set(
             former, catalog_key, inline=True, deadline=deadline
         )
-        record = found.record
+        record, placed_by = found.record, placed_by or name
         if record is None or record.kind == RecordKind.TOMBSTONE:
             return 0
         # A blocked move must not copy data repeatedly, and deleting an unreadable object must unblock it.
@@ -93,96 +100,125 @@ class KeyRelocator:
             there = await self._lookup.find(target, catalog_key, deadline=deadline)
             if there.supersedes_previous_set:
                 return 0
-        return await self._write_copy(
-            found,
-            target,
-            name,
-            record,
-            placed_by or name,
-            never_written_condition,
-            deadline,
-            # All parts of an upload need one rotation, including those that have yet to arrive.
-            may_reuse=not catalog_key.startswith(_UPLOAD_PARTS),
-            step=get_current_step() if is_background else None,
+        try:
+            info = await self._buckets.get(name[0], deadline=deadline)
+        except NoSuchBucket:
+            return 0
+        if may_defer and self._can_defer(record, target):
+            await self._write_placeholder(found, target, info, placed_by, deadline)
+            return 0
+        step = get_current_step() if is_background else None
+        copy = await self.stage(found, target, placed_by, step, deadline=deadline)
+        is_written = await self._commit(found, target, info, name[1], record, copy)
+        return record.size if is_written else 0
+
+    def _can_defer(self, record: Record, target: SetView) -> bool:
+        has_files = not record.inline and bool(record.size and record.parts)
+        is_supported = bool(target.stamp) and self._cluster.supports_feature_level(PLACEHOLDERS)
+        return has_files and is_supported
+
+    async def _write_placeholder(
+        self,
+        found: LookupResult,
+        target: SetView,
+        info: BucketInfo,
+        placed_by: tuple[str, str],
+        deadline: float,
+    ) -> None:
+        assert found.record is not None
+        rotation = self._cluster.shard_rotation(target, *placed_by)
+        record = records.replace(
+            mark_as_placeholder(found.record), k=target.geometry.k, n=target.n, rotation=rotation
         )
+        with suppress(RelocationTargetOccupied, ConcurrentWrite):
+            await write_retrying_stale_bucket(
+                self._writer,
+                self._buckets,
+                target,
+                info,
+                records.split_catalog_key(found.key)[1],
+                lambda epoch, base: records.replace(record, epoch=epoch, base=base),
+                shards=dict.fromkeys(range(target.n), PLACEHOLDER_SHARD),
+                condition=never_written_condition,
+                former=found.view,
+                deadline=deadline,
+            )
 
     async def copy_again(
         self, old: LookupResult, new: LookupResult, placed_by: tuple[str, str], *, deadline: float
     ) -> None:
         """Replaces the data of an unreadable new copy with that of the old one, if both are the same version."""
         assert old.record is not None and new.record is not None
-        if new.record.etag and _identify_data(old.record) == _identify_data(new.record):
-            name, same = records.split_catalog_key(new.key), build_unchanged_condition(new.record)
-            await self._write_copy(old, new.view, name, new.record, placed_by, same, deadline)
+        if not new.record.etag or identify_data(old.record) != identify_data(new.record):
+            return
+        bucket, key = records.split_catalog_key(new.key)
+        try:
+            info = await self._buckets.get(bucket, deadline=deadline)
+        except NoSuchBucket:
+            return
+        copy = await self._encode_parts(old, new.view, placed_by, deadline)
+        same = build_unchanged_condition(new.record)
+        await self._commit(old, new.view, info, key, new.record, copy, same)
 
-    async def _write_copy(
+    async def stage(
         self,
         found: LookupResult,
         target: SetView,
-        name: tuple[str, str],
-        record: Record,
         placed_by: tuple[str, str],
-        condition: Condition,
-        deadline: float,
+        step: Step | None,
         *,
-        may_reuse: bool = False,
-        step: Step | None = None,
-    ) -> int:
-        """Commits `record` as `name` with the data of `found`, and returns the bytes copied."""
-        try:
-            info = await self._buckets.get(name[0], deadline=deadline)
-        except NoSuchBucket:
-            return 0
-        geometry = target.system_geometry if _is_document(found.key) else target.geometry
-        if may_reuse and can_reuse_shards(found, target):
-            self._body_writer.check_writable(target, geometry)
-            copy = await self._reuser.stage(found, target, step)
-        else:
-            rotation = self._cluster.shard_rotation(target, *placed_by)
-            copy = await self._encode_parts(found, target, geometry, rotation, deadline)
+        deadline: float,
+    ) -> StagedCopy:
+        """Stores the data of `found` in `target`, without a record."""
+        # All parts of an upload need one rotation, including those that have yet to arrive.
+        if not found.key.startswith(_UPLOAD_PARTS) and can_reuse_shards(found, target):
+            self._body_writer.check_writable(target, target.geometry)
+            return await self._reuser.stage(found, target, step)
+        return await self._encode_parts(found, target, placed_by, deadline)
 
-        def make(epoch: bytes, base: bytes) -> Record:
-            return records.replace(
-                record,
-                epoch=epoch,
-                base=base,
-                bucket_generation=info.generation,
-                k=geometry.k,
-                n=geometry.n,
-                rotation=copy.rotation,
-                inline=copy.inline_shards is not None,
-                parts=tuple(copy.parts),
-            )
-
+    async def _commit(
+        self,
+        found: LookupResult,
+        target: SetView,
+        info: BucketInfo,
+        key: str,
+        record: Record,
+        copy: StagedCopy,
+        condition: Condition = never_written_condition,
+    ) -> bool:
+        """Commits `record` with the data of `copy`. Returns False if a client's write came first."""
         try:
             await write_retrying_stale_bucket(
                 self._writer,
                 self._buckets,
                 target,
                 info,
-                name[1],
-                make,
+                key,
+                lambda epoch, base: copy.build_record(record, epoch, base, info.generation),
                 shards=copy.inline_shards,
                 staged=copy.slots,
                 condition=condition,
                 former=found.view,
                 deadline=self._clock.monotonic() + SYNC_BUDGET_S,
             )
-        except (RelocationTargetOccupied, ConcurrentWrite):
-            copy.discard(self._cluster, target)
-            return 0
-        return record.size
+        except HoldfastError as error:
+            copy.discard_unless_in_doubt(self._cluster, target, error)
+            if not isinstance(error, RelocationTargetOccupied | ConcurrentWrite):
+                raise
+            return False
+        return True
 
     async def _encode_parts(
         self,
         found: LookupResult,
         target: SetView,
-        geometry: Geometry,
-        rotation: int,
+        placed_by: tuple[str, str],
         deadline: float,
     ) -> StagedCopy:
         """Stores each part of the version in `target`, durably or as inline shards for the commit."""
-        record, copy = found.record, StagedCopy(rotation)
+        geometry = target.system_geometry if _is_document(found.key) else target.geometry
+        rotation = self._cluster.shard_rotation(target, *placed_by)
+        record, copy = found.record, StagedCopy(geometry, rotation)
         assert record is not None
         if record.inline:  # unless it has data, which replaces these
             copy.inline_shards = dict.fromkeys(range(target.n), b"")
@@ -228,7 +264,7 @@ class KeyRelocator:
                 if part.etag and not sealed and stored.part.etag != part.etag:
                     raise TargetFailed("the relocated copy does not match the original's digest")
                 begin += part.size
-        except HoldfastError:
+        except BaseException:  # also a request that has timed out
             copy.discard(self._cluster, target)
             raise
         return copy
@@ -237,9 +273,3 @@ class KeyRelocator:
 def _is_document(key: bytes) -> bool:
     """Returns whether a record has the system bucket's code and is inline at any size, as that of an upload is too."""
     return key.startswith(_SYSTEM_KEYS) and not key.startswith((_NONCURRENT_KEYS, _UPLOAD_PARTS))
-
-
-def _identify_data(record: Record) -> object:
-    """Returns the fields that neither a move nor a change of metadata alters."""
-    parts = [(part.number, part.size, part.etag) for part in record.parts]
-    return record.version_id, record.mtime_ns, record.etag, parts, record.system.get(SEALS)

@@ -67,7 +67,10 @@ class ShardReuser:
         record, shared = found.record, find_shared_drives(found.view, target)
         assert record is not None
         shards = assign_shards(found.view.shards[record.rotation], shared)
-        copy, suffix = StagedCopy(encode_shard_map(shards)), self._rng.bytes(MOVE_SUFFIX_BYTES)
+        copy, suffix = (
+            StagedCopy(target.geometry, encode_shard_map(shards)),
+            self._rng.bytes(MOVE_SUFFIX_BYTES),
+        )
         wanted = {at: shards[at] for at in target.occupied}
         data_ids = [part.data_id for part in record.parts if part.size]
         end_read = self._active_reads.register_read(found.view, data_ids)

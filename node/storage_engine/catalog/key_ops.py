@@ -14,6 +14,7 @@ from node.base.protocol import drive_ops
 from node.base.protocol import record as rec
 from node.base.protocol import register as reg
 from node.base.protocol.drive_ops import DriveFault
+from node.base.protocol.placeholder import PLACEHOLDER_SHARD
 from node.base.protocol.register import KeyRegister, RegisterEntry
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import (
@@ -209,7 +210,10 @@ class KeyOps:
                 try:
                     self._space.reserve_space(len(shard) + ROW_BYTES, catalog.is_move)
                 except DriveError:
-                    if catalog.is_move or not _may_use_reserve(key, record.mtime_ns, register):
+                    is_empty = shard == PLACEHOLDER_SHARD
+                    if catalog.is_move or not (
+                        is_empty or _may_use_reserve(key, record.mtime_ns, register)
+                    ):
                         raise
                     self._space.use_reserve(len(shard) + ROW_BYTES)
         elif isinstance(record, rec.Record):

@@ -13,6 +13,7 @@ from erasure.shard_map import get_shard_maps
 from node.base.protocol import drive_ops
 from node.base.protocol import epoch as ep
 from node.base.protocol import record as rec
+from node.base.protocol.placeholder import is_placeholder
 from node.base.protocol.register import RegisterEntry
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog, shard_file_ids
@@ -70,6 +71,8 @@ class ScrubOps:
                 if record.kind == rec.RecordKind.TOMBSTONE:
                     catalog.ensure_tombstone_indexed(key)
                 elif record.inline and record.size:
+                    if self._awaits_move(record):
+                        continue
                     if cursor is not None and self._was_verified_in_segment(entry, cursor):
                         continue
                     good, read = self._verify_inline_shard(key, entry, record, op)
@@ -87,6 +90,11 @@ class ScrubOps:
             cursor.key = after
             after = cursor.encode()
         return drive_ops.ScrubPage(tuple(faults), tuple(files), after, keys, size_bytes), False
+
+    def _awaits_move(self, record: rec.Record) -> bool:
+        """A placeholder that has outlasted its move has lost its data, and is reported."""
+        placement = self._catalog.placement
+        return is_placeholder(record) and ep.placement_revision_of(record.epoch) >= placement
 
     def _was_verified_in_segment(self, entry: RegisterEntry, cursor: SegmentCursor) -> bool:
         location = row_format.decode_shard_location(entry.payload.shard)

@@ -16,6 +16,7 @@ from node.base.model.objects import Subresource
 from node.base.model.replication_changes import changed_subresources, mark_subresources_changed
 from node.base.model.versions import VERSIONING, version_id_or_null
 from node.base.protocol import record as records
+from node.base.protocol.placeholder import is_placeholder
 from node.base.protocol.record import Record
 from node.cluster.quorum.cluster import Cluster
 from node.cluster.quorum.coordinator import WriteCoordinator
@@ -117,9 +118,16 @@ class MetadataOperations(StoreOperations):
                 if found.view.revision != view.revision:
                     raise PlacementChanged("the layout has changed; try again")
                 name = records.split_catalog_key(found.key)
-                if found.view.index != view.index:  # relocate the data first
+                if found.view.index != view.index:  # relocate the record first
+                    assert found.record is not None
+                    keeps_data = change(found.record).parts == found.record.parts
                     await self.relocator.relocate(
-                        name, view, found.view, (bucket, key), deadline=deadline
+                        name,
+                        view,
+                        found.view,
+                        (bucket, key),
+                        may_defer=keeps_data,
+                        deadline=deadline,
                     )
                     continue
                 try:
@@ -141,6 +149,8 @@ class MetadataOperations(StoreOperations):
         view, read = found.view, found.record
         assert read is not None
         revised = change(read)
+        if is_placeholder(read) and revised.parts != read.parts:
+            raise LockContended("the object's data is moving to other drives")
         if name[0] != info.name:
             bucket, key, _place = parse_noncurrent_record_name(name[1])
             placed = KeyLocation(self.cluster.set_for_key(bucket, key), bucket, key)
