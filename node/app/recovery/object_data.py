@@ -25,8 +25,8 @@ from node.app.recovery.slots import Slot
 from node.app.recovery.watch import Watch
 from node.base.model import checksums, cold_storage
 from node.base.model.encryption import SEALS
-from node.base.protocol.placeholder import is_placeholder, with_awaited_code
 from node.base.protocol.record import Part, Record
+from node.base.protocol.stub import is_stub, with_awaited_code
 from node.cluster.shards.stripes import decode_single_stripe
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.rocksdb import SHARDS
@@ -69,7 +69,7 @@ class DataReader:
         """A move may have encoded the part again. Each stripe can come from any of those encodings."""
         encodings: dict[bytes, list[tuple[Write, Part]]] = {}
         for write in (*content.writes, *content.relatives):
-            if is_placeholder(write.record):  # the files may belong to another of the key's records
+            if is_stub(write.record):  # the files may belong to another of the key's records
                 write = Write(write.name, with_awaited_code(write.record), {})
             for each in _find_part(write.record, part.number):
                 name = each.data_id[: frame.DATA_ID_BYTES] + bytes((write.record.inline,))

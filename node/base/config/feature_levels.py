@@ -27,5 +27,5 @@ SEGMENTS = 5  # small shards in segment files: format.json version 3
 SCALE = 6  # the identity log, read events, lifecycle rules without days
 LAYOUT = 7  # the stored layout: format.json version 4
 SIGN_ON = 7  # OpenID users, tags of providers: format 5 of the stored directory
-PLACEHOLDERS = 8  # records that move to another erasure set before their data
+STUBS = 8  # records that move to another erasure set before their data
 NEWEST = 8

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
 
-from node.base.protocol.placeholder import PLACEHOLDER_SHARD, is_placeholder
 from node.base.protocol.record import Record, RecordKind
+from node.base.protocol.stub import STUB_SHARD, is_stub
 from node.cluster.quorum.lookup import LookupResult, QuorumLookup
 from node.cluster.shards import stripes
 from node.cluster.shards.inline_reader import GIVEN_UP_SHARD, is_given_up, read_inline_object
@@ -35,8 +35,8 @@ class MetadataCommitter:
         parts = []
         if record.kind == RecordKind.OBJECT and not record.inline:
             parts = [(found.key, part) for part in record.parts]
-        elif is_placeholder(record):
-            shards = dict.fromkeys(range(view.n), PLACEHOLDER_SHARD)
+        elif is_stub(record):
+            shards = dict.fromkeys(range(view.n), STUB_SHARD)
         elif is_given_up(found):
             shards = dict.fromkeys(range(view.n), GIVEN_UP_SHARD)
         elif record.kind == RecordKind.OBJECT:

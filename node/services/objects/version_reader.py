@@ -19,8 +19,8 @@ from node.base.model.encryption import METHOD
 from node.base.model.objects import ByteRange, ObjectReader
 from node.base.model.versions import client_visible_id
 from node.base.protocol import drive_ops
-from node.base.protocol.placeholder import is_placeholder
 from node.base.protocol.record import Record, RecordKind, catalog_key
+from node.base.protocol.stub import is_stub
 from node.cluster.quorum.cluster import Cluster
 from node.cluster.quorum.lookup import LookupResult, QuorumLookup
 from node.cluster.quorum.moving_keys import find_moving_key
@@ -35,7 +35,7 @@ from node.services.buckets.registry import BucketRegistry
 from node.services.documents.corruption_reports import CorruptionReportingReader, log_corrupt_object
 from node.services.encryption import DataKeyManager, DecryptingReader
 from node.services.objects.cold_reader import ColdDataSource, ColdObjectReader
-from node.services.objects.placeholder_data import locate_data
+from node.services.objects.stub_data import locate_data
 from node.services.objects.version_finder import VersionFinder
 from node.services.objects.version_names import KeyLocation
 
@@ -113,7 +113,7 @@ class VersionReader:
         self, found: LookupResult, start: int, end: int, customer_key: bytes, *, deadline: float
     ) -> ObjectReader:
         """Opens bytes [start, end) of the version, decrypted."""
-        if is_placeholder(found.record):
+        if is_stub(found.record):
             found = await locate_data(self._lookup, found, deadline)
         record = found.record
         assert record is not None
@@ -135,7 +135,7 @@ class VersionReader:
         self, found: LookupResult, start: int, end: int, *, deadline: float
     ) -> ObjectReader:
         """Opens bytes [start, end) of the version without decrypting them."""
-        if is_placeholder(found.record):
+        if is_stub(found.record):
             found = await locate_data(self._lookup, found, deadline)
         try:
             reading = await self._open_data(found, start, end, deadline)

@@ -44,7 +44,7 @@ from node.services.objects.version_names import KeyLocation, parse_noncurrent_re
 from node.services.objects.versions import VersionStore
 from node.services.rebalance.move_check import MoveChecker, describe_obstacle, suggest_another_drive
 from node.services.rebalance.page_mover import PageMover
-from node.services.rebalance.placeholders import PlaceholderFiller
+from node.services.rebalance.stubs import StubFiller
 from node.services.rebalance.unreadable_moves import UnreadableMover
 from node.services.repair.key_repair import KeyRepairer
 from node.services.repair.relocate import KeyRelocator
@@ -145,7 +145,7 @@ class KeyMover:
         self._lister = lister
         self._pages = PageMover(cluster, self._group_committer, writer.locks, buckets)
         self._lookup = lookup
-        self._placeholders = filler = PlaceholderFiller(cluster, lookup, writer, buckets, versions)
+        self._stubs = filler = StubFiller(cluster, lookup, writer, buckets, versions)
         self._checker = MoveChecker(cluster, buckets, repairer, relocator, filler)
         self._relocator = relocator
         self._unreadable = UnreadableMover(cluster, lookup, writer, buckets, documents, filler)
@@ -228,7 +228,7 @@ class KeyMover:
                     deadline=self._new_deadline(),
                 )
                 if sizes[one.key] and not copied:
-                    copied = await self._fill_placeholder(one, view, owning_set)
+                    copied = await self._fill_stub(one, view, owning_set)
             except HoldfastError as error:  # one key must not hold up the others
                 with suppress(HoldfastError):
                     if _is_unreadable(error) and await self._unreadable.move_if_allowed(
@@ -253,7 +253,7 @@ class KeyMover:
             result.rest_after = singles[len(done) - 1].key if done else request.after
         return result
 
-    async def _fill_placeholder(self, one: MisplacedKey, source: SetView, target: SetView) -> int:
+    async def _fill_stub(self, one: MisplacedKey, source: SetView, target: SetView) -> int:
         """Returns the bytes copied."""
         deadline = self._new_deadline()
         old = await self._lookup.find(source, one.key, everywhere=True, deadline=deadline)
@@ -263,9 +263,7 @@ class KeyMover:
             self._relocator.stage, old, target, one.placed_by, get_current_step(), deadline=deadline
         )
         with suppress(NoSuchBucket):
-            if await self._placeholders.fill(
-                old.record, KeyLocation(target, *one.placed_by), stage
-            ):
+            if await self._stubs.fill(old.record, KeyLocation(target, *one.placed_by), stage):
                 return old.record.size
         return 0
 

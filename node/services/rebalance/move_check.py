@@ -16,8 +16,8 @@ from node.base.limits import REPAIR_DEADLINE_S
 from node.base.model.versions import VERSION_PREFIX, is_object_or_delete_marker, sort_key_of
 from node.base.protocol import drive_ops
 from node.base.protocol import record as records
-from node.base.protocol.placeholder import is_placeholder, is_placeholder_of
 from node.base.protocol.record import SYSTEM_BUCKET, Record
+from node.base.protocol.stub import is_stub, is_stub_of
 from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.group_commit import Name
 from node.cluster.quorum.lookup import LookupResult
@@ -26,7 +26,7 @@ from node.cluster.quorum.slot_requests import run_ops_on_slots
 from node.cluster.shards.inline_reader import is_given_up
 from node.services.buckets.registry import BucketRegistry
 from node.services.objects.version_names import KeyLocation, noncurrent_record_name
-from node.services.rebalance.placeholders import PlaceholderFiller
+from node.services.rebalance.stubs import StubFiller
 from node.services.repair.key_repair import KeyRepairer
 from node.services.repair.relocate import KeyRelocator
 from node.services.repair.shard_reuse import find_shared_drives, verify_moved_version
@@ -90,13 +90,13 @@ class MoveChecker:
         buckets: BucketRegistry,
         repairer: KeyRepairer,
         relocator: KeyRelocator,
-        placeholders: PlaceholderFiller,
+        stubs: StubFiller,
     ) -> None:
         self._cluster = cluster
         self._buckets = buckets
         self._repairer = repairer
         self._relocator = relocator
-        self._placeholders = placeholders
+        self._stubs = stubs
 
     def _new_deadline(self) -> float:
         return self._cluster.clock.monotonic() + REPAIR_DEADLINE_S
@@ -117,15 +117,15 @@ class MoveChecker:
         old = await self._find(source, key)
         if not is_object_or_delete_marker(old.record):
             return True
-        if is_placeholder(new.record) or not _is_same_version(old.record, new.record):
-            if await self._placeholders.is_awaited(old.record, KeyLocation(new.view, *placed_by)):
+        if is_stub(new.record) or not _is_same_version(old.record, new.record):
+            if await self._stubs.is_awaited(old.record, KeyLocation(new.view, *placed_by)):
                 return False
             new = await self._find(new.view, key)  # it may have been filled meanwhile
         for copy in (new, await self._find_renamed_version(old.record, new, placed_by)):
             if copy is None or not is_object_or_delete_marker(copy.record):
                 continue
-            # Another version's placeholder keeps that version's old copy.
-            if not is_placeholder(copy.record) or is_placeholder_of(copy.record, old.record):
+            # Another version's stub keeps that version's old copy.
+            if not is_stub(copy.record) or is_stub_of(copy.record, old.record):
                 await self._complete_copy(old, copy, placed_by)
         return True
 

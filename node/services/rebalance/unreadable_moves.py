@@ -21,7 +21,7 @@ from node.services.buckets.registry import BucketRegistry
 from node.services.buckets.stale_bucket_retry import write_retrying_stale_bucket
 from node.services.documents.store import DocumentStore
 from node.services.objects.version_names import KeyLocation
-from node.services.rebalance.placeholders import PlaceholderFiller
+from node.services.rebalance.stubs import StubFiller
 from node.services.repair.staged_copy import StagedCopy
 from node.services.repair.verify import verify_part
 
@@ -45,14 +45,14 @@ class UnreadableMover:
         writer: WriteCoordinator,
         buckets: BucketRegistry,
         documents: DocumentStore,
-        placeholders: PlaceholderFiller,
+        stubs: StubFiller,
     ) -> None:
         self._cluster = cluster
         self._lookup = lookup
         self._writer = writer
         self._buckets = buckets
         self._documents = documents
-        self._placeholders = placeholders
+        self._stubs = stubs
 
     def _new_deadline(self) -> float:
         return self._cluster.clock.monotonic() + REPAIR_DEADLINE_S
@@ -77,7 +77,7 @@ class UnreadableMover:
         async def stage() -> StagedCopy:
             return copy
 
-        if not await self._placeholders.fill(record, KeyLocation(target, *placed_by), stage):
+        if not await self._stubs.fill(record, KeyLocation(target, *placed_by), stage):
             (bucket, name), deadline = records.split_catalog_key(key), self._new_deadline()
             await write_retrying_stale_bucket(
                 self._writer,

@@ -17,9 +17,9 @@ from node.base.errors import DataCorrupt, HoldfastError, QuorumLost, Undecided
 from node.base.limits import BUFFER_WAIT_S, MIB, REPAIR_DEADLINE_S, REPAIR_GROUP_KEYS
 from node.base.protocol import drive_ops
 from node.base.protocol import epoch as ep
-from node.base.protocol.placeholder import PLACEHOLDER_SHARD, is_placeholder
 from node.base.protocol.record import Record, RecordKind
 from node.base.protocol.register import RepairOutcome
+from node.base.protocol.stub import STUB_SHARD, is_stub
 from node.cluster.drives.dispatcher import DriveDispatcher
 from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.lookup import LookupResult, QuorumLookup
@@ -475,8 +475,8 @@ class KeyRepairer:
         assert record is not None
         if record.kind != RecordKind.OBJECT or not record.inline or not record.size:
             return {}
-        if is_placeholder(record) and version.view.is_rebalancing:
-            return dict.fromkeys(slots, PLACEHOLDER_SHARD)
+        if is_stub(record) and version.view.is_rebalancing:
+            return dict.fromkeys(slots, STUB_SHARD)
         view, part = version.view, record.parts[0]
         good = {
             view.shard_at(slot, record.rotation): bytes(shard)

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from node.base.config.feature_levels import PLACEHOLDERS
+from node.base.config.feature_levels import STUBS
 from node.base.errors import HoldfastError, NoSuchBucket, TargetFailed
 from node.base.limits import SYNC_BUDGET_S
 from node.base.model.buckets import BucketInfo
@@ -27,8 +27,8 @@ from node.base.model.encryption import SEALS
 from node.base.model.objects import ObjectReader
 from node.base.model.versions import identify_data
 from node.base.protocol import record as records
-from node.base.protocol.placeholder import PLACEHOLDER_SHARD, mark_as_placeholder
 from node.base.protocol.record import Record, RecordKind
+from node.base.protocol.stub import STUB_SHARD, mark_as_stub
 from node.cluster.quorum.cluster import Cluster, SetView
 from node.cluster.quorum.coordinator import WriteCoordinator
 from node.cluster.quorum.lookup import LookupResult, QuorumLookup
@@ -86,7 +86,7 @@ class KeyRelocator:
 
         `placed_by` is the (bucket, key) that determines this name's placement, as for the parts of an upload.
         `is_background` means that the caller holds no lock, so its job's step may be renewed between pieces.
-        `may_defer` leaves a version's shard files where they are, and writes a placeholder (decision 0076).
+        `may_defer` leaves a version's shard files where they are, and writes a stub (decision 0076).
         """
         catalog_key = records.catalog_key(*name)
         found = await self._lookup.fence_and_find_in_previous_set(
@@ -105,7 +105,7 @@ class KeyRelocator:
         except NoSuchBucket:
             return 0
         if may_defer and self._can_defer(record, target):
-            await self._write_placeholder(found, target, info, placed_by, deadline)
+            await self._write_stub(found, target, info, placed_by, deadline)
             return 0
         step = get_current_step() if is_background else None
         copy = await self.stage(found, target, placed_by, step, deadline=deadline)
@@ -114,10 +114,10 @@ class KeyRelocator:
 
     def _can_defer(self, record: Record, target: SetView) -> bool:
         has_files = not record.inline and bool(record.size and record.parts)
-        is_supported = bool(target.stamp) and self._cluster.supports_feature_level(PLACEHOLDERS)
+        is_supported = bool(target.stamp) and self._cluster.supports_feature_level(STUBS)
         return has_files and is_supported
 
-    async def _write_placeholder(
+    async def _write_stub(
         self,
         found: LookupResult,
         target: SetView,
@@ -128,7 +128,7 @@ class KeyRelocator:
         assert found.record is not None
         rotation = self._cluster.shard_rotation(target, *placed_by)
         record = records.replace(
-            mark_as_placeholder(found.record), k=target.geometry.k, n=target.n, rotation=rotation
+            mark_as_stub(found.record), k=target.geometry.k, n=target.n, rotation=rotation
         )
         with suppress(RelocationTargetOccupied, ConcurrentWrite):
             await write_retrying_stale_bucket(
@@ -138,7 +138,7 @@ class KeyRelocator:
                 info,
                 records.split_catalog_key(found.key)[1],
                 lambda epoch, base: records.replace(record, epoch=epoch, base=base),
-                shards=dict.fromkeys(range(target.n), PLACEHOLDER_SHARD),
+                shards=dict.fromkeys(range(target.n), STUB_SHARD),
                 condition=never_written_condition,
                 former=found.view,
                 deadline=deadline,

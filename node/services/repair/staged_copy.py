@@ -9,8 +9,8 @@ from node.base.errors import ClientError, HoldfastError, LockContended, QuorumLo
 from node.base.limits import BUFFER_WAIT_S
 from node.base.protocol import drive_ops
 from node.base.protocol import record as records
-from node.base.protocol.placeholder import without_placeholder_mark
 from node.base.protocol.record import Part, Record
+from node.base.protocol.stub import without_stub_mark
 from node.cluster.quorum.cluster import Cluster, SetView
 
 
@@ -25,7 +25,7 @@ class StagedCopy:
     def build_record(self, record: Record, epoch: bytes, base: bytes, generation: int) -> Record:
         """Returns the metadata of `record` with this data."""
         return records.replace(
-            without_placeholder_mark(record),
+            without_stub_mark(record),
             epoch=epoch,
             base=base,
             bucket_generation=generation,

@@ -14,8 +14,8 @@ from node.base.protocol import drive_ops
 from node.base.protocol import record as rec
 from node.base.protocol import register as reg
 from node.base.protocol.drive_ops import DriveFault
-from node.base.protocol.placeholder import PLACEHOLDER_SHARD
 from node.base.protocol.register import KeyRegister, RegisterEntry
+from node.base.protocol.stub import STUB_SHARD
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import (
     MAX_KEY_BYTES,
@@ -210,7 +210,7 @@ class KeyOps:
                 try:
                     self._space.reserve_space(len(shard) + ROW_BYTES, catalog.is_move)
                 except DriveError:
-                    is_empty = shard == PLACEHOLDER_SHARD
+                    is_empty = shard == STUB_SHARD
                     if catalog.is_move or not (
                         is_empty or _may_use_reserve(key, record.mtime_ns, register)
                     ):

@@ -13,8 +13,8 @@ from erasure.shard_map import get_shard_maps
 from node.base.protocol import drive_ops
 from node.base.protocol import epoch as ep
 from node.base.protocol import record as rec
-from node.base.protocol.placeholder import is_placeholder
 from node.base.protocol.register import RegisterEntry
+from node.base.protocol.stub import is_stub
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.catalog import Catalog, shard_file_ids
 from node.storage_engine.catalog.segment_scrub import (
@@ -92,9 +92,9 @@ class ScrubOps:
         return drive_ops.ScrubPage(tuple(faults), tuple(files), after, keys, size_bytes), False
 
     def _awaits_move(self, record: rec.Record) -> bool:
-        """A placeholder that has outlasted its move has lost its data, and is reported."""
+        """A stub that has outlasted its move has lost its data, and is reported."""
         placement = self._catalog.placement
-        return is_placeholder(record) and ep.placement_revision_of(record.epoch) >= placement
+        return is_stub(record) and ep.placement_revision_of(record.epoch) >= placement
 
     def _was_verified_in_segment(self, entry: RegisterEntry, cursor: SegmentCursor) -> bool:
         location = row_format.decode_shard_location(entry.payload.shard)

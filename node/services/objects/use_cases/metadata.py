@@ -16,8 +16,8 @@ from node.base.model.objects import Subresource
 from node.base.model.replication_changes import changed_subresources, mark_subresources_changed
 from node.base.model.versions import VERSIONING, version_id_or_null
 from node.base.protocol import record as records
-from node.base.protocol.placeholder import is_placeholder
 from node.base.protocol.record import Record
+from node.base.protocol.stub import is_stub
 from node.cluster.quorum.cluster import Cluster
 from node.cluster.quorum.coordinator import WriteCoordinator
 from node.cluster.quorum.lookup import LookupResult
@@ -149,7 +149,7 @@ class MetadataOperations(StoreOperations):
         view, read = found.view, found.record
         assert read is not None
         revised = change(read)
-        if is_placeholder(read) and revised.parts != read.parts:
+        if is_stub(read) and revised.parts != read.parts:
             raise LockContended("the object's data is moving to other drives")
         if name[0] != info.name:
             bucket, key, _place = parse_noncurrent_record_name(name[1])

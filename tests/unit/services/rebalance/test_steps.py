@@ -160,20 +160,20 @@ def test_full_drives_take_moved_objects_a_few_at_a_time(monkeypatch: pytest.Monk
 
 
 def test_objects_that_do_not_fit_hold_up_no_smaller_one(monkeypatch: pytest.MonkeyPatch) -> None:
-    write_copy = KeyRelocator._write_copy  # noqa: SLF001
+    stage = KeyRelocator.stage
 
-    async def refuse_large(self, found, target, name, *arguments, **options):
-        if name[1] == "large":
+    async def refuse_large(self, found, *arguments, **options):
+        if found.key.endswith(b"large"):
             error = Unavailable("no space")
             error.drives_full = True
             raise error
-        return await write_copy(self, found, target, name, *arguments, **options)
+        return await stage(self, found, *arguments, **options)
 
     async def scenario(world: MixedPools) -> None:
         await world.bucket()
         await world.put("large", make_data(2 * MIB))
         await world.put("smaller", make_data(MIB))
-        monkeypatch.setattr(KeyRelocator, "_write_copy", refuse_large)
+        monkeypatch.setattr(KeyRelocator, "stage", refuse_large)
         world.set_weights(0, 1, 0)
         await describe_problems(world)
         assert has_entry(world, 1, "smaller")

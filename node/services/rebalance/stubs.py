@@ -1,6 +1,6 @@
-"""Gives placeholders their data, so that the previous copy can be deleted (decision 0076).
+"""Gives stubs their data, so that the previous copy can be deleted (decision 0076).
 
-Requests copy a placeholder between a version's current and noncurrent name. Both are therefore written under a fencing
+Requests copy a stub between a version's current and noncurrent name. Both are therefore written under a fencing
 token of the key (node.services.objects.version_records), which stops any such request that is still running.
 """
 
@@ -15,8 +15,8 @@ from node.base.model.buckets import BucketInfo
 from node.base.model.conditions import ConcurrentWrite, build_unchanged_condition
 from node.base.model.versions import is_object_or_delete_marker, sort_key_of
 from node.base.protocol import record as records
-from node.base.protocol.placeholder import is_placeholder_of
 from node.base.protocol.record import Record
+from node.base.protocol.stub import is_stub_of
 from node.cluster.quorum.cluster import Cluster
 from node.cluster.quorum.coordinator import WriteCoordinator
 from node.cluster.quorum.lookup import LookupResult, QuorumLookup
@@ -27,7 +27,7 @@ from node.services.objects.versions import VersionStore
 from node.services.repair.staged_copy import StagedCopy
 
 
-class PlaceholderFiller:
+class StubFiller:
     """`old` is a version in the previous set, and `placed` its key in the new one."""
 
     def __init__(
@@ -48,7 +48,7 @@ class PlaceholderFiller:
         return self._cluster.clock.monotonic() + REPAIR_DEADLINE_S
 
     async def is_awaited(self, old: Record, placed: KeyLocation) -> bool:
-        """Returns whether a placeholder needs this data. If none does, none can appear. Raises Unavailable."""
+        """Returns whether a stub needs this data. If none does, none can appear. Raises Unavailable."""
         if old.inline or not old.parts or not placed.view.stamp:
             return False
         deadline, seen = self._new_deadline(), None
@@ -56,13 +56,13 @@ class PlaceholderFiller:
         async with self._versions.lock_key(placed, deadline):
             for _ in range(COMMIT_ATTEMPTS):
                 current = await self._find(placed, placed.catalog_key)
-                if is_placeholder_of(current.record, old):
+                if is_stub_of(current.record, old):
                     return True
                 state = [current.record and current.record.epoch]
                 if state == seen:  # so it was not promoted while its noncurrent record was read
                     return False
                 seen = state
-                if is_placeholder_of((await self._find(placed, noncurrent)).record, old):
+                if is_stub_of((await self._find(placed, noncurrent)).record, old):
                     return True
         raise LockContended("too many concurrent writes to the key")
 
@@ -113,15 +113,15 @@ class PlaceholderFiller:
             found, generation = current, info.generation
         else:
             token, generation = b"", found.record.bucket_generation if found.record else 0
-        if not is_placeholder_of(placeholder := found.record, old):
+        if not is_stub_of(stub := found.record, old):
             return False
         await self._writer.write(
             view,
             records.split_catalog_key(found.key),
-            lambda epoch, base: copy.build_record(placeholder, epoch, base, generation),
+            lambda epoch, base: copy.build_record(stub, epoch, base, generation),
             shards=copy.inline_shards,
             staged=copy.slots,
-            condition=None if token else build_unchanged_condition(placeholder),
+            condition=None if token else build_unchanged_condition(stub),
             token=token,
             deadline=deadline,
         )

@@ -7,14 +7,14 @@ from dataclasses import replace
 from node.base.errors import QuorumLost
 from node.base.model.versions import identify_data, sort_key_of
 from node.base.protocol import record as records
-from node.base.protocol.placeholder import is_placeholder
 from node.base.protocol.record import SYSTEM_BUCKET
+from node.base.protocol.stub import is_stub
 from node.cluster.quorum.lookup import LookupResult, QuorumLookup
 from node.services.objects.version_names import KeyLocation, parse_noncurrent_record_name
 
 
 async def locate_data(lookup: QuorumLookup, found: LookupResult, deadline: float) -> LookupResult:
-    """Returns the holders of a placeholder's data, with the placeholder's metadata. Raises QuorumLost."""
+    """Returns the holders of a stub's data, with the stub's metadata. Raises QuorumLost."""
     record, (bucket, key) = found.record, records.split_catalog_key(found.key)
     assert record is not None
     if bucket == SYSTEM_BUCKET:
@@ -26,7 +26,7 @@ async def locate_data(lookup: QuorumLookup, found: LookupResult, deadline: float
         for name in dict.fromkeys(names):
             there = await lookup.find(view, name, inline=True, deadline=deadline)
             held = there.record
-            if held and identify_data(held) == identify_data(record) and not is_placeholder(held):
+            if held and identify_data(held) == identify_data(record) and not is_stub(held):
                 merged = records.replace(
                     record,
                     epoch=held.epoch,

@@ -10,18 +10,18 @@ from random import Random
 
 import pytest
 
-from node.base.config.feature_levels import PLACEHOLDERS
+from node.base.config.feature_levels import STUBS
 from node.base.errors import DataCorrupt, Unavailable
 from node.base.limits import DRIVE_UNLINK_AFTER_S, INLINE_SHARD_BYTES
 from node.base.protocol import drive_ops
 from node.base.protocol import record as records
-from node.base.protocol.placeholder import PLACEHOLDER_SHARD
+from node.base.protocol.stub import STUB_SHARD
 from node.cluster.quorum.coordinator import WriteCoordinator
 from node.cluster.state.heartbeat_fields import LEVEL
 from node.services.objects import versions
 from node.services.objects.versions import VersionStore
 from node.services.rebalance import key_mover
-from node.services.rebalance.placeholders import PlaceholderFiller
+from node.services.rebalance.stubs import StubFiller
 from node.services.rebalance.unreadable_moves import allow_moves_without_data
 from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.scrub import ScrubOps
@@ -63,13 +63,13 @@ async def read_all(world):
     return found
 
 
-def list_placeholders(world):
+def list_stubs(world):
     """Reads the drives directly. Returns the drive and the key of each newest entry that has no data."""
     found = []
     for drive in (drive for node in world.up() for drive in node.drives):
         for row, _ in list(drive.catalog.scan_rows(row_format.REGISTER, b"")):
             for entry in drive.catalog.load_key_state(row[1:]).entries[-1:]:
-                if drive.catalog.read_inline_shard(row[1:], entry) == PLACEHOLDER_SHARD:
+                if drive.catalog.read_inline_shard(row[1:], entry) == STUB_SHARD:
                     found.append((drive, row[1:]))
     return found
 
@@ -94,7 +94,7 @@ async def check_finished(world, expected):
     await finish_move(world, runs=200)
     await asyncio.sleep(DRIVE_UNLINK_AFTER_S + 5)
     assert await read_all(world) == expected
-    assert not list_placeholders(world)
+    assert not list_stubs(world)
 
 
 class Reference:
@@ -234,7 +234,7 @@ def test_a_request_that_stalls_at_any_write_loses_no_data_to_the_move(name, monk
 @pytest.mark.parametrize("name", ["overwrite", "promote"])
 def test_a_request_may_come_between_any_two_reads_of_the_move(name, monkeypatch):
     monkeypatch.setattr(VersionStore, "lock_key", lambda *_: nullcontext())
-    find, reached = vars(PlaceholderFiller)["_find"], []
+    find, reached = vars(StubFiller)["_find"], []
 
     async def scenario(world, point):
         ids, points = await begin_move(world, OUTCOMES[name][0][0]), itertools.count()
@@ -251,9 +251,9 @@ def test_a_request_may_come_between_any_two_reads_of_the_move(name, monkeypatch)
                     del possible[0]
             return found
 
-        monkeypatch.setattr(PlaceholderFiller, "_find", overtaken)
+        monkeypatch.setattr(StubFiller, "_find", overtaken)
         await move_everything(world)
-        monkeypatch.setattr(PlaceholderFiller, "_find", find)
+        monkeypatch.setattr(StubFiller, "_find", find)
         found = await read_all(world)
         assert [content[0] for _, content in found["k"]] in possible
         await check_finished(world, found)
@@ -304,16 +304,16 @@ def scrub_drive(drive):
     return {key for key, _, _ in ScrubOps(drive.catalog).scrub_next_keys(op)[0].faults}
 
 
-def test_a_placeholder_is_repaired_and_is_no_damage_while_its_move_runs():
+def test_a_stub_is_repaired_and_is_no_damage_while_its_move_runs():
     async def scenario(world):
         await begin_move(world)
         world.power_off(3)
         await world.detect_failures()
         await tag(world, "k", at=1, a="1")
-        assert len(list_placeholders(world)) == 3
+        assert len(list_stubs(world)) == 3
         await world.power_on(3)
         await world.repair()
-        found = list_placeholders(world)
+        found = list_stubs(world)
         assert len(found) == 4
         drive, key = found[0]
         assert key not in scrub_drive(drive)
@@ -330,11 +330,11 @@ def test_an_unreadable_version_blocks_the_move_until_it_is_given_up():
         await versioning.put(world, "k", b"restored")
         for _ in range(12):
             await run_jobs(world)
-        assert count_files(world, 0) and list_placeholders(world)
+        assert count_files(world, 0) and list_stubs(world)
         path = world.node(1).engine.data_path
         await allow_moves_without_data(path.cluster, path.documents, 1e9)
         await finish_move(world)
-        assert not list_placeholders(world)
+        assert not list_stubs(world)
         assert await versioning.get(world, "k", ids[0]) == large(0)
         with pytest.raises(DataCorrupt):
             await versioning.get(world, "k", ids[1])
@@ -342,7 +342,7 @@ def test_an_unreadable_version_blocks_the_move_until_it_is_given_up():
     run(scenario)
 
 
-def test_a_mover_that_knows_no_placeholders_copies_their_data(monkeypatch):
+def test_a_mover_that_knows_no_stubs_copies_their_data(monkeypatch):
     """As that of 0.3.0 does after a downgrade."""
 
     async def never(*_):
@@ -352,18 +352,18 @@ def test_a_mover_that_knows_no_placeholders_copies_their_data(monkeypatch):
         await begin_move(world)
         await versioning.put(world, "k", b"new")
         expected = await read_all(world)
-        monkeypatch.setattr(PlaceholderFiller, "is_awaited", never)
+        monkeypatch.setattr(StubFiller, "is_awaited", never)
         await check_finished(world, expected)
 
     run(scenario)
 
 
-def test_requests_copy_the_data_while_an_older_node_could_not_read_a_placeholder():
+def test_requests_copy_the_data_while_an_older_node_could_not_read_a_stub():
     async def scenario(world):
         await begin_move(world)
-        world.node(3).membership.set_heartbeat_value(LEVEL, PLACEHOLDERS - 1)
+        world.node(3).membership.set_heartbeat_value(LEVEL, STUBS - 1)
         await tag(world, "k", a="1")
-        assert count_files(world) == 3 and not list_placeholders(world)
+        assert count_files(world) == 3 and not list_stubs(world)
 
     run(scenario)
 
