@@ -104,6 +104,14 @@ def _decode_header(value: bytes) -> str:
     return value.decode("latin-1").strip()
 
 
+def _decode_as_utf8(access_key: str) -> str:
+    """An imported key may have any letter. Most clients send it in UTF-8, and some in Latin-1."""
+    try:
+        return access_key.encode("latin-1").decode()
+    except UnicodeDecodeError:
+        return access_key
+
+
 def _parse_payload_hash(value: str) -> tuple[PayloadKind, str]:
     kind = PAYLOAD_NAMES.get(value)
     if kind is not None:
@@ -155,7 +163,7 @@ def _parse_header_auth(
         payload, digest = PayloadKind.UNSTATED, ""
     return Authentication(
         kind=AuthKind.HEADER,
-        access_key=access_key,
+        access_key=access_key if access_key.isascii() else _decode_as_utf8(access_key),
         date=scope_date,
         region=region,
         service=service,
@@ -309,7 +317,7 @@ def _parse_sigv2_header(
     payload, digest = _parse_sigv2_payload_hash(_decode_header(content_sha256))
     return Authentication(
         kind=AuthKind.HEADER,
-        access_key=access_key,
+        access_key=_decode_as_utf8(access_key),
         signature=signature,
         amz_date=_parse_date_header(_decode_header(date)),
         payload=payload,

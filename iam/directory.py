@@ -53,11 +53,17 @@ MAX_MEMBERS = 10_000
 MAX_ROLES = 1_000
 MAX_TAGS = 50
 MAX_ACCESS_KEYS = 20  # per user
+MAX_IMPORTED_ACCESS_KEYS = 1_000  # MinIO has no limit, but a user's keys are stored in one row
 
 USER_NAME = re.compile(r"[A-Za-z0-9_+=,.@\-]{1,64}")
 OTHER_NAME = re.compile(r"[A-Za-z0-9_+=,.@\-]{1,128}")
 _KEY_ID = re.compile(r"[A-Za-z0-9_.@\-]{3,128}")
 _SECRET = re.compile(r"[!-~]{8,128}")
+# What an import keeps. A slash in a name would give it the ARN of another identity that has a path.
+_TEXT = r"[^\x00-\x1f\x7f-\x9f\ud800-\udfff\ufffe\uffff]{1,128}"
+IMPORTED_NAME = re.compile(r"(?!.*/|\.\.?$)" + _TEXT, re.DOTALL)
+_IMPORTED_KEY_ID = re.compile(_TEXT)
+_IMPORTED_SECRET_BYTES = range(8, 4097)
 
 _PATH = re.compile(r"/|/[!-~]{1,510}/")
 
@@ -123,12 +129,17 @@ def set_user_enabled(directory: Directory, name: str, enabled: bool) -> Director
     return update_holder(directory, get_user(directory, name), enabled=enabled)
 
 
-def add_access_key(directory: Directory, user_name: str, key: AccessKey) -> Directory:
-    check_access_key(key)
+def add_access_key(
+    directory: Directory, user_name: str, key: AccessKey, *, is_imported: bool = False
+) -> Directory:
+    (check_imported_access_key if is_imported else check_access_key)(key)
     if key.id in directory.all_access_key_ids:
         raise AccessKeyExists(key.id)
     user = get_user(directory, user_name)
-    check_limit("access key", user_name, len(user.access_keys), MAX_ACCESS_KEYS)
+    count = len(user.access_keys)
+    # A user whom an import took beyond the usual limit must still be able to rotate a key.
+    limit = MAX_IMPORTED_ACCESS_KEYS if is_imported or count > MAX_ACCESS_KEYS else MAX_ACCESS_KEYS
+    check_limit("access key", user_name, count, limit)
     return update_holder(directory, user, access_keys=(*user.access_keys, key))
 
 
@@ -139,7 +150,11 @@ def remove_access_key(directory: Directory, access_key_id: str) -> Directory:
 
 
 def change_access_key(directory: Directory, key: AccessKey) -> Directory:
-    check_access_key(key)
+    """An imported key may keep its id and its secret."""
+    if key.secret != _get_user_and_key(directory, key.id)[1].secret:
+        _check_secret(key)
+    if key.policy:
+        parse_submitted_policy(key.policy)
     return _replace_access_key(directory, key)
 
 
@@ -197,10 +212,11 @@ def add_group(directory: Directory, name: str, *, now_s: float, path: str = "/")
 
 def change_group(directory: Directory, name: str, *, new: str, path: str) -> Directory:
     group = get_group(directory, name)
-    check_name(OTHER_NAME, "group", new)
     check_path(path)
-    if {*directory.group_index.list_spellings(new)} - {name}:
-        raise GroupExists(new)
+    if new != name:  # an imported group may keep its name
+        check_name(OTHER_NAME, "group", new)
+        if {*directory.group_index.list_spellings(new)} - {name}:
+            raise GroupExists(new)
     made_as = "" if new == group.stable_name else group.stable_name
     moved = msgspec.structs.replace(group, name=new, path=path, made_as=made_as)
     members = group.members if new != name else ()
@@ -266,12 +282,24 @@ def check_path(path: str) -> None:
 
 def check_access_key(key: AccessKey) -> None:
     check_name(_KEY_ID, "access key", key.id)
+    _check_secret(key)
+    if key.policy:
+        parse_submitted_policy(key.policy)
+
+
+def check_imported_access_key(key: AccessKey) -> None:
+    check_name(_IMPORTED_KEY_ID, "access key", key.id)
+    if len(key.secret.encode()) not in _IMPORTED_SECRET_BYTES:
+        raise InvalidName("access key", key.id, "a secret key must have 8 to 4,096 bytes")
+    if key.policy:
+        parse_submitted_policy(key.policy)
+
+
+def _check_secret(key: AccessKey) -> None:
     if not _SECRET.fullmatch(key.secret):
         raise InvalidName(
             "access key", key.id, "a secret key must have 8 to 128 visible ASCII characters"
         )
-    if key.policy:
-        parse_submitted_policy(key.policy)
 
 
 def check_limit(kind: str, name: str, count: int, limit: int) -> None:

@@ -19,7 +19,9 @@ import msgspec
 from .session import Session, SignIn
 
 ACCOUNT_ID = "000000000000"  # the default account
-_OWNER_SEPARATOR = "#"  # separates user name and suffix in an owner name; not valid in user names
+_OWNER_SEPARATOR = (
+    "#"  # precedes the suffix of an owner name; a user with one in the name has a suffix
+)
 AWS = "aws"  # stands for the account in the ARNs of built-in policies
 
 
@@ -235,7 +237,7 @@ def unique_owner_name(user: User) -> str:
 
 def owner_display_name(owner: str) -> str:
     """Returns an owner's display name. Two owners may share one, but their canonical ids differ."""
-    return owner.partition(_OWNER_SEPARATOR)[0]
+    return owner.rsplit(_OWNER_SEPARATOR, 1)[0]
 
 
 class Principal(msgspec.Struct, frozen=True, kw_only=True):

@@ -17,13 +17,13 @@ import msgspec
 
 from .actions import policy_text_warnings
 from .directory import (
-    MAX_ACCESS_KEYS,
+    IMPORTED_NAME,
     MAX_GROUPS,
+    MAX_IMPORTED_ACCESS_KEYS,
     MAX_MEMBERS,
     MAX_USERS,
-    OTHER_NAME,
     USER_NAME,
-    check_access_key,
+    check_imported_access_key,
     check_limit,
     check_name,
 )
@@ -38,8 +38,18 @@ from .foreign_policies import (
     translate_policy,
 )
 from .legacy_translation import reproduce_legacy_translation
-from .model import BUILT_IN_POLICIES, AccessKey, Directory, Group, KeyStatus, Policy, User
-from .policies import MAX_ATTACHED, MAX_POLICIES, check_policy_name
+from .model import (
+    BUILT_IN_POLICIES,
+    ROOT,
+    AccessKey,
+    Directory,
+    Group,
+    KeyStatus,
+    Policy,
+    User,
+    unique_owner_name,
+)
+from .policies import MAX_IMPORTED_ATTACHED, MAX_POLICIES, check_policy_name
 from .row_map import Steps, run_steps
 from .rows import Entity
 from .tables import Overlay
@@ -184,8 +194,6 @@ class _ImportPlanner:
         self._groups = Overlay(directory.group_index)
         self._policies = Overlay(directory.custom_policy_index)
         self._new_keys = {root_key}
-        self._new_user_names: dict[str, str] = {}  # by their lower-case form
-        self._new_group_names: dict[str, str] = {}
         self._local_names: dict[str, str] = {}  # local name of each imported policy
         self.steps: list[ImportStep] = []
         self.lost: list[str] = []
@@ -212,8 +220,13 @@ class _ImportPlanner:
         return identifier in self._new_keys or identifier in self._before.all_access_key_ids
 
     def _find_owner_spelling(self, name: str) -> str:
-        stored = self._before.list_owner_spellings(name)
-        return self._new_user_names.get(name.lower()) or min(stored, default="")
+        """MinIO reserves no name and tells upper from lower case, so neither root nor its own users are namesakes."""
+        others = (
+            each
+            for each in self._before.list_owner_spellings(name) - {ROOT.name}
+            if not (each in self._users and (each in self._export.users or each == self._root))
+        )
+        return min(others, default="")
 
     def _add_step(self, description: str, action: str, **given: str) -> None:
         self.steps.append(ImportStep(f"iam:{action}", given, description))
@@ -303,7 +316,7 @@ class _ImportPlanner:
             if not group.enabled:
                 reason = f"MinIO denies everything to the disabled group {name!r}"
             for policy in export.groups_have.get(name, ()):
-                is_imported = policy in self._local_names and OTHER_NAME.fullmatch(name)
+                is_imported = policy in self._local_names and IMPORTED_NAME.fullmatch(name)
                 if not is_imported and self._may_contain_deny(policy):
                     what = f"the policy {policy!r} of the group {name!r}"
                     reason = f"{what} is not imported and may deny"
@@ -368,10 +381,11 @@ class _ImportPlanner:
 
     def _add_user(self, name: str, keys: tuple[AccessKey, ...], enabled: bool) -> None:
         check_limit("user", name, len(self._users), MAX_USERS)
-        self._users[name] = User(
-            name=name, access_keys=keys, enabled=enabled, created_s=self._now_s
-        )
-        self._new_user_names[name.lower()] = name
+        user = User(name=name, access_keys=keys, enabled=enabled, created_s=self._now_s)
+        if name == ROOT.name or not USER_NAME.fullmatch(name):
+            # The name may be another owner's. The commit assigns an owner name only at some feature levels.
+            user = msgspec.structs.replace(user, made_as=unique_owner_name(user))
+        self._users[name] = user
         self._new_keys |= {key.id for key in keys}
         off = "" if enabled else ", disabled"
         self._add_step(f"user {name}{off}", "CreateUser", UserName=name)
@@ -385,7 +399,9 @@ class _ImportPlanner:
     def _attach_policies(self, name: str, policies: tuple[str, ...]) -> None:
         user = self._users[name]
         new = tuple(each for each in policies if each not in user.policies)
-        check_limit("attached policy", name, len(user.policies) + len(new) - 1, MAX_ATTACHED)
+        check_limit(
+            "attached policy", name, len(user.policies) + len(new) - 1, MAX_IMPORTED_ATTACHED
+        )
         self._users[name] = msgspec.structs.replace(user, policies=(*user.policies, *new))
         for each in new:
             self._add_step(
@@ -422,7 +438,7 @@ class _ImportPlanner:
         name = self._root
         if (existing := self._users.get(name)) is None and not self._find_owner_spelling(name):
             if not self._passes_check(
-                f"the root {name!r}", lambda: check_name(USER_NAME, "user", name)
+                f"the root {name!r}", lambda: check_name(IMPORTED_NAME, "user", name)
             ):
                 return False
             self._add_user(name, (), enabled=True)
@@ -478,12 +494,12 @@ class _ImportPlanner:
         if self._is_key_taken(identifier):
             self.conflicts.append(f"{what} already exists and belongs to another user")
             return
-        if len(owner.access_keys) >= MAX_ACCESS_KEYS:
+        if len(owner.access_keys) >= MAX_IMPORTED_ACCESS_KEYS:
             self.lost.append(
-                f"{what}: {owner.name!r} already has the maximum of {MAX_ACCESS_KEYS} access keys"
+                f"{what}: {owner.name!r} already has the maximum of {MAX_IMPORTED_ACCESS_KEYS:,} access keys"
             )
             return
-        if self._passes_check(what, lambda: check_access_key(key)):
+        if self._passes_check(what, lambda: check_imported_access_key(key)):
             self._new_keys.add(identifier)
             keys = (*owner.access_keys, key)
             self._users[owner.name] = msgspec.structs.replace(owner, access_keys=keys)
@@ -509,19 +525,20 @@ class _ImportPlanner:
             return
         if existing is None:
             stored = self._before.group_index.list_spellings(name)
-            if other := self._new_group_names.get(name.lower()) or min(stored, default=""):
+            if other := min(
+                (each for each in stored if each not in self._export.groups), default=""
+            ):
                 self.conflicts.append(
                     f"the group {other!r} already exists and differs from {name!r} only in case"
                 )
                 return
-            if not self._passes_check(what, lambda: check_name(OTHER_NAME, "group", name)):
+            if not self._passes_check(what, lambda: check_name(IMPORTED_NAME, "group", name)):
                 return
             check_limit("group", name, len(self._groups), MAX_GROUPS)
             existing = Group(name=name, created_s=self._now_s)
-            self._new_group_names[name.lower()] = name
             self._add_step(f"group {name}", "CreateGroup", GroupName=name)
         if not existing.policies:
-            check_limit("attached policy", name, len(policies) - 1, MAX_ATTACHED)
+            check_limit("attached policy", name, len(policies) - 1, MAX_IMPORTED_ATTACHED)
             existing = msgspec.structs.replace(existing, policies=policies)
             for each in policies:
                 description = f"policy {each} for the group {name}"
@@ -547,9 +564,9 @@ def _outlasts(key: AccessKey, other: AccessKey) -> bool:
 
 
 def _check_name_and_key(name: str, key: AccessKey) -> None:
-    check_name(USER_NAME, "user", name)
+    check_name(IMPORTED_NAME, "user", name)
     if key.secret:
-        check_access_key(key)
+        check_imported_access_key(key)
 
 
 def _is_same_group(existing: Group, exported: ForeignGroup, policies: tuple[str, ...]) -> bool:

@@ -36,6 +36,7 @@ from .strict_validation import parse_submitted_policy
 MAX_POLICIES = 100_000
 MAX_VERSIONS = 5  # per policy
 MAX_ATTACHED = 20
+MAX_IMPORTED_ATTACHED = 100  # MinIO has no limit, but each request evaluates them all
 MAX_INLINE = 20  # per user, group or role
 MAX_HOLDERS_REPORTED = 1_000  # in PolicyInUse
 # Not "/", which separates the path in an ARN, and no wildcards.

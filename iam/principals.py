@@ -101,7 +101,9 @@ def parse_account_principal(text: str) -> str:
     """Returns the account id if the entry names an entire account, otherwise ""."""
     if text.isdigit():
         return text
-    return account_id_from_arn(text) if text.startswith("arn:") and text.endswith(":root") else ""
+    # The name of an imported user may also end in ":root".
+    is_account = text.startswith("arn:") and text.split(":", 5)[5:] == ["root"]
+    return account_id_from_arn(text) if is_account else ""
 
 
 def _lists_session_of_role(role: str, principal_arns: Iterable[str]) -> bool:

@@ -138,19 +138,21 @@ def _parse_condition_key(name: str, value: Any) -> str:
 # ---- readers by parameter name -------------------------------------------------------------------
 
 _NAME = r"[\w+=,.@-]+"
+# It may have been imported. iam.directory checks the name of a new user or group.
+_existing_name = _string_parser(1, 128, r"[^/\x00-\x1f]+")
 _document = _string_parser(1, 131072)
 _arn = _string_parser(20, 2048, "arn:.*")
 _code = _string_parser(6, 6, "[0-9]+")
 _thumbprint = _string_parser(40, 40, "[0-9A-Fa-f]+")
 
 PARSERS: Mapping[str, Parser] = {
-    "UserName": _string_parser(1, 128, _NAME),
+    "UserName": _existing_name,
     "NewUserName": _string_parser(1, 128, _NAME),
     "NewGroupName": _string_parser(1, 128, _NAME),
     "AccountAlias": _string_parser(3, 63, "[a-z0-9](-?[a-z0-9])+"),
     "ServiceName": _string_parser(1, 128),
     "AllUsers": _parse_boolean,
-    "GroupName": _string_parser(1, 128, _NAME),
+    "GroupName": _existing_name,
     "RoleName": _string_parser(1, 64, _NAME),
     "PolicyName": _string_parser(1, 128, _NAME),
     "Path": _string_parser(1, 512, "/|/[!-~]+/"),

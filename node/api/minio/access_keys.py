@@ -210,11 +210,11 @@ def _render_user_keys(
 ) -> list[dict[str, Any]]:
     if name == root_keys.HOLDER and name not in allowed.directory.user_index:
         return []
-    users = allowed.directory.user_index
+    user = allowed.directory.user_index.get(name)
     return [
-        _render_key(call, name, key, allowed.get_key_expiry(users[name], key))
+        _render_key(call, name, key, allowed.get_key_expiry(user, key))
         for key in allowed.list_access_keys(name)
-        if key.id != name
+        if user and key.id != name
     ]
 
 

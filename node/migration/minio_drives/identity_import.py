@@ -7,11 +7,10 @@ from collections.abc import Sequence
 
 from iam import directory as ops
 from iam import own_keys
-from iam.errors import AuthError, IamError
+from iam.errors import AuthError, IamError, LimitExceeded
 from iam.foreign_policies import translate_policy
 from iam.imports import plan_import
 from iam.model import AccessKey, Directory, KeyStatus
-from node.api.minio.root_keys import HOLDER
 from node.base.config.openid_providers import SignOnProvider
 from node.migration.minio_drives.stored_identities import SignOnKey, StoredIdentities
 from node.migration.minio_drives.stored_settings import UnreadableSetting
@@ -22,8 +21,13 @@ from node.services.identity.sign_on import SignOnRules
 def add_identities(
     directory: Directory, stored: StoredIdentities, rules: SignOnRules, root_user: str, now_s: float
 ) -> tuple[Directory, Sequence[str]]:
-    """Returns the directory, and what could not be added. Raises UnreadableSetting if names collide."""
-    plan = plan_import(directory, stored.export, root=HOLDER, root_key=root_user, now_s=now_s)
+    """Returns the directory, and what could not be added. Raises UnreadableSetting at a collision or a limit."""
+    try:
+        plan = plan_import(
+            directory, stored.export, root=stored.root_holder, root_key=root_user, now_s=now_s
+        )
+    except LimitExceeded as error:
+        raise UnreadableSetting(str(error)) from None
     if plan.conflicts:
         raise UnreadableSetting("; ".join(plan.conflicts[:10]))
     directory, lost = plan.directory, list(plan.lost)
@@ -73,6 +77,7 @@ def _add_sign_on_key(
             description=key.description,
             provider=provider.id,
         ),
+        is_imported=True,
     )
 
 

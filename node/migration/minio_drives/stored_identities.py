@@ -40,6 +40,7 @@ class SignOnKey:
 class StoredIdentities:
     export: IamExport
     sign_on_keys: Mapping[str, SignOnKey]
+    root_holder: str  # the administrator who gets root's access keys
 
 
 def read_identities(installation: Installation, root_user: str) -> StoredIdentities:
@@ -52,7 +53,8 @@ def read_identities(installation: Installation, root_user: str) -> StoredIdentit
             name: files["policydb/sts-users"].pop(name)["policy"]
             for name in list(filter(_OPENID_USER.fullmatch, files["policydb/sts-users"]))
         }
-        export = _build_export(files, root_user)
+        holder = root_user if HOLDER in files["users"] else HOLDER
+        export = _build_export(files, root_user, holder)
         sign_on_keys = {
             name: SignOnKey(key, claims, signed_in.get(key.owner))
             for name, key in export.keys.items()
@@ -61,27 +63,27 @@ def read_identities(installation: Installation, root_user: str) -> StoredIdentit
     except (AttributeError, LookupError, TypeError, ValueError, ClientError, IamError) as error:
         raise UnreadableSetting(f"{_IAM} has an unknown format ({error!r})") from None
     keys = {name: key for name, key in export.keys.items() if name not in sign_on_keys}
-    return StoredIdentities(replace(export, keys=keys), sign_on_keys)
+    return StoredIdentities(replace(export, keys=keys), sign_on_keys, holder)
 
 
-def _build_export(files: Mapping[str, Mapping[str, Any]], root_user: str) -> IamExport:
+def _build_export(files: Mapping[str, Mapping[str, Any]], root_user: str, holder: str) -> IamExport:
     """Policies get the names under which `mc admin policy` stores them here, so that scripts keep working."""
     names, attached = PolicyNames(minio_compatible=True), set[str]()
 
     def rename(mappings: Mapping[str, Any]) -> dict[str, Any]:
         found = {}
-        for holder, stored in mappings.items():
+        for name, stored in mappings.items():
             listed = filter(None, map(str.strip, stored["policy"].split(",")))
             if renamed := [names.from_minio(each) for each in listed]:
                 attached.update(renamed)
-                found[holder] = {"policy": ",".join(renamed)}
+                found[name] = {"policy": ",".join(renamed)}
         return found
 
     archive = {
         "users": {name: each["credentials"] for name, each in files["users"].items()},
         "groups": files["groups"],
         "svcaccts": {
-            name: _export_access_key(each["credentials"], root_user)
+            name: _export_access_key(each["credentials"], root_user, holder)
             for name, each in files["service-accounts"].items()
         },
         "user_mappings": rename(files["policydb/users"]),
@@ -115,13 +117,13 @@ def _iter_identity_files(installation: Installation) -> Iterator[tuple[str, str,
                 yield kind, key.removeprefix(prefix).removesuffix(suffix), stored
 
 
-def _export_access_key(credentials: dict[str, Any], root_user: str) -> dict[str, Any]:
+def _export_access_key(credentials: dict[str, Any], root_user: str, holder: str) -> dict[str, Any]:
     """The key's own policy is a claim of its token."""
     policy = base64.b64decode(_read_claims(credentials).get("sessionPolicy", "")).decode()
     parent = credentials["parentUser"]
     return {
         **credentials,
-        "parent": HOLDER if parent == root_user else parent,
+        "parent": holder if parent == root_user else parent,
         "sessionPolicy": policy or None,
     }
 

@@ -184,8 +184,8 @@ async def describe_access_keys(
     allowed: AuthorizedDirectory, services: RouteServices, name: str, *, deadline: float
 ) -> models.AccessKeyList:
     """Returns a user's access keys, with the time of last use if the caller may read it."""
-    stored, users = allowed.list_access_keys(name), allowed.directory.user_index
-    expiries = {key.id: allowed.get_key_expiry(users[name], key) for key in stored}
+    stored, user = allowed.list_access_keys(name), allowed.directory.user_index.get(name)
+    expiries = {key.id: allowed.get_key_expiry(user, key) for key in stored if user}
     keys = [key.id for key in stored]
     uses = await services.identity.key_usage.read_last_used(keys, deadline=deadline)
 
@@ -246,7 +246,7 @@ def _add_access_key_routes(
         expires_s = allowed.get_key_expiry(*changed.key_index[key.id])
         return _describe_new_key(msgspec.structs.replace(key, expires_s=expires_s))
 
-    @router.patch("/users/{name}/keys/{access_key}", status_code=204)
+    @router.patch("/users/{name}/keys/{access_key:path}", status_code=204)
     async def update_key(
         request: Request, name: str, access_key: str, change: models.SetEnabledRequest
     ) -> None:
@@ -259,7 +259,7 @@ def _add_access_key_routes(
             )
         )
 
-    @router.delete("/users/{name}/keys/{access_key}", status_code=204)
+    @router.delete("/users/{name}/keys/{access_key:path}", status_code=204)
     async def delete_key(request: Request, name: str, access_key: str) -> None:
         allowed = await access.authorize_iam_action(request, "iam:DeleteAccessKey", UserName=name)
         await allowed.update(

@@ -191,12 +191,12 @@ def test_unsupported_entities_are_reported() -> None:
     assert found.conflicts == ()
 
 
-@pytest.mark.parametrize("through", ["user", "group", "group with an invalid name"])
+@pytest.mark.parametrize("through", ["user", "group", "invalid/name"])
 def test_a_deny_that_is_not_imported_disables_the_users_whom_it_binds(through: str) -> None:
     """Their other policies would otherwise allow what it denies."""
     archive = iam_export()
     deny = {**allow_policy("s3:GetObject")["Statement"][0], "Effect": "Deny"}
-    if through != "group with an invalid name":
+    if through != "invalid/name":
         deny["Condition"] = {"StringEquals": {"new:key": "x"}}
     archive["policies"]["careful"] = {"Version": "2012-10-17", "Statement": [deny]}
     if through == "user":
@@ -252,7 +252,7 @@ def test_the_order_within_a_policy_makes_no_conflict() -> None:
 
 def test_lists_above_a_limit_are_refused() -> None:
     archive = iam_export()
-    names = [f"p{number}" for number in range(policies.MAX_ATTACHED + 1)]
+    names = [f"p{number}" for number in range(policies.MAX_IMPORTED_ATTACHED + 1)]
     archive["policies"] |= dict.fromkeys(names, allow_policy("s3:GetObject"))
     for mappings, holder in (("user_mappings", "carla"), ("group_mappings", "press")):
         assert planned({**archive, mappings: {holder: {"policy": ",".join(names[1:])}}}).lost == ()
