@@ -5,8 +5,9 @@ from __future__ import annotations
 import contextlib
 import os
 import re
+import shlex
 import socket
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -31,7 +32,7 @@ from node.migration.minio_drives.state import (
     write_state,
 )
 from node.migration.minio_drives.stored_identities import StoredIdentities, read_identities
-from node.migration.minio_drives.stored_settings import UnreadableSetting
+from node.migration.minio_drives.stored_settings import SERVER_SETTING, UnreadableSetting
 from node.services.identity.sign_on import NO_PROVIDERS
 from node.storage_engine import folder_files
 
@@ -40,6 +41,14 @@ _LIVE_MIGRATION = (
     "copy the buckets with `holdfast migrate` (docs/minio/migration.md)"
 )
 _LARGEST_DEFAULT_PARITY = 4  # of MinIO
+_STORED_PARITY = "storage_class standard"
+_STORED_ORIGINS = "api cors_allow_origin"
+_STORED_REGIONS = ("site region", "region name")
+# The stored settings that a variable can replace. None has a secret value.
+_VARIABLES = {
+    _STORED_ORIGINS: "MINIO_API_CORS_ALLOW_ORIGIN",
+    **dict.fromkeys(_STORED_REGIONS, "MINIO_SITE_REGION"),
+}
 _with = msgspec.structs.replace
 
 
@@ -121,21 +130,37 @@ def _check_first_start(
     add_identities(Directory(), identities, NO_PROVIDERS, settings.root_user, 0)  # finds collisions
     try:
         server = stored_settings.read_server_settings(installation)
-        notes = [
-            f"the server setting {name}" for name in stored_settings.list_used_subsystems(server)
-        ]
+        changed, notes = stored_settings.list_changed_settings(server), []
     except UnreadableSetting as error:
-        server, notes = {}, [f"the server settings, because {error}"]
-    stored = re.fullmatch(r"EC:(\d+)", server.get("storage_class", {}).get("standard", ""))
-    parity = max(int(stored[1]), 1) if stored else _LARGEST_DEFAULT_PARITY
+        changed, notes = {}, [f"{SERVER_SETTING}s, because {error}"]
+    stored = re.fullmatch(r"EC:(\d+)", changed.get(_STORED_PARITY, ""))
+    largest = min(size for size, _ in installation.sets) // 2
+    parity = min(max(int(stored[1]), 1) if stored else _LARGEST_DEFAULT_PARITY, largest)
+    if stored and int(stored[1]) == parity:
+        del changed[_STORED_PARITY]
+    notes += _describe_server_settings(changed)
     state = TakeoverState(
         revision=earlier.revision if earlier else 0,
         deployment_id=deployments.pop(),
         stamps=stamps,
-        notes=tuple(notes),
+        notes=_drop_replaced_settings(notes, settings),
     )
-    largest = min(size for size, _ in installation.sets) // 2
-    return TakeoverLaunch(folders, state, identities, min(parity, largest))
+    return TakeoverLaunch(folders, state, identities, parity)
+
+
+def _describe_server_settings(changed: Mapping[str, str]) -> Iterator[str]:
+    for name, value in changed.items():
+        remedy = f": set {_VARIABLES[name]}={shlex.quote(value)}" if name in _VARIABLES else ""
+        yield f"{SERVER_SETTING} {name}{remedy}"
+
+
+def _drop_replaced_settings(notes: Iterable[str], settings: Settings) -> tuple[str, ...]:
+    """As at MinIO, a variable takes the place of a stored setting."""
+    replaced = [] if settings.any_region else [*_STORED_REGIONS]
+    if settings.cors_origins != ("*",):
+        replaced.append(_STORED_ORIGINS)
+    prefixes = tuple(f"{SERVER_SETTING} {name}:" for name in replaced)
+    return tuple(note for note in notes if not note.startswith(prefixes))
 
 
 def _check_restart(
@@ -166,7 +191,12 @@ def _check_restart(
         state = TakeoverState(deployment_id=drives[0].format.id, buckets=(), deletes_originals=True)
     own = [drive for drive in drives if drive.format.id == state.deployment_id]
     stamps = state.stamps | take_stamps(own)
-    state = _with(state, stamps=stamps, needs_import=state.needs_import or bool(changed))
+    state = _with(
+        state,
+        stamps=stamps,
+        needs_import=state.needs_import or bool(changed),
+        notes=_drop_replaced_settings(state.notes, settings),
+    )
     return TakeoverLaunch(folders, state)
 
 

@@ -36,9 +36,33 @@ _LOCKED = (
     b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>"
     b"</ObjectLockConfiguration>"
 )
-# A subsystem is in use if its `enable` is on or, without that, if it has one of these.
+SERVER_SETTING = "the server setting"  # begins the note about one
+# A subsystem is in use as a whole if its `enable` is on or, without that, if it has one of these.
 _ADDRESSES = ("config_url", "server_addr", "url")
-_IRRELEVANT_SUBSYSTEMS = ("compression", "callhome")
+_OFF = ("off", "false", "0", "disabled")
+_UNSET = ("", "0s", "0ms", *_OFF)
+# MinIO also stores its defaults. Release 2025-01-20 writes these, and otherwise one of _UNSET. Where another release
+# differs, a setting is named needlessly, which is better than hiding one.
+_DEFAULTS = {
+    "api": {
+        "cluster_deadline": "10s", "cors_allow_origin": "*", "remote_transport_deadline": "2h",
+        "list_quorum": "strict", "replication_priority": "auto", "replication_max_workers": "500",
+        "replication_max_lrg_workers": "10", "transition_workers": "100", "stale_uploads_cleanup_interval": "6h",
+        "stale_uploads_expiry": "24h", "delete_cleanup_interval": "5m", "odirect": "on", "root_access": "on",
+        "object_max_versions": str(2**63 - 1),
+    },
+    "browser": {
+        "csp_policy": "default-src 'self' 'unsafe-eval' 'unsafe-inline'; script-src 'self' https://unpkg.com;  "
+        "connect-src 'self' https://unpkg.com;",
+        "referrer_policy": "strict-origin-when-cross-origin",
+    },
+    "drive": {"max_timeout": "30s"},
+    "etcd": {"coredns_path": "/skydns"},
+    "heal": {"max_sleep": "250ms", "max_io": "100"},
+    "ilm": {"transition_workers": "100", "expiration_workers": "100"},
+    "scanner": {"speed": "default", "alert_excess_versions": "100", "alert_excess_folders": "50000"},
+    "storage_class": {"rrs": "EC:1", "optimize": "availability"},
+}  # fmt: skip
 
 
 class UnreadableSetting(Exception):
@@ -101,18 +125,23 @@ def read_server_settings(installation: Installation) -> dict[str, dict[str, str]
         raise UnreadableSetting("config/config.json has an unknown format") from None
 
 
-def list_used_subsystems(settings: Mapping[str, Mapping[str, str]]) -> list[str]:
-    def is_used(values: Mapping[str, str]) -> bool:
-        if values.get("root_access") == "off":
-            return True
-        enable = values.get("enable")
-        return enable == "on" if enable else any(map(values.get, _ADDRESSES))
-
-    return [
-        name
-        for name, values in sorted(settings.items())
-        if is_used(values) and name not in _IRRELEVANT_SUBSYSTEMS
-    ]
+def list_changed_settings(settings: Mapping[str, Mapping[str, str]]) -> dict[str, str]:
+    """Returns the values that are not MinIO's defaults, by "SUBSYSTEM KEY". A service in use has one, "SUBSYSTEM"."""
+    found = {}
+    for name, values in sorted(settings.items()):
+        if "enable" in values or not values.keys().isdisjoint(_ADDRESSES):
+            enable = values.get("enable")
+            if enable.lower() not in _OFF if enable else any(map(values.get, _ADDRESSES)):
+                found[name] = "on"
+            continue
+        defaults = _DEFAULTS.get(name, {})
+        for key, value in values.items():
+            if (
+                value not in (("", defaults[key]) if key in defaults else _UNSET)
+                and key != "comment"
+            ):
+                found[f"{name} {key}"] = value
+    return found
 
 
 def read_json(installation: Installation, key: str) -> Any:
