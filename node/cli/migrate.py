@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Callable, Iterator
 from typing import Annotated, Any
 
 import typer
@@ -33,23 +34,30 @@ All = Annotated[bool, typer.Option("--all", help="Every bucket that is being mig
 _STATES = {"resting": "idle", "waiting": "blocked", "ending": "finishing"}
 _MAX_DETAIL_LINES = 20
 _FIRST_POLL_S = 0.1
+_NO_MIGRATION = "no bucket is being migrated"
 
 
 def _migration_url_path(bucket: str, what: str = "") -> str:
     return f"/migrations/{quote_path_segment(bucket)}{what}"
 
 
-def _select_buckets(api: AdminApi, bucket: str, every: bool) -> Iterator[str]:
-    """Yields the named bucket, or each bucket with an unfinished migration after printing its name."""
+def _fetch_migrations(api: AdminApi, bucket: str, every: bool) -> list[responses.Migration]:
+    """Returns the migration of the named bucket, or all that are unfinished."""
     if every == bool(bucket):
         raise typer.BadParameter("name one bucket, or pass --all")
     if bucket:
+        return [api.fetch(responses.Migration, "GET", _migration_url_path(bucket))]
+    migrations = api.fetch(responses.Migrations, "GET", "/migrations").migrations
+    return [one for one in migrations if one.state != "ending"]
+
+
+def _select_buckets(api: AdminApi, bucket: str, every: bool) -> Iterator[str]:
+    """Yields the named bucket, or each bucket with an unfinished migration after printing its name."""
+    if bucket and not every:  # its migration may have ended
         yield bucket
         return
-    migrations = api.fetch(responses.Migrations, "GET", "/migrations").migrations
-    rows = [one for one in migrations if one.state != "ending"]
-    if not rows:
-        print_line("no bucket is being migrated")
+    if not (rows := _fetch_migrations(api, bucket, every)):
+        raise RequestFailed(_NO_MIGRATION)
     for row in rows:
         print_line(f"{row.source} -> {row.bucket}")
         yield row.bucket
@@ -82,7 +90,7 @@ def show_status(
     )
     terminal = make_plain_console()
     if not rows:
-        terminal.print("no bucket is being migrated")
+        terminal.print(_NO_MIGRATION)
         return
     shown = make_table("bucket", "source", "state", "versions", "size", "rate", "left")
     for row in rows:
@@ -245,17 +253,53 @@ def reclaim_space(
     bucket: OneOrAll = "",
     every: All = False,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
+    accept_loss: AcceptLoss = None,
 ) -> None:
-    """Continue a takeover by deleting each of MinIO's files after verifying its copy. This cannot be undone."""
+    """Continue a takeover by deleting each of MinIO's files after verifying its copy. This cannot be undone.
+
+    All buckets are checked first. Nothing is deleted unless --accept-loss names everything that is not taken over.
+    """
+    rows = [row for row in _fetch_migrations(api, bucket, every) if row.takeover]
+    if not rows:
+        raise RequestFailed("only a takeover of MinIO's drives has originals to delete")
+    accepted = split_accept_loss_options(accept_loss)
+    _check_before_deleting(api, rows, accepted)
     if not yes:
         question = "MinIO's files will be deleted, and you cannot return to MinIO. Continue?"
         typer.confirm(question, abort=True, err=True)
-    reports = [
-        _run_migration_task(api, name, task)
-        for name in _select_buckets(api, bucket, every)
-        for task in ("reclaim", "verify")
-    ]
+    reports = []
+    for row in rows:
+        print_line(f"{row.source} -> {row.bucket}")
+        for task in ("reclaim", "verify"):
+            reports.append(_run_migration_task(api, row.bucket, task, {"accept_losses": accepted}))
     raise typer.Exit(1 if any(one.different or one.failed for one in reports) else 0)
+
+
+def _check_before_deleting(
+    api: AdminApi, rows: list[responses.Migration], accepted: list[str]
+) -> None:
+    """Prints what the takeovers would lose, and raises RequestFailed unless all of it is accepted."""
+    counts, shown = Counter[str](), set[str]()
+    for loss in (loss for row in rows for loss in _iter_losses(api, row)):
+        if loss.name not in accepted and loss.text not in shown:
+            counts[loss.name] += 1
+            # There can be millions of objects. The other losses are few, and repeat for each bucket.
+            if loss.name != "objects" or counts[loss.name] <= _MAX_DETAIL_LINES:
+                shown.add(loss.text)
+                print_line(f"not taken over: {loss.text} (--accept-loss {loss.name})")
+    if (more := counts["objects"] - _MAX_DETAIL_LINES) > 0:
+        print_line(f"not taken over: {more:,} more objects")
+    if counts:
+        raise RequestFailed(
+            "nothing was deleted. docs/minio/takeover.md has the remedies. To go on without these, "
+            f"add: --accept-loss {','.join(counts)}"
+        )
+
+
+def _iter_losses(api: AdminApi, row: responses.Migration) -> Iterator[responses.UnmigratedSetting]:
+    if row.takeover:
+        for page in api.iter_pages(_migration_url_path(row.bucket, "/losses")):
+            yield from decode_response(responses.TakeoverLosses, page).losses
 
 
 def continue_live(api: AdminApi, source: Source) -> None:
@@ -274,20 +318,30 @@ def _run_migration_task(
     )
     before = row.reports.get(task) if task in row.wanted else None
 
-    def is_pending() -> bool:
+    def is_pending(row: responses.Migration) -> bool:
         """Returns whether to keep waiting. The report of a run that began before this request does not count."""
         is_running = row.task == task and row.state in ("working", "waiting")
         return task in row.wanted or is_running or row.reports.get(task) == before
 
-    terminal = make_plain_console(err=True)
+    row = _wait_while(api, row, is_pending)
+    report = row.reports[task]
+    _print_task_reports(row, {task: report}, make_plain_console())
+    return report
+
+
+def _wait_while(
+    api: AdminApi, row: responses.Migration, is_pending: Callable[[responses.Migration], bool]
+) -> responses.Migration:
+    """Shows the progress, and returns the last status. Raises RequestFailed if the migration is paused or stalls."""
+    bucket, terminal = row.bucket, make_plain_console(err=True)
     progressed_at, pause_s = time.monotonic(), _FIRST_POLL_S
     with terminal.status("", spinner="line") as line:
-        while is_pending():
+        while is_pending(row):
             line.update(make_text(f"{row.task}: {', '.join(_format_progress(row))} {row.waits}"))
             time.sleep(pause_s)
             pause_s = min(pause_s * 1.5, MIGRATION_POLL_S)
             row = api.fetch(responses.Migration, "GET", _migration_url_path(bucket))
-            if row.state == "paused" and is_pending():
+            if row.state == "paused" and is_pending(row):
                 raise RequestFailed(
                     f"{bucket} was paused; run `holdfast migrate resume` to continue"
                 )
@@ -297,9 +351,7 @@ def _run_migration_task(
                 raise RequestFailed(
                     f"{bucket} is blocked: {row.waits}. The task resumes automatically when this is resolved"
                 )
-    report = row.reports[task]
-    _print_task_reports(row, {task: report}, make_plain_console())
-    return report
+    return row
 
 
 # ---- finishing ----
@@ -310,24 +362,63 @@ def finish_migration(
     force: Annotated[
         bool, typer.Option("--force", help="Finish even if verification has not passed.")
     ] = False,
+    accept_loss: AcceptLoss = None,
 ) -> None:
     """End the migration and stop reading from the source. This cannot be undone.
 
-    A takeover first deletes MinIO's files, each after reading its copy back. With --force it leaves them in place.
+    A takeover first deletes MinIO's files, each after reading its copy back, and the command waits for that. Nothing is
+    deleted unless all buckets have passed verification, and --accept-loss names everything that is not taken over.
+    With --force the files stay in place.
     """
-    refusals = []
-    for name in _select_buckets(api, bucket, every):
+    rows, accepted = _fetch_migrations(api, bucket, every), split_accept_loss_options(accept_loss)
+    if not rows:
+        print_line(_NO_MIGRATION)
+    if not force and any(row.takeover for row in rows):
+        _require_verified(rows)
+        _check_before_deleting(api, [row for row in rows if row.state != "ending"], accepted)
+    refusals, deleting, body = [], [], {"force": force, "accept_losses": accepted}
+    for name in (row.bucket for row in rows):
         try:
-            row = api.fetch(
-                responses.Migration, "POST", _migration_url_path(name, "/finish"), {"force": force}
-            )
+            row = api.fetch(responses.Migration, "POST", _migration_url_path(name, "/finish"), body)
         except RequestFailed as error:  # the other buckets may be ready
             refusals.append(str(error))
             continue
-        what = "MinIO's files are" if row.takeover and not force else "the migration's state is"
-        print_line(f"{name}: finishing; {what} removed in the background")
+        if row.takeover and not force:
+            print_line(f"{name}: deleting MinIO's files")
+            deleting.append(row)
+        else:
+            print_line(f"{name}: finishing; the migration's state is removed in the background")
+    refusals += [
+        f"{row.bucket} was not finished, and the originals named above were kept."
+        for row in deleting
+        if not _wait_for_end_of_takeover(api, row)
+    ]
     if refusals:
-        raise RequestFailed("\n".join(refusals))
+        raise RequestFailed(" ".join(refusals))
+
+
+def _require_verified(rows: list[responses.Migration]) -> None:
+    if lines := [
+        f"{row.bucket} has not passed verification: {row.unproven}." for row in rows if row.unproven
+    ]:
+        remedy = (
+            "Nothing was deleted. `holdfast migrate verify BUCKET` names the differences, and "
+            "docs/minio/takeover.md has the remedies."
+        )
+        raise RequestFailed(" ".join((*lines, remedy)))
+
+
+def _wait_for_end_of_takeover(api: AdminApi, row: responses.Migration) -> bool:
+    """Returns whether it has ended. It does not if a copy cannot be read back, for example."""
+    try:
+        row = _wait_while(api, row, lambda now: now.state != "resting")
+    except RequestFailed as error:
+        if error.status != 404:
+            raise
+        print_line(f"{row.bucket}: finished")
+        return True
+    _print_task_reports(row, row.reports, make_plain_console())
+    return False
 
 
 COMMANDS: dict[str, Command] = {

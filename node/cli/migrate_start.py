@@ -24,8 +24,8 @@ AcceptLoss = Annotated[
     typer.Option(
         "--accept-loss",
         metavar="NAME",
-        help="Do not fail because the setting NAME is lost or differs between the two sides. `plan` and `verify` "
-        "print the names. May be repeated.",
+        help="Do not fail because NAME is lost or differs between the two sides. `plan`, `verify`, `reclaim` and "
+        "`finish` print the names. May be repeated.",
     ),
 ]
 

@@ -655,6 +655,11 @@ class SupportBundle(Struct, frozen=True, kw_only=True):
     files: dict[str, str]
 
 
+class TakeoverLosses(Struct, frozen=True, kw_only=True):
+    losses: tuple[UnmigratedSetting, ...] = ()
+    next_after: str | None = None
+
+
 class UnreadableObject(Struct, frozen=True, kw_only=True):
     bucket: str
     key: str

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
@@ -295,19 +295,18 @@ class MigrationAdmin:
         if job is None:
             raise _no_migration_error(bucket)
         _check_task_allowed(job, work, options)
-        if work is TaskKind.RECLAIM:
-            await takeover_admin.allow_deletion(self._sources.drives, self._objects.cluster)
         plan, differing = None, None
         if work not in (TaskKind.COPY, TaskKind.SWITCH):
             plan, differing = await self._compare_bucket_settings(scope, caller, job, deadline)
         info = await self._objects.head_bucket(bucket, deadline=deadline)
+        if work is TaskKind.RECLAIM:
+            await self._allow_deletion(job, options.accept_losses, differing or ())
 
         def request(now: MigrationJob) -> MigrationJob:
             _check_task_allowed(now, work, options)
-            accepted = tuple(dict.fromkeys((*now.accepted, *options.accept_losses)))
-            now = _with(now, accepted=accepted)
+            now = _accept_losses(now, options.accept_losses)
             if differing is not None:
-                unaccepted = [loss for loss in differing if loss.name not in accepted]
+                unaccepted = [loss for loss in differing if loss.name not in now.accepted]
                 now = _with(now, settings=tuple(map(format_loss, unaccepted)))
             if plan is not None:  # versioning may have been enabled on both sides since the start
                 has_versions = plan.source.versioned and VERSIONING in info.settings
@@ -373,13 +372,46 @@ class MigrationAdmin:
             await self._job_store.create(job, deadline=deadline)
         return job
 
-    async def finish(self, bucket: str, force: bool, *, deadline: float) -> models.Migration:
+    async def list_losses(
+        self, scope: Scope, caller: Caller, bucket: str, after: str, *, deadline: float
+    ) -> models.TakeoverLosses:
+        job = await self._job_store.read(bucket, deadline=deadline)
+        if job is None:
+            raise _no_migration_error(bucket)
+        if not job.is_takeover:
+            return models.TakeoverLosses()
+        losses, next_after = await takeover_admin.list_unreadable_objects(
+            job, self._sources.for_job(job), after
+        )
+        if not after:
+            _, settings = await self._compare_bucket_settings(scope, caller, job, deadline)
+            state = await self._sources.drives.load_state()
+            losses += takeover_admin.list_losses(job, state.notes, settings)
+        return models.TakeoverLosses(losses=tuple(losses), next_after=next_after)
+
+    async def _allow_deletion(
+        self,
+        job: MigrationJob,
+        accepted: tuple[str, ...],
+        settings: Iterable[UnsupportedSetting] = (),
+    ) -> None:
+        state = await self._sources.drives.load_state()
+        losses = takeover_admin.list_losses(job, state.notes, settings)
+        takeover_admin.check_losses_accepted(losses, accepted)
+        await takeover_admin.allow_deletion(self._sources.drives, self._objects.cluster)
+
+    async def finish(
+        self, bucket: str, force: bool, accept_losses: tuple[str, ...] = (), *, deadline: float
+    ) -> models.Migration:
         """Ends the migration. Raises NotProven if the bucket has not passed verification, unless `force` is set.
 
-        A takeover first deletes its originals, unless it is forced.
+        A takeover first deletes its originals, unless it is forced. That raises NotAllCarried if it has a loss that
+        was not accepted.
         """
+        _check_accept_loss_values(accept_losses)
 
         def end(job: MigrationJob) -> MigrationJob:
+            job = _accept_losses(job, accept_losses)
             if not force and (why := self._reason_cannot_finish(job)):
                 raise CodedError(
                     "NotProven",
@@ -392,7 +424,7 @@ class MigrationAdmin:
 
         job = await self._job_store.read(bucket, deadline=deadline)
         if job is not None and end(job).ends_after_reclaim and not force:
-            await takeover_admin.allow_deletion(self._sources.drives, self._objects.cluster)
+            await self._allow_deletion(job, accept_losses)
         return await self._update_job(bucket, end, deadline)
 
     async def continue_live(self, target: str, *, deadline: float) -> tuple[models.Migration, ...]:
@@ -475,8 +507,12 @@ def _check_task_allowed(job: MigrationJob, task: TaskKind, options: MigrationTas
             raise CodedError("OperationAborted", f"{job.bucket}: {reason}.")
 
 
+def _accept_losses(job: MigrationJob, names: tuple[str, ...]) -> MigrationJob:
+    return _with(job, accepted=tuple(dict.fromkeys((*job.accepted, *names))))
+
+
 def _check_accept_loss_values(names: tuple[str, ...]) -> None:
-    known = (*LOSS_NAMES, ATTRIBUTES)
+    known = (*LOSS_NAMES, ATTRIBUTES, *takeover_admin.LOSS_NAMES)
     for name in names:
         if name not in known:
             raise CodedError(

@@ -392,7 +392,14 @@ class FakeMigrations:
     ) -> models.Migration:
         return self._move(task, bucket)
 
-    async def finish(self, bucket: str, force: bool, *, deadline: float) -> models.Migration:
+    async def list_losses(
+        self, scope: Any, caller: Any, bucket: str, after: str, *, deadline: float
+    ) -> models.TakeoverLosses:
+        return models.TakeoverLosses()
+
+    async def finish(
+        self, bucket: str, force: bool, accept_losses: tuple[str, ...] = (), *, deadline: float
+    ) -> models.Migration:
         return self._move("force" if force else "finish", bucket)
 
 

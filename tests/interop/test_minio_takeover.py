@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 from botocore.exceptions import ClientError
 
+from node.cli.client import RequestFailed
 from tests.interop import comparer, source_data
 from tests.interop.source_data import MIB
 from tests.servers.holdfast import PASSWORD, USER
@@ -20,6 +21,7 @@ from tests.servers.process import Servers, aws_client, request, until
 from tests.servers.takeover import COMPRESSION, MinioFolders, Successor
 
 BUCKETS = {"plain": False, "versions": True, "locked": True}  # whether each is versioned
+UNUSUAL_USERS = ("root", "Writer", "ä+b@example.com", "root-access-keys")
 GET_ONLY = {
     "Version": "2012-10-17",
     "Statement": [{"Effect": "Allow", "Action": ["s3:GetObject"], "Resource": ["arn:aws:s3:::plain/*"]}],
@@ -174,8 +176,11 @@ def test_identities_and_settings_are_taken_over_once(servers):
             "admin user svcacct add old writer --access-key narrow --secret-key narrow-secret --policy get.json",
             "admin user svcacct add old writer --access-key wide --secret-key wide-secret",
             f"admin user svcacct add old {USER} --access-key roots --secret-key roots-secret",
+            *(f"admin user add old {name} {name}-secret" for name in UNUSUAL_USERS),
         ):  # fmt: skip
             minio.mc(*command.split())
+        minio.mc("admin", "group", "add", "old", "Dev Team", *UNUSUAL_USERS[2:])
+        minio.mc("admin", "policy", "attach", "old", "readwrite", "--group", "Dev Team")
         created = minio.s3.list_buckets()["Buckets"][0]["CreationDate"]
         expected = probe_rights(minio.url)
     assert {"succeeds", "AccessDenied", "InvalidAccessKeyId"} == {*expected.values()}
@@ -201,6 +206,7 @@ def test_identities_and_settings_are_taken_over_once(servers):
             new=node.target,
         )
         mc(servers, "admin", "user", "rm", "new", "writer", new=node.target)
+        assert node.client("iam").get_group(GroupName="Dev Team")["Users"]
         node.s3.delete_object(Bucket="plain", Key="k")
         node.restart()
         rights = probe_rights(node.url)
@@ -211,7 +217,7 @@ def test_identities_and_settings_are_taken_over_once(servers):
 
 def probe_rights(url: str) -> dict[tuple[str, str], str]:
     found = {}
-    for key in ("writer", "member", "off", "narrow", "wide", "roots"):
+    for key in ("writer", "member", "off", "narrow", "wide", "roots", *UNUSUAL_USERS):
         s3 = aws_client("s3", url, (key, f"{key}-secret"))
         found[key, "get"] = error_of(s3.get_object, Bucket="plain", Key="k")
         found[key, "list"] = error_of(s3.list_objects_v2, Bucket="plain")
@@ -227,7 +233,8 @@ def test_what_cannot_be_read_is_named_and_kept_and_comes_by_live_migration(serve
     with cold:
         with minio:
             cold.s3.create_bucket(Bucket="tier")
-            minio.mc("mb", "old/mixed")
+            minio.mc("mb", "old/mixed", "old/first")
+            minio.s3.put_object(Bucket="first", Key="k", Body=b"data")
             tier = ("--endpoint", cold.url, "--access-key", USER, "--secret-key", PASSWORD)
             minio.mc("ilm", "tier", "add", "minio", "old", "COLD", *tier, "--bucket", "tier")
             rule = ("--transition-days", "0", "--transition-tier", "COLD", "--prefix", "tiered")
@@ -257,7 +264,15 @@ def test_what_cannot_be_read_is_named_and_kept_and_comes_by_live_migration(serve
                     read(node.s3, "mixed", key)
                 assert f"{key}: MinIO's original" in named
             assert "rule" in node.command("status", code=None)
-            assert "not passed verification" in node.command("migrate", "finish", "mixed", code=1)
+            files, settings = minio.hash_files(), ("--accept-loss", "server-settings")
+            refusal = node.command("migrate", "finish", "--all", *settings, code=1)
+            assert "mixed has not passed verification" in refusal
+            refusal = node.command("migrate", "reclaim", "--all", "--yes", *settings, code=1)
+            assert "mixed/encrypted" in refusal and "--accept-loss objects,lifecycle" in refusal
+            with pytest.raises(RequestFailed, match="NotAllCarried"):
+                node.call_admin("POST", "/migrations/first/tasks/reclaim")
+            assert minio.hash_files() == files
+            node.command("migrate", "finish", "first", *settings)
             node.s3.put_object(Bucket="mixed", Key="overwritten", Body=b"newer")
             node.s3.delete_object(Bucket="mixed", Key="plain")
             assert "migrate live" in node.command("migrate", "back", "mixed", code=1)
@@ -281,6 +296,7 @@ def test_what_cannot_be_read_is_named_and_kept_and_comes_by_live_migration(serve
         node.wait_until_idle()
         assert read(node.s3, "mixed", "overwritten") == b"newest"
         assert read(node.s3, "mixed", "encrypted") == data
+        assert read(node.s3, "first", "k") == b"data"
 
 
 def test_a_minio_that_has_run_since_is_detected_and_its_changes_can_be_merged(servers):
@@ -386,8 +402,15 @@ def test_doubtful_data_is_neither_served_nor_deleted(servers):
         source_data.set_versioning(minio.s3, "lost")
         minio.s3.put_object(Bucket="lost", Key="deleted", Body=b"")
         minio.s3.delete_object(Bucket="lost", Key="deleted")
+        for setting in ("api cors_allow_origin=https://a.example", "scanner speed=slow"):
+            minio.mc("admin", "config", "set", "old", *setting.split())
+        minio.mc("admin", "config", "set", "old", "site", "region=us-east-1")
     for drive in minio.drives:
         shutil.rmtree(drive / ".minio.sys/buckets/lost", ignore_errors=True)
+    variables = {
+        "MINIO_API_CORS_ALLOW_ORIGIN": "https://a.example",
+        "MINIO_SITE_REGION": "us-east-1",
+    }
     node, both = Successor(minio), minio.argument
     for minio.argument in both.split():
         assert "Name all of these pools" in node.start_refused()
@@ -396,11 +419,17 @@ def test_doubtful_data_is_neither_served_nor_deleted(servers):
         assert node.wait_until_idle()["etags"]["reports"]["copy"]["failed"] == 2
         assert error_of(node.s3.get_object, Bucket="etags", Key="9") == "InvalidObjectState"
         assert error_of(node.s3.get_object, Bucket="lost", Key="deleted") == "NoSuchKey"
-        assert "'xn--name'" in node.command("status", code=None)
+        status = " ".join(node.command("status", code=None).split())
+        assert "'xn--name'" in status and "scanner speed" in status
+        assert all(f"{name}={value}" in status for name, value in variables.items())
     minio.argument += " --no-compat"
+    node.env |= variables
     with node:
         assert read(node.s3, "etags", "9") == data[:9]
         node.command("migrate", "verify", "etags", "--accept-loss", "attributes")
         assert "lost has not passed" in node.command("migrate", "finish", "--all", code=1)
-        until("the finish", lambda: list(node.migrations()) == ["lost"])
+        refusal = node.command("migrate", "finish", "etags", code=1)
+        assert "scanner speed" in refusal and "MINIO_" not in refusal
+        node.command("migrate", "finish", "etags", "--accept-loss", "server-settings,buckets")
+        assert list(node.migrations()) == ["lost"]
         assert read(node.s3, "etags", str(len(data))) == data

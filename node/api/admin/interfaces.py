@@ -44,6 +44,7 @@ from node.api.admin.models import (
     ReplicationStatus,
     ScrubStatus,
     SupportBundle,
+    TakeoverLosses,
     UnreadableObjects,
     UpdateJobRequest,
     Upgrade,
@@ -357,4 +358,10 @@ class MigrationControl(Protocol):
         deadline: float,
     ) -> Migration: ...
 
-    async def finish(self, bucket: str, force: bool, *, deadline: float) -> Migration: ...
+    async def list_losses(
+        self, scope: Scope, caller: Caller, bucket: str, after: str, *, deadline: float
+    ) -> TakeoverLosses: ...
+
+    async def finish(
+        self, bucket: str, force: bool, accept_losses: tuple[str, ...] = (), *, deadline: float
+    ) -> Migration: ...

@@ -124,6 +124,7 @@ from node.api.admin.models.migrations import (
     MigrationTotals,
     NewMigration,
     SourceBuckets,
+    TakeoverLosses,
     UnmigratedSetting,
 )
 from node.api.admin.models.monitoring import (

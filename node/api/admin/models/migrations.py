@@ -138,7 +138,18 @@ class SourceBuckets(ApiModel):
     buckets: tuple[str, ...] = ()
 
 
+class TakeoverLosses(ApiModel):
+    """What a takeover does not carry over, unless its loss was accepted. `next_after` continues the list of objects."""
+
+    losses: tuple[UnmigratedSetting, ...] = ()
+    next_after: str | None = None
+
+
 class FinishMigrationRequest(ApiModel):
-    """Finishes a migration. `force` proceeds even if verification has not passed."""
+    """Finishes a migration. `force` proceeds even if verification has not passed.
+
+    `accept_losses` names what a takeover may lose.
+    """
 
     force: bool = False
+    accept_losses: tuple[str, ...] = ()

@@ -63,6 +63,14 @@ def add_migration_routes(router: APIRouter, services: RouteServices, access: Acc
             bucket, deadline=get_request_deadline(request)
         )
 
+    @router.get("/migrations/{bucket}/losses", dependencies=may_read)
+    async def list_losses(request: Request, bucket: str, after: str = "") -> models.TakeoverLosses:
+        """Lists the objects, identities and settings that a takeover does not carry over."""
+        requester = await access.authenticate(request)
+        return await services.migrations.list_losses(
+            request.scope, requester.caller, bucket, after, deadline=get_request_deadline(request)
+        )
+
     @router.post("/migrations/{bucket}/pause", dependencies=may_start)
     async def pause_migration(
         request: Request, bucket: str, wanted: models.PauseRepairRequest
@@ -91,5 +99,5 @@ def add_migration_routes(router: APIRouter, services: RouteServices, access: Acc
     ) -> models.Migration:
         """Finishes a migration. The bucket becomes an ordinary one and no longer reads from the source."""
         return await services.migrations.finish(
-            bucket, wanted.force, deadline=get_request_deadline(request)
+            bucket, wanted.force, wanted.accept_losses, deadline=get_request_deadline(request)
         )
