@@ -5,18 +5,17 @@ from __future__ import annotations
 from contextlib import suppress
 from functools import partial
 
-from node.base.errors import HoldfastError, NoSuchBucket, PreconditionFailed
+from node.base.errors import HoldfastError, NoSuchBucket
 from node.base.limits import MIGRATION_DEADLINE_S
 from node.base.model.buckets import MIGRATION, RESTORING
-from node.base.model.versions import VERSIONING
-from node.base.protocol.record import Record, RecordKind
+from node.base.model.listings import ListRequest
 from node.migration.job import MigrationJob
 from node.migration.job_store import JobStore
 from node.migration.minio_drives.deletion import delete_remains
 from node.migration.minio_drives.drives import MinioDrives
+from node.migration.stand_ins import is_blocking_marker, remove_stand_in
 from node.runtime.interfaces import Clock
 from node.runtime.observe.log import Log
-from node.services.buckets.listing import KeyLister
 from node.services.objects.store import ObjectStore
 
 _DELETE_REMAINS_S = 600.0
@@ -34,14 +33,12 @@ class MigrationCleanup:
         self,
         objects: ObjectStore,
         job_store: JobStore,
-        lister: KeyLister,
         drives: MinioDrives,
         clock: Clock,
         log: Log,
     ) -> None:
         self._objects = objects
         self._job_store = job_store
-        self._lister = lister
         self._drives = drives
         self._clock = clock
         self._log = log
@@ -50,15 +47,11 @@ class MigrationCleanup:
         return self._clock.monotonic() + MIGRATION_DEADLINE_S
 
     async def run(self, job: MigrationJob) -> None:
-        try:
-            info = await self._objects.configure_bucket(
+        with suppress(NoSuchBucket):
+            await self._objects.configure_bucket(
                 job.bucket, _clear_migration_setting, at_once=True, deadline=self._new_deadline()
             )
-        except NoSuchBucket:
-            pass
-        else:
-            if VERSIONING not in info.settings:
-                await self._remove_delete_markers(job.bucket)
+            await self._remove_stand_ins(job.bucket)
         await self._job_store.clear_all_client_deletions(job.bucket, deadline=self._new_deadline())
         if self._began_as_takeover(job):
             await self._leave_minio_drives(job)
@@ -81,32 +74,16 @@ class MigrationCleanup:
                 return
         await self._drives.update_state(has_ended=True)
 
-    async def _remove_delete_markers(self, bucket: str) -> None:
-        """Deletes the delete markers that `VersionImporter.delete_and_block_recopy` left in an unversioned bucket."""
-        after: bytes | None = b""
-        while after is not None:
-            entries, after = await self._lister.list_entries(
-                bucket,
-                prefix=b"",
-                after=after,
-                limit=1000,
-                markers=True,
-                deadline=self._new_deadline(),
-            )
-            for entry in entries:
-                if entry.kind == RecordKind.MARKER:
-                    await remove_delete_marker(
-                        self._objects, bucket, entry.key.decode(), self._new_deadline()
+    async def _remove_stand_ins(self, bucket: str) -> None:
+        """Looks at all versions, because versioning may have been enabled since a key was deleted."""
+        request = ListRequest()
+        while True:
+            page = await self._objects.list_versions(bucket, request, deadline=self._new_deadline())
+            for one in page.versions:
+                if is_blocking_marker(one.record):
+                    await remove_stand_in(
+                        self._objects, bucket, one.key, one.record, self._new_deadline()
                     )
-
-
-async def remove_delete_marker(
-    objects: ObjectStore, bucket: str, key: str, deadline: float
-) -> None:
-    """Deletes a key's delete marker in an unversioned bucket, unless a client has written the key since."""
-
-    def is_marker(record: Record, _current: bool) -> bool:
-        return record.kind == RecordKind.MARKER
-
-    with suppress(PreconditionFailed):
-        await objects.expire_version(bucket, key, "", is_marker, deadline=deadline)
+            if not page.next_key:
+                return
+            request = ListRequest(after=page.next_key, after_id=page.next_version)

@@ -15,7 +15,6 @@ from node.base.model.objects import Subresource
 from node.base.model.versions import version_id_or_null
 from node.base.protocol.record import CLASS_HEADER, Record, RecordKind
 from node.migration import attribute_diff
-from node.migration.cleanup import remove_delete_marker
 from node.migration.importer import mark_copied_back, read_copy_origin
 from node.migration.job import MigrationJob
 from node.migration.job_store import JobStore
@@ -23,6 +22,7 @@ from node.migration.key_diff import KeyDiff, VersionCopyState, local_and_source_
 from node.migration.key_result import KeyTaskResult
 from node.migration.remote_source import SourceBucket
 from node.migration.source_versions import SourceVersion
+from node.migration.stand_ins import is_blocking_marker, remove_stand_in
 from node.runtime.interfaces import Clock
 from node.services.objects.store import ObjectStore
 from node.services.remote_s3.client import AmbiguousRemoteError, RemoteBucket
@@ -88,6 +88,10 @@ class ReverseCopier:
         for version, state, copy in states:
             if state is VersionCopyState.SUPERSEDED and copy is None:
                 await self._delete_at_source(job, source, version, outcome)
+            elif version.id_suffix in diff.deleted:  # it would block the source's next null version
+                await self._job_store.clear_client_deletion(
+                    job.bucket, diff.key, version.id_suffix, deadline=self._new_deadline()
+                )
         for record in local:
             if ACL in record.system:
                 outcome.report_problem(
@@ -168,8 +172,8 @@ class ReverseCopier:
         same = (one for one in versions if one.id_suffix in suffixes and not one.is_null_version)
         found = next(same, versions[0] if versions else None)
         if is_marker and found is None:
-            if not record.version_id:
-                await remove_delete_marker(self._objects, job.bucket, key, self._new_deadline())
+            if is_blocking_marker(record):
+                await remove_stand_in(self._objects, job.bucket, key, record, self._new_deadline())
             return None
         if found is None or (found.is_marker, found.size) != (is_marker, record.size):
             raise CodedError("InvalidRequest", "the source acknowledged it, but does not list it")
@@ -256,7 +260,7 @@ class ReverseCopier:
         self, job: MigrationJob, source: SourceBucket, one: SourceVersion, outcome: KeyTaskResult
     ) -> None:
         """Deletes a version that a client deleted here by its id."""
-        version = (("versionId", one.version),)
+        version = (("versionId", one.version),) if one.version else ()
         try:
             try:
                 await source.copy_back.send_or_raise("DELETE", one.key, version)

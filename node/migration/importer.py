@@ -2,7 +2,7 @@
 
 In a versioned bucket, the id of a version determines its position (node.services.objects.versions). In an unversioned
 bucket, a copy is written only if no client has written the key. To detect client deletes too, `delete_and_block_recopy`
-leaves a delete marker. Quotas do not apply to copies.
+leaves a blocking marker, which clients never see. Quotas do not apply to copies.
 """
 
 from __future__ import annotations

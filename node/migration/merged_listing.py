@@ -24,9 +24,10 @@ from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff, VersionCopyState
 from node.migration.key_scanner import list_local_versions
 from node.migration.on_demand_copy import OnDemandCopier
-from node.migration.source import Source
+from node.migration.source import SourcePage, Versions
 from node.migration.source_metadata import REDUCED
 from node.migration.source_versions import SourceVersion
+from node.migration.stand_ins import is_blocking_marker
 from node.services.buckets.listing import common_prefix
 from node.services.buckets.version_listing import versions_after_marker
 from node.services.objects.store import ObjectStore
@@ -61,6 +62,8 @@ class MergedListing:
     async def list_objects(
         self, job: MigrationJob, request: ListRequest, deadline: float
     ) -> ObjectListing:
+        if job.whole:
+            return await self._objects.list_objects(job.bucket, request, deadline=deadline)
         info = await self._objects.get_cached_bucket(job.bucket, deadline=deadline)
         rows: list[str | ListedObject] = []
 
@@ -81,15 +84,18 @@ class MergedListing:
     async def list_versions(
         self, job: MigrationJob, request: ListRequest, deadline: float
     ) -> VersionListing:
+        if job.whole:
+            page = await self._objects.list_versions(job.bucket, request, deadline=deadline)
+            # Blocking markers must be left out, and a common prefix may consist of them.
+            is_doubtful = bool(page.common_prefixes) and not job.versioned
+            if not (is_doubtful or any(is_blocking_marker(one.record) for one in page.versions)):
+                return page
         rows: list[str | ListedVersion] = []
         if request.after_id:
             rows += await self._list_key_versions_after(job, request, deadline)
 
         def select_shown(row: Row) -> Sequence[str | ListedVersion]:
-            if isinstance(row, str):
-                return (row,)
-            # Without versioning, a delete marker only hides the source's object.
-            return [version for version in row if job.versioned or not version.is_delete_marker]
+            return (row,) if isinstance(row, str) else row
 
         last = await self._fill_page(job, request, deadline, rows, select_shown)
         return _to_version_listing(rows, request.limit, last)
@@ -125,7 +131,9 @@ class MergedListing:
         prefix, key = request.prefix, request.after
         if common_prefix(key, prefix, request.delimiter) or not key.startswith(prefix):
             return ()
-        source = await self._fetcher.source_bucket_for(job).lister.list_key_versions(key)
+        source: Versions = ()
+        if not job.whole:
+            source = await self._fetcher.source_bucket_for(job).lister.list_key_versions(key)
         local = await list_local_versions(self._objects, job.bucket, key, deadline)
         deleted = await self._job_store.list_deletions_of_key(job.bucket, key, deadline=deadline)
         diff = KeyDiff(key=key, source=source, local=local, deleted=frozenset(deleted))
@@ -135,8 +143,9 @@ class MergedListing:
         self, job: MigrationJob, request: ListRequest, deadline: float
     ) -> _MergedPage:
         """Merges one page of each side, up to the last key that both cover."""
-        source: Source = self._fetcher.source_bucket_for(job)
-        source_page = await source.lister.list_page(request)
+        source_page = SourcePage({}, (), None)
+        if not job.whole:
+            source_page = await self._fetcher.source_bucket_for(job).lister.list_page(request)
         local_page = await self._list_local_page(job, request, deadline)
         ends = [end for end in (source_page.after, local_page.next_key or None) if end is not None]
         until = min(ends, key=str.encode, default=None)
@@ -187,7 +196,8 @@ class MergedListing:
             for version, state, _ in diff.classify_versions()
             if state is VersionCopyState.MISSING
         ]
-        every = sorted([*missing, *(version.record for version in diff.local)], key=sort_key_of)
+        local = [one.record for one in diff.local if not is_blocking_marker(one.record)]
+        every = sorted([*missing, *local], key=sort_key_of)
         return tuple(
             ListedVersion(
                 key=diff.key,

@@ -8,11 +8,12 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from typing import NamedTuple
 
 from node.base.errors import DeadlineExceeded, NoSuchBucket, PreconditionFailed, Shed, Unavailable
 from node.base.limits import BUCKET_CACHE_S
 from node.base.model.buckets import MIGRATION
-from node.base.model.versions import NULL, sort_key_of
+from node.base.model.versions import NULL, matches_version_id, sort_key_of
 from node.cluster.quorum.cluster import Cluster
 from node.migration.copier import VersionCopier
 from node.migration.job import MigrationJob
@@ -39,6 +40,12 @@ class OnDemandCopyPlan:
     version: SourceVersion
     first: tuple[SourceVersion, ...] = ()
     reads_source: bool = False
+
+
+class _ComparedKey(NamedTuple):
+    job: MigrationJob
+    source: Source
+    diff: KeyDiff
 
 
 class OnDemandCopier:
@@ -86,21 +93,15 @@ class OnDemandCopier:
     def source_bucket_for(self, job: MigrationJob) -> Source:
         return self._sources.for_job(job)
 
-    async def plan_copy_if_missing(
-        self, bucket: str, key: str, version: str, *, deleting: bool = False, deadline: float
-    ) -> OnDemandCopyPlan | None:
-        """Returns what to copy if `version` ("" for the current one) exists only at the source, else None.
-
-        Raises Unavailable if the source is unreachable, unless the bucket is fully copied. With `deleting`, the
-        version that would become current is copied too.
-        """
+    async def _compare_key(self, bucket: str, key: str, deadline: float) -> _ComparedKey | None:
+        """Returns None if the migration has ended, or if its source is unreachable and the bucket is fully copied."""
         job = await self.get_job(bucket, deadline=deadline)
         if job is None:
             return None
         try:
             async with asyncio.timeout(deadline - self._clock.monotonic()):
                 source = self._sources.for_job(job)
-                diff = await self._scanner.diff_key(source, job, key)
+                return _ComparedKey(job, source, await self._scanner.diff_key(source, job, key))
         except TimeoutError:
             if job.whole:
                 return None
@@ -109,10 +110,44 @@ class OnDemandCopier:
             if job.whole:
                 return None
             raise
+
+    async def plan_copy_if_missing(
+        self, bucket: str, key: str, version: str, *, deadline: float
+    ) -> OnDemandCopyPlan | None:
+        """Returns what to copy if `version` ("" for the current one) exists only at the source, else None.
+
+        Raises Unavailable if the source is unreachable, unless the bucket is fully copied.
+        """
+        if (compared := await self._compare_key(bucket, key, deadline)) is None:
+            return None
+        job, source, diff = compared
         plan = _plan_on_demand_copy(source, diff, version)
         if plan is not None and (job.is_on_standby or job.is_takeover):
             plan = replace(plan, reads_source=True)
-        return _include_next_newest_version(source, diff, plan) if deleting else plan
+        return plan
+
+    async def ensure_record(self, bucket: str, key: str, version: str, *, deadline: float) -> None:
+        """Gives a version that exists only at the source a record here, so that a request can test or change it."""
+        if plan := await self.plan_copy_if_missing(bucket, key, version, deadline=deadline):
+            await self.copy_and_wait(bucket, plan, deadline=deadline)
+
+    async def prepare_delete(
+        self, bucket: str, key: str, version: str, *, deadline: float
+    ) -> KeyDiff | None:
+        """Gives a record to the version, which may be locked, and to the one that may become current in its place.
+
+        Returns both sides as they were before, if they are known.
+        """
+        if (compared := await self._compare_key(bucket, key, deadline)) is None:
+            return None
+        _, source, diff = compared
+        plan = _plan_on_demand_copy(source, diff, version)
+        if plan is not None:
+            await self.copy_and_wait(bucket, plan, deadline=deadline)
+        following = _find_missing_predecessor(diff, version, plan)
+        if following is not None and _has_older_local_version(diff, following):
+            await self.copy_and_wait(bucket, OnDemandCopyPlan(source, following), deadline=deadline)
+        return diff
 
     async def copy_and_wait(self, bucket: str, plan: OnDemandCopyPlan, *, deadline: float) -> None:
         """Waits for the copy. Raises DeadlineExceeded on timeout, while the copy continues."""
@@ -143,24 +178,33 @@ class OnDemandCopier:
                 await self._copier.copy(plan.source, bucket, one)
 
 
-def _include_next_newest_version(
-    source: Source, diff: KeyDiff, plan: OnDemandCopyPlan | None
-) -> OnDemandCopyPlan | None:
-    """Adds the newest other missing version if an older one is here, which would otherwise become current."""
-    coming = (*plan.first, plan.version) if plan else ()
-    for one, state, _ in diff.classify_versions():
-        if state is VersionCopyState.MISSING and one not in coming:
-            if any(sort_key_of(local.record) > one.sort_key for local in diff.local):
-                return OnDemandCopyPlan(source, one, coming)
-            break
-    return plan
+def _list_missing(diff: KeyDiff) -> list[SourceVersion]:
+    return [one for one, state, _ in diff.classify_versions() if state is VersionCopyState.MISSING]
+
+
+def _find_missing_predecessor(
+    diff: KeyDiff, version: str, plan: OnDemandCopyPlan | None
+) -> SourceVersion | None:
+    """Returns the next older version than `version` if only the source has it."""
+    local = (
+        sort_key_of(one.record) for one in diff.local if matches_version_id(one.record, version)
+    )
+    sort_key = plan.version.sort_key if plan else next(local, None)
+    if sort_key is None:
+        return None
+    older = next((one for one in _list_missing(diff) if one.sort_key > sort_key), None)
+    if older and any(sort_key < sort_key_of(one.record) < older.sort_key for one in diff.local):
+        return None
+    return older
+
+
+def _has_older_local_version(diff: KeyDiff, version: SourceVersion) -> bool:
+    return any(sort_key_of(one.record) > version.sort_key for one in diff.local)
 
 
 def _plan_on_demand_copy(source: Source, diff: KeyDiff, version: str) -> OnDemandCopyPlan | None:
     """Copies the newest version before an older one, which would otherwise appear to be current."""
-    missing = [
-        one for one, state, _ in diff.classify_versions() if state is VersionCopyState.MISSING
-    ]
+    missing = _list_missing(diff)
     if not version:
         return OnDemandCopyPlan(source, missing[0]) if missing and not diff.local else None
     for one in missing:

@@ -9,7 +9,6 @@ was started paused has not been resumed, and during a takeover, reads are served
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
@@ -18,7 +17,6 @@ from typing import TypeVar
 from node.base.errors import (
     ClientError,
     CodedError,
-    HoldfastError,
     IsDeleteMarker,
     LatestIsDeleteMarker,
     NoSuchBucket,
@@ -26,7 +24,7 @@ from node.base.errors import (
     NoSuchVersion,
     Unavailable,
 )
-from node.base.limits import MIB, MIGRATION_CONCURRENCY, MIGRATION_DEADLINE_S
+from node.base.limits import MIB, MIGRATION_DEADLINE_S
 from node.base.model.buckets import MIGRATION, NO_SETTINGS
 from node.base.model.conditions import check_read_preconditions
 from node.base.model.listings import FIRST_PAGE, ListRequest, ObjectListing, VersionListing
@@ -40,20 +38,21 @@ from node.base.model.objects import (
     ObjectReader,
     Subresource,
 )
-from node.base.model.versions import NULL, VERSIONING
+from node.base.model.versions import NULL
 from node.base.protocol import record as records
 from node.base.protocol.record import Part, Record
 from node.cluster.quorum.lookup import LookupResult
+from node.migration.client_deletes import ClientDeleter
 from node.migration.importer import VersionImporter, mark_client_modified
 from node.migration.job import MigrationJob
 from node.migration.job_store import JobStore
-from node.migration.key_diff import local_and_source_id_suffixes
 from node.migration.merged_listing import MergedListing
 from node.migration.minio_drives.drive_source import UnreadableOriginal
 from node.migration.on_demand_copy import OnDemandCopier, OnDemandCopyPlan
 from node.migration.source import SourceChanged
 from node.migration.source_metadata import headers_for_copy
 from node.migration.source_versions import SourceVersion
+from node.migration.stand_ins import is_blocking_marker
 from node.services.encryption import check_customer_key
 from node.services.objects.store import ObjectStore
 from node.services.objects.version_reader import resolve_range
@@ -77,10 +76,10 @@ class ReadThroughStore(ObjectStore):
     ) -> None:
         super().__init__(**local.components_for(ObjectStore))
         self._local = local
-        self._job_store = job_store
         self._importer = importer
         self._fetcher = fetcher
         self._listing = MergedListing(local, job_store, importer, fetcher)
+        self._deleter = ClientDeleter(local, job_store, importer, fetcher)
 
     async def _is_migrating(self, bucket: str, deadline: float) -> bool:
         info = self.buckets.cache.get_cached_unless_invalidated(bucket)
@@ -91,18 +90,12 @@ class ReadThroughStore(ObjectStore):
                 return False
         return MIGRATION in info.settings
 
-    async def _is_versioned(self, bucket: str, deadline: float) -> bool:
-        info = await self.buckets.get(bucket, deadline=deadline)
-        return VERSIONING in info.settings
-
     async def _prefetch_if_conditional_write(
         self, bucket: str, key: str, conditions: Conditions, deadline: float
     ) -> None:
         """Copies the current version, because conditions also apply to one that exists only at the source."""
         if conditions and await self._is_migrating(bucket, deadline):
-            plan = await self._fetcher.plan_copy_if_missing(bucket, key, "", deadline=deadline)
-            if plan is not None:
-                await self._fetcher.copy_and_wait(bucket, plan, deadline=deadline)
+            await self._fetcher.ensure_record(bucket, key, "", deadline=deadline)
 
     async def _run_with_source_fallback(
         self,
@@ -116,13 +109,13 @@ class ReadThroughStore(ObjectStore):
         """Calls `attempt`, and again after fetching a missing version. `stream` serves a large one from the source."""
         try:
             return await attempt()
-        except (NoSuchKey, NoSuchVersion) as error:
+        except (LatestIsDeleteMarker, IsDeleteMarker):
+            await self._raise_if_blocking_marker(bucket, key, version, deadline)
+            raise
+        except (NoSuchKey, NoSuchVersion):
             if not await self._is_migrating(bucket, deadline):
                 raise
-            is_deleted = isinstance(error, LatestIsDeleteMarker)
-        plan = None
-        if not is_deleted:
-            plan = await self._fetcher.plan_copy_if_missing(bucket, key, version, deadline=deadline)
+        plan = await self._fetcher.plan_copy_if_missing(bucket, key, version, deadline=deadline)
         attempts = 0
         while stream is not None and plan is not None and plan.reads_source:
             _raise_if_delete_marker(plan, version)
@@ -144,12 +137,16 @@ class ReadThroughStore(ObjectStore):
                 return await attempt()
             if await self._fetcher.plan_copy_if_missing(bucket, key, version, deadline=deadline):
                 raise Unavailable(f"{key} changed at the source while it was being copied")
-        try:
-            return await attempt()
-        except LatestIsDeleteMarker:
-            if await self._is_versioned(bucket, deadline):
-                raise
-            raise NoSuchKey(key=key) from None  # see VersionImporter.delete_and_block_recopy
+        return await attempt()
+
+    async def _raise_if_blocking_marker(
+        self, bucket: str, key: str, version: str, deadline: float
+    ) -> None:
+        """Raises what a read would raise without the marker."""
+        if version in ("", NULL) and await self._is_migrating(bucket, deadline):
+            found = await self._local.find_version(bucket, key, version, deadline=deadline)
+            if is_blocking_marker(found):
+                raise NoSuchVersion(key=key, VersionId=version) if version else NoSuchKey(key=key)
 
     def _record_as_if_copied(self, plan: OnDemandCopyPlan, existing: Record) -> Record:
         system = existing.system | self._importer.build_copy_origin_metadata(plan.version)
@@ -240,26 +237,23 @@ class ReadThroughStore(ObjectStore):
     async def list_objects(
         self, bucket: str, request: ListRequest = FIRST_PAGE, *, deadline: float
     ) -> ObjectListing:
-        job = await self._get_job_unless_fully_copied(bucket, deadline)
-        if job is not None and request.limit > 0:
+        if job := await self._get_job_for_listing(bucket, request, deadline):
             return await self._listing.list_objects(job, request, deadline)
         return await self._local.list_objects(bucket, request, deadline=deadline)
 
     async def list_versions(
         self, bucket: str, request: ListRequest = FIRST_PAGE, *, deadline: float
     ) -> VersionListing:
-        job = await self._get_job_unless_fully_copied(bucket, deadline)
-        if job is not None and request.limit > 0:
+        if job := await self._get_job_for_listing(bucket, request, deadline):
             return await self._listing.list_versions(job, request, deadline)
         return await self._local.list_versions(bucket, request, deadline=deadline)
 
-    async def _get_job_unless_fully_copied(
-        self, bucket: str, deadline: float
+    async def _get_job_for_listing(
+        self, bucket: str, request: ListRequest, deadline: float
     ) -> MigrationJob | None:
-        if not await self._is_migrating(bucket, deadline):
+        if request.limit <= 0 or not await self._is_migrating(bucket, deadline):
             return None
-        job = await self._fetcher.get_job(bucket, deadline=deadline)
-        return None if job is None or job.whole else job
+        return await self._fetcher.get_job(bucket, deadline=deadline)
 
     # ---- writing and deleting -------------------------------------------------------------------
     async def _find_copy_source(
@@ -317,61 +311,27 @@ class ReadThroughStore(ObjectStore):
         system: Mapping[str, str] = NO_SETTINGS,
         deadline: float,
     ) -> Record | None:
-        async def delete() -> Record | None:
-            return await self._local.delete(
-                bucket,
-                key,
-                version=version,
-                conditions=conditions,
-                bypass_governance=bypass_governance,
-                system=system,
-                deadline=deadline,
+        if await self._is_migrating(bucket, deadline):
+            one = DeleteRequest(
+                key=key, version=version, conditions=conditions, bypass_governance=bypass_governance
             )
-
-        if not await self._is_migrating(bucket, deadline):
-            return await delete()
-        await self._prefetch_if_conditional_write(bucket, key, conditions, deadline)
-        if not await self._is_versioned(bucket, deadline):
-            if version not in ("", NULL):  # no such version exists, and the key must stay
-                return await delete()
-            return await self._importer.delete_and_block_recopy(
-                bucket, key, conditions=conditions, deadline=deadline
-            )
-        if not version:
-            return await delete()
-        plan = await self._fetcher.plan_copy_if_missing(
-            bucket, key, version, deleting=True, deadline=deadline
+            return await self._deleter.delete(bucket, one, system, deadline=deadline)
+        return await self._local.delete(
+            bucket,
+            key,
+            version=version,
+            conditions=conditions,
+            bypass_governance=bypass_governance,
+            system=system,
+            deadline=deadline,
         )
-        if plan is not None:  # it may be locked, which only its copy can show
-            await self._fetcher.copy_and_wait(bucket, plan, deadline=deadline)
-        existing = await self._local.find_version(bucket, key, version, deadline=deadline)
-        if existing is not None:
-            for suffix in local_and_source_id_suffixes(existing):
-                await self._job_store.record_client_deletion(bucket, key, suffix, deadline=deadline)
-        return await delete()
 
     async def delete_batch(
         self, bucket: str, deletions: Sequence[DeleteRequest], *, deadline: float
     ) -> list[DeleteResult]:
-        if not await self._is_migrating(bucket, deadline):
-            return await self._local.delete_batch(bucket, deletions, deadline=deadline)
-        permits = asyncio.Semaphore(MIGRATION_CONCURRENCY)
-
-        async def delete(one: DeleteRequest) -> DeleteResult:
-            async with permits:
-                try:
-                    return await self.delete(
-                        bucket,
-                        one.key,
-                        version=one.version,
-                        conditions=one.conditions,
-                        bypass_governance=one.bypass_governance,
-                        deadline=deadline,
-                    )
-                except HoldfastError as error:
-                    return error
-
-        return list(await asyncio.gather(*map(delete, deletions)))
+        if await self._is_migrating(bucket, deadline):
+            return await self._deleter.delete_batch(bucket, deletions, deadline=deadline)
+        return await self._local.delete_batch(bucket, deletions, deadline=deadline)
 
     async def delete_bucket(self, bucket: str, *, deadline: float) -> None:
         if await self._is_migrating(bucket, deadline):

@@ -64,7 +64,7 @@ class MigrationService:
             self._scanner,
             TaskRunner(objects, self._copier, verifier, copy_back, space, clock),
             ListingChecker(objects, self.job_store, clock),
-            MigrationCleanup(objects, self.job_store, objects.lister, drives, clock, log),
+            MigrationCleanup(objects, self.job_store, drives, clock, log),
             job,
             log,
         )

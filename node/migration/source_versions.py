@@ -23,7 +23,7 @@ from node.base.model.versions import (
 )
 from node.base.protocol.record import Record
 
-_NO_MARK = "0" * 32
+NULL_ID_SUFFIX = "0" * 32  # of the source's null version
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -69,7 +69,9 @@ def assign_sort_keys(versions: Iterable[SourceVersion]) -> tuple[SourceVersion, 
             moment = max(moment, sort_key_timestamp_us(one.version))
             sort_key = one.version
         else:
-            suffix = _NO_MARK if one.is_null_version else foreign_id_to_sort_suffix(one.version)
+            suffix = (
+                NULL_ID_SUFFIX if one.is_null_version else foreign_id_to_sort_suffix(one.version)
+            )
             sort_key = f"{LAST - moment:016x}{suffix}"
         if one.is_null_version:
             sort_key += NULL_SUFFIX

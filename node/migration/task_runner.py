@@ -99,7 +99,7 @@ class TaskRunner:
                 continue
             failed = outcome.counters.failed
             try:
-                if state is VersionCopyState.CHANGED and source.versioned:
+                if state is VersionCopyState.CHANGED and await self._is_versioned(job.bucket):
                     await self._delete_null_version(job, source, diff, version)
                 if state in (VersionCopyState.MISSING, VersionCopyState.CHANGED):
                     async with self._space.reserve(job, version.size if job.is_takeover else 0):
@@ -112,6 +112,10 @@ class TaskRunner:
                 if error.code != "PreconditionFailed":  # a client wrote the key first
                     report_failure(str(error))
             blocked = not covered and outcome.counters.failed > failed
+
+    async def _is_versioned(self, bucket: str) -> bool:
+        info = await self._objects.get_cached_bucket(bucket, deadline=self._new_deadline())
+        return VERSIONING in info.settings
 
     async def _delete_null_version(
         self, job: MigrationJob, source: Source, diff: KeyDiff, new: SourceVersion
