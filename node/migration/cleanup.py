@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 
 from node.base.errors import HoldfastError, NoSuchBucket
 from node.base.limits import MIGRATION_DEADLINE_S
 from node.base.model.buckets import MIGRATION, RESTORING
-from node.base.model.listings import ListRequest
 from node.migration.job import MigrationJob
 from node.migration.job_store import JobStore
 from node.migration.minio_drives.deletion import delete_remains
 from node.migration.minio_drives.drives import MinioDrives
-from node.migration.stand_ins import is_blocking_marker, remove_stand_in
+from node.migration.stand_ins import remove_all_stand_ins
 from node.runtime.interfaces import Clock
 from node.runtime.observe.log import Log
 from node.services.objects.store import ObjectStore
@@ -47,15 +47,19 @@ class MigrationCleanup:
         return self._clock.monotonic() + MIGRATION_DEADLINE_S
 
     async def run(self, job: MigrationJob) -> None:
-        with suppress(NoSuchBucket):
-            await self._objects.configure_bucket(
-                job.bucket, _clear_migration_setting, at_once=True, deadline=self._new_deadline()
-            )
-            await self._remove_stand_ins(job.bucket)
+        await self.release_bucket(job.bucket, self._new_deadline)
         await self._job_store.clear_all_client_deletions(job.bucket, deadline=self._new_deadline())
         if self._began_as_takeover(job):
             await self._leave_minio_drives(job)
         await self._job_store.delete(job.bucket, deadline=self._new_deadline())
+
+    async def release_bucket(self, bucket: str, new_deadline: Callable[[], float]) -> None:
+        """Makes the bucket an ordinary one. Its job must be marked as ending."""
+        with suppress(NoSuchBucket):
+            await self._objects.configure_bucket(
+                bucket, _clear_migration_setting, at_once=True, deadline=new_deadline()
+            )
+            await remove_all_stand_ins(self._objects, bucket, new_deadline)
 
     def _began_as_takeover(self, job: MigrationJob) -> bool:
         state = self._drives.state
@@ -67,23 +71,11 @@ class MigrationCleanup:
                 delete = partial(delete_remains, bucket=job.source)
                 if left := await self._drives.run(delete, _DELETE_REMAINS_S):
                     self._log.warning("files of MinIO were left in place", folders=left)
+            elif job.is_takeover:
+                self._log.warning("files of MinIO were left in place", bucket=job.source)
         except (HoldfastError, OSError) as error:  # a forced finish must not need the drives
             self._log.warning("files of MinIO were left in place", reason=str(error))
         async for other in self._job_store.iter_jobs(self._new_deadline):
             if self._began_as_takeover(other) and other.bucket != job.bucket:
                 return
         await self._drives.update_state(has_ended=True)
-
-    async def _remove_stand_ins(self, bucket: str) -> None:
-        """Looks at all versions, because versioning may have been enabled since a key was deleted."""
-        request = ListRequest()
-        while True:
-            page = await self._objects.list_versions(bucket, request, deadline=self._new_deadline())
-            for one in page.versions:
-                if is_blocking_marker(one.record):
-                    await remove_stand_in(
-                        self._objects, bucket, one.key, one.record, self._new_deadline()
-                    )
-            if not page.next_key:
-                return
-            request = ListRequest(after=page.next_key, after_id=page.next_version)

@@ -14,7 +14,7 @@ from uuid import UUID
 
 from node.base.config.feature_levels import SOURCE_NAMES
 from node.base.errors import CodedError, PreconditionFailed
-from node.base.model.buckets import BucketInfo
+from node.base.model.buckets import MIGRATION, BucketInfo
 from node.base.model.conditions import Condition, Confirm, build_write_condition
 from node.base.model.encryption import CONTEXT, KEY_ID, METHOD, SEALS, WRAPPED
 from node.base.model.objects import NO_CONDITIONS, Conditions
@@ -37,6 +37,7 @@ from node.cluster.quorum.coordinator import RecordFactory
 from node.migration.job_store import JobStore
 from node.migration.source_versions import SourceVersion, version_id_suffix
 from node.services.buckets.quota import QuotaEnforcer
+from node.services.buckets.stale_bucket_retry import retry_if_bucket_stale, with_bucket_generation
 from node.services.objects.object_committer import ObjectCommitter
 from node.services.objects.store import ObjectStore
 from node.services.objects.use_cases.deleting import DeleteOperations
@@ -146,6 +147,10 @@ class _CommitOptions(TypedDict, total=False):
 class _ImportCommitter(ObjectCommitter):
     """Commits a version that was copied from the source, unless that would replace a client's write."""
 
+    def __init__(self, local: ObjectStore, job_store: JobStore) -> None:
+        super().__init__(local.buckets, local.writer, local.versions)
+        self._job_store = job_store
+
     async def commit(
         self,
         view: SetView,
@@ -154,15 +159,43 @@ class _ImportCommitter(ObjectCommitter):
         make: RecordFactory,
         **options: Unpack[_CommitOptions],
     ) -> Record | None:
-        replica = replica_origin_of(make(ep.ZERO, ep.ZERO))
+        replica, deadline = replica_origin_of(make(ep.ZERO, ep.ZERO)), options["deadline"]
         if replica is None:
             return await super().commit(view, info, key, make, **options)
+        placed = KeyLocation(view, info.name, key)
 
+        async def attempt(known: BucketInfo) -> Record | None:
+            await self._refuse_if_ended(known, deadline)
+            current = with_bucket_generation(known, make)
+            return await self._write(placed, known, current, replica, options)
+
+        # While the data was copied, versioning may have been enabled, or the bucket deleted and created again.
+        info = await self._buckets.get(info.name, deadline=deadline)
+        return await retry_if_bucket_stale(self._buckets, info, attempt, deadline=deadline)
+
+    async def _write(
+        self,
+        placed: KeyLocation,
+        info: BucketInfo,
+        make: RecordFactory,
+        replica: ReplicaOrigin,
+        options: _CommitOptions,
+    ) -> Record | None:
         def exact(epoch: bytes, base: bytes) -> Record:
             return _apply_source_etag(make(epoch, base))
 
         if VERSIONING in info.settings:
-            return await super().commit(view, info, key, exact, **options)
+            return await self._versions.write_new_version(
+                placed,
+                info,
+                exact,
+                shards=options.get("shards"),
+                staged=options.get("staged"),
+                condition=options.get("condition"),
+                confirm=options.get("confirm"),
+                check_replica=self._refuse_if_deleted,
+                deadline=options["deadline"],
+            )
 
         def only_ours(there: Record | None) -> None:
             if there is None:
@@ -176,11 +209,34 @@ class _ImportCommitter(ObjectCommitter):
                     "the bucket here has no versioning, so it can hold only the newest version",
                 )
 
-        def copied(epoch: bytes, base: bytes) -> Record:
-            return with_replica_origin(exact(epoch, base), replica)
+        options = options | {"condition": only_ours}
+        return await self._writer.write(
+            placed.view,
+            (placed.bucket, placed.key),
+            lambda epoch, base: with_replica_origin(exact(epoch, base), replica),
+            former=placed.previous_erasure_set,
+            **options,
+        )
 
-        options["condition"] = only_ours
-        return await super().commit(view, info, key, copied, **options)
+    async def _refuse_if_ended(self, info: BucketInfo, deadline: float) -> None:
+        """After the end of a migration, nothing records what clients have deleted."""
+        if MIGRATION not in info.settings:
+            job = await self._job_store.read(info.name, deadline=deadline)
+            if job is None or job.ends:
+                raise SupersededByClient()
+
+    async def _refuse_if_deleted(
+        self, placed: KeyLocation, replica: ReplicaOrigin, deadline: float
+    ) -> None:
+        """A client may have deleted the version since the copy was planned.
+
+        The client records that before it deletes, and a delete after this check makes the drives refuse the copy.
+        """
+        suffix = sort_key_suffix(replica.version_id)
+        if await self._job_store.has_client_deleted(
+            placed.bucket, placed.key, suffix, deadline=deadline
+        ):
+            raise SupersededByClient()
 
 
 class _DataReplacingCommitter(ObjectCommitter):
@@ -245,26 +301,11 @@ class VersionImporter(_ImportOperations):
     ) -> None:
         self._local = local
         self._job_store = job_store
-        commits = commits or _ImportCommitter(
-            local.buckets, local.writer, local.versions, self._refuse_if_deleted
-        )
+        commits = commits or _ImportCommitter(local, job_store)
         quotas = _UnlimitedQuotas(local.usage_reader, local.cluster.clock)
         components = local.components_for(_ImportOperations)
         components.update(commits=commits, quotas=quotas)
         super().__init__(**components)
-
-    async def _refuse_if_deleted(
-        self, placed: KeyLocation, replica: ReplicaOrigin, deadline: float
-    ) -> None:
-        """A client may have deleted the version since the copy was planned.
-
-        The client records that before it deletes, and a delete after this check makes the drives refuse the copy.
-        """
-        suffix = sort_key_suffix(replica.version_id)
-        if await self._job_store.has_client_deleted(
-            placed.bucket, placed.key, suffix, deadline=deadline
-        ):
-            raise SupersededByClient()
 
     @property
     def preserves_source_ids(self) -> bool:

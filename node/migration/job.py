@@ -333,6 +333,10 @@ def queue_task_if_absent(job: MigrationJob, task: TaskKind) -> MigrationJob:
     return _with(job, wanted=wanted, paused=False)
 
 
+def mark_ending(job: MigrationJob) -> MigrationJob:
+    return _with(job, ends=True)
+
+
 def replace_tasks(job: MigrationJob, *tasks: TaskKind) -> MigrationJob:
     """Abandons the current task, which may be blocked, and the queued ones."""
     changed_s = job.marks[-1].time_s if _task_found_changes(job) else 0.0

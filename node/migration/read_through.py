@@ -15,6 +15,7 @@ from functools import partial
 from typing import TypeVar
 
 from node.base.errors import (
+    BucketNotEmpty,
     ClientError,
     CodedError,
     IsDeleteMarker,
@@ -42,9 +43,10 @@ from node.base.model.versions import NULL
 from node.base.protocol import record as records
 from node.base.protocol.record import Part, Record
 from node.cluster.quorum.lookup import LookupResult
+from node.migration.cleanup import MigrationCleanup
 from node.migration.client_deletes import ClientDeleter
 from node.migration.importer import VersionImporter, mark_client_modified
-from node.migration.job import MigrationJob
+from node.migration.job import MigrationJob, mark_ending
 from node.migration.job_store import JobStore
 from node.migration.merged_listing import MergedListing
 from node.migration.minio_drives.drive_source import UnreadableOriginal
@@ -73,10 +75,13 @@ class ReadThroughStore(ObjectStore):
         job_store: JobStore,
         importer: VersionImporter,
         fetcher: OnDemandCopier,
+        cleanup: MigrationCleanup,
     ) -> None:
         super().__init__(**local.components_for(ObjectStore))
         self._local = local
+        self._job_store = job_store
         self._importer = importer
+        self._cleanup = cleanup
         self._fetcher = fetcher
         self._listing = MergedListing(local, job_store, importer, fetcher)
         self._deleter = ClientDeleter(local, job_store, importer, fetcher)
@@ -334,12 +339,36 @@ class ReadThroughStore(ObjectStore):
         return await self._local.delete_batch(bucket, deletions, deadline=deadline)
 
     async def delete_bucket(self, bucket: str, *, deadline: float) -> None:
-        if await self._is_migrating(bucket, deadline):
+        job = await self._job_store.read(bucket, deadline=deadline)
+        if job is not None and job.is_takeover:
+            await self._end_takeover_if_empty(job, deadline)
+            try:
+                await super().delete_bucket(bucket, deadline=deadline)
+                return
+            except CodedError as error:  # the job's own cleanup writes the bucket once more
+                if error.code != "OperationAborted":
+                    raise
+        elif await self._is_migrating(bucket, deadline):  # its source may still get objects
             raise CodedError(
                 "OperationAborted",
                 f"The bucket is being migrated. Run `holdfast migrate finish {bucket}` first.",
             )
         await super().delete_bucket(bucket, deadline=deadline)
+
+    async def _end_takeover_if_empty(self, job: MigrationJob, deadline: float) -> None:
+        """Ends it as `finish --force` does, so MinIO's files stay. No original can appear after the check."""
+        bucket = job.bucket
+        if not job.ends:
+            request = ListRequest(limit=1)
+            while True:
+                page = await self.list_versions(bucket, request, deadline=deadline)
+                if page.versions:
+                    raise BucketNotEmpty(bucket=bucket)
+                if not page.next_key:
+                    break
+                request = ListRequest(after=page.next_key, limit=1)
+            await self._job_store.update(bucket, mark_ending, deadline=deadline)
+        await self._cleanup.release_bucket(bucket, lambda: deadline)
 
 
 def _raise_if_delete_marker(plan: OnDemandCopyPlan, requested_version: str) -> None:

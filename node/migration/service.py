@@ -46,7 +46,11 @@ class MigrationService:
         fetcher = OnDemandCopier(
             cluster, objects.buckets, self.job_store, self.sources, self._scanner, self._copier
         )
-        self.store = ReadThroughStore(objects, self.job_store, self.importer, fetcher)
+        self._log = get_logger("holdfast.migration")
+        self._cleanup = MigrationCleanup(objects, self.job_store, drives, clock, self._log)
+        self.store = ReadThroughStore(
+            objects, self.job_store, self.importer, fetcher, self._cleanup
+        )
 
     def build_worker(
         self, write_back: WriteBack, job: JobHandle, reserve: DriveReserve
@@ -54,8 +58,7 @@ class MigrationService:
         objects, clock = self._objects, self._objects.cluster.clock
         verifier = CopyVerifier(objects, self.job_store, clock)
         copy_back = ReverseCopier(objects, self.job_store, write_back, clock)
-        drives, log = self.sources.drives, get_logger("holdfast.migration")
-        space = FreeSpace(objects.cluster, drives, reserve)
+        space = FreeSpace(objects.cluster, self.sources.drives, reserve)
         return MigrationWorker(
             objects.cluster,
             objects,
@@ -64,7 +67,7 @@ class MigrationService:
             self._scanner,
             TaskRunner(objects, self._copier, verifier, copy_back, space, clock),
             ListingChecker(objects, self.job_store, clock),
-            MigrationCleanup(objects, self.job_store, drives, clock, log),
+            self._cleanup,
             job,
-            log,
+            self._log,
         )

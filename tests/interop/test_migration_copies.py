@@ -221,6 +221,11 @@ def test_a_bucket_without_versioning_keeps_the_newest_version(
     set_versioning(minio.s3, "flat")
     for data in (b"old", b"new"):
         minio.s3.put_object(**name, Body=data)
+    operator.do(
+        operator.engine.objects.configure_bucket(
+            "flat", lambda settings: settings.update(migration="old/flat"), deadline=operator.by()
+        )
+    )
     migration = operator.engine.migration
     new, old = operator.do(
         migration.sources.for_target("old", "flat", versioned=True).lister.list_key_versions("k")

@@ -14,7 +14,7 @@ from node.cluster.quorum.coordinator import RecordFactory, WriteCoordinator
 from node.services.buckets.registry import BucketRegistry
 from node.services.buckets.stale_bucket_retry import RENEWALS, with_bucket_generation
 from node.services.objects.version_names import KeyLocation
-from node.services.objects.versions import ReplicaCheck, VersionStore
+from node.services.objects.versions import VersionStore
 
 
 class ObjectCommitter:
@@ -25,12 +25,10 @@ class ObjectCommitter:
         buckets: BucketRegistry,
         writer: WriteCoordinator,
         versions: VersionStore,
-        check_replica: ReplicaCheck | None = None,
     ) -> None:
         self._buckets = buckets
         self._writer = writer
         self._versions = versions
-        self._check_replica = check_replica
 
     async def commit(
         self,
@@ -59,7 +57,6 @@ class ObjectCommitter:
                         staged=staged,
                         condition=condition,
                         confirm=confirm,
-                        check_replica=self._check_replica,
                         deadline=deadline,
                     )
                 former = view.previous_set_for_key(info.name, key) if view.is_rebalancing else None
