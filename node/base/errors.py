@@ -22,6 +22,10 @@ class DeadlineExceeded(Unavailable):
     """The operation timed out."""
 
 
+class DataAtSource(Unavailable):
+    """The version's data has not been copied from the source of its migration yet."""
+
+
 class Shed(Unavailable):
     """The request was rejected before it started, because a concurrency or memory limit was reached."""
 

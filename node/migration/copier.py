@@ -20,19 +20,21 @@ from node.base.model.listings import CompletedPart, ListRequest
 from node.base.model.objects import BodyDigests, NewObjectMetadata
 from node.base.model.replication import ReplicaOrigin, replica_origin_of, replica_origin_to_metadata
 from node.base.model.versions import ORIGIN, version_id_or_null
+from node.base.protocol import record as records
 from node.base.protocol.record import Part, Record
 from node.cluster.shards.upload_bodies import CopySourceBody
-from node.migration.importer import (
+from node.migration.copy_annotations import (
     ETAG,
     LOST,
-    VersionImporter,
     is_copy_by_older_release,
     mark_old_copy_as_checked,
 )
+from node.migration.importer import VersionImporter
 from node.migration.source import Source, SourceChanged, SourceReader
 from node.migration.source_metadata import encryption_for_copy, headers_for_copy
 from node.migration.source_parts import compute_etag, part_count_from_etag
 from node.migration.source_versions import SourceVersion
+from node.migration.stand_ins import is_placeholder
 from node.runtime.interfaces import Clock
 from node.services.objects.store import ObjectStore
 from node.services.objects.upload_records import UploadRecords
@@ -145,6 +147,18 @@ class VersionCopier:
         plan = self._plan_copy(version, reader, await source.fetch_parts(version))
         return await self._execute_plan(self._importer, bucket, reader, plan)
 
+    async def add_placeholder(
+        self, source: Source, bucket: str, version: SourceVersion, *, deadline: float
+    ) -> None:
+        """Stores the version's record without reading its data. Raises as `copy` does."""
+        if version.is_marker or not version.size:
+            await self.copy(source, bucket, version)
+            return
+        original = await source.fetch_metadata(version)
+        system = _without_encryption(original) | self._build_system_metadata(version)
+        described = records.replace(original, headers=headers_for_copy(original), system=system)
+        await self._importer.put_placeholder(bucket, version.key, described, deadline=deadline)
+
     async def recopy_if_incomplete(
         self, source: Source, bucket: str, version: SourceVersion, record: Record
     ) -> CopyResult | None:
@@ -182,10 +196,7 @@ class VersionCopier:
             if "-" in checksum:
                 lost += (f"the composite {algorithm} checksum became one of the whole object",)
                 checksum = ""
-        system = {
-            name: text for name, text in original.system.items() if name not in (METHOD, KEY_ID)
-        }
-        system |= self._build_system_metadata(version)
+        system = _without_encryption(original) | self._build_system_metadata(version)
         is_etag_opaque = lacks_parts or METHOD in original.system
         needs_source_etag = is_etag_opaque and self._importer.preserves_source_ids
         if needs_source_etag and _is_etag_safe_for_headers(version.etag):
@@ -294,6 +305,7 @@ class VersionCopier:
         )
         if (
             record is None
+            or is_placeholder(record)
             or is_copy_by_older_release(record)
             or record.system.get(ORIGIN) != original.etag
         ):
@@ -317,6 +329,10 @@ class VersionCopier:
                     await self._importer.abort_upload(
                         bucket, key, upload.upload_id, deadline=self._new_deadline()
                     )
+
+
+def _without_encryption(original: Record) -> dict[str, str]:
+    return {name: text for name, text in original.system.items() if name not in (METHOD, KEY_ID)}
 
 
 def _to_replica_origin(version: SourceVersion) -> ReplicaOrigin:

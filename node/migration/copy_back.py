@@ -15,7 +15,7 @@ from node.base.model.objects import Subresource
 from node.base.model.versions import version_id_or_null
 from node.base.protocol.record import CLASS_HEADER, Record, RecordKind
 from node.migration import attribute_diff
-from node.migration.importer import mark_copied_back, read_copy_origin
+from node.migration.copy_annotations import mark_copied_back, read_copy_origin
 from node.migration.job import MigrationJob
 from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff, VersionCopyState, local_and_source_id_suffixes

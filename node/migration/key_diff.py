@@ -9,8 +9,9 @@ from enum import Enum, auto
 from node.base.model.listings import ListedVersion
 from node.base.model.versions import NULL
 from node.base.protocol.record import Record
-from node.migration.importer import RETURNED, CopyOrigin, read_copy_origin
+from node.migration.copy_annotations import RETURNED, CopyOrigin, read_copy_origin
 from node.migration.source_versions import SourceVersion, version_id_suffix
+from node.migration.stand_ins import is_placeholder
 
 
 class VersionCopyState(Enum):
@@ -18,6 +19,7 @@ class VersionCopyState(Enum):
 
     PRESENT = auto()
     MISSING = auto()
+    PLACEHOLDER = auto()  # its record is here, and its data is not
     CHANGED = auto()  # the null version, which was overwritten there
     SUPERSEDED = auto()  # a client here has overwritten or deleted it
 
@@ -52,7 +54,7 @@ class KeyDiff:
         is_same = origin.etag == version.etag and origin.mtime_ns == version.mtime_ns
         if version.is_null_version and not is_same:
             return VersionCopyState.CHANGED
-        return VersionCopyState.PRESENT
+        return VersionCopyState.PLACEHOLDER if is_placeholder(record) else VersionCopyState.PRESENT
 
     def find_deleted_at_source(self) -> tuple[ListedVersion, ...]:
         suffixes = {version.id_suffix for version in self.source}

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
-from dataclasses import dataclass
+from collections.abc import AsyncIterator, Callable
+from dataclasses import dataclass, replace
 from itertools import groupby
 
 from node.base.limits import MIGRATION_BATCH, MIGRATION_DEADLINE_S
 from node.base.model.listings import ListedVersion, ListRequest
-from node.migration.importer import read_copy_origin
+from node.migration.copy_annotations import read_copy_origin
 from node.migration.job import MigrationJob
 from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff
@@ -18,6 +18,7 @@ from node.runtime.interfaces import Clock
 from node.services.objects.store import ObjectStore
 
 _PAGE = 1000
+_LOCAL_READS = 5  # of one key, while clients keep deleting its versions
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,12 +71,10 @@ class KeyScanner:
             after = end
 
     async def diff_key(self, source: Source, job: MigrationJob, key: str) -> KeyDiff:
-        local = await list_local_versions(self._objects, job.bucket, key, self._new_deadline())
-        deleted = await self._job_store.list_deletions_of_key(
-            job.bucket, key, deadline=self._new_deadline()
+        diff = await read_local_side(
+            self._objects, self._job_store, job.bucket, KeyDiff(key=key), self._new_deadline
         )
-        at_source = await source.lister.list_key_versions(key)
-        return KeyDiff(key=key, source=at_source, local=local, deleted=frozenset(deleted))
+        return replace(diff, source=await source.lister.list_key_versions(key))
 
     async def _list_source_keys(
         self, source: Source, after: str, until: str
@@ -110,6 +109,29 @@ class KeyScanner:
                 found.popitem()
                 return found, next(reversed(found))
             key, version = page.next_key, page.next_version
+
+
+async def read_local_side(
+    objects: ObjectStore,
+    job_store: JobStore,
+    bucket: str,
+    diff: KeyDiff,
+    new_deadline: Callable[[], float],
+) -> KeyDiff:
+    """Returns `diff` with the key's current local versions, and with deletions that were recorded before those.
+
+    A client records a deletion first, so one that the versions show needs another reading. A later one must not count:
+    if the delete was refused, its placeholder would seem to be deleted, and its original to be of no use.
+    """
+    deleted = diff.deleted
+    for _attempt in range(_LOCAL_READS):
+        local = await list_local_versions(objects, bucket, diff.key, new_deadline())
+        diff = replace(diff, local=local, deleted=deleted)
+        found = await job_store.list_deletions_of_key(bucket, diff.key, deadline=new_deadline())
+        if found == deleted:
+            break
+        deleted = frozenset(found)
+    return diff
 
 
 async def list_local_versions(

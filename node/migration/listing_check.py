@@ -22,7 +22,7 @@ from node.base.errors import ClientError, TargetFailed
 from node.base.limits import MAX_MIGRATION_REPORT_LINES, MIB, MIGRATION_DEADLINE_S
 from node.base.model.listings import ListedVersion, ListRequest
 from node.base.model.versions import NULL
-from node.migration.importer import read_copy_origin
+from node.migration.copy_annotations import read_copy_origin
 from node.migration.job import ListingCheckResult, ListingTotals, MigrationJob
 from node.migration.job_store import JobStore
 from node.migration.key_diff import local_and_source_id_suffixes

@@ -1,6 +1,7 @@
 """Copies a version from the source on demand when a client requests it before the background copy reaches it.
 
-Concurrent requests for a version share one copy, which continues after a client times out.
+Concurrent requests for a version share one copy, which continues after a client times out. A request that
+does not read the data gets a placeholder instead (node.migration.stand_ins).
 """
 
 from __future__ import annotations
@@ -10,27 +11,38 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
-from node.base.errors import DeadlineExceeded, NoSuchBucket, PreconditionFailed, Shed, Unavailable
-from node.base.limits import BUCKET_CACHE_S
+from node.base.config.feature_levels import PLACEHOLDERS
+from node.base.errors import (
+    ClientError,
+    DeadlineExceeded,
+    NoSuchBucket,
+    PreconditionFailed,
+    Shed,
+    Unavailable,
+)
+from node.base.limits import BUCKET_CACHE_S, MIGRATION_DEADLINE_S
 from node.base.model.buckets import MIGRATION
 from node.base.model.versions import NULL, matches_version_id, sort_key_of
-from node.cluster.quorum.cluster import Cluster
+from node.base.protocol.record import Record
 from node.migration.copier import VersionCopier
+from node.migration.copy_annotations import source_version_id
+from node.migration.import_commits import SupersededByClient
 from node.migration.job import MigrationJob
 from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff, VersionCopyState
 from node.migration.key_scanner import KeyScanner
-from node.migration.source import Source
+from node.migration.source import Source, SourceChanged
 from node.migration.source_factory import SourceFactory
 from node.migration.source_versions import SourceVersion
-from node.services.buckets.registry import BucketRegistry
+from node.migration.stand_ins import is_placeholder, remove_stand_in
+from node.services.objects.store import ObjectStore
 
 MIGRATION_FETCHES = 64  # concurrent on-demand copies
 
 
 @dataclass(frozen=True, slots=True)
 class OnDemandCopyPlan:
-    """The source version to copy for a client. `first` lists other versions that must be copied before it.
+    """The source version to copy for a client. `first` lists other versions that need a record before it.
 
     With `reads_source`, a read leaves no copy. That would hide a later write at a source on standby, and would need
     space that a takeover may not have.
@@ -40,6 +52,7 @@ class OnDemandCopyPlan:
     version: SourceVersion
     first: tuple[SourceVersion, ...] = ()
     reads_source: bool = False
+    placeholder: Record | None = None
 
 
 class _ComparedKey(NamedTuple):
@@ -53,16 +66,15 @@ class OnDemandCopier:
 
     def __init__(
         self,
-        cluster: Cluster,
-        buckets: BucketRegistry,
+        objects: ObjectStore,
         job_store: JobStore,
         sources: SourceFactory,
         scanner: KeyScanner,
         copier: VersionCopier,
     ) -> None:
-        self._cluster = cluster
-        self._clock = cluster.clock
-        self._buckets = buckets
+        self._objects = objects
+        self._cluster = objects.cluster
+        self._clock = objects.cluster.clock
         self._job_store = job_store
         self._sources = sources
         self._scanner = scanner
@@ -81,7 +93,7 @@ class OnDemandCopier:
             self._known[bucket] = now + BUCKET_CACHE_S, job
             return job
         try:
-            info = await self._buckets.get(bucket, fresh=True, deadline=deadline)
+            info = await self._objects.buckets.get(bucket, fresh=True, deadline=deadline)
         except NoSuchBucket:
             return None
         if MIGRATION in info.settings:  # a 404 to the client could be wrong
@@ -114,22 +126,29 @@ class OnDemandCopier:
     async def plan_copy_if_missing(
         self, bucket: str, key: str, version: str, *, deadline: float
     ) -> OnDemandCopyPlan | None:
-        """Returns what to copy if `version` ("" for the current one) exists only at the source, else None.
+        """Returns what to copy if the data of `version` ("" for the current one) is only at the source, else None.
 
         Raises Unavailable if the source is unreachable, unless the bucket is fully copied.
         """
-        if (compared := await self._compare_key(bucket, key, deadline)) is None:
-            return None
-        job, source, diff = compared
-        plan = _plan_on_demand_copy(source, diff, version)
-        if plan is not None and (job.is_on_standby or job.is_takeover):
-            plan = replace(plan, reads_source=True)
-        return plan
+        while (compared := await self._compare_key(bucket, key, deadline)) is not None:
+            job, source, diff = compared
+            record = _find_local_version(diff, version)
+            if not is_placeholder(record):
+                plan = _plan_on_demand_copy(source, diff, version)
+            elif (plan := _plan_for_placeholder(source, diff, record)) is None:
+                if not await _has_lost_original(compared, record):
+                    return None
+                await remove_stand_in(self._objects, bucket, key, record, deadline)
+                continue
+            return plan and replace(plan, reads_source=job.is_on_standby or job.is_takeover)
+        return None
 
     async def ensure_record(self, bucket: str, key: str, version: str, *, deadline: float) -> None:
         """Gives a version that exists only at the source a record here, so that a request can test or change it."""
-        if plan := await self.plan_copy_if_missing(bucket, key, version, deadline=deadline):
-            await self.copy_and_wait(bucket, plan, deadline=deadline)
+        if (compared := await self._compare_key(bucket, key, deadline)) is None:
+            return
+        if plan := _plan_on_demand_copy(compared.source, compared.diff, version):
+            await self._add_records(bucket, plan, deadline)
 
     async def prepare_delete(
         self, bucket: str, key: str, version: str, *, deadline: float
@@ -141,13 +160,38 @@ class OnDemandCopier:
         if (compared := await self._compare_key(bucket, key, deadline)) is None:
             return None
         _, source, diff = compared
-        plan = _plan_on_demand_copy(source, diff, version)
-        if plan is not None:
-            await self.copy_and_wait(bucket, plan, deadline=deadline)
-        following = _find_missing_predecessor(diff, version, plan)
-        if following is not None and _has_older_local_version(diff, following):
-            await self.copy_and_wait(bucket, OnDemandCopyPlan(source, following), deadline=deadline)
+        if plan := _plan_on_demand_copy(source, diff, version):
+            await self._add_records(bucket, plan, deadline)
+        if (older := _find_missing_predecessor(diff, version, plan)) is None:
+            return diff
+        older_plan = OnDemandCopyPlan(source, older)
+        if any(sort_key_of(one.record) > older.sort_key for one in diff.local):
+            await self._add_records(bucket, older_plan, deadline)
+        elif self._has_placeholders:  # the copy of a still older one may be in progress
+            with suppress(ClientError):
+                await self._add_records(bucket, older_plan, deadline)
         return diff
+
+    @property
+    def _has_placeholders(self) -> bool:
+        """An older node would take a placeholder for a complete copy."""
+        return self._cluster.supports_feature_level(PLACEHOLDERS)
+
+    async def _add_records(self, bucket: str, plan: OnDemandCopyPlan, deadline: float) -> None:
+        if not self._has_placeholders:
+            await self.copy_and_wait(bucket, plan, deadline=deadline)
+            return
+        try:
+            async with asyncio.timeout(deadline - self._clock.monotonic()):
+                for one in (*plan.first, plan.version):
+                    with suppress(SupersededByClient):
+                        await self._copier.add_placeholder(
+                            plan.source, bucket, one, deadline=deadline
+                        )
+        except TimeoutError:
+            raise DeadlineExceeded(f"{plan.source.name} did not respond in time") from None
+        except SourceChanged:
+            raise Unavailable(f"{plan.version.key} has just changed at the source") from None
 
     async def copy_and_wait(self, bucket: str, plan: OnDemandCopyPlan, *, deadline: float) -> None:
         """Waits for the copy. Raises DeadlineExceeded on timeout, while the copy continues."""
@@ -173,9 +217,44 @@ class OnDemandCopier:
         return coming
 
     async def _copy_versions(self, bucket: str, plan: OnDemandCopyPlan) -> None:
-        for one in (*plan.first, plan.version):
+        versions = (*plan.first, plan.version)
+        if self._has_placeholders:
+            for one in plan.first:
+                deadline = self._clock.monotonic() + MIGRATION_DEADLINE_S
+                await self._add_records(bucket, OnDemandCopyPlan(plan.source, one), deadline)
+            versions = (plan.version,)
+        for one in versions:
             with suppress(PreconditionFailed):  # a client wrote the key, or the source changed
                 await self._copier.copy(plan.source, bucket, one)
+
+
+def _find_local_version(diff: KeyDiff, version: str) -> Record | None:
+    found = (one.record for one in diff.local)
+    return next((one for one in found if not version or matches_version_id(one, version)), None)
+
+
+def _plan_for_placeholder(
+    source: Source, diff: KeyDiff, placeholder: Record
+) -> OnDemandCopyPlan | None:
+    for one, state, record in diff.classify_versions():
+        if record is placeholder and state is VersionCopyState.PLACEHOLDER:
+            return OnDemandCopyPlan(source, one, placeholder=placeholder)
+    return None
+
+
+async def _has_lost_original(compared: _ComparedKey, placeholder: Record) -> bool:
+    """Returns whether the source has overwritten or deleted a version that it no longer lists as it was."""
+    job, source, diff = compared
+    for one, _, record in diff.classify_versions():
+        if record is placeholder:
+            if not one.is_marker:
+                with suppress(SourceChanged):  # it was replaced once more
+                    await source.fetch_metadata(one)  # raises if the source cannot describe it
+            return True
+    if job.is_takeover:  # the version was just reclaimed, or drives are missing
+        return False
+    version = (source_version_id(placeholder) or NULL) if source.versioned else ""
+    return not await source.has_version(diff.key, version)
 
 
 def _list_missing(diff: KeyDiff) -> list[SourceVersion]:
@@ -186,20 +265,16 @@ def _find_missing_predecessor(
     diff: KeyDiff, version: str, plan: OnDemandCopyPlan | None
 ) -> SourceVersion | None:
     """Returns the next older version than `version` if only the source has it."""
-    local = (
-        sort_key_of(one.record) for one in diff.local if matches_version_id(one.record, version)
-    )
-    sort_key = plan.version.sort_key if plan else next(local, None)
-    if sort_key is None:
+    if plan is not None:
+        sort_key = plan.version.sort_key
+    elif (record := _find_local_version(diff, version)) is not None:
+        sort_key = sort_key_of(record)
+    else:
         return None
     older = next((one for one in _list_missing(diff) if one.sort_key > sort_key), None)
     if older and any(sort_key < sort_key_of(one.record) < older.sort_key for one in diff.local):
         return None
     return older
-
-
-def _has_older_local_version(diff: KeyDiff, version: SourceVersion) -> bool:
-    return any(sort_key_of(one.record) > version.sort_key for one in diff.local)
 
 
 def _plan_on_demand_copy(source: Source, diff: KeyDiff, version: str) -> OnDemandCopyPlan | None:

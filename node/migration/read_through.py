@@ -1,16 +1,18 @@
 """Serves reads of a migrating bucket by fetching versions that are not copied yet from the source on demand.
 
-Every request goes to this cluster first, so other buckets and copied objects cost nothing extra. If the key or
-version is missing, it is copied from the source and the request is retried; a large one is streamed from the source
-meanwhile. Clients' writes and deletes are immediate and final: a delete is recorded if the version could be copied
-again. Listings merge both sides until everything is copied (node.migration.merged_listing). While a migration that
-was started paused has not been resumed, and during a takeover, reads are served from the source and copy nothing.
+Every request goes to this cluster first, so other buckets and copied objects cost nothing extra. If the data of a read
+is missing, it is copied from the source and the request is retried; a large object is streamed from the source
+meanwhile. While a migration that was started paused has not been resumed, and during a takeover, reads are served from
+the source and copy nothing. A request that changes or tests a missing version gives it a placeholder
+(node.migration.stand_ins). Clients' writes and deletes are immediate and final (node.migration.client_deletes).
+Listings merge both sides until everything is copied (node.migration.merged_listing).
 """
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from contextlib import suppress
+from enum import Enum, auto
 from functools import partial
 from typing import TypeVar
 
@@ -18,6 +20,8 @@ from node.base.errors import (
     BucketNotEmpty,
     ClientError,
     CodedError,
+    DataAtSource,
+    InvalidPartNumber,
     IsDeleteMarker,
     LatestIsDeleteMarker,
     NoSuchBucket,
@@ -39,13 +43,14 @@ from node.base.model.objects import (
     ObjectReader,
     Subresource,
 )
-from node.base.model.versions import NULL
+from node.base.model.versions import AT_SOURCE, NULL
 from node.base.protocol import record as records
 from node.base.protocol.record import Part, Record
 from node.cluster.quorum.lookup import LookupResult
 from node.migration.cleanup import MigrationCleanup
 from node.migration.client_deletes import ClientDeleter
-from node.migration.importer import VersionImporter, mark_client_modified
+from node.migration.copy_annotations import annotations_after_copy, mark_client_modified
+from node.migration.importer import VersionImporter
 from node.migration.job import MigrationJob, mark_ending
 from node.migration.job_store import JobStore
 from node.migration.merged_listing import MergedListing
@@ -54,16 +59,24 @@ from node.migration.on_demand_copy import OnDemandCopier, OnDemandCopyPlan
 from node.migration.source import SourceChanged
 from node.migration.source_metadata import headers_for_copy
 from node.migration.source_versions import SourceVersion
-from node.migration.stand_ins import is_blocking_marker
+from node.migration.stand_ins import is_blocking_marker, is_placeholder
 from node.services.encryption import check_customer_key
 from node.services.objects.store import ObjectStore
 from node.services.objects.version_reader import resolve_range
 
 # Larger objects are streamed from the source while they are copied.
 STREAM_ABOVE_BYTES = 16 * MIB
-_STANDBY_READ_ATTEMPTS = 5  # each failed one means that a client has changed the key at the source
+_SOURCE_READ_ATTEMPTS = 5  # each failed one means that a client has changed the key at the source
 T = TypeVar("T")
 StreamFromSource = Callable[[OnDemandCopyPlan], Awaitable[T]]
+
+
+class _Needs(Enum):
+    """What a request needs of a version."""
+
+    DATA = auto()
+    DESCRIPTION = auto()  # which the source can give
+    RECORD = auto()  # here, to change it
 
 
 class ReadThroughStore(ObjectStore):
@@ -98,7 +111,7 @@ class ReadThroughStore(ObjectStore):
     async def _prefetch_if_conditional_write(
         self, bucket: str, key: str, conditions: Conditions, deadline: float
     ) -> None:
-        """Copies the current version, because conditions also apply to one that exists only at the source."""
+        """Conditions also apply to a current version that exists only at the source."""
         if conditions and await self._is_migrating(bucket, deadline):
             await self._fetcher.ensure_record(bucket, key, "", deadline=deadline)
 
@@ -110,39 +123,40 @@ class ReadThroughStore(ObjectStore):
         attempt: Callable[[], Awaitable[T]],
         deadline: float,
         stream: StreamFromSource[T] | None = None,
+        needs: _Needs = _Needs.DATA,
     ) -> T:
-        """Calls `attempt`, and again after fetching a missing version. `stream` serves a large one from the source."""
+        """Calls `attempt`, and again after fetching what it `needs`. `stream` serves a version from the source."""
         try:
             return await attempt()
         except (LatestIsDeleteMarker, IsDeleteMarker):
             await self._raise_if_blocking_marker(bucket, key, version, deadline)
             raise
-        except (NoSuchKey, NoSuchVersion):
+        except (NoSuchKey, NoSuchVersion, DataAtSource):
             if not await self._is_migrating(bucket, deadline):
                 raise
-        plan = await self._fetcher.plan_copy_if_missing(bucket, key, version, deadline=deadline)
-        attempts = 0
-        while stream is not None and plan is not None and plan.reads_source:
+        if needs is _Needs.RECORD:
+            await self._fetcher.ensure_record(bucket, key, version, deadline=deadline)
+            return await attempt()
+        for _attempt in range(_SOURCE_READ_ATTEMPTS):
+            plan = await self._fetcher.plan_copy_if_missing(bucket, key, version, deadline=deadline)
+            if plan is None:
+                return await attempt()
+            is_small_read = needs is _Needs.DATA and plan.version.size <= STREAM_ABOVE_BYTES
+            if stream is None or (is_small_read and not plan.reads_source):
+                await self._fetcher.copy_and_wait(bucket, plan, deadline=deadline)
+                with suppress(NoSuchKey, NoSuchVersion, DataAtSource):
+                    return await attempt()
+                continue
             _raise_if_delete_marker(plan, version)
             try:
                 with suppress(SourceChanged):
                     return await stream(plan)
             except UnreadableOriginal:
-                with suppress(NoSuchKey, NoSuchVersion):  # unless it has just been reclaimed
+                # It may just have been reclaimed.
+                with suppress(NoSuchKey, NoSuchVersion, DataAtSource):
                     return await attempt()
                 raise
-            if (attempts := attempts + 1) == _STANDBY_READ_ATTEMPTS:
-                raise Unavailable(f"{key} keeps changing at the source")
-            plan = await self._fetcher.plan_copy_if_missing(bucket, key, version, deadline=deadline)
-        if plan is not None:
-            if stream is not None and plan.version.size > STREAM_ABOVE_BYTES:
-                return await stream(plan)
-            await self._fetcher.copy_and_wait(bucket, plan, deadline=deadline)
-            with suppress(NoSuchKey, NoSuchVersion):
-                return await attempt()
-            if await self._fetcher.plan_copy_if_missing(bucket, key, version, deadline=deadline):
-                raise Unavailable(f"{key} changed at the source while it was being copied")
-        return await attempt()
+        raise Unavailable(f"{key} keeps changing at the source")
 
     async def _raise_if_blocking_marker(
         self, bucket: str, key: str, version: str, deadline: float
@@ -155,7 +169,11 @@ class ReadThroughStore(ObjectStore):
 
     def _record_as_if_copied(self, plan: OnDemandCopyPlan, existing: Record) -> Record:
         system = existing.system | self._importer.build_copy_origin_metadata(plan.version)
-        return records.replace(existing, headers=headers_for_copy(existing), system=system)
+        record = records.replace(existing, headers=headers_for_copy(existing), system=system)
+        if (own := plan.placeholder) is None:
+            return record
+        system = annotations_after_copy(system | own.system)
+        return records.replace(record, tags=own.tags, owner=own.owner, system=system)
 
     async def _read_range_of_copy(
         self, bucket: str, version: SourceVersion, start: int, end: int
@@ -168,7 +186,7 @@ class ReadThroughStore(ObjectStore):
                 byte_range=ByteRange(first=start, last=end - 1),
                 deadline=self._local.cluster.clock.monotonic() + MIGRATION_DEADLINE_S,
             )
-        except ClientError:
+        except (ClientError, DataAtSource):
             return None
         try:
             if (reader.record.etag, reader.record.mtime_ns) != (version.etag, version.mtime_ns):
@@ -188,16 +206,21 @@ class ReadThroughStore(ObjectStore):
         deadline: float,
     ) -> Record:
         async def attempt() -> Record:
-            return await self._local.head(
+            record = await self._local.head(
                 bucket, key, version=version, conditions=conditions, deadline=deadline
             )
+            if AT_SOURCE in record.system:  # only the source knows its parts and its encryption
+                raise DataAtSource()
+            return record
 
         async def stream(plan: OnDemandCopyPlan) -> Record:
             record = self._record_as_if_copied(plan, await plan.source.fetch_metadata(plan.version))
             check_read_preconditions(record, conditions)
             return record
 
-        return await self._run_with_source_fallback(bucket, key, version, attempt, deadline, stream)
+        return await self._run_with_source_fallback(
+            bucket, key, version, attempt, deadline, stream, _Needs.DESCRIPTION
+        )
 
     def get(
         self,
@@ -223,6 +246,15 @@ class ReadThroughStore(ObjectStore):
             deadline=deadline,
         )
 
+        async def attempt_part() -> ObjectReader:
+            try:
+                return await attempt()
+            except InvalidPartNumber:  # a placeholder has no parts
+                record = await self._local.find_version(bucket, key, version, deadline=deadline)
+                if is_placeholder(record):
+                    raise DataAtSource() from None
+            return await attempt()
+
         async def stream(plan: OnDemandCopyPlan) -> ObjectReader:
             if not plan.reads_source:
                 self._fetcher.start_copy(bucket, plan)
@@ -237,7 +269,8 @@ class ReadThroughStore(ObjectStore):
                 reading.record = records.replace(reading.record, parts=parts)
             return reading.slice(*resolve_range(reading.record, byte_range, part_number))
 
-        return self._run_with_source_fallback(bucket, key, version, attempt, deadline, stream)
+        read = attempt if part_number is None else attempt_part
+        return self._run_with_source_fallback(bucket, key, version, read, deadline, stream)
 
     async def list_objects(
         self, bucket: str, request: ListRequest = FIRST_PAGE, *, deadline: float
@@ -264,7 +297,12 @@ class ReadThroughStore(ObjectStore):
     async def _find_copy_source(
         self, bucket: str, key: str, version: str, deadline: float
     ) -> LookupResult:
-        find = partial(super()._find_copy_source, bucket, key, version, deadline)
+        async def find() -> LookupResult:
+            found = await self.reader.find(bucket, key, version, inline=True, deadline=deadline)
+            if is_placeholder(found.record):
+                raise DataAtSource()
+            return found
+
         return await self._run_with_source_fallback(bucket, key, version, find, deadline)
 
     async def update_object_lock_state(
@@ -282,7 +320,9 @@ class ReadThroughStore(ObjectStore):
                 bucket, key, change, aspect=aspect, version=version, deadline=deadline
             )
 
-        return await self._run_with_source_fallback(bucket, key, version, protect, deadline)
+        return await self._run_with_source_fallback(
+            bucket, key, version, protect, deadline, needs=_Needs.RECORD
+        )
 
     async def update_metadata(
         self,
@@ -303,7 +343,9 @@ class ReadThroughStore(ObjectStore):
         update = partial(
             self._local.update_metadata, bucket, key, own, version=version, deadline=deadline
         )
-        return await self._run_with_source_fallback(bucket, key, version, update, deadline)
+        return await self._run_with_source_fallback(
+            bucket, key, version, update, deadline, needs=_Needs.RECORD
+        )
 
     async def delete(
         self,

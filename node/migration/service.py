@@ -36,16 +36,14 @@ class MigrationService:
         drives: MinioDrives,
         create_key: CreateKey,
     ) -> None:
-        cluster, clock = objects.cluster, objects.cluster.clock
+        clock = objects.cluster.clock
         self._objects, self.create_key = objects, create_key
         self.sources = SourceFactory(endpoints, drives)
         self.job_store = JobStore(documents, objects.lister)
         self.importer = VersionImporter(objects, self.job_store)
         self._copier = VersionCopier(objects, self.importer, objects.uploads, create_key, clock)
         self._scanner = KeyScanner(objects, self.job_store, clock)
-        fetcher = OnDemandCopier(
-            cluster, objects.buckets, self.job_store, self.sources, self._scanner, self._copier
-        )
+        fetcher = OnDemandCopier(objects, self.job_store, self.sources, self._scanner, self._copier)
         self._log = get_logger("holdfast.migration")
         self._cleanup = MigrationCleanup(objects, self.job_store, drives, clock, self._log)
         self.store = ReadThroughStore(

@@ -15,8 +15,13 @@ from node.base.protocol import record as records
 from node.base.protocol.record import Record
 from node.migration import attribute_diff
 from node.migration.copier import CopyResult, VersionCopier
+from node.migration.copy_annotations import (
+    RETURNED,
+    RETURNED_ID,
+    read_copy_origin,
+    source_version_id,
+)
 from node.migration.copy_back import ReverseCopier
-from node.migration.importer import RETURNED, RETURNED_ID, read_copy_origin, source_version_id
 from node.migration.job import MigrationJob, TaskKind
 from node.migration.key_diff import KeyDiff, VersionCopyState
 from node.migration.key_result import KeyTaskResult
@@ -25,6 +30,7 @@ from node.migration.reclaimer import KeyWork, Reclaimer
 from node.migration.remote_source import SourceBucket
 from node.migration.source import Source, SourceChanged
 from node.migration.source_versions import SourceVersion
+from node.migration.stand_ins import is_placeholder, remove_stand_in
 from node.migration.verifier import CopyVerifier, diff_attributes_needing_recopy, is_migrated_copy
 from node.runtime.interfaces import Clock
 from node.services.objects.store import ObjectStore
@@ -81,6 +87,16 @@ class TaskRunner:
         self, job: MigrationJob, source: Source, diff: KeyDiff, outcome: KeyTaskResult
     ) -> None:
         assert isinstance(source, SourceBucket)
+        states = diff.classify_versions()
+        if lacking := tuple(
+            one for one, state, _ in states if state is VersionCopyState.PLACEHOLDER
+        ):
+            # Only a complete copy shows that a client has changed it.
+            copied = KeyTaskResult(diff.key)
+            await self._copy_key(job, source, replace(diff, source=lacking), copied)
+            outcome.problems += copied.problems
+            outcome.add_counts(failed=copied.counters.failed)
+            diff = await self._verifier.reload_local_versions(job, diff)
         await self._copy_back.copy_key_back(job, source, diff, outcome)
 
     async def _copy_key(
@@ -101,7 +117,7 @@ class TaskRunner:
             try:
                 if state is VersionCopyState.CHANGED and await self._is_versioned(job.bucket):
                     await self._delete_null_version(job, source, diff, version)
-                if state in (VersionCopyState.MISSING, VersionCopyState.CHANGED):
+                if state not in (VersionCopyState.PRESENT, VersionCopyState.SUPERSEDED):
                     async with self._space.reserve(job, version.size if job.is_takeover else 0):
                         copied = await self._copier.copy(source, job.bucket, version)
                     _record_copy_result(outcome, version, copied)
@@ -146,6 +162,9 @@ class TaskRunner:
 
     async def _delete_local_copy(self, bucket: str, key: str, record: Record) -> None:
         """Deletes this very copy. Raises PreconditionFailed if it was replaced or changed meanwhile."""
+        if is_placeholder(record):
+            await remove_stand_in(self._objects, bucket, key, record, self._new_deadline())
+            return
         info = await self._objects.head_bucket(bucket, deadline=self._new_deadline())
         version = version_id_or_null(record) if VERSIONING in info.settings else ""
         origin = read_copy_origin(record)

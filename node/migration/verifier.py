@@ -14,12 +14,12 @@ from node.base.model.objects import ObjectReader
 from node.base.model.versions import SOURCE_ID, version_id_or_null
 from node.base.protocol.record import Record, RecordKind
 from node.migration import attribute_diff
-from node.migration.importer import RETURNED, attributes_lost_in_copy, read_copy_origin
+from node.migration.copy_annotations import RETURNED, attributes_lost_in_copy, read_copy_origin
 from node.migration.job import ATTRIBUTES, MigrationJob, TaskKind
 from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff, VersionCopyState
 from node.migration.key_result import KeyTaskResult
-from node.migration.key_scanner import list_local_versions
+from node.migration.key_scanner import read_local_side
 from node.migration.source import Source
 from node.migration.source_parts import compute_etag, part_count_from_etag
 from node.migration.source_versions import SourceVersion
@@ -47,7 +47,7 @@ class CopyVerifier:
         for version, state, record in diff.classify_versions():
             outcome.add_counts(versions=1, size_bytes=version.size)
             report = partial(outcome.report_problem, version.version)
-            if state is VersionCopyState.MISSING:
+            if state in (VersionCopyState.MISSING, VersionCopyState.PLACEHOLDER):
                 report("is missing in this cluster", different=1)
             elif state is VersionCopyState.CHANGED:
                 report("was overwritten at the source", different=1)
@@ -81,15 +81,10 @@ class CopyVerifier:
         return state is VersionCopyState.SUPERSEDED and (record is None or version.is_null_version)
 
     async def reload_local_versions(self, job: MigrationJob, diff: KeyDiff) -> KeyDiff:
-        """Reads this side again: a client may have fetched or deleted a version since the range was listed.
-
-        The notes are read last, because a client's delete writes its note first.
-        """
-        local = await list_local_versions(self._objects, job.bucket, diff.key, self._new_deadline())
-        deleted = await self._job_store.list_deletions_of_key(
-            job.bucket, diff.key, deadline=self._new_deadline()
+        """Reads this side again: a client may have fetched or deleted a version since the range was listed."""
+        return await read_local_side(
+            self._objects, self._job_store, job.bucket, diff, self._new_deadline
         )
-        return replace(diff, local=local, deleted=frozenset(deleted))
 
     async def _compare_version(
         self,

@@ -352,7 +352,7 @@ def test_drives_that_cannot_be_taken_over_are_refused_and_left_untouched(servers
 def test_an_original_is_deleted_only_if_its_copy_can_be_read(servers):
     """Also: a download outlives its original, and a half-done deletion is completed."""
     minio, data = MinioFolders(servers, servers.dir, 4), os.urandom(60 * MIB)
-    node = Successor(minio)
+    node = Successor(minio, HOLDFAST_FEATURE_LEVEL="7")  # at which tagging copies one version
     with minio:
         pass
     pause_before_the_copy(node)

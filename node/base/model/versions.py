@@ -26,6 +26,8 @@ NULL_SORT_KEY = "place"  # annotation of a null version written after other vers
 # Annotations of a migrated version: its ETag at the source, its id there, and a flag that clients see that id.
 # Versions migrated by release 0.1.0 have only the first.
 ORIGIN, SOURCE_ID, SHOWS_SOURCE_ID = "origin", "source-id", "source-id-shown"
+# Annotates a placeholder: a migrating version whose data is still at the source (node.migration.stand_ins).
+AT_SOURCE = "at-source"
 
 _OWN_ID = re.compile(r"[0-9a-f]{48}")
 # The ids of other servers: MinIO's UUIDs, and the 31 or more characters of SeaweedFS, Ceph and AWS.

@@ -30,7 +30,7 @@ from node.base.model.lifecycle_rules import (
 from node.base.model.listings import ListedVersion, ListRequest, UploadInfo
 from node.base.model.object_lock_rules import ObjectLocked
 from node.base.model.replication_changes import has_unreplicated_data
-from node.base.model.versions import VERSIONING
+from node.base.model.versions import AT_SOURCE, VERSIONING
 from node.base.protocol.record import Record, RecordKind
 from node.cluster.quorum.cluster import Cluster
 from node.services.jobs.job import JobHandle
@@ -273,6 +273,8 @@ class LifecycleActions:
         """Returns the storage class that the version is due to transition to, or ""."""
         record = version.record
         if version.is_delete_marker or record.inline or cold_location_of(record) is not None:
+            return ""
+        if AT_SOURCE in record.system:
             return ""
         if not version.is_latest and previous.key != version.key:
             return ""  # unknown when it became noncurrent

@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import partial
 
 from node.base.errors import (
+    DataAtSource,
     DataCorrupt,
     InvalidPartNumber,
     InvalidRange,
@@ -17,7 +18,7 @@ from node.base.errors import (
 from node.base.model import cold_storage
 from node.base.model.encryption import METHOD
 from node.base.model.objects import ByteRange, ObjectReader
-from node.base.model.versions import client_visible_id
+from node.base.model.versions import AT_SOURCE, client_visible_id
 from node.base.protocol import drive_ops
 from node.base.protocol.record import Record, RecordKind, catalog_key
 from node.base.protocol.stub import is_stub
@@ -160,6 +161,8 @@ class VersionReader:
         if record.inline:
             data = await read_inline_object(self._lookup, found, read_repair, deadline=deadline)
             return InMemoryReader(record, data, start, end)
+        if AT_SOURCE in record.system:
+            raise DataAtSource()
         location = None if record.parts else cold_storage.cold_location_of(record)
         if location is not None:
             original = cold_storage.with_pre_transition_parts(record)
