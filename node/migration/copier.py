@@ -6,6 +6,7 @@ Attributes that cannot be kept are listed in the result and in the copy's annota
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -267,8 +268,9 @@ class VersionCopier:
     ) -> Record:
         key = reader.key
         upload = await importer.create_upload(bucket, key, new, deadline=self._new_deadline())
+        done: list[Part] = []
         try:
-            done, start = [], 0
+            start = 0
             for part in plan.parts:
                 body = _VerifyingBody(
                     reader.slice(start, start + part.size), new.checksum_algorithm
@@ -288,14 +290,19 @@ class VersionCopier:
             )
         except NoSuchUpload:
             return await self._find_concurrent_copy(bucket, reader)
-        except HoldfastError:  # `_abort_duplicate_uploads` aborts cancelled uploads instead
-            with suppress(HoldfastError):
-                await importer.abort_upload(
-                    bucket, key, upload.upload_id, deadline=self._new_deadline()
-                )
+        except HoldfastError:
+            await self._abort_upload(bucket, key, upload.upload_id)
+            raise
+        except asyncio.CancelledError:  # another copy has failed
+            if len(done) < len(plan.parts):  # otherwise its commit may be in flight
+                self._objects.cluster.spawn_task(self._abort_upload(bucket, key, upload.upload_id))
             raise
         await self._abort_duplicate_uploads(bucket, reader.version)
         return record
+
+    async def _abort_upload(self, bucket: str, key: str, upload_id: str) -> None:
+        with suppress(HoldfastError):  # `_abort_duplicate_uploads` does it after the next copy
+            await self._importer.abort_upload(bucket, key, upload_id, deadline=self._new_deadline())
 
     async def _find_concurrent_copy(self, bucket: str, reader: SourceReader) -> Record:
         """Returns the copy that a concurrent attempt completed before it aborted this one. Raises SourceChanged."""
