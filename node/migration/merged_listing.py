@@ -23,12 +23,14 @@ from node.migration.job import MigrationJob
 from node.migration.job_store import JobStore
 from node.migration.key_diff import KeyDiff, VersionCopyState
 from node.migration.key_scanner import list_local_versions
+from node.migration.minio_drives.key_walk import LAST_CHARACTER
 from node.migration.on_demand_copy import OnDemandCopier
 from node.migration.source import SourcePage, Versions
 from node.migration.source_metadata import REDUCED
 from node.migration.source_versions import SourceVersion
 from node.migration.stand_ins import is_blocking_marker
 from node.services.buckets.listing import common_prefix
+from node.services.buckets.paged_scan import PageTimer
 from node.services.buckets.version_listing import versions_after_marker
 from node.services.objects.store import ObjectStore
 
@@ -38,10 +40,14 @@ Row = str | tuple[ListedVersion, ...]  # a common prefix, or a key's merged vers
 
 @dataclass(frozen=True, slots=True)
 class _MergedPage:
-    """One sorted page of the merged source and local listings. `after` is None on the last page."""
+    """One sorted page of the merged source and local listings. `after` is None on the last page.
+
+    Every key under a common prefix in `doubtful` may have been deleted.
+    """
 
     rows: tuple[Row, ...]
     after: str | None
+    doubtful: frozenset[str] = frozenset()
 
 
 class MergedListing:
@@ -72,7 +78,8 @@ class MergedListing:
                 return (row,)
             return () if row[0].is_delete_marker else (_to_listed_object(row[0], info.owner),)
 
-        last = await self._fill_page(job, request, deadline, rows, select_shown)
+        timer = self._objects.lister.start_page_timer(deadline)
+        last = await self._fill_page(job, request, timer, rows, select_shown, hides_markers=True)
         shown = rows[: request.limit]
         end = shown[-1] if len(rows) > request.limit else last
         return ObjectListing(
@@ -97,19 +104,33 @@ class MergedListing:
         def select_shown(row: Row) -> Sequence[str | ListedVersion]:
             return (row,) if isinstance(row, str) else row
 
-        last = await self._fill_page(job, request, deadline, rows, select_shown)
+        timer = self._objects.lister.start_page_timer(deadline)
+        last = await self._fill_page(job, request, timer, rows, select_shown, hides_markers=False)
         return _to_version_listing(rows, request.limit, last)
 
     async def _fill_page(
         self,
         job: MigrationJob,
         request: ListRequest,
-        deadline: float,
+        timer: PageTimer,
         rows: list[T],
         select_shown: Callable[[Row], Sequence[T]],
+        *,
+        hides_markers: bool,
     ) -> str | None:
         """Adds to `rows` until they exceed the limit or time runs out. Returns the key reached, or None at the end."""
-        timer = self._objects.lister.start_page_timer(deadline)
+
+        async def is_empty(prefix: str) -> bool:
+            """When time runs out, the prefix is shown."""
+            below: list[T] = []
+            first = ListRequest(prefix=prefix, limit=1)
+            if timer.is_over():
+                return False
+            end = await self._fill_page(
+                job, first, timer, below, select_shown, hides_markers=hides_markers
+            )
+            return not below and end is None
+
         last: str | None = request.after
         while last is not None and len(rows) <= request.limit:
             if last == request.after:
@@ -119,9 +140,12 @@ class MergedListing:
             else:  # deleted keys took up the first page, and more may follow
                 limit = MAX_LIST_KEYS
             following = replace(request, after=last, after_id="", limit=limit)
-            page = await self._merge_page(job, following, deadline)
+            page = await self._merge_page(job, following, hides_markers, timer.deadline)
             for row in page.rows:
-                rows += select_shown(row)
+                if not (isinstance(row, str) and row in page.doubtful and await is_empty(row)):
+                    rows += select_shown(row)
+                if len(rows) > request.limit:
+                    break
             last = page.after
         return last
 
@@ -140,12 +164,15 @@ class MergedListing:
         return tuple(versions_after_marker(self._merge_versions(diff), request.after_id))
 
     async def _merge_page(
-        self, job: MigrationJob, request: ListRequest, deadline: float
+        self, job: MigrationJob, request: ListRequest, hides_markers: bool, deadline: float
     ) -> _MergedPage:
         """Merges one page of each side, up to the last key that both cover."""
-        source_page = SourcePage({}, (), None)
+        source_page, doubtful = SourcePage({}, (), None), set[str]()
         if not job.whole:
-            source_page = await self._fetcher.source_bucket_for(job).lister.list_page(request)
+            lister = self._fetcher.source_bucket_for(job).lister
+            source_page = await lister.list_page(request)
+            if source_page.prefixes and hides_markers and job.versioned:
+                doubtful = {*source_page.prefixes} - {*await lister.find_live_prefixes(request)}
         local_page = await self._list_local_page(job, request, deadline)
         ends = [end for end in (source_page.after, local_page.next_key or None) if end is not None]
         until = min(ends, key=str.encode, default=None)
@@ -155,8 +182,10 @@ class MergedListing:
         if local_page.next_version and until == local_page.next_key:  # it ends within this key
             every = await list_local_versions(self._objects, job.bucket, until, deadline)
             local[until] = list(every)
+        group = common_prefix(until or "", request.prefix, request.delimiter)
+        last_key = group + LAST_CHARACTER if group else until or ""
         deleted = await self._job_store.list_client_deletions(
-            job.bucket, request.after, until or "", deadline=deadline
+            job.bucket, request.after, last_key, deadline=deadline
         )
         rows: dict[str, Row] = {}
         for name in (*source_page.prefixes, *local_page.common_prefixes):
@@ -172,10 +201,19 @@ class MergedListing:
                 )
                 if versions := self._merge_versions(diff):
                     rows[key] = versions
-        group = common_prefix(until or "", request.prefix, request.delimiter)
         if group is not None and group in rows:  # one side ended within it, among deleted keys
             until = group
-        return _MergedPage(tuple(rows[name] for name in sorted(rows, key=str.encode)), until)
+        doubtful.update(local_page.common_prefixes)
+        doubtful.update(
+            common_prefix(key, request.prefix, request.delimiter) or "" for key in deleted
+        )
+        if local_page.common_prefixes:
+            current = await self._objects.list_objects(
+                job.bucket, replace(request, limit=MAX_LIST_KEYS), deadline=deadline
+            )
+            doubtful -= {*current.common_prefixes}
+        ordered = tuple(rows[name] for name in sorted(rows, key=str.encode))
+        return _MergedPage(ordered, until, frozenset(doubtful))
 
     async def _list_local_page(
         self, job: MigrationJob, request: ListRequest, deadline: float

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
 from typing import Protocol
@@ -45,6 +45,9 @@ class Lister(Protocol):
 
     async def list_key_versions(self, key: str) -> Versions:
         """Returns all versions of one key, the newest first."""
+
+    async def find_live_prefixes(self, request: ListRequest) -> Collection[str]:
+        """Returns common prefixes of a page that have a current object. Any other may have only delete markers."""
 
 
 class Source(ABC):

@@ -86,6 +86,10 @@ class SourceLister:
             until = group
         return SourcePage(keys, tuple(sorted(prefixes - {after})), until)
 
+    async def find_live_prefixes(self, request: ListRequest) -> tuple[str, ...]:
+        of_objects = SourceLister(self._name, self._bucket, versioned=False)
+        return (await of_objects.list_page(request)).prefixes
+
     async def list_key_versions(self, key: str) -> Versions:
         limit = _SHORT_PAGE
         while True:

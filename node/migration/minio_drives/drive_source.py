@@ -68,11 +68,16 @@ class DriveLister:
         self._versioned = versioned
         # A range is listed to claim it, and at once again to copy it.
         self._last: tuple[ListRequest, SourcePage] | None = None
+        self._live_prefixes: set[str] = set()  # those whose first key has a current object
 
     async def list_page(self, request: ListRequest = FIRST_PAGE) -> SourcePage:
         if self._last is None or self._last[0] != request:
             self._last = request, await self._drives.run(partial(self._read_page, request))
         return self._last[1]
+
+    async def find_live_prefixes(self, request: ListRequest) -> set[str]:
+        await self.list_page(request)
+        return self._live_prefixes
 
     async def list_key_versions(self, key: str) -> Versions:
         return await self._drives.run(partial(self._read_key, key))
@@ -91,6 +96,8 @@ class DriveLister:
                 continue
             if (group := common_prefix(key, prefix, delimiter)) is not None:
                 prefixes.append(group)
+                if not versions[0].is_marker:
+                    self._live_prefixes.add(group)
                 candidates = walk(group + LAST_CHARACTER)
             else:
                 keys[key] = versions
