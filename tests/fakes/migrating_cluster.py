@@ -36,6 +36,14 @@ class MigratingCluster(ReplicatingCluster):
         node = self.node(1)
         await node.engine.migration.job_store.create(job, deadline=self.clock.monotonic() + 10)
 
+    async def stand_by(self) -> None:
+        """Makes the migration one that was started paused, so that reads copy nothing, as in a takeover."""
+        await self.node(1).engine.migration.job_store.update(
+            HERE,
+            lambda job: msgspec.structs.replace(job, paused=True, wanted=()),
+            deadline=self.clock.monotonic() + 10,
+        )
+
     async def job(self, number: int = 2) -> MigrationJob:
         job_store = self.node(number).engine.migration.job_store
         found = await self.spawn(
@@ -95,15 +103,17 @@ class MigratingCluster(ReplicatingCluster):
     def last_online_node(self) -> int:
         return self.names.index(self.up()[-1].name) + 1
 
-    async def task(self, task: TaskKind) -> MigrationJob:
-        """Queues `task` and waits for its report."""
-        before = await self.job()
-        job_store = self.node(2).engine.migration.job_store
-        await job_store.update(
+    async def queue(self, task: TaskKind) -> None:
+        await self.node(2).engine.migration.job_store.update(
             HERE,
             lambda job: jobs.queue_task_if_absent(job, task),
             deadline=self.clock.monotonic() + 10,
         )
+
+    async def task(self, task: TaskKind) -> MigrationJob:
+        """Queues `task` and waits for its report."""
+        before = await self.job()
+        await self.queue(task)
         old = before.reports.get(task)
         return await self.work(lambda job: job.reports.get(task) not in (None, old))
 

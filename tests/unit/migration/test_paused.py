@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-import msgspec
 import pytest
 
 from node.base.errors import NoSuchKey
@@ -17,11 +16,7 @@ from tests.fakes.migrating_cluster import HERE, SOURCE, MigratingCluster
 async def begin_paused(world: MigratingCluster, **settings: str) -> None:
     await world.source(**settings)
     await world.begin(**settings)
-    await world.node(1).engine.migration.job_store.update(
-        HERE,
-        lambda job: msgspec.structs.replace(job, paused=True, wanted=()),
-        deadline=world.clock.monotonic() + 10,
-    )
+    await world.stand_by()
 
 
 @pytest.mark.parametrize("settings", [{}, {"versioning": "Enabled"}], ids=["plain", "versioned"])
