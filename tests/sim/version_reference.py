@@ -79,7 +79,7 @@ def _apply_to_key(state, event):
     return None
 
 
-def _apply(state, event):
+def apply_event(state, event):
     if (found := _apply_to_key(state, event)) is not None:
         return found
     versions = state.versions
@@ -135,7 +135,7 @@ def is_linearizable(state, events):
             events[n].result in (UNKNOWN, result) and search(after, left - {n})
             for n in left
             if events[n].began < horizon
-            for result, after in _apply(state, events[n])
+            for result, after in apply_event(state, events[n])
         )
 
     return search(state, frozenset(range(len(events))))
