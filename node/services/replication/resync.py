@@ -34,6 +34,7 @@ from node.base.model.replication import (
     parse_stored_rules,
     with_destination_states,
 )
+from node.base.model.versions import AT_SOURCE
 from node.base.protocol import epoch as ep
 from node.cluster.quorum.cluster import Cluster
 from node.runtime.observe.log import Log
@@ -384,6 +385,8 @@ async def search_range(objects: ObjectStore, job: JobHandle, data: bytes) -> byt
 
 
 def _may_need_queueing(info: BucketInfo, version: ListedVersion, *, everything: bool) -> bool:
+    if AT_SOURCE in version.record.system:
+        return False  # it would hold up the queue, and a later pass finds it with its data
     states = destination_states(version.record)
     if ReplicationState.PENDING in states.values():
         return True

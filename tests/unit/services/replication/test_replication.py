@@ -6,6 +6,7 @@ The remote target is the same cluster's S3 API, so one bucket replicates to anot
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from typing import Any
 
 import httpx
@@ -19,6 +20,7 @@ from node.base.model.listings import CompletedPart
 from node.base.model.notifications import RequestOrigin
 from node.base.model.objects import NewObjectMetadata
 from node.base.model.replication import REPLICATION, replication_status
+from node.base.model.versions import AT_SOURCE
 from node.base.protocol import record as records
 from node.base.protocol.record import Record
 from node.cluster.shards.upload_bodies import BytesBody
@@ -237,11 +239,11 @@ def test_resync_replicates_existing_versions() -> None:
 
 
 def test_a_resync_covers_what_a_migration_copies_later() -> None:
-    async def copy(world: ReplicatingCluster, key: str) -> None:
+    async def copy(world: ReplicatingCluster, key: str, *marks: str) -> None:
         await put(world, key)
 
         def unmark(record: Record) -> Record:  # a migration marks nothing as pending
-            return records.replace(record, system={})
+            return records.replace(record, system=dict.fromkeys(marks, ""))
 
         await world.on(
             1, lambda o, d: o.update_replication_metadata("here", key, "", unmark, deadline=d)
@@ -253,10 +255,18 @@ def test_a_resync_covers_what_a_migration_copies_later() -> None:
         await world.on(3, lambda o, d: o.start_replication_resync("here", deadline=d))
         assert (await run_resync(world)).is_running
         await copy(world, "early")
+        await copy(world, "without data", AT_SOURCE)
         await asyncio.sleep(RESYNC_REPEAT_S)
-        assert (await run_resync(world)).is_running
+        scan = await run_resync(world)
+        assert (scan.is_running, scan.lined_up) == (True, 1)
         assert [each[0] for each in await versions(world, "there")] == ["early"]
         await copy(world, "a last one")
+        await world.on(
+            1,
+            lambda o, d: o.update_replication_metadata(
+                "here", "without data", "", partial(records.replace, system={}), deadline=d
+            ),
+        )
         await world.on(
             1,
             lambda o, d: o.configure_bucket(
@@ -264,7 +274,7 @@ def test_a_resync_covers_what_a_migration_copies_later() -> None:
             ),
         )
         scan = await run_resync(world)
-        assert (scan.is_running, scan.seen, scan.lined_up) == (False, 2, 2)
+        assert (scan.is_running, scan.seen, scan.lined_up) == (False, 3, 3)
         assert await versions(world, "there") == await versions(world, "here")
 
     run(scenario)
