@@ -7,6 +7,7 @@ import os
 from node.app.core import ProcessCore
 from node.app.launch.folders import run_on_each_folder
 from node.base.config.minio_names import BESIDE_MINIO
+from node.base.model.names import is_valid_bucket_name
 from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.drives.members import LayoutDrive
 from node.migration.minio_drives.state import has_minio_data, read_state
@@ -25,7 +26,7 @@ async def explain_held_drives(core: ProcessCore, layout: ClusterLayout) -> dict[
     """Returns the reason and the remedy by drive id. Reads the drives, because the command line may name none."""
     own = [d for d in list_drives_beside_minio(layout) if d.node == core.settings.node]
     folders = tuple(os.path.dirname(drive.path) for drive in own)
-    if not own or await core.machine.files.run(_has_ended, folders):
+    if not own or await core.machine.files.run(has_takeover_ended, folders):
         return {}
     return {
         d.id: f"the takeover still needs MinIO's files in {os.path.dirname(d.path)}: {END_TAKEOVER}"
@@ -33,11 +34,17 @@ async def explain_held_drives(core: ProcessCore, layout: ClusterLayout) -> dict[
     }
 
 
-def _has_ended(folders: tuple[str, ...]) -> bool:
+def has_takeover_ended(folders: tuple[str, ...]) -> bool:
     """A folder that does not respond, or is not mounted, proves nothing."""
 
     def check(folder: str) -> bool:
-        return bool((state := read_state([folder])) and state.has_ended)
+        if (state := read_state([folder])) is None:
+            return False
+        # Without a bucket, there is no migration whose end would record that.
+        may_have_jobs = state.needs_import or state.deletes_originals
+        return state.has_ended or not (
+            may_have_jobs or any(map(is_valid_bucket_name, state.buckets or ()))
+        )
 
     def is_unrelated(folder: str) -> bool:
         is_mounted = os.path.exists(os.path.join(folder, BESIDE_MINIO, FORMAT_NAME))

@@ -13,7 +13,9 @@ from node.cluster.quorum.lookup import LookupResult, QuorumLookup
 from node.services.objects.version_names import KeyLocation, parse_noncurrent_record_name
 
 
-async def locate_data(lookup: QuorumLookup, found: LookupResult, deadline: float) -> LookupResult:
+async def locate_data(
+    lookup: QuorumLookup, found: LookupResult, deadline: float, *, everywhere: bool = False
+) -> LookupResult:
     """Returns the holders of a stub's data, with the stub's metadata. Raises QuorumLost."""
     record, (bucket, key) = found.record, records.split_catalog_key(found.key)
     assert record is not None
@@ -24,7 +26,9 @@ async def locate_data(lookup: QuorumLookup, found: LookupResult, deadline: float
     names = (found.key, placed.catalog_key, placed.noncurrent_catalog_key(sort_key_of(record)))
     for view in filter(None, (placed.previous_erasure_set, found.view)):
         for name in dict.fromkeys(names):
-            there = await lookup.find(view, name, inline=True, deadline=deadline)
+            there = await lookup.find(
+                view, name, inline=True, everywhere=everywhere, deadline=deadline
+            )
             held = there.record
             if held and identify_data(held) == identify_data(record) and not is_stub(held):
                 merged = records.replace(

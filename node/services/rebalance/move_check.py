@@ -11,7 +11,7 @@ from itertools import accumulate
 from operator import le
 
 from erasure.geometry import Geometry
-from node.base.errors import HoldfastError, NoSuchBucket, QuorumLost
+from node.base.errors import HoldfastError, LockContended, NoSuchBucket, QuorumLost
 from node.base.limits import REPAIR_DEADLINE_S
 from node.base.model.versions import VERSION_PREFIX, is_object_or_delete_marker, sort_key_of
 from node.base.protocol import drive_ops
@@ -156,6 +156,8 @@ class MoveChecker:
         with suppress(HoldfastError):  # the second count decides
             await self._repair(old, new, intact, placed_by)
         new = await self._find(view, new.key)
+        if is_stub(new.record):  # a repair entry would list it as unreadable
+            raise LockContended("a client has just changed the key")
         intact = (await verify_version(cluster, new))[0] if new.record else set()
         if len(intact) == view.n:
             return

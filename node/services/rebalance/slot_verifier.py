@@ -19,6 +19,7 @@ from node.base.model.versions import sort_key_of
 from node.base.protocol import drive_ops
 from node.base.protocol import record as records
 from node.base.protocol.record import SYSTEM_BUCKET, VERSION_PREFIX, Record
+from node.base.protocol.stub import is_stub
 from node.base.protocol.unverified_slots import (
     DeleteVerified,
     ListUnverified,
@@ -35,6 +36,7 @@ from node.runtime.guard.policy import DAY_S
 from node.runtime.observe.log import get_logger
 from node.runtime.observe.problems import Problem, make_problem
 from node.services.jobs.job import JobHandle
+from node.services.objects.stub_data import locate_data
 from node.services.objects.version_names import noncurrent_record_name
 from node.services.rebalance.key_mover import Name, find_placing_name
 from node.services.repair.verify import verify_version
@@ -194,6 +196,9 @@ class SlotVerifier:
         )
         if found.record is None or not _is_same_version(old, found.record):
             return False  # it has just changed, so the next attempt decides
+        if is_stub(found.record):
+            found = await locate_data(self._lookup, found, self._new_deadline(), everywhere=True)
+        assert found.record is not None
         intact, _ = await verify_version(self._cluster, found)
         return len(intact) >= found.record.k
 

@@ -152,7 +152,7 @@ class ResyncJob:
         self._request_count = -1  # when the scans were last listed
         self._finished: dict[str, tuple[int, float]] = {}  # document version and time, by bucket
         self._running: dict[str, None] = {}  # buckets, in turn
-        self._repeats_at: dict[str, float] = {}  # by migrating bucket
+        self._pauses: dict[str, tuple[float, float]] = {}  # by bucket: which scan, and until when
         self._next_due_s = 0.0  # wall clock
 
     def _new_deadline(self) -> float:
@@ -185,7 +185,7 @@ class ResyncJob:
 
     def _drop_running_scan(self, bucket: str) -> None:
         del self._running[bucket]
-        self._repeats_at.pop(bucket, None)
+        self._pauses.pop(bucket, None)
         self._track(bucket).finish()
 
     async def _start_initial_scans(self) -> None:
@@ -248,9 +248,6 @@ class ResyncJob:
         if info is None:
             await self._scans.delete(bucket, deadline=self._new_deadline())
             return True
-        is_migrating = MIGRATION in info.settings
-        if is_migrating and self._clock.monotonic() < self._repeats_at.get(bucket, 0):
-            raise _AwaitsMigration()
         if not self._has_queue_capacity(info):
             raise Shed(_QUEUE_IS_LONG)
         scan = await self._scans.read(bucket, deadline=self._new_deadline())
@@ -259,7 +256,10 @@ class ResyncJob:
                 return True
             deadline = self._new_deadline()
             scan = await self._scans.start_scan(bucket, everything=False, deadline=deadline)
-        if is_migrating and scan.everything:
+        if MIGRATION in info.settings and scan.everything:
+            begun_s, resumes_at = self._pauses.get(bucket, (0.0, 0.0))
+            if begun_s == scan.begun_s and self._clock.monotonic() < resumes_at:
+                raise _AwaitsMigration()
             scan = msgspec.structs.replace(scan, repeats=True)
         if not (scan.key or scan.version):
             scan = msgspec.structs.replace(scan, seen=0)
@@ -273,7 +273,7 @@ class ResyncJob:
         if scan.repeats:
             await ranges.store_scan(key="", version="", repeats=False)
             pause_s = RESYNC_REPEAT_S + ranges.scan.seen / RESYNC_REPEAT_VERSIONS_PER_S
-            self._repeats_at[bucket] = self._clock.monotonic() + pause_s
+            self._pauses[bucket] = scan.begun_s, self._clock.monotonic() + pause_s
             progress.finish()
             return False
         await ranges.store_scan(key="", version="", finished_s=self._clock.now())

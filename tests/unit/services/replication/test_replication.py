@@ -19,8 +19,13 @@ from node.base.model.buckets import MIGRATION
 from node.base.model.listings import CompletedPart
 from node.base.model.notifications import RequestOrigin
 from node.base.model.objects import NewObjectMetadata
-from node.base.model.replication import REPLICATION, replication_status
-from node.base.model.versions import AT_SOURCE
+from node.base.model.replication import (
+    REPLICATION,
+    ReplicaOrigin,
+    replica_origin_to_metadata,
+    replication_status,
+)
+from node.base.model.versions import AT_SOURCE, LAST
 from node.base.protocol import record as records
 from node.base.protocol.record import Record
 from node.cluster.shards.upload_bodies import BytesBody
@@ -239,15 +244,14 @@ def test_resync_replicates_existing_versions() -> None:
 
 
 def test_a_resync_covers_what_a_migration_copies_later() -> None:
-    async def copy(world: ReplicatingCluster, key: str, *marks: str) -> None:
-        await put(world, key)
-
-        def unmark(record: Record) -> Record:  # a migration marks nothing as pending
-            return records.replace(record, system=dict.fromkeys(marks, ""))
-
-        await world.on(
-            1, lambda o, d: o.update_replication_metadata("here", key, "", unmark, deadline=d)
-        )
+    async def copy(world: ReplicatingCluster, key: str, *marks: str) -> str:
+        now_us = int(world.clock.now() * 1e6)
+        version = f"{LAST - now_us:016x}{'a' * 32}"
+        origin = replica_origin_to_metadata(ReplicaOrigin(version, now_us * 1000, exact=True))
+        await put(world, key, system=origin | dict.fromkeys(marks, ""))
+        await world.run_delivery()
+        assert key not in await world.keys(bucket="there")
+        return version
 
     async def scenario(world: ReplicatingCluster) -> None:
         await bucket(world, "there")
@@ -255,17 +259,16 @@ def test_a_resync_covers_what_a_migration_copies_later() -> None:
         await world.on(3, lambda o, d: o.start_replication_resync("here", deadline=d))
         assert (await run_resync(world)).is_running
         await copy(world, "early")
-        await copy(world, "without data", AT_SOURCE)
+        empty = await copy(world, "without data", AT_SOURCE)
         await asyncio.sleep(RESYNC_REPEAT_S)
         scan = await run_resync(world)
         assert (scan.is_running, scan.lined_up) == (True, 1)
-        assert [each[0] for each in await versions(world, "there")] == ["early"]
+        assert await world.keys(bucket="there") == ["early"]
         await copy(world, "a last one")
+        fill = partial(records.replace, system={})
         await world.on(
             1,
-            lambda o, d: o.update_replication_metadata(
-                "here", "without data", "", partial(records.replace, system={}), deadline=d
-            ),
+            lambda o, d: o.update_metadata("here", "without data", fill, version=empty, deadline=d),
         )
         await world.on(
             1,
