@@ -22,24 +22,35 @@ def list_drives_beside_minio(layout: ClusterLayout) -> list[LayoutDrive]:
     return [drive for drive in layout.drives if os.path.basename(drive.path) == BESIDE_MINIO]
 
 
-async def explain_held_drives(core: ProcessCore, layout: ClusterLayout) -> dict[str, str]:
-    """Returns the reason and the remedy by drive id. Reads the drives, because the command line may name none."""
-    own = [d for d in list_drives_beside_minio(layout) if d.node == core.settings.node]
+async def _check_takeover(core: ProcessCore, layout: ClusterLayout) -> bool | None:
+    """Reads this node's drives, because the command line may name none of them."""
+    own = (d for d in list_drives_beside_minio(layout) if d.node == core.settings.node)
     folders = tuple(os.path.dirname(drive.path) for drive in own)
-    if not own or await core.machine.files.run(has_takeover_ended, folders):
+    return not folders or await core.machine.files.run(has_takeover_ended, folders)
+
+
+async def is_takeover_running(core: ProcessCore, layout: ClusterLayout) -> bool:
+    """A failed disk does not count, because its store may need another node to recover."""
+    return await _check_takeover(core, layout) is False
+
+
+async def explain_held_drives(core: ProcessCore, layout: ClusterLayout) -> dict[str, str]:
+    """Returns the reason and the remedy by drive id. A disk that cannot be read is held too."""
+    if await _check_takeover(core, layout):
         return {}
     return {
         d.id: f"the takeover still needs MinIO's files in {os.path.dirname(d.path)}: {END_TAKEOVER}"
-        for d in own
+        for d in list_drives_beside_minio(layout)
+        if d.node == core.settings.node
     }
 
 
-def has_takeover_ended(folders: tuple[str, ...]) -> bool:
-    """A folder that does not respond, or is not mounted, proves nothing."""
+def has_takeover_ended(folders: tuple[str, ...]) -> bool | None:
+    """Returns None if no folder says, as when they do not respond or are not mounted."""
 
-    def check(folder: str) -> bool:
+    def check(folder: str) -> bool | None:
         if (state := read_state([folder])) is None:
-            return False
+            return None
         # Without a bucket, there is no migration whose end would record that.
         may_have_jobs = state.needs_import or state.deletes_originals
         return state.has_ended or not (
@@ -48,8 +59,8 @@ def has_takeover_ended(folders: tuple[str, ...]) -> bool:
 
     def is_unrelated(folder: str) -> bool:
         is_mounted = os.path.exists(os.path.join(folder, BESIDE_MINIO, FORMAT_NAME))
-        return is_mounted and not has_minio_data(folder) and read_state([folder]) is None
+        return is_mounted and not has_minio_data(folder)
 
-    if any(run_on_each_folder(folders, check).values()):
-        return True
-    return sum(run_on_each_folder(folders, is_unrelated).values()) == len(folders)
+    if answers := set(run_on_each_folder(folders, check).values()) - {None}:
+        return True in answers
+    return sum(run_on_each_folder(folders, is_unrelated).values()) == len(folders) or None

@@ -18,7 +18,7 @@ from node.app.joining.protocol import Invitation, JoinRequest, JoinResponse, Pro
 from node.app.launch.secrets_file import PASSWORD_KEK
 from node.app.launch.stored_secrets import MINIO_DEFAULT
 from node.app.machine import PeerListener
-from node.app.takeover_drives import END_TAKEOVER, explain_held_drives
+from node.app.takeover_drives import END_TAKEOVER, is_takeover_running
 from node.base.config.declarations import BY_NAME
 from node.base.config.options import Address
 from node.base.config.settings import SINGLE_NODE_PEER_LISTEN, Settings
@@ -70,7 +70,7 @@ class Inviter:
         return protocol.encode_token(token), current
 
     async def _refuse_during_takeover(self, layout: ClusterLayout) -> None:
-        if await explain_held_drives(self._core, layout):
+        if await is_takeover_running(self._core, layout):
             raise ClientError(
                 f"nodes can join only after the takeover, because they cannot read MinIO's files: {END_TAKEOVER}"
             )
