@@ -153,7 +153,9 @@ class LayoutChanger:
         planned = await self._run_edit(edit)
         warnings = await self._check_data_loss(wanted, planned, drive.path)
         if drive.id in held and not wanted.lost:
-            warnings.append(f"the drive is emptied now, but leaves later, because {held[drive.id]}")
+            warnings.append(
+                f"Holdfast's data moves now, but the drive leaves later, because {held[drive.id]}"
+            )
         elif drive in takeover_drives.list_drives_beside_minio(self._layout):
             warnings.append(
                 "objects that are not taken over exist only in MinIO's bucket folders beside this drive: "
