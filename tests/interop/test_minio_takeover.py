@@ -17,7 +17,7 @@ from tests.interop import comparer, source_data
 from tests.interop.source_data import MIB
 from tests.servers.holdfast import PASSWORD, USER
 from tests.servers.minio import mc
-from tests.servers.process import Servers, aws_client, request, until
+from tests.servers.process import Servers, request, until
 from tests.servers.takeover import COMPRESSION, MinioFolders, Successor
 
 BUCKETS = {"plain": False, "versions": True, "locked": True}  # whether each is versioned
@@ -182,11 +182,11 @@ def test_identities_and_settings_are_taken_over_once(servers):
         minio.mc("admin", "group", "add", "old", "Dev Team", *UNUSUAL_USERS[2:])
         minio.mc("admin", "policy", "attach", "old", "readwrite", "--group", "Dev Team")
         created = minio.s3.list_buckets()["Buckets"][0]["CreationDate"]
-        expected = probe_rights(minio.url)
+        expected = probe_rights(minio)
     assert {"succeeds", "AccessDenied", "InvalidAccessKeyId"} == {*expected.values()}
 
     with Successor(minio) as node:
-        assert probe_rights(node.url) == expected
+        assert probe_rights(node) == expected
         assert request("GET", f"{node.url}/public/k").body == b"data"
         assert request("GET", f"{node.url}/plain/k").status == 403
         assert "1.0 GiB" in mc(servers, "quota", "info", "new/public", new=node.target)
@@ -209,16 +209,16 @@ def test_identities_and_settings_are_taken_over_once(servers):
         assert node.client("iam").get_group(GroupName="Dev Team")["Users"]
         node.s3.delete_object(Bucket="plain", Key="k")
         node.restart()
-        rights = probe_rights(node.url)
+        rights = probe_rights(node)
         assert rights["writer", "get"] == "InvalidAccessKeyId"
         assert rights["member", "get"] == "AccessDenied"
         assert rights["roots", "get"] == "NoSuchKey"
 
 
-def probe_rights(url: str) -> dict[tuple[str, str], str]:
+def probe_rights(server: MinioFolders | Successor) -> dict[tuple[str, str], str]:
     found = {}
     for key in ("writer", "member", "off", "narrow", "wide", "roots", *UNUSUAL_USERS):
-        s3 = aws_client("s3", url, (key, f"{key}-secret"))
+        s3 = server.client("s3", (key, f"{key}-secret"))
         found[key, "get"] = error_of(s3.get_object, Bucket="plain", Key="k")
         found[key, "list"] = error_of(s3.list_objects_v2, Bucket="plain")
         found[key, "put"] = error_of(s3.put_object, Bucket="plain", Key="new")

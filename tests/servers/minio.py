@@ -8,7 +8,15 @@ import shutil
 from collections.abc import Sequence
 from typing import Any
 
-from tests.servers.process import Servers, aws_client, find_program, free_port, request, stop
+from tests.servers.process import (
+    Servers,
+    aws_client,
+    find_program,
+    free_port,
+    request,
+    resend_if_dropped,
+    stop,
+)
 
 USER, PASSWORD = "minio-root", "minio-root-secret"
 KMS_KEY = "minio-key"
@@ -66,7 +74,9 @@ class Minio:
     def client(
         self, service: str = "s3", keys: Sequence[str] = (USER, PASSWORD), **config: Any
     ) -> Any:
-        return aws_client(service, self.url, keys, self.region, self.ca, **config)
+        return resend_if_dropped(
+            aws_client(service, self.url, keys, self.region, self.ca, **config)
+        )
 
     def mc(self, *words: Any, stdin: str = "", code: int | None = 0) -> str:
         """Runs `mc` with this server as the alias `old`, and returns its output."""

@@ -23,6 +23,7 @@ from urllib.parse import urlsplit
 import boto3
 import pytest
 from botocore.config import Config
+from botocore.exceptions import ConnectionClosedError
 
 from tests.servers.certificates import Certificates
 from tests.servers.forked_node import ForkedNode
@@ -146,6 +147,20 @@ def aws_client(
         verify=str(ca) if ca else None,
         config=Config(**defaults | config),
     )
+
+
+def resend_if_dropped(client: Any) -> Any:
+    """Makes a client repeat a request once if the server resets the connection, as MinIO does on rare occasions.
+
+    Never use it for Holdfast, where that would be a fault.
+    """
+
+    def find_delay_s(attempts: int, caught_exception: Exception | None, **_: Any) -> float | None:
+        is_dropped = isinstance(caught_exception, ConnectionClosedError)
+        return 0.1 if is_dropped and attempts == 1 else None
+
+    client.meta.events.register("needs-retry", find_delay_s)
+    return client
 
 
 def stop(process: Process) -> None:

@@ -12,7 +12,16 @@ from unittest import mock
 from node.cli.admin_requests import AdminApi
 from tests.servers.holdfast import PASSWORD, ROOT_SETTINGS, USER, Holdfast
 from tests.servers.minio import mc
-from tests.servers.process import Servers, aws_client, find_program, free_port, request, stop, until
+from tests.servers.process import (
+    Servers,
+    aws_client,
+    find_program,
+    free_port,
+    request,
+    resend_if_dropped,
+    stop,
+    until,
+)
 
 VARIABLES = {
     "MINIO_ROOT_USER": USER,
@@ -38,7 +47,10 @@ class MinioFolders:
         self.port = free_port()
         self.url = f"http://127.0.0.1:{self.port}"
         self.target = self.url.replace("://", f"://{USER}:{PASSWORD}@")
-        self.s3 = aws_client("s3", self.url, (USER, PASSWORD))
+        self.s3 = self.client("s3")
+
+    def client(self, service: str, keys: tuple[str, str] = (USER, PASSWORD)) -> Any:
+        return resend_if_dropped(aws_client(service, self.url, keys))
 
     def __enter__(self) -> MinioFolders:
         name, address = f"minio-{self.port}", f"127.0.0.1:{self.port}"
@@ -99,10 +111,10 @@ class Successor(Holdfast):
         assert self.process.wait(60) == 2, self.log()
         return " ".join(self.log()[before:].split())
 
-    def call_admin(self, method: str, path: str) -> Any:
+    def call_admin(self, method: str, path: str, body: Any = None) -> Any:
         """For a task that the command would wait for."""
         with mock.patch.dict(os.environ, ROOT_SETTINGS):
-            return AdminApi(self.url, self.console).request(method, path)
+            return AdminApi(self.url, self.console).request(method, path, body)
 
     def migrations(self) -> dict[str, dict[str, Any]]:
         listed = json.loads(self.command("migrate", "status", "--json"))["migrations"]
