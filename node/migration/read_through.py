@@ -62,6 +62,7 @@ from node.migration.source_versions import SourceVersion
 from node.migration.stand_ins import is_blocking_marker, is_placeholder
 from node.services.encryption import check_customer_key
 from node.services.objects.store import ObjectStore
+from node.services.objects.use_cases.base import SourceCheck
 from node.services.objects.version_reader import resolve_range
 
 # Larger objects are streamed from the source while they are copied.
@@ -295,7 +296,7 @@ class ReadThroughStore(ObjectStore):
 
     # ---- writing and deleting -------------------------------------------------------------------
     async def _find_copy_source(
-        self, bucket: str, key: str, version: str, deadline: float
+        self, bucket: str, key: str, version: str, check: SourceCheck, deadline: float
     ) -> LookupResult:
         async def find() -> LookupResult:
             found = await self.reader.find(bucket, key, version, inline=True, deadline=deadline)
@@ -303,6 +304,8 @@ class ReadThroughStore(ObjectStore):
                 raise DataAtSource()
             return found
 
+        if await self._is_migrating(bucket, deadline):
+            await check(await self.head(bucket, key, version=version, deadline=deadline))
         return await self._run_with_source_fallback(bucket, key, version, find, deadline)
 
     async def update_object_lock_state(

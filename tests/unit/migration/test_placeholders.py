@@ -374,3 +374,21 @@ def test_copy_in_flight_commits_by_the_bucket_as_it_is_then(
         assert await world.versions(HERE) == expected
 
     run(scenario)
+
+
+@BOTH
+def test_refused_copy_does_not_fetch_its_source(settings: dict[str, str]) -> None:
+    async def scenario(world: MigratingCluster) -> None:
+        await begin(world, settings)
+        files, only_if = count_files(world), {"source_conditions": Conditions(if_match=("0" * 32,))}
+        for copy in (
+            lambda s, d: s.copy(HERE, "k", HERE, "new", **only_if, deadline=d),
+            lambda s, d: s.copy_part(HERE, "k", None, HERE, "new", "id", 1, **only_if, deadline=d),
+        ):
+            with pytest.raises(PreconditionFailed):
+                await world.client(copy)
+        assert count_files(world) == files
+        await world.client(lambda s, d: s.copy(HERE, "k", HERE, "new", deadline=d))
+        assert await world.read("new") == DATA
+
+    run(scenario)

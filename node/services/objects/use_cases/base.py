@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, fields
 from typing import Any
 
 from node.base.model.objects import Conditions
+from node.base.protocol.record import Record
 from node.cluster.quorum.lookup import LookupResult
 from node.services.objects.version_reader import VersionReader
+
+SourceCheck = Callable[[Record], Awaitable[object]]
 
 
 @dataclass(kw_only=True, eq=False, repr=False)
@@ -26,6 +30,7 @@ class StoreOperations:
         """Runs before a conditional write. There is nothing to fetch unless the bucket is being migrated."""
 
     async def _find_copy_source(
-        self, bucket: str, key: str, version: str, deadline: float
+        self, bucket: str, key: str, version: str, check: SourceCheck, deadline: float
     ) -> LookupResult:
+        """`check` lets a migration refuse the request before it fetches the data. The caller checks the result."""
         return await self.reader.find(bucket, key, version, inline=True, deadline=deadline)

@@ -81,17 +81,24 @@ class MultipartOperations(StoreOperations):
         check_source: Callable[[Record], Awaitable[None]] | None = None,
         deadline: float,
     ) -> PartInfo:
-        found = await self._find_copy_source(source_bucket, source_key, source_version, deadline)
+        async def check(source: Record) -> None:
+            if check_source is not None:
+                await check_source(source)
+            check_copy_preconditions(source, source_conditions)
+            if byte_range is not None and (
+                byte_range.last is None or byte_range.last >= source.size
+            ):
+                raise CodedError(
+                    "InvalidArgument",
+                    f"Range specified is not valid for source object of size: {source.size}",
+                )
+
+        found = await self._find_copy_source(
+            source_bucket, source_key, source_version, check, deadline
+        )
         source = found.record
         assert source is not None
-        if check_source is not None:
-            await check_source(source)
-        check_copy_preconditions(source, source_conditions)
-        if byte_range is not None and (byte_range.last is None or byte_range.last >= source.size):
-            raise CodedError(
-                "InvalidArgument",
-                f"Range specified is not valid for source object of size: {source.size}",
-            )
+        await check(source)
         start, end = resolve_range(source, byte_range, None)
         reading = await self.reader.open(found, start, end, source_customer_key, deadline=deadline)
         try:

@@ -89,24 +89,30 @@ class WriteOperations(StoreOperations):
         await self._prefetch_if_conditional_write(bucket, key, conditions, deadline)
         budget_s = deadline - self.cluster.clock.monotonic()
         info = await self.buckets.get(bucket, deadline=deadline)
-        found = await self._find_copy_source(source_bucket, source_key, source_version, deadline)
-        assert found.record is not None
-        source = records.replace(
-            found.record, headers=headers_without_class_and_restore(found.record)
+
+        async def check_and_describe(source: Record) -> NewObjectMetadata:
+            source = records.replace(source, headers=headers_without_class_and_restore(source))
+            check_copy_preconditions(source, source_conditions)
+            if describe is None:
+                new = NewObjectMetadata(
+                    headers=source.headers, metadata=source.metadata, tags=source.tags
+                )
+            else:
+                new = await describe(source)
+            if source.size > MAX_PUT_BYTES:
+                raise CodedError(
+                    "InvalidRequest",
+                    "The specified copy source is larger than the maximum allowable size for a copy source: "
+                    f"{MAX_PUT_BYTES}",
+                )
+            return new
+
+        found = await self._find_copy_source(
+            source_bucket, source_key, source_version, check_and_describe, deadline
         )
-        check_copy_preconditions(source, source_conditions)
-        if describe is None:
-            new = NewObjectMetadata(
-                headers=source.headers, metadata=source.metadata, tags=source.tags
-            )
-        else:
-            new = await describe(source)
-        if source.size > MAX_PUT_BYTES:
-            raise CodedError(
-                "InvalidRequest",
-                "The specified copy source is larger than the maximum allowable size for a copy source: "
-                f"{MAX_PUT_BYTES}",
-            )
+        source = found.record
+        assert source is not None
+        new = await check_and_describe(source)
         await self.quotas.admit_write(info, source.size, deadline=deadline)
         reading = await self.reader.open(
             found, 0, source.size, source_customer_key, deadline=deadline
