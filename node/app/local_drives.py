@@ -12,6 +12,7 @@ from node.app.core import ProcessCore
 from node.base.config.workers import describe_insufficient_memory, describe_unbudgeted_drives
 from node.base.errors import ClientError, Unavailable
 from node.base.limits import BOOTSTRAP_TIMEOUT_S
+from node.base.model.operation_pairs import Operation, State, require_allowed
 from node.cluster.drives.drive_matching import build_bindings, list_expected_drives
 from node.cluster.drives.format_file import ClusterLayout, FormatError, decode_format
 from node.cluster.drives.layout_edits import find_free_drive_number
@@ -104,7 +105,7 @@ class LocalDrives:
         if layout is None:
             raise Unavailable("the node is waiting for its cluster")
         if not layout.has_layout:
-            raise ClientError("drives can be added only after `holdfast upgrade finalize`")
+            require_allowed(Operation.LAYOUT_CHANGE, State.UNFINALIZED_UPGRADE)
         if me not in layout.nodes or layout.nodes_by_id[me].state is not MemberState.ACTIVE:
             raise ClientError(f"{me} is leaving the cluster: add the drive to another node")
         return layout

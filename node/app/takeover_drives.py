@@ -8,14 +8,11 @@ from node.app.core import ProcessCore
 from node.app.launch.folders import run_on_each_folder
 from node.base.config.minio_names import BESIDE_MINIO
 from node.base.model.names import is_valid_bucket_name
+from node.base.model.operation_pairs import Operation, State, find_obstacle
 from node.cluster.drives.format_file import ClusterLayout
 from node.cluster.drives.members import LayoutDrive
 from node.migration.minio_drives.state import has_minio_data, read_state
 from node.storage_engine.folder_files import FORMAT_NAME
-
-END_TAKEOVER = (
-    'when `holdfast migrate status` says "fully copied", run `holdfast migrate finish --all`'
-)
 
 
 def list_drives_beside_minio(layout: ClusterLayout) -> list[LayoutDrive]:
@@ -36,10 +33,11 @@ async def is_takeover_running(core: ProcessCore, layout: ClusterLayout) -> bool:
 
 async def explain_held_drives(core: ProcessCore, layout: ClusterLayout) -> dict[str, str]:
     """Returns the reason and the remedy by drive id. A disk that cannot be read is held too."""
-    if await _check_takeover(core, layout):
+    obstacle = find_obstacle(Operation.LAYOUT_CHANGE, State.TAKEOVER)
+    if obstacle is None or await _check_takeover(core, layout):
         return {}
     return {
-        d.id: f"the takeover still needs MinIO's files in {os.path.dirname(d.path)}: {END_TAKEOVER}"
+        d.id: f"{obstacle.reason} in {os.path.dirname(d.path)}: {obstacle.remedy}"
         for d in list_drives_beside_minio(layout)
         if d.node == core.settings.node
     }

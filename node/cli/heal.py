@@ -116,7 +116,7 @@ def _run_redundancy_scan(api: AdminApi, as_json: AsJson = False) -> None:
         print_json(response)
     else:
         print_redundancy_scan(scan, make_plain_console())
-    raise typer.Exit(0 if scan.whole else EXIT_DEGRADED)
+    raise typer.Exit(0 if scan.whole and not scan.originals else EXIT_DEGRADED)
 
 
 def _list_unreadable_objects(
@@ -294,6 +294,8 @@ def print_redundancy_scan(scan: responses.RedundancyScan, terminal: Console) -> 
     words = "all objects are healthy" if scan.whole else "some objects are degraded"
     if not scan.objects:
         words = "there are no objects"
+    if scan.originals:
+        words = f"some objects are degraded, because {scan.originals}"
     unread = {drive for each in scan.sets for drive in each.silent}
     if not scan.complete:
         words = "incomplete, because some drives could not be read"

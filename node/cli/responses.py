@@ -223,6 +223,7 @@ class RedundancyScan(Struct, frozen=True, kw_only=True):
     finished_s: float | None = None
     sets: tuple[ErasureSetRedundancy, ...] = ()
     drive_problems: dict[str, str] = field(default_factory=dict)
+    originals: str = ""
     node: str = ""
     running: bool = False
     problem: str = ""

@@ -142,7 +142,8 @@ def _print_summary(status: responses.ClusterStatus, console: Console) -> None:
         console.print(f"  ! {line}")
     for each in status.problems:
         if not each.needs_action:
-            console.print(f"  - {each.summary} [{each.code}]")
+            remedy = f". To end that: {each.remedy}" if each.code == "JobWaiting" else ""
+            console.print(f"  - {each.summary}{remedy} [{each.code}]")
     if status.problems:
         console.print("  Each [code] has a runbook at /manual/ALERTS in the console.")
 

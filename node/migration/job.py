@@ -13,11 +13,11 @@ from enum import StrEnum
 import msgspec
 
 from node.base.limits import MAX_MIGRATION_REPORT_LINES
+from node.base.model.buckets import MINIO_DRIVES
 
 MIGRATION_ROUND_INTERVAL_S = 60.0  # or the duration of the last round, if longer
 MIGRATION_RATE_SAMPLES = 20
 ATTRIBUTES = "attributes"  # the name of a loss: attributes of single versions that cannot be kept
-MINIO_DRIVES = "minio:drives"  # the target of a takeover; no remote target can have this name
 # Both bounds of the range that stands for the cross-check. An older node that takes it finds no keys in it.
 _NO_KEYS = "\U0010ffff"
 

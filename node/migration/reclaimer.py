@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from node.base.errors import ClientError, TargetDown
 from node.base.limits import MIB
+from node.base.model.operation_pairs import Operation, State, find_obstacle
 from node.cluster.quorum.cluster import Cluster
 from node.migration.job import MigrationJob
 from node.migration.key_diff import KeyDiff
@@ -62,8 +63,9 @@ class Reclaimer:
         """Otherwise a copy would have fewer shards than the original that it replaces."""
         cluster = self._cluster
         for view in cluster.views:
-            if len(cluster.online_slots(view)) < view.geometry.n:
-                raise TargetDown("originals are deleted only while all drives are online")
+            is_degraded = len(cluster.voting_slots(view)) < view.geometry.n
+            if is_degraded and (obstacle := find_obstacle(Operation.TAKEOVER, State.REBUILD)):
+                raise TargetDown(str(obstacle))
 
 
 def _group_by_size(versions: Versions) -> Iterator[Versions]:

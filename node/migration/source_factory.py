@@ -5,7 +5,8 @@ from __future__ import annotations
 from contextlib import nullcontext
 
 from node.base.errors import CodedError
-from node.migration.job import MINIO_DRIVES, MigrationJob
+from node.base.model.buckets import MINIO_DRIVES
+from node.migration.job import MigrationJob
 from node.migration.minio_drives.drive_source import DriveSource
 from node.migration.minio_drives.drives import MinioDrives
 from node.migration.minio_drives.key_walk import KeyWalker

@@ -19,12 +19,12 @@ from node.api.s3.types import S3Services
 from node.base.config.minio_names import BESIDE_MINIO
 from node.base.errors import ClientError, NoSuchBucket, Unavailable
 from node.base.limits import MIGRATION_CONCURRENCY, MIGRATION_DEADLINE_S
-from node.base.model.buckets import MIGRATION, RESTORING
+from node.base.model.buckets import MIGRATION, MINIO_DRIVES, RESTORING
 from node.base.model.names import is_valid_bucket_name
 from node.base.model.versions import VERSIONING
 from node.migration import job as jobs
 from node.migration.bucket_settings import format_loss, plan_settings
-from node.migration.job import MINIO_DRIVES, MigrationJob, SourceSize, TaskKind
+from node.migration.job import MigrationJob, SourceSize, TaskKind
 from node.migration.minio_drives.identity_import import add_identities
 from node.migration.minio_drives.installation import Installation
 from node.migration.minio_drives.state import TakeoverState

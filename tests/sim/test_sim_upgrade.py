@@ -12,6 +12,7 @@ import msgspec
 import pytest
 
 from node.base.config.feature_levels import NEWEST
+from node.base.model.operation_pairs import Operation, State, find_obstacle
 from node.base.protocol import drive_ops
 from node.cluster.drives.format_file import ClusterLayout
 from tests.sim.drive import SimDrive
@@ -174,7 +175,8 @@ def test_layout_waits_for_every_node_and_for_pool_changes_and_starts_once() -> N
         )
         await world.on(2, bootstrap(world, 2).commit_next_format_revision(moving))
         status, refusal = await upgrade.finalize()
-        assert status == 400 and "pool change" in refusal["message"]
+        assert status == 400
+        assert str(find_obstacle(Operation.FINALIZE, State.LAYOUT_CHANGE)) in refusal["message"]
         assert not any(bootstrap(world, node).cluster.voters for node in NODES)
         ended = msgspec.structs.replace(moving, revision=2, placement=2, former_weights=None)
         await world.on(2, bootstrap(world, 2).commit_next_format_revision(ended))

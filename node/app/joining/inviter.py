@@ -18,12 +18,13 @@ from node.app.joining.protocol import Invitation, JoinRequest, JoinResponse, Pro
 from node.app.launch.secrets_file import PASSWORD_KEK
 from node.app.launch.stored_secrets import MINIO_DEFAULT
 from node.app.machine import PeerListener
-from node.app.takeover_drives import END_TAKEOVER, is_takeover_running
+from node.app.takeover_drives import is_takeover_running
 from node.base.config.declarations import BY_NAME
 from node.base.config.options import Address
 from node.base.config.settings import SINGLE_NODE_PEER_LISTEN, Settings
 from node.base.config.volumes import LOCAL_HOST
 from node.base.errors import ClientError, TargetFailed, Unavailable
+from node.base.model.operation_pairs import Operation, State, require_allowed
 from node.cluster.drives.format_file import ClusterLayout, encode_format
 from node.cluster.drives.layout_edits import put_node
 from node.cluster.state.node_identity import choose_peer_listen
@@ -71,9 +72,7 @@ class Inviter:
 
     async def _refuse_during_takeover(self, layout: ClusterLayout) -> None:
         if await is_takeover_running(self._core, layout):
-            raise ClientError(
-                f"nodes can join only after the takeover, because they cannot read MinIO's files: {END_TAKEOVER}"
-            )
+            require_allowed(Operation.JOIN, State.TAKEOVER)
 
     async def _open_peer_port(self, given: str, has_tls: bool, deadline: float) -> str:
         """Listens first, so that the layout never names a port that would keep the node from starting."""
@@ -103,7 +102,7 @@ class Inviter:
         if (layout := self._formation.bootstrap.cluster) is None:
             raise NodeNotReady("the node is waiting for its cluster")
         if not layout.has_layout:
-            raise ClientError("nodes can join only after `holdfast upgrade finalize`")
+            require_allowed(Operation.JOIN, State.UNFINALIZED_UPGRADE)
         return layout
 
     def _derive_invitation(self, invitation_id: bytes, layout: ClusterLayout) -> Invitation:

@@ -13,7 +13,8 @@ from node.app.formation import ClusterFormation
 from node.app.joining.inviter import Inviter
 from node.app.maintenance import Maintenance
 from node.app.takeover_start import TakeoverStart
-from node.base.errors import ClientError, Unavailable
+from node.base.errors import Unavailable
+from node.base.model.operation_pairs import Operation, State, require_allowed
 from node.cluster.drives.format_file import ClusterLayout
 from node.runtime.observe.alert_monitor import AlertMonitor
 from node.runtime.observe.audit_log import AuditLog
@@ -54,5 +55,5 @@ def require_layout(node: NodeStatusSource) -> ClusterLayout:
     if layout is None:
         raise Unavailable("the node is waiting for its cluster")
     if not layout.has_layout:
-        raise ClientError("this needs a finalized upgrade: run `holdfast upgrade finalize`")
+        require_allowed(Operation.LAYOUT_CHANGE, State.UNFINALIZED_UPGRADE)
     return layout

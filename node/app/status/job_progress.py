@@ -37,6 +37,7 @@ def describe_redundancy_scan(node: str, reports: Mapping[str, NodeReport]) -> mo
         tombstones=sum(each.tombstones for each in reported.sets),
         finished_s=reported.finished_s or None,
         drive_problems={d: problems[d] for s in reported.sets for d in s.silent if d in problems},
+        originals=max(each.originals_problem for each in reports.values()),
         sets=tuple(
             models.ErasureSetRedundancy(
                 index=each.index,

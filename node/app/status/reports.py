@@ -126,6 +126,7 @@ class NodeReport(msgspec.Struct, array_like=True, frozen=True):
     # Those that only this node can see. It fills them in for its peers; None from 0.3.0.
     problems: tuple[Problem, ...] | None = None
     settings: dict[str, bytes] = {}  # digests of those that must be equal; also only for peers
+    originals_problem: str = ""  # why the objects that only MinIO's files have are degraded
 
     def list_runs(self, job: str) -> list[ProgressReport]:
         return [run for run in self.jobs or () if run.job == job]

@@ -11,7 +11,8 @@ from typing import Generic, NamedTuple, TypeVar
 T = TypeVar("T")
 
 MIGRATION = "migration"  # bucket setting during a migration: TARGET/BUCKET
-RESTORING = "migration-restore"  # beside it for a backup or a takeover; suspends lifecycle rules
+RESTORING = "migration-restore"  # beside it for a backup or a takeover
+MINIO_DRIVES = "minio:drives"  # the TARGET of a takeover; no remote target can have this name
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -80,10 +80,14 @@ class LifecycleRule:
         return self.noncurrent_days is not None or any(t.is_noncurrent for t in self.transitions)
 
     @property
+    def expires_versions(self) -> bool:
+        ages = (self.days, self.date_ns, self.noncurrent_days)
+        return self.expired_markers or ages != (None, None, None)
+
+    @property
     def acts_on_versions(self) -> bool:
         """False for a rule that only aborts uploads."""
-        ages = (self.days, self.date_ns, self.noncurrent_days)
-        return self.expired_markers or bool(self.transitions) or ages != (None, None, None)
+        return self.expires_versions or bool(self.transitions)
 
 
 def merge_prefixes(prefixes: Iterable[str]) -> list[str]:

@@ -18,6 +18,7 @@ import msgspec
 from msgspec.structs import replace
 
 from node.base.errors import ClientError, HoldfastError, QuorumLost, TargetFailed, Unavailable
+from node.base.model.operation_pairs import Operation, State, require_allowed
 from node.cluster.drives.format_file import ClusterLayout, LayoutEdit, decode_format, encode_format
 from node.cluster.layout import voting_rules as rules
 from node.cluster.layout.acceptor import (
@@ -105,7 +106,7 @@ class LayoutAgreement:
         Unavailable, after which the change may still take effect.
         """
         if not self._acceptor.layout.voters:
-            raise ClientError("this needs the stored layout: run `holdfast upgrade finalize`")
+            require_allowed(Operation.LAYOUT_CHANGE, State.UNFINALIZED_UPGRADE)
         change_id = self._rng.bytes(8).hex()
         async with finish_by(self._clock, deadline, "the layout change"):
             give_up_at = deadline - 2 * _QUORUM_RETRY_S  # in time to report the reason

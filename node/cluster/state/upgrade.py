@@ -24,6 +24,7 @@ from node.base.config.feature_levels import LAYOUT, OLDEST, SEGMENTS
 from node.base.config.settings import Settings
 from node.base.errors import ClientError, HoldfastError, Unavailable
 from node.base.limits import BOOTSTRAP_TIMEOUT_S
+from node.base.model.operation_pairs import Operation, State, find_obstacle
 from node.base.protocol import drive_ops
 from node.cluster.drives.dispatcher import DriveDispatcher
 from node.cluster.drives.monitored_drive import DriveState, LocalDriveStatus
@@ -85,8 +86,9 @@ class UpgradeFinalizer:
         if cluster is None or cluster.has_layout:
             return ()
         blockers = list(self.list_blockers(LAYOUT))
-        if cluster.is_placement_changing:
-            blockers.append("a pool change is in progress (see `holdfast pool list`)")
+        state = State.LAYOUT_CHANGE if cluster.is_placement_changing else None
+        if obstacle := find_obstacle(Operation.FINALIZE, state):
+            blockers.append(str(obstacle))
         for old, new in find_node_replacements(self._settings, cluster):
             blockers.append(f"`holdfast node replace {old} {new}` is pending")
         return tuple(blockers)

@@ -68,6 +68,7 @@ CODES = {
         "warning", "check the target's URL, its server and any proxy, and run `holdfast alerts test` on that node"
     ),
     "JobPaused": Definition("info", "run `holdfast jobs resume NAME`"),
+    "JobWaiting": Definition("info", "finish the migration that it waits for", needs_action=False),
     "TakeoverUnfinished": Definition(
         "info", "see `holdfast migrate status`, and run `holdfast migrate finish --all` once all buckets are verified"
     ),

@@ -13,6 +13,7 @@ import enum
 from dataclasses import KW_ONLY, dataclass
 
 from node.base import limits
+from node.base.model.operation_pairs import Operation
 from node.runtime.guard.policy import DAY_S, HOUR_S
 from node.runtime.observe.failure_streaks import LASTING_S
 
@@ -47,6 +48,7 @@ class JobSpec(Schedule):
     """A job that operators see. `share` is the percentage of time that it may work however busy the clients are."""
 
     description: str
+    operations: tuple[Operation, ...]  # its rows in the table of node.base.model.operation_pairs
     priority: Priority = Priority.NORMAL
     share: int = MAX_SHARE
     unit: str = "keys"  # what its progress counts
@@ -54,41 +56,44 @@ class JobSpec(Schedule):
     max_wait_s: float = LASTING_S  # being blocked for longer is a problem
 
 
+_UPKEEP = (Operation.UPKEEP,)
 _JOBS = (
     JobSpec("rebuild", 0.5, DAY_S, priority=Priority.HIGH, share=35, label="fill",
+            operations=(Operation.REBUILD, Operation.DRIVE_REPLACEMENT),
             description="Fills replacement drives.", waits_for_drives=True),
     JobSpec("repair", limits.REPAIR_INTERVAL_S, DAY_S, priority=Priority.HIGH, share=35, label="heal",
-            description="Restores writes that drives missed.", waits_for_drives=True),
+            operations=_UPKEEP, description="Restores writes that drives missed.", waits_for_drives=True),
     JobSpec("in-doubt", limits.RESOLVE_INTERVAL_S, 60.0, priority=Priority.HIGH, adjustable=False, label="settle",
-            description="Completes or discards interrupted writes.", waits_for_drives=True),
+            operations=_UPKEEP, description="Completes or discards interrupted writes.", waits_for_drives=True),
     JobSpec("events", limits.EVENTS_INTERVAL_S, 60.0, priority=Priority.HIGH, adjustable=False, unit="events",
-            description="Sends notifications to webhooks."),
+            operations=_UPKEEP, description="Sends notifications to webhooks."),
     # It waits by design: for a grace period, and for up to an hour while the repair queue is drained.
     JobSpec("tombstones", limits.COLLECT_INTERVAL_S, 60.0, share=30, label="collect", max_wait_s=2 * HOUR_S,
-            description="Removes the records of deleted keys.", waits_for_drives=True),
+            operations=_UPKEEP, description="Removes the records of deleted keys.", waits_for_drives=True),
     # Clients' writes create this work, so with a lower share it falls behind while they are busy.
     JobSpec("replication", limits.EVENTS_INTERVAL_S, 60.0, share=100, unit="objects",
-            description="Copies objects to remote targets."),
+            operations=(Operation.REPLICATION,), description="Copies objects to remote targets."),
     JobSpec("resync", 3.0, DAY_S, share=25, unit="objects",
-            description="Finds objects to replicate."),
+            operations=(Operation.REPLICATION,), description="Finds objects to replicate."),
     JobSpec("migration", 1.0, DAY_S, share=25, label="migrate",
+            operations=(Operation.TAKEOVER, Operation.LIVE_MIGRATION, Operation.RESTORE),
             description="Copies buckets from other servers."),
     JobSpec("rebalance", 0.5, DAY_S, share=20, label="move",
-            description="Moves objects between sets.", waits_for_drives=True),
+            operations=(Operation.LAYOUT_CHANGE,), description="Moves objects between sets.", waits_for_drives=True),
     JobSpec("lifecycle", 3.0, DAY_S, share=20,
-            description="Applies lifecycle rules."),
+            operations=(Operation.EXPIRATION, Operation.TRANSITION), description="Applies lifecycle rules."),
     JobSpec("cold-storage", 3.0, DAY_S, share=10, unit="objects", label="cold",
-            description="Restores and cleans up cold data."),
+            operations=_UPKEEP, description="Restores and cleans up cold data."),
     JobSpec("scan", 1.0, 120.0, share=10, label="census",
-            description="Counts the shards of objects.", waits_for_drives=True),
+            operations=_UPKEEP, description="Counts the shards of objects.", waits_for_drives=True),
     JobSpec("inventory", 3.0, DAY_S, priority=Priority.LOW, share=10,
-            description="Writes inventory reports."),
+            operations=(Operation.INVENTORY,), description="Writes inventory reports."),
     JobSpec("scrub", 5.0, 60.0, priority=Priority.LOW, share=10,
-            description="Verifies the checksums of stored data.", waits_for_drives=True),
+            operations=_UPKEEP, description="Verifies the checksums of stored data.", waits_for_drives=True),
     JobSpec("recount", 10.0, 60.0, priority=Priority.LOW, share=5, label="usage",
-            description="Verifies the usage counters.", waits_for_drives=True),
+            operations=_UPKEEP, description="Verifies the usage counters.", waits_for_drives=True),
     JobSpec("upload-cleanup", 30.0, 60.0, priority=Priority.LOW, share=5, unit="uploads", label="upload_sweep",
-            description="Removes the parts of ended uploads.", waits_for_drives=True),
+            operations=_UPKEEP, description="Removes the parts of ended uploads.", waits_for_drives=True),
 )  # fmt: skip
 
 # These are short and have no progress to show, so operators see them only when they fail.
@@ -128,6 +133,11 @@ _HOUSEKEEPING = (
 JOB_SPECS = {spec.name: spec for spec in _JOBS}
 SCHEDULES = {each.name: each for each in (*_JOBS, *_HOUSEKEEPING)}
 PAUSED_WITH_REPAIR = frozenset({"rebuild", "repair", "rebalance"})  # by `holdfast heal pause`
+
+
+def find_job(operation: Operation) -> str:
+    """Returns the name of the first job that carries out the operation."""
+    return next(spec.name for spec in _JOBS if operation in spec.operations)
 
 
 def compute_repair_share(share: int, spare_shards: int, parity: int) -> int:

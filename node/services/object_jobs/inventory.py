@@ -40,6 +40,7 @@ from node.base.model.inventory_rules import (
 )
 from node.base.model.notifications import RequestOrigin
 from node.base.model.objects import NewObjectMetadata
+from node.base.model.operation_pairs import Operation, must_wait
 from node.base.model.versions import version_id_or_null
 from node.base.protocol.record import Record
 from node.cluster.quorum.cluster import Cluster
@@ -243,6 +244,8 @@ class InventoryJob:
                 report, _ = await self._load_progress(name)
                 await self._discard_data_files(report)
                 await self._documents.delete(name, expected=None, deadline=self._new_deadline())
+            elif must_wait(Operation.INVENTORY, task.info.settings):
+                pass  # the end of the migration changes the bucket, which queues the report again
             elif not await self._continue_report(task, until):
                 self._deferred.pop(name, None)
                 return True

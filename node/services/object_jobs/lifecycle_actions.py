@@ -16,7 +16,7 @@ import msgspec
 
 from node.base.errors import ClientError, DataCorrupt, HoldfastError, NoSuchBucket, QuorumLost
 from node.base.limits import EXPIRATION_BATCH, LIFECYCLE_CONCURRENCY
-from node.base.model.buckets import MIGRATION, RESTORING, BucketInfo
+from node.base.model.buckets import BucketInfo
 from node.base.model.cold_storage import cold_location_of
 from node.base.model.lifecycle_rules import (
     LIFECYCLE,
@@ -29,6 +29,7 @@ from node.base.model.lifecycle_rules import (
 )
 from node.base.model.listings import ListedVersion, ListRequest, UploadInfo
 from node.base.model.object_lock_rules import ObjectLocked
+from node.base.model.operation_pairs import Operation, must_wait
 from node.base.model.replication_changes import has_unreplicated_data
 from node.base.model.versions import AT_SOURCE, VERSIONING
 from node.base.protocol.record import Record, RecordKind
@@ -117,7 +118,7 @@ def require_write_quorums(cluster: Cluster) -> None:
 async def read_rules(
     objects: ObjectStore, bucket: str, generation: int = 0
 ) -> tuple[BucketInfo, tuple[LifecycleRule, ...]] | None:
-    """Returns a bucket and its enabled rules as of `generation` or later, or None if it is gone or has none."""
+    """Returns a bucket and its enabled rules as of `generation` or later, or None if it is gone or none applies now."""
     deadline = objects.cluster.clock.monotonic() + LIFECYCLE_DEADLINE_S
     try:
         info = await objects.buckets.get(bucket, deadline=deadline)
@@ -125,8 +126,7 @@ async def read_rules(
             info = await objects.buckets.get(bucket, fresh=True, deadline=deadline)
     except NoSuchBucket:
         return None
-    if RESTORING in info.settings and MIGRATION in info.settings:
-        # The history is incomplete. A delete marker whose versions have not arrived would count as expired.
+    if all(must_wait(each, info.settings) for each in (Operation.EXPIRATION, Operation.TRANSITION)):
         return None
     rules = parse_stored_rules(info.settings[LIFECYCLE]) if LIFECYCLE in info.settings else ()
     return (info, rules) if rules else None
@@ -220,6 +220,8 @@ class LifecycleActions:
                     version.key, older + (not version.is_latest), version.mtime_ns
                 )
         batches = [due[at : at + EXPIRATION_BATCH] for at in range(0, len(due), EXPIRATION_BATCH)]
+        if must_wait(Operation.EXPIRATION, info.settings):
+            batches = []
         expire = partial(self._expire_batch, info.name, result)
         move = partial(self._transition_version, info.name, result)
         if not (

@@ -22,8 +22,9 @@ import msgspec
 
 from node.base.errors import HoldfastError, NoSuchBucket, QuorumLost, Shed, Undecided
 from node.base.limits import REPLICATION_OPEN_S, RESYNC_POLL_INTERVAL_S
-from node.base.model.buckets import MIGRATION, BucketInfo
+from node.base.model.buckets import BucketInfo
 from node.base.model.listings import ListedVersion
+from node.base.model.operation_pairs import Operation, must_wait
 from node.base.model.replication import (
     NOT_REPLICATED,
     REPLICATION,
@@ -256,7 +257,7 @@ class ResyncJob:
                 return True
             deadline = self._new_deadline()
             scan = await self._scans.start_scan(bucket, everything=False, deadline=deadline)
-        if MIGRATION in info.settings and scan.everything:
+        if must_wait(Operation.REPLICATION, info.settings) and scan.everything:
             begun_s, resumes_at = self._pauses.get(bucket, (0.0, 0.0))
             if begun_s == scan.begun_s and self._clock.monotonic() < resumes_at:
                 raise _AwaitsMigration()

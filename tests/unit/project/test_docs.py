@@ -14,6 +14,7 @@ import typer.main
 from node.api.s3.operations.table import UNSUPPORTED
 from node.base.config.declarations import OPTIONS, VARIABLES
 from node.base.config.settings import load_settings
+from node.base.model.operation_pairs import RULES, Operation, State
 from node.cli.app import app
 from node.runtime.observe.problems import CODES
 from node.services.jobs.catalog import JOB_SPECS
@@ -221,6 +222,14 @@ def test_alerts_that_are_linked_exist(path: Path) -> None:
     alerts = {rule.name for rule in read_rules()} | CODES.keys()
     for name in re.findall(r"ALERTS\.md#(\w+)", text_of(path)):
         assert name in {alert.lower() for alert in alerts}, name
+
+
+def test_table_of_pairs_is_current() -> None:
+    rows = cells_of("docs/operate/jobs.md", f"| operation | {' | '.join(State)} |")
+    assert [[cell.strip("*") for cell in row] for row in rows] == [
+        [operation, *(RULES[operation, state].outcome for state in State)]
+        for operation in Operation
+    ]
 
 
 def test_job_table_is_current() -> None:

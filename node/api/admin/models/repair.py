@@ -33,6 +33,7 @@ class RedundancyScan(ApiModel):
 
     `complete` means that every catalog was read, and `whole` that, in addition, no shard is missing. `expected` and
     `eta_s` are upper bounds. `drive_problems` says why `silent` drives are out of service, where that is known.
+    `originals` is set if a takeover needs files of MinIO, which no scan covers, and some of their drives are missing.
     """
 
     objects: int
@@ -43,6 +44,7 @@ class RedundancyScan(ApiModel):
     finished_s: float | None = None
     sets: tuple[ErasureSetRedundancy, ...] = ()
     drive_problems: dict[str, str] = Field(default_factory=dict)
+    originals: str = ""
     node: str = ""
     running: bool = False
     problem: str = ""

@@ -1,0 +1,107 @@
+"""Finds the operations that wait for a migration, so that the status names them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from node.base.errors import HoldfastError, NoSuchBucket, TargetDown
+from node.base.limits import MIGRATION_DEADLINE_S
+from node.base.model.inventory_rules import INVENTORY
+from node.base.model.lifecycle_rules import LIFECYCLE, parse_stored_rules
+from node.base.model.operation_pairs import (
+    Obstacle,
+    Operation,
+    State,
+    find_migration_state,
+    find_obstacle,
+)
+from node.base.model.replication import REPLICATION
+from node.migration.job_store import JobStore
+from node.migration.minio_drives.drives import MinioDrives
+from node.runtime.observe.problems import Problem, make_problem
+from node.services.jobs.catalog import find_job
+from node.services.objects.store import ObjectStore
+
+_BUCKETS_SHOWN = 3
+_ORIGINALS = "MinIO's files"
+
+
+class WaitingOperations:
+    def __init__(self, objects: ObjectStore, job_store: JobStore, drives: MinioDrives) -> None:
+        self._objects = objects
+        self._job_store = job_store
+        self._drives = drives
+        self.problems: Sequence[Problem] = ()
+
+    def _new_deadline(self) -> float:
+        return self._objects.cluster.clock.monotonic() + MIGRATION_DEADLINE_S
+
+    def describe_originals(self) -> str:
+        """Returns why MinIO's files are degraded, with the remedy, or ""."""
+        found = (each for each in self.problems if each.subject == _ORIGINALS)
+        return next((f"{each.summary}: {each.remedy}" for each in found), "")
+
+    async def refresh(self, buckets: Sequence[str]) -> None:
+        """`buckets` are those with a migration. The leader node reports for all. A failure keeps the last result."""
+        with suppress(HoldfastError):
+            self.problems = await self._find(buckets) if self._objects.cluster.is_leader() else ()
+
+    async def _find(self, buckets: Sequence[str]) -> list[Problem]:
+        waiting: dict[tuple[Operation, State, Obstacle], list[str]] = {}
+        has_takeover = False
+        for bucket in buckets:
+            try:
+                info = await self._objects.buckets.get(bucket, deadline=self._new_deadline())
+            except NoSuchBucket:
+                continue
+            if state := find_migration_state(info.settings):
+                has_takeover |= state is State.TAKEOVER
+                for operation in _list_configured_operations(info.settings):
+                    if obstacle := find_obstacle(operation, state):
+                        waiting.setdefault((operation, state, obstacle), []).append(bucket)
+        found = [_describe_wait(*cause, names) for cause, names in waiting.items()]
+        if has_takeover:
+            with suppress(TargetDown):  # MinIO is running, and the migration says so
+                found += await self._check_originals()
+        return found
+
+    async def _check_originals(self) -> list[Problem]:
+        """The store's own redundancy says nothing about the objects that only MinIO's files have."""
+        obstacle = find_obstacle(Operation.DRIVE_REPLACEMENT, State.TAKEOVER)
+        usable, count = await self._drives.run(
+            lambda found: (sum(not d.is_healing for d in found.drives.values()), found.drive_count)
+        )
+        if obstacle is None or usable == count > 0:
+            return []
+        async for job in self._job_store.iter_jobs(self._new_deadline):
+            if job.is_takeover and not job.whole:
+                left = f"only {usable} of MinIO's {count}" if usable else "none of MinIO's"
+                summary = f"{left} drives can be read, and {job.bucket} is not fully copied; {obstacle.reason}"
+                problem = make_problem("RedundancyReduced", _ORIGINALS, summary, obstacle.remedy)
+                return [replace(problem, needs_action=True)]  # no repair restores it
+        return []
+
+
+def _list_configured_operations(settings: Mapping[str, str]) -> Iterator[Operation]:
+    rules = parse_stored_rules(settings[LIFECYCLE]) if LIFECYCLE in settings else ()
+    if any(rule.expires_versions for rule in rules):
+        yield Operation.EXPIRATION
+    if any(rule.transitions for rule in rules):
+        yield Operation.TRANSITION
+    if REPLICATION in settings:
+        yield Operation.REPLICATION
+    if INVENTORY in settings:
+        yield Operation.INVENTORY
+
+
+def _describe_wait(
+    operation: Operation, state: State, obstacle: Obstacle, buckets: Sequence[str]
+) -> Problem:
+    names = ", ".join(buckets[:_BUCKETS_SHOWN])
+    if more := len(buckets[_BUCKETS_SHOWN:]):
+        names += f" and {more:,} more"
+    summary = f"{operation} waits for the {state} of {names}; {obstacle.reason}"
+    return make_problem("JobWaiting", find_job(operation), summary, obstacle.remedy, kind="job")
