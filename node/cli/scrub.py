@@ -70,7 +70,7 @@ def _wait_for_scrub(api: AdminApi, before: responses.ScrubStatus) -> object:
                 moved_at, seen = time.monotonic(), done
             if time.monotonic() - moved_at > SCRUB_STALL_TIMEOUT_S:
                 raise RequestFailed(
-                    f"the scrub is not making progress on {', '.join(left)}; see `holdfast status`"
+                    f"the scrub is not making progress on {', '.join(left)}; see `holdfast jobs` and `holdfast status`"
                 )
             time.sleep(SCRUB_POLL_INTERVAL_S)
 

@@ -112,7 +112,7 @@ class Store:
 
     def show(self):
         """Returns what an operator reads about waits."""
-        commands = (["status"], ["layout"], ["migrate", "status"])
+        commands = (["status"], ["layout"], ["jobs"], ["migrate", "status"])
         return " ".join(" ".join(self.node.command(*c, code=None) for c in commands).split())
 
     def find_drive(self, number):
@@ -379,9 +379,20 @@ def rewind(store):
     return lambda: read(store.s3, BUCKET, "rewound/k") == store.expected[BUCKET, "rewound/k"]
 
 
-def scrub_and_scan(store):
+def scrub(store):
+    """The command would wait for the end."""
     began_s = datetime.now(UTC).timestamp()
-    store.ask("heal", "scrub")
+    store.node.call_admin("POST", "/heal/scrub")
+
+    def is_done():
+        drives = store.node.call_admin("GET", "/heal/scrub")["drives"]
+        return all((each["finished_s"] or 0) >= began_s and not each["running"] for each in drives)
+
+    return is_done
+
+
+def scan(store):
+    began_s = datetime.now(UTC).timestamp()
     return lambda: store.fetch("heal", "--scan")["finished_s"] >= began_s
 
 
@@ -400,5 +411,6 @@ OPERATIONS = {
     Operation.REWIND: rewind,
     Operation.JOIN: join,
     Operation.DRIVE_REPLACEMENT: replace_a_disk,
-    Operation.UPKEEP: scrub_and_scan,
+    Operation.SCRUB: scrub,
+    Operation.UPKEEP: scan,
 }

@@ -43,6 +43,7 @@ class Operation(StrEnum):
     REWIND = "rewind"
     JOIN = "join"
     DRIVE_REPLACEMENT = "drive replacement"
+    SCRUB = "scrub"
     UPKEEP = "upkeep"  # only for jobs that need no complete view of a bucket, and change nothing that clients see
 
 
@@ -74,6 +75,7 @@ _EXPIRY = _waits("lifecycle rules delete nothing before the bucket has all its v
 _COLD = _waits("nothing moves to cold storage before the bucket has all its versions")
 _REPORT = _waits("no inventory report is written before the bucket has all its versions")
 _RESYNC = _waits("a resync replicates only what is copied, and repeats until the end")
+_BLANK = _waits("a drive is scrubbed after its rebuild")
 _NO_LAYOUT = _refused("this needs a finalized upgrade")
 _POOLS = _refused("a pool change is in progress")
 _NO_PEERS = _refused("nodes can join only after the takeover, because they cannot read MinIO's files")  # fmt: skip
@@ -95,6 +97,7 @@ _ROWS = {
     Operation.REWIND:            (OK,         OK,       OK,      OK,     OK,        OK,  OK),
     Operation.JOIN:              (_NO_PEERS,  OK,       OK,      OK,     OK,        OK,  _NO_LAYOUT),
     Operation.DRIVE_REPLACEMENT: (_ORIGINALS, OK,       OK,      OK,     OK,        OK,  OK),
+    Operation.SCRUB:             (OK,         OK,       OK,      OK,     _BLANK,    OK,  OK),
     Operation.UPKEEP:            (OK,         OK,       OK,      OK,     OK,        OK,  OK),
 }
 # fmt: on

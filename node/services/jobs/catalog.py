@@ -89,7 +89,7 @@ _JOBS = (
     JobSpec("inventory", 3.0, DAY_S, priority=Priority.LOW, share=10,
             operations=(Operation.INVENTORY,), description="Writes inventory reports."),
     JobSpec("scrub", 5.0, 60.0, priority=Priority.LOW, share=10,
-            operations=_UPKEEP, description="Verifies the checksums of stored data.", waits_for_drives=True),
+            operations=(Operation.SCRUB,), description="Verifies the checksums of stored data.", waits_for_drives=True),
     JobSpec("recount", 10.0, 60.0, priority=Priority.LOW, share=5, label="usage",
             operations=_UPKEEP, description="Verifies the usage counters.", waits_for_drives=True),
     JobSpec("upload-cleanup", 30.0, 60.0, priority=Priority.LOW, share=5, unit="uploads", label="upload_sweep",

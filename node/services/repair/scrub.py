@@ -21,6 +21,7 @@ import msgspec
 
 from node.base.errors import DriveFailed, HoldfastError
 from node.base.limits import MIB, REPAIR_DEADLINE_S, SCRUB_EVERY_S
+from node.base.model.operation_pairs import Operation, State, find_obstacle
 from node.base.protocol import drive_ops
 from node.base.protocol.drive_ops import DriveFault, ScrubState
 from node.cluster.drives.dispatcher import DriveDispatcher
@@ -113,9 +114,20 @@ class Scrubber:
         self._update_slots()
         drives = self._passes.values()
         self._job.untrack_all(keep=[s.drive.path for d in drives for s in d if s.state.started_s])
+        self._report_rebuilding_drives()
         for error in await asyncio.gather(*map(self._scrub_drive, drives), return_exceptions=True):
             if error is not None:
                 raise error
+
+    def _report_rebuilding_drives(self) -> None:
+        """Shows why a requested pass does not begin."""
+        obstacle, waiting = (
+            find_obstacle(Operation.SCRUB, State.REBUILD),
+            self._requested - self._passes.keys(),
+        )
+        for _, local in list_serving_slots(self._cluster, self._drives):
+            if obstacle and local.drive_id in waiting and local.usage and local.usage.rebuilding:
+                self._job.track(local.path).blocked = str(obstacle)
 
     async def _scrub_drive(self, slots: list[_ScrubPass]) -> None:
         first = slots[0]
