@@ -47,10 +47,20 @@ class BatchDeleter:
         self._group_committer = group_committer
         self._versions = versions
 
+    async def delete_in_order(
+        self, info: BucketInfo, entries: Sequence[BatchDeleteEntry], *, deadline: float
+    ) -> list[DeleteResult]:
+        """Like `delete_all`, but the entries for one key have the results that they would have one by one."""
+        done: dict[int, DeleteResult] = {}
+        for numbers in _split_into_rounds(entries):
+            results = await self.delete_all(info, [entries[n] for n in numbers], deadline=deadline)
+            done.update(zip(numbers, results, strict=True))
+        return [done[number] for number in range(len(entries))]
+
     async def delete_all(
         self, info: BucketInfo, entries: Sequence[BatchDeleteEntry], *, deadline: float
     ) -> list[DeleteResult]:
-        """Returns the result of each delete, in request order."""
+        """Runs the deletes in any order. Returns the result of each, in request order."""
         done: dict[int, DeleteResult] = {}
         groups = self._group_by_erasure_set(info, entries)
 
@@ -189,3 +199,20 @@ class BatchDeleter:
         return done | await self._group_committer.commit_omitting_conflicts(
             view, drafts, deadline=deadline
         )
+
+
+def _split_into_rounds(entries: Sequence[BatchDeleteEntry]) -> list[list[int]]:
+    """Returns the positions of the entries, in rounds within which their order does not matter.
+
+    A key's entries share a round only if they name different versions, so the usual request has a single round.
+    """
+    rounds: dict[int, list[int]] = {}
+    latest: dict[str, tuple[int, set[str]]] = {}  # each key's last round, and its versions there
+    for number, one in enumerate(entries):
+        at, versions = latest.get(one.key, (0, set()))
+        if versions and (not one.version or "" in versions or one.version in versions):
+            at, versions = at + 1, set()
+        versions.add(one.version)
+        latest[one.key] = at, versions
+        rounds.setdefault(at, []).append(number)
+    return list(rounds.values())

@@ -140,7 +140,7 @@ class DeleteOperations(StoreOperations):
     async def delete_batch(
         self, bucket: str, deletions: Sequence[DeleteRequest], *, deadline: float
     ) -> list[DeleteResult]:
-        """Runs the deletions in order, with batched commits."""
+        """Runs the deletions with batched commits. Those of one key take effect in their order."""
         info = await self.buckets.get(bucket, deadline=deadline)
 
         def removal(one: DeleteRequest) -> BatchDeleteEntry:
@@ -164,7 +164,7 @@ class DeleteOperations(StoreOperations):
                 bypass_governance=one.bypass_governance,
             )
 
-        return await self.batch_deleter.delete_all(
+        return await self.batch_deleter.delete_in_order(
             info, [removal(one) for one in deletions], deadline=deadline
         )
 

@@ -220,6 +220,20 @@ def test_conditions_are_evaluated_per_key() -> None:
     simulate(scenario)
 
 
+def test_entries_for_one_key_take_effect_in_their_order() -> None:
+    async def scenario(world: InProcessCluster) -> None:
+        await world.bucket()
+        await versioned(world, "Suspended")
+        await fill(world, ["a", "b"])
+        mark_then_remove = [DeleteRequest(key="a"), DeleteRequest(key="a", version="null")]
+        remove_then_mark = [DeleteRequest(key="b", version="null"), DeleteRequest(key="b")]
+        outcomes = await delete_all(world, [*mark_then_remove, *remove_then_mark])
+        assert kinds(outcomes) == {RecordKind.MARKER: 3, RecordKind.OBJECT: 1}
+        assert [(v.key, v.is_delete_marker) for v in await versions(world)] == [("b", True)]
+
+    simulate(scenario, nodes=4, drives=1)
+
+
 def test_version_ids_in_unversioned_bucket() -> None:
     """As in a single delete, only the null version exists."""
 
