@@ -11,6 +11,7 @@ from dataclasses import replace
 from functools import partial
 from random import Random
 from typing import Any
+from unittest.mock import patch
 
 from node.base.errors import ClientError, HoldfastError, LatestIsDeleteMarker
 from node.base.model.listings import CompletedPart, ListRequest
@@ -20,8 +21,10 @@ from node.base.model.versions import VERSIONING, client_visible_id
 from node.base.protocol import record as records
 from node.base.protocol.record import Record
 from node.cluster.shards.upload_bodies import BytesBody
-from tests.fakes.bucket_reference import ANY, BucketReference, Request
+from node.services.objects import multipart
+from tests.fakes.bucket_reference import ANY, UPLOAD_STEPS, BucketReference, Request
 from tests.fakes.event_cluster import EventCluster
+from tests.fakes.in_process_cluster import make_data
 from tests.sim.version_reference import NULL
 
 KINDS = {
@@ -43,6 +46,8 @@ class BucketState:
     """A plain bucket. `bucket` is the one that clients use now."""
 
     bucket = "bucket"
+    keeps_uploads = False  # whether those that are open when the state begins stay open
+    padding_bytes = 0  # added to most bodies, for a state that treats shard files differently
 
     def __init__(self, world: EventCluster, rng: Random) -> None:
         self.world, self.rng = world, rng
@@ -62,6 +67,11 @@ class BucketState:
 
 async def check_history(state: BucketState, kind: str, before: int, during: int) -> None:
     """Sends `before` requests to a plain bucket and `during` in the state, and reads everything in it and after it."""
+    with patch.object(multipart, "MIN_PART_BYTES", 1):
+        await _check_history(state, kind, before, during)
+
+
+async def _check_history(state: BucketState, kind: str, before: int, during: int) -> None:
     settings, rng = dict(KINDS[kind]), state.rng
     reference = BucketReference(settings.get(VERSIONING, ""), has_locks=OBJECT_LOCK in settings)
     client, sent = _Client(state), []
@@ -73,23 +83,28 @@ async def check_history(state: BucketState, kind: str, before: int, during: int)
         expected = reference.apply(request)
         assert found == expected, "\n".join(map(str, [*sent, f"{found} != {expected}"]))
 
+    async def check_all(requests: list[Request]) -> None:
+        for request in requests:
+            await check(request)
+
     await state.world.make(state.bucket, **settings)
     while len(sent) < before:
-        request = reference.draw(rng, mostly_writes=True)
+        request = reference.draw(rng, mostly_writes=True, open_uploads=state.keeps_uploads)
         if request.action != "versioning" or reference.versioning:
             await check(request)
+    if state.keeps_uploads:
+        await check_all(reference.draw_open_upload(rng))
     await state.enter(settings | ({VERSIONING: reference.versioning} if settings else {}))
     sent.append("the state begins")
     for _ in range(during):
         await state.advance()
-        await check(reference.draw(rng))
-    for request in reference.list_all_reads():
-        if request.action != "get":
-            await check(request)
+        await check(reference.draw(rng, open_uploads=True))
+    await check_all(reference.draw_open_upload(rng))
+    await check_all([one for one in reference.list_all_reads() if one.action != "get"])
     await state.leave()
     sent.append("the state has ended")
-    for request in reference.list_all_reads():
-        await check(request)
+    await check_all(reference.list_all_reads())
+    await check_all(reference.list_completions())
 
 
 def _describe_error(error: HoldfastError) -> str:
@@ -106,10 +121,14 @@ class _Client:
         self._ids = {"": "", NULL: NULL}
         self._etags: dict[str, str] = {}
         self._contents: dict[str, str] = {}  # by ETag
+        self._part_etags: dict[str, str] = {}  # by content
+        self._upload_ids: dict[str, str] = {}
+        self._padded: dict[str, bytes] = {}  # by label
 
     async def run(self, request: Request, store: Any, deadline: float) -> Any:
+        send = self._send_upload_step if request.action in UPLOAD_STEPS else self._send
         try:
-            return await self._send(request, store, deadline)
+            return await send(request, store, deadline)
         except ClientError as error:
             return _describe_error(error)
 
@@ -120,13 +139,17 @@ class _Client:
         only_if = {"conditions": self._build_conditions(request)}
         match action:
             case "put":
-                body = BytesBody(value.encode())
+                body = self._build_body(value)
                 self._remember(value, await store.put(bucket, key, body, _NEW, **only_if, **by))
             case "upload":
                 name = bucket, key, (await store.create_upload(bucket, key, _NEW, **by)).upload_id
-                part = await store.upload_part(*name, 1, BytesBody(value.encode()), **by)
+                part = await store.upload_part(*name, 1, self._build_body(value), **by)
                 parts = (CompletedPart(number=1, etag=part.etag, checksums={}),)
-                done = await store.complete_upload(*name, parts, checksums={}, **only_if, **by)
+                try:
+                    done = await store.complete_upload(*name, parts, checksums={}, **only_if, **by)
+                except ClientError:
+                    await store.abort_upload(*name, **by)
+                    raise
                 self._remember(value, done)
             case "copy":
                 sources: list[Record] = []
@@ -155,7 +178,7 @@ class _Client:
             case "get":
                 reader = await store.get(bucket, key, **at)
                 try:
-                    return b"".join([bytes(chunk) async for chunk in reader.chunks()]).decode()
+                    return self._unpad(b"".join([bytes(chunk) async for chunk in reader.chunks()]))
                 finally:
                     await reader.close()
             case "head":
@@ -174,6 +197,62 @@ class _Client:
                 )
         return "ok"
 
+    async def _send_upload_step(self, request: Request, store: Any, deadline: float) -> Any:
+        action, key, upload, _, value = request
+        bucket, by = self._state.bucket, {"deadline": deadline}
+        name = bucket, key, self._upload_ids.get(upload, "")
+        match action:
+            case "begin":
+                created = await store.create_upload(bucket, key, _NEW, **by)
+                self._upload_ids[upload] = created.upload_id
+            case "part":
+                part = await store.upload_part(*name, value[0], self._build_body(value[1]), **by)
+                self._contents[part.etag], self._part_etags[value[1]] = value[1], part.etag
+            case "copy part":
+                number, source_key, version = value
+                sources: list[Record] = []
+
+                async def note(source: Record) -> None:
+                    sources.append(source)
+
+                options = {"source_version": self._ids[version], "check_source": note, **by}
+                part = await store.copy_part(bucket, source_key, None, *name, number, **options)
+                content = self._contents[sources[0].etag]
+                self._contents[part.etag], self._part_etags[content] = content, part.etag
+            case "complete":
+                parts = tuple(
+                    CompletedPart(number=number, etag=self._part_etags.get(content, "0" * 32))
+                    for number, content in value
+                )
+                only_if = {"conditions": self._build_conditions(request)}
+                done = await store.complete_upload(*name, parts, checksums={}, **only_if, **by)
+                if upload not in self._etags:
+                    self._remember(upload, done, "".join(content for _, content in value))
+                assert done.etag == self._etags[upload]
+            case "abort":
+                await store.abort_upload(*name, **by)
+            case "parts":
+                rows, after = [], 0
+                while after is not None:
+                    page = await store.list_parts(*name, after=after, limit=value, **by)
+                    rows += [(one.number, self._contents[one.etag]) for one in page.parts]
+                    after = page.next_number
+                return rows
+            case "uploads":
+                return await self._list(store, action, *value, deadline)
+        return "ok"
+
+    def _build_body(self, label: str) -> BytesBody:
+        number, size = int(label[1:]), self._state.padding_bytes
+        if size and number % 3:
+            self._padded[label] = label.encode() + make_data(size, number)
+        return BytesBody(self._padded.get(label, label.encode()))
+
+    def _unpad(self, data: bytes) -> str:
+        for label, padded in self._padded.items():
+            data = data.replace(padded, label.encode())
+        return data[:1000].decode(errors="replace")
+
     async def _list(
         self, store: Any, kind: str, prefix: str, delimiter: str, limit: int, deadline: float
     ) -> tuple[list[Any], list[str]]:
@@ -184,6 +263,13 @@ class _Client:
                 page = await store.list_objects(self._state.bucket, request, deadline=deadline)
                 rows += [(one.key, self._contents[one.etag]) for one in page.objects]
                 request = replace(request, after=page.next_after or "")
+            elif kind == "uploads":
+                page = await store.list_uploads(self._state.bucket, request, deadline=deadline)
+                labels = {one: label for label, one in self._upload_ids.items()}
+                rows += [(one.key, labels.get(one.upload_id)) for one in page.uploads]
+                request = replace(
+                    request, after=page.next_key or "", after_id=page.next_upload_id or ""
+                )
             else:
                 page = await store.list_versions(self._state.bucket, request, deadline=deadline)
                 rows += [
