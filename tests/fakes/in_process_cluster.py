@@ -427,6 +427,7 @@ class FakeNode:
         self.name = name
         self.process = NodeProcess(name, incarnation)
         self.incarnation = incarnation
+        self.feature_level = world.feature_levels[name]
         self.clock = world.clock
         self.trusted_clock = ConfirmedClock(self.clock)
         self.rng = SeededRng(hash((world.seed, world.names.index(name), incarnation)))
@@ -511,7 +512,7 @@ class FakeNode:
         self.engine.apply_topology(self.engine.topology, ())
         self.engine.locks.start()
         self.membership.set_heartbeat_value(DRIVES_ONLINE, (1 << len(self.drives)) - 1)
-        self.membership.set_heartbeat_value(LEVEL, NEWEST)
+        self.membership.set_heartbeat_value(LEVEL, self.feature_level)
         self.membership.propagated[DRIVES_ONLINE] = (1 << len(self.drives)) - 1
         self.membership.set_heartbeat_value(VIEW, self.engine.cluster.replacements_known_to_process)
 
@@ -549,6 +550,7 @@ class InProcessCluster:
         pools: tuple[int, ...] = (),
         has_layout: bool = False,
         original_pools: int = 1,
+        feature_level: int = NEWEST,
         seed: int = 1,
         arena_bytes: int = 64 * MIB,
         clock: Clock | None = None,
@@ -558,6 +560,8 @@ class InProcessCluster:
         self.arena_bytes = arena_bytes
         self.names = tuple(f"node{number}:9002" for number in range(1, nodes + 1))
         self.drives_per_node = drives
+        self.feature_levels = dict.fromkeys(self.names, feature_level)  # from a node's next start
+        self.is_upgrade_finalized = True
         # node count of each pool
         self.pools = pools or (nodes,)
         assert sum(self.pools) == nodes
@@ -653,6 +657,7 @@ class InProcessCluster:
             has_layout=self.has_layout,
             voters=self._list_voters(),
             sealed=self.sealed,
+            is_upgrade_finalized=self.is_upgrade_finalized,
             **placement,
         )
 

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 
+from node.base.protocol.stub import STUB_SHARD
+from node.storage_engine.catalog import row_format
 from tests.fakes.in_process_cluster import InProcessCluster
-from tests.fakes.memory_drive import MemoryDisk
+from tests.fakes.memory_drive import MemoryDisk, MemoryDrive
 from tests.fakes.mixed_pools import MixedPools
 from tests.unit.services.objects.shard_faults import corrupt_inline
 
@@ -16,6 +18,17 @@ def corrupt(world: MixedPools, key: str, shards: list[tuple[MemoryDisk, bytes]])
             disk.files[data_id][-5] ^= 1
         else:
             corrupt_inline(world, disk, key)
+
+
+def list_stubs(world: InProcessCluster) -> list[tuple[MemoryDrive, bytes]]:
+    """Reads the drives directly. Returns the drive and the key of each newest entry that has no data."""
+    found = []
+    for drive in (drive for node in world.up() for drive in node.drives):
+        for row, _ in list(drive.catalog.scan_rows(row_format.REGISTER, b"")):
+            for entry in drive.catalog.load_key_state(row[1:]).entries[-1:]:
+                if drive.catalog.read_inline_shard(row[1:], entry) == STUB_SHARD:
+                    found.append((drive, row[1:]))
+    return found
 
 
 async def publish_drive_states(world: MixedPools) -> None:

@@ -31,7 +31,7 @@ def live_keys(world: InProcessCluster, pool: int) -> set[str]:
         if erasure_set.pool != pool:
             continue
         for slot in erasure_set.slots:
-            engine = world.disk_of(slot.drive_id).engine
+            engine = world.disk_of(slot.slot_id).engine
             for row, value in engine.scan(
                 row_format.REGISTER, row_format.prefix_upper_bound(row_format.REGISTER)
             ):

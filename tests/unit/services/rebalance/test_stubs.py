@@ -15,7 +15,6 @@ from node.base.errors import DataCorrupt, Unavailable
 from node.base.limits import DRIVE_UNLINK_AFTER_S, INLINE_SHARD_BYTES
 from node.base.protocol import drive_ops
 from node.base.protocol import record as records
-from node.base.protocol.stub import STUB_SHARD
 from node.cluster.quorum.coordinator import WriteCoordinator
 from node.cluster.state.heartbeat_fields import LEVEL
 from node.services.objects import versions
@@ -23,7 +22,6 @@ from node.services.objects.versions import VersionStore
 from node.services.rebalance import key_mover
 from node.services.rebalance.stubs import StubFiller
 from node.services.rebalance.unreadable_moves import allow_moves_without_data
-from node.storage_engine.catalog import row_format
 from node.storage_engine.catalog.scrub import ScrubOps
 from tests.fakes.in_process_cluster import make_data, simulate_with
 from tests.fakes.mixed_pools import MixedPools
@@ -31,6 +29,7 @@ from tests.unit.services.objects import versioning
 from tests.unit.services.rebalance.move_events import (
     corrupt,
     finish_move,
+    list_stubs,
     publish_drive_states,
     run_jobs,
 )
@@ -60,17 +59,6 @@ async def read_all(world):
         if not each.is_delete_marker:
             content = await versioning.get(world, each.key, version), each.record.tags
         found.setdefault(each.key, []).append((version, content))
-    return found
-
-
-def list_stubs(world):
-    """Reads the drives directly. Returns the drive and the key of each newest entry that has no data."""
-    found = []
-    for drive in (drive for node in world.up() for drive in node.drives):
-        for row, _ in list(drive.catalog.scan_rows(row_format.REGISTER, b"")):
-            for entry in drive.catalog.load_key_state(row[1:]).entries[-1:]:
-                if drive.catalog.read_inline_shard(row[1:], entry) == STUB_SHARD:
-                    found.append((drive, row[1:]))
     return found
 
 
