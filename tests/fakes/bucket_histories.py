@@ -92,6 +92,8 @@ async def _check_history(state: BucketState, kind: str, before: int, during: int
         request = reference.draw(rng, mostly_writes=True, open_uploads=state.keeps_uploads)
         if request.action != "versioning" or reference.versioning:
             await check(request)
+    if state.padding_bytes:  # such a state needs objects to work on, and one of these is padded
+        await check_all(reference.draw_puts(rng, 2))
     if state.keeps_uploads:
         await check_all(reference.draw_open_upload(rng))
     await state.enter(settings | ({VERSIONING: reference.versioning} if settings else {}))

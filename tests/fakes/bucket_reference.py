@@ -244,6 +244,9 @@ class BucketReference:
         ]
         return reads + [Request(action, *name) for action in ("head", "get") for name in names]
 
+    def draw_puts(self, rng: Random, count: int) -> list[Request]:
+        return [Request("put", key, value=self._new_label("v")) for key in rng.sample(KEYS, count)]
+
     def draw_open_upload(self, rng: Random) -> list[Request]:
         """Returns the requests that begin an upload and give it two parts."""
         key, upload = rng.choice(KEYS), self._new_label("u")
